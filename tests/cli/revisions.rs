@@ -1,6 +1,9 @@
 //! Staging: a real `cfrun` and `cfservd` on loopback. The agents of the clients are scripts, and the tests ask the server what each
 //! client would get. `tests/lab/rollout.rs` has real agents.
 
+mod canaries;
+mod checkouts;
+mod new_hosts;
 mod private;
 mod rollbacks;
 mod rollouts;
@@ -22,6 +25,7 @@ use support::server::{Host, Master, SERVER, all};
 /// Logs its calls, and runs the file `hook` beside it.
 const AGENT: &str = "#!/bin/sh\ncd \"${0%/*}\"\necho \"$*\" >>calls\n[ ! -e hook ] || . ./hook\n";
 const MOTD: &str = "master_files/all/motd";
+const STRICT: &str = "control: StrictSite = ( on )\n";
 
 struct Site {
     server: Master,
@@ -66,6 +70,14 @@ impl Site {
 
     fn staged(clients: usize) -> Site {
         let site = Site::live(clients, "");
+        staging::enable(&site.master()).unwrap();
+        site
+    }
+
+    /// A strict site with this policy.
+    fn strict(clients: usize, policy: &str) -> Site {
+        let site = Site::live(clients, "");
+        site.write("inputs/cfagent.conf", &format!("{STRICT}{policy}"));
         staging::enable(&site.master()).unwrap();
         site
     }

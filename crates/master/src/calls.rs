@@ -53,6 +53,8 @@ pub struct Run<'a> {
     pub preview: bool,
     /// With staging: dry runs read the revision that they are called with, not that of their host.
     pub offers_revisions: bool,
+    /// This is no push, so a host that is ahead of a restored master keeps its revision.
+    pub keeps_newer: bool,
     pub paths: Paths,
     pub list: &'a CfrunHosts,
     pub at_once: usize,
@@ -267,7 +269,13 @@ impl Run<'_> {
             {
                 let generations: Vec<String> = revision.withdrawn.iter().map(u64::to_string).collect();
                 args.push(format!("--withdraw={}", generations.join(",")).into());
+                args.extend(
+                    remote
+                        .supports_strict()
+                        .then(|| format!("--withdraw-to={}", revision.generation).into()),
+                );
             }
+            args.extend((self.keeps_newer && remote.supports_strict()).then(|| "--keep-newer".into()));
             self.exec(number, &mut remote, args, &mut result).map(Some)
         });
         result.failure = match done {

@@ -6,6 +6,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
 
+use crate::Master;
+use crate::staging::Targets;
+use dsau_base::sys::Paths;
 use dsau_policy::Outline;
 use dsau_transfer::sync;
 pub(crate) use inputs::Inputs;
@@ -18,6 +21,22 @@ impl Groups {
     /// Reads the policy in a directory. Nothing in it is executed.
     pub fn read(inputs: &Path) -> Groups {
         Groups(outline_in(inputs, "cfagent.conf"))
+    }
+
+    /// Those of the policy in `inputs`. By default that is the working tree, unless the last push came from a checkout.
+    pub fn of_site(paths: &Paths, inputs: Option<&Path>) -> Groups {
+        let deployed = || {
+            let master = Master::find(paths)
+                .ok()
+                .filter(|_| paths.edited_inputs() != paths.inputs())?;
+            let revision = Targets::read(&master).ok()??.of_checkouts(&[]).pop_last()?;
+            let log = master.push_log().ok()?;
+            Some(Groups(log.tree(revision).ok()??.outline("cfagent.conf", &log.contents)))
+        };
+        inputs
+            .map(Groups::read)
+            .or_else(deployed)
+            .unwrap_or_else(|| Groups::read(&paths.edited_inputs()))
     }
 
     /// Whether the policy has `StrictSite` on.

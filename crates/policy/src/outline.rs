@@ -59,6 +59,8 @@ pub struct Outline {
     /// The texts that are assigned to each; `None` for the result of a function.
     texts: HashMap<BString, Vec<Option<BString>>>,
     rules: Vec<RuleOutline>,
+    /// Those of all sections, each with the conditions under which it is read and holds.
+    all_rules: Vec<(Rule, Vec<Guard>)>,
     undecided_strict: Option<Pos>,
     has_variable_imports: bool,
     may_set_any_variable: bool,
@@ -119,6 +121,7 @@ impl Outline {
 
     fn add_rule(&mut self, rule: Rule, guards: Vec<Guard>) {
         let is_for_all = guards.is_empty();
+        self.all_rules.push((rule.clone(), guards.clone()));
         self.rules.extend(RuleOutline::of(&rule, guards));
         self.may_set_any_variable |= rule.attrs.get("returnvars").is_some();
         if rule.section != Section::Copy {
@@ -146,6 +149,12 @@ impl Outline {
     /// Whether a predicate names this class.
     pub fn asks_for(&self, class: &BStr) -> bool {
         self.asked.contains(class)
+    }
+
+    /// Whether a predicate names an address or a network.
+    pub fn asks_for_addresses(&self) -> bool {
+        let is_address = |class: &BString| class.starts_with(b"ipv") || class.first().is_some_and(u8::is_ascii_digit);
+        self.asked.iter().any(is_address)
     }
 
     /// Whether modules, methods or files that only the hosts have may set variables.

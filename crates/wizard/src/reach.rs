@@ -34,6 +34,7 @@ pub(super) fn try_push(paths: &Paths, names: &[String]) -> BTreeMap<String, Push
         soft_classes: false,
         preview: false,
         offers_revisions: false,
+        keeps_newer: true,
         paths: paths.clone(),
         list: &list,
         at_once: AT_ONCE,

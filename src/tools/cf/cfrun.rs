@@ -12,6 +12,7 @@ mod results;
 mod revisions;
 pub mod role;
 mod select;
+mod source;
 
 use std::ffi::OsString;
 use std::io::{self, BufRead, IsTerminal};
@@ -97,10 +98,19 @@ struct Options {
     /// With staging: have the hosts run their current revisions, and leave the working tree unpushed
     #[arg(long, conflicts_with = "rollback")]
     no_freeze: bool,
+    /// With staging: push the site in this directory, such as a git checkout, instead of the working tree
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["retry", "no_freeze", "history", "rollback", "check"])]
+    from: Option<PathBuf>,
+    /// With staging: push this earlier revision instead of the working tree
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), conflicts_with_all = ["from", "retry", "no_freeze", "history", "rollback", "check"])]
+    revision: Option<u64>,
     /// With staging: push even if most golden files are deleted, or those of a whole group or the recorded login
     #[arg(long)]
     allow_deletions: bool,
-    /// With staging: push the change of a stopped rollout without --batch
+    /// With staging: push the working tree even if hosts have got a later revision with --from
+    #[arg(long)]
+    allow_stale: bool,
+    /// With staging: push a change that was rolled back, or without --batch that of a stopped rollout
     #[arg(long)]
     allow_stopped: bool,
     /// With staging: push even if a private file becomes readable by every user
@@ -158,10 +168,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
     let master = role::find_master(&paths)?;
     let is_dry = given.preview || options.iter().any(history::is_dry_run);
-    let lock = match &master {
-        Some(master) => role::lock(master, if is_dry { "preview" } else { "push" })?,
-        None => None,
-    };
+    let (source, lock) = source::take_turn(master.as_ref(), &given, is_dry)?;
     let call = call::Call {
         records: master.as_ref().map_or(paths.state(), |master| master.records().into()),
         master: master.as_ref().zip(lock.as_ref()),
@@ -169,7 +176,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         paths,
         is_dry,
     };
-    call.run(options, classes)
+    call.run(source, options, classes)
 }
 
 /// Fails on a client of another master, which has the file of hosts but knows none of their keys.

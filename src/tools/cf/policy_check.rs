@@ -1,7 +1,7 @@
 //! Checks the policy of a master before it is pushed; otherwise every client would report the same errors.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use bstr::ByteSlice;
 
@@ -30,13 +30,23 @@ fn edited_tree(paths: &Paths) -> PathBuf {
     inputs.parent().map_or(inputs.clone(), PathBuf::from)
 }
 
-/// Fails if the site that the administrator edits has an error for one of these hosts or would lock this master out, and prints its
-/// findings. Does nothing on a machine that is not a master.
-pub fn check(paths: &Paths, hosts: &[&str], purpose: Purpose<'_>, has_json: bool) -> Result<Option<Site>, Fail> {
+/// Fails if a site has an error for one of these hosts or would lock this master out, and prints its findings. `source` is its directory
+/// and its name; by default it is the working tree. Does nothing on a machine that is not a master.
+pub fn check(
+    paths: &Paths,
+    source: Option<(&Path, &str)>,
+    hosts: &[&str],
+    purpose: Purpose<'_>,
+    has_json: bool,
+) -> Result<Option<Site>, Fail> {
     if !is_master(paths) {
         return Ok(None);
     }
-    let (inputs, tree) = (paths.edited_inputs(), edited_tree(paths));
+    let tree = source.map_or_else(|| edited_tree(paths), |(dir, _)| dir.into());
+    let (inputs, name) = (
+        tree.join("inputs"),
+        source.map_or(tree.as_path(), |(_, name)| Path::new(name)),
+    );
     // With only some hosts, what the others use would seem to be a mistake.
     let hosts = match purpose {
         Purpose::Check if Groups::read(&inputs).is_strict() => site::listed_hosts(&tree)?,
@@ -56,7 +66,7 @@ pub fn check(paths: &Paths, hosts: &[&str], purpose: Purpose<'_>, has_json: bool
         let more = problems.len() - MAX_FINDINGS;
         stderr_line(&format!(
             "and {more} more: 'cfrun --check {}' shows them all",
-            tree.display()
+            name.display()
         ));
     }
     if has_json && !problems.is_empty() {
@@ -67,23 +77,26 @@ pub fn check(paths: &Paths, hosts: &[&str], purpose: Purpose<'_>, has_json: bool
             object
         }))?;
     }
-    site::conclude(&problems, &tree, Exit::Policy)?;
+    site::conclude(&problems, name, Exit::Policy)?;
     // This runs the commands of functions, so it comes after the check of their names.
     let reader = PolicyReader::new(paths);
     let read = reader.policy(&inputs);
     let read = read.and_then(|programs| reader.server(&inputs).map(|server| (programs, server)));
     let (programs, server) = read.map_err(|errors| {
         site::print_errors(&errors);
-        Fail::new(Exit::Policy, format!("the policy in {} has errors", inputs.display()))
+        Fail::new(
+            Exit::Policy,
+            format!("the policy in {} has errors", name.join("inputs").display()),
+        )
     })?;
     lock_out::check(paths, &reader, &programs, server.as_ref())?;
     Ok(Some(site))
 }
 
-/// Warns of the hosts whose dsau is too old for the site.
-pub fn warn_of_old_hosts(paths: &Paths, hosts: &[(String, Lacks)]) {
+/// Warns of the hosts whose dsau is too old for the site in `tree`.
+pub fn warn_of_old_hosts(tree: &Path, hosts: &[(String, Lacks)]) {
     let mut names = Vec::from_iter(hosts.iter().map(|(name, _)| name.as_str()));
-    if Groups::read(&paths.edited_inputs()).is_strict() {
+    if Groups::read(&tree.join("inputs")).is_strict() {
         names.sort_unstable();
         names.dedup();
         stderr_line(&format!(
@@ -92,7 +105,7 @@ pub fn warn_of_old_hosts(paths: &Paths, hosts: &[(String, Lacks)]) {
         ));
         stderr_line("  hint: 'csync_wizard --install --no-run HOST...' upgrades it");
     }
-    warn_of_unsupported_values(paths, hosts);
+    warn_of_unsupported_values(tree, hosts);
 }
 
 /// The places of the rules that run only because the site is strict, each with its section and promiser.
@@ -103,9 +116,8 @@ pub fn rules_woken_by_strict(paths: &Paths) -> Result<Vec<String>, Fail> {
     Ok(site::read(&tree, hosts)?.rules_of_unnamed_sections())
 }
 
-fn warn_of_unsupported_values(paths: &Paths, hosts: &[(String, Lacks)]) {
-    let tree = edited_tree(paths);
-    let Ok(site) = site::listed_hosts(&tree).and_then(|listed| site::read(&tree, listed)) else {
+fn warn_of_unsupported_values(tree: &Path, hosts: &[(String, Lacks)]) {
+    let Ok(site) = site::listed_hosts(tree).and_then(|listed| site::read(tree, listed)) else {
         return;
     };
     let mut by_place = BTreeMap::<_, Vec<&str>>::new();
@@ -131,9 +143,9 @@ fn warn_of_unsupported_values(paths: &Paths, hosts: &[(String, Lacks)]) {
     }
 }
 
-/// The place of the first rule in the policy of this master that agents of earlier versions refuse.
-pub fn rule_for_new_agents(paths: &Paths) -> Option<String> {
-    let pos = PolicyReader::new(paths).rule_for_new_agents(&paths.edited_inputs())?;
+/// The place of the first rule in the policy of `tree` that agents of earlier versions refuse.
+pub fn rule_for_new_agents(paths: &Paths, tree: &Path) -> Option<String> {
+    let pos = PolicyReader::new(paths).rule_for_new_agents(&tree.join("inputs"))?;
     Some(format!(
         "{}:{}",
         pos.file.rsplit('/').next().unwrap_or_default(),
@@ -141,11 +153,9 @@ pub fn rule_for_new_agents(paths: &Paths) -> Option<String> {
     ))
 }
 
-/// Whether the policy of this machine sets a class with this name.
-pub fn sets_class(paths: &Paths, class: &str) -> bool {
-    let programs = PolicyReader::new(paths)
-        .policy(&paths.edited_inputs())
-        .unwrap_or_default();
+/// Whether the policy in `inputs` sets a class with this name.
+pub fn sets_class(paths: &Paths, inputs: &Path, class: &str) -> bool {
+    let programs = PolicyReader::new(paths).policy(inputs).unwrap_or_default();
     programs.iter().any(|program| {
         let explained = policy::explain(program, class.as_bytes().as_bstr());
         explained.about == About::Class && explained.mentions.iter().any(|mention| mention.relation == "defines")

@@ -174,7 +174,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         (None, None) if options.rename.len() == 2 => wizard.rename(&options.rename[0], &options.rename[1]),
         (None, None) if options.check => {
             let done = wizard.check(options.json).map_err(failed)?;
-            return match policy_check::check(&paths, &[], Purpose::Check, false) {
+            return match policy_check::check(&paths, None, &[], Purpose::Check, false) {
                 Ok(_) => Ok(done),
                 Err(fail) => {
                     fail.report(TOOL.name);

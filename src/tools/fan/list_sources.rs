@@ -1,7 +1,7 @@
 //! What host lists refer to: files, standard input and groups.
 
 use std::net::ToSocketAddrs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use dsau_base::diag::stderr_line;
 use dsau_base::hosts::{CfrunHosts, GroupName, GroupText, Groups, ListError, ListNote, ListSources, spelled_alike};
@@ -28,8 +28,8 @@ fn cluster_group(paths: &Paths, which: &str) -> Result<Vec<String>, ListError> {
 }
 
 /// The members of a group that the master's policy defines in `classes:`, among the hosts that it manages.
-fn policy_group(paths: &Paths, name: &str) -> Option<Result<Vec<String>, ListError>> {
-    let groups = dsau_master::groups::Groups::read(&paths.edited_inputs());
+fn policy_group(paths: &Paths, inputs: Option<&Path>, name: &str) -> Option<Result<Vec<String>, ListError>> {
+    let groups = dsau_master::groups::Groups::of_site(paths, inputs);
     groups.names().get(name)?;
     let clients = CfrunHosts::read(&paths.cfrun_hosts()).ok()?.hosts;
     let mut hosts: Vec<String> = clients.into_iter().map(|host| host.name).collect();
@@ -61,6 +61,8 @@ pub struct SystemSources {
     /// Remarks on words that remove hosts, see [`SystemSources::report_notes`].
     pub notes: Vec<ListNote>,
     pub names_as_written: bool,
+    /// The policy whose classes are groups, if it is not that of the site.
+    pub inputs: Option<PathBuf>,
 }
 
 impl SystemSources {
@@ -100,6 +102,7 @@ impl Default for SystemSources {
             skipped: 0,
             notes: Vec::new(),
             names_as_written: false,
+            inputs: None,
         }
     }
 }
@@ -127,7 +130,7 @@ impl ListSources for SystemSources {
         if group.source.is_some() || self.names_as_written || !self.names(group.within).is_ok_and(is_undefined) {
             return Err(error);
         }
-        let members = policy_group(&Paths::from_env(), group.name).ok_or(error)??;
+        let members = policy_group(&Paths::from_env(), self.inputs.as_deref(), group.name).ok_or(error)??;
         Ok(GroupText {
             text: members.join("\n").into_bytes(),
             place: format!("class {} of the policy", group.name),

@@ -3,18 +3,18 @@
 use super::*;
 
 impl Site {
-    fn push(&self, motd: &str, args: &[&str]) {
+    pub(super) fn push(&self, motd: &str, args: &[&str]) {
         self.write(MOTD, motd);
         self.cfrun(args).success();
     }
 
     /// Rolls back, and gives the message of the day of each client, then that of the working tree.
-    fn roll_back(&self, args: &[&str]) -> String {
+    pub(super) fn roll_back(&self, args: &[&str]) -> String {
         self.cfrun(&[args, &["--rollback"]].concat()).success();
         self.state()
     }
 
-    fn state(&self) -> String {
+    pub(super) fn state(&self) -> String {
         format!(
             "{} / {}",
             self.motds().join(" "),
@@ -23,7 +23,7 @@ impl Site {
     }
 
     /// Every file of the master's tree and records, except locks.
-    fn files(&self) -> String {
+    pub(super) fn files(&self) -> String {
         let list = "find \"$@\" -type f ! -name '*lock' -exec sha256sum {} + | sort";
         let mut command = std::process::Command::new("sh");
         command
@@ -252,4 +252,97 @@ fn working_tree_does_not_return_to_a_removed_host() {
     site.write("inputs/cfrun.hosts", &format!("127.0.0.3:{}\n", site.clients[1].port));
     site.push("two", &[]);
     assert_eq!(site.roll_back(&[]), "one one / one");
+}
+
+#[test]
+fn rolled_back_change_needs_consent() {
+    let site = Site::strict(1, "");
+    site.push("bad", &["--batch", "1"]);
+    assert_eq!(site.roll_back(&[]), "one / one");
+    site.write(MOTD, "bad");
+    site.write("master_files/all/other", "x");
+    for args in [&[][..], &["--batch", "1"], &["--revision", "2"]] {
+        site.cfrun(args)
+            .code(1)
+            .stderr(contains("revision 2, which was rolled back"));
+    }
+    assert_eq!(site.motds(), ["one"]);
+    site.cfrun(&["--allow-stopped"]).success();
+    assert_eq!(site.motds(), ["bad"]);
+}
+
+#[test]
+fn other_sites_get_warnings() {
+    let site = Site::staged(2);
+    site.push("bad", &[]);
+    site.roll_back(&["127.0.0.2"]);
+    site.cfrun(&[])
+        .success()
+        .stderr(contains("takes the change of revision 2 from 127.0.0.3"));
+    site.write(MOTD, "bad");
+    site.cfrun(&[])
+        .success()
+        .stderr(contains("warning: this push contains the change of revision 2"));
+    site.write("inputs/cfagent.conf", "bogus: ((");
+    site.cfrun(&[]).code(3);
+    site.cfrun(&["--rollback"])
+        .success()
+        .stderr(contains("the last push was refused"));
+    assert_eq!(site.state(), "one one / one");
+}
+
+#[test]
+fn interrupted_change_needs_consent() {
+    let site = Site::strict(2, "");
+    site.write(MOTD, "two");
+    let mut rollout = site.hold(0, &["--batch", "1"]);
+    rollout.kill().unwrap();
+    rollout.wait().unwrap();
+    site.release(0);
+    site.cfrun(&[])
+        .code(1)
+        .stderr(contains("whose rollout was interrupted"));
+    assert_eq!(site.motds(), ["one"; 2]);
+    site.cfrun(&["--batch", "1"]).success();
+    assert_eq!(site.motds(), ["two"; 2]);
+}
+
+#[test]
+fn rollback_of_one_host_leaves_the_others_their_change() {
+    let site = Site::strict(2, "");
+    site.push("fix", &[]);
+    assert_eq!(site.roll_back(&["127.0.0.2"]), "one fix / fix");
+    site.cfrun(&[]).code(1);
+    site.cfrun(&["127.0.0.3"]).success();
+    assert_eq!(site.state(), "one fix / fix");
+}
+
+#[test]
+fn repeating_completes_a_failed_rollback() {
+    let mut site = Site::strict(2, "");
+    for motd in ["two", "good", "bad"] {
+        site.push(motd, &[]);
+    }
+    site.clients[1].kill();
+    site.cfrun(&["--rollback", "--exit-status"]).code(1);
+    site.cfrun(&["--rollback"])
+        .success()
+        .stderr(contains("'--rollback 2' withdraws"));
+    site.clients[1].again();
+    assert_eq!(site.roll_back(&[]), "good good / good");
+    site.hook(0, "rm hook; exit 1");
+    assert_eq!(site.roll_back(&[]), "two two / two");
+    site.cfrun(&["--retry", "--exit-status"]).success();
+    assert_eq!(site.roll_back(&[]), "one one / one");
+}
+
+#[test]
+fn rollback_after_a_refusal_discards_the_edits() {
+    let site = Site::strict(1, "");
+    site.push("good", &[]);
+    site.write(MOTD, "draft");
+    site.write("inputs/cfagent.conf", "bogus: ((");
+    site.cfrun(&[]).code(3);
+    assert_eq!(site.roll_back(&[]), "good / good");
+    assert_eq!(site.roll_back(&[]), "one / one");
 }

@@ -2,28 +2,40 @@
 
 use std::io;
 
-use super::{Kind, Notice, Operator, Prepared, PushError, Request};
-use crate::pushes::Retention;
+use super::{Kind, Notice, Operator, Prepared, PushError, Request, Source};
+use crate::pushes::{Push, Retention};
 use crate::staging::{PrivateFiles, Review};
 
 impl Prepared<'_> {
-    pub(super) fn prepare_live(&mut self, request: &Request<'_>, operator: &mut dyn Operator) -> Result<(), PushError> {
+    pub(super) fn prepare_live(
+        &mut self,
+        source: &mut Source,
+        request: &Request<'_>,
+        operator: &mut dyn Operator,
+    ) -> Result<(), PushError> {
         let restores = match request.kind {
             Kind::Rollback(to) => self.restore_live(to, request, operator)?,
             Kind::Push | Kind::Rerun => 0,
         };
-        if !(request.is_dry && restores > 0 || operator.check_policy(self.former_values(None, request).as_ref())) {
+        let former = self.former_values(None, request);
+        if !(request.is_dry && restores > 0 || operator.check_policy(source.dir(), &source.name(), former.as_ref())) {
             return Err(PushError::Policy);
         }
         if !request.is_dry
-            && let Err(error) = self.record_live(restores, request, operator)
+            && let Err(error) = self.record_live(
+                Push {
+                    restores,
+                    ..self.entry(source, request, operator)
+                },
+                operator,
+            )
         {
             operator.tell(Notice::Unrecorded(&error));
         }
         Ok(())
     }
 
-    fn record_live(&mut self, restores: u64, request: &Request<'_>, operator: &mut dyn Operator) -> io::Result<()> {
+    fn record_live(&mut self, entry: Push, operator: &mut dyn Operator) -> io::Result<()> {
         let log = self.master.push_log()?;
         let (before, frozen) = (log.newest()?, log.freeze(Retention::History)?);
         drop(log);
@@ -35,6 +47,6 @@ impl Prepared<'_> {
         if !left.is_empty() {
             operator.tell(Notice::LeftOnClients(&left));
         }
-        self.record(restores, &frozen, request, operator).map(drop)
+        self.record(entry, &frozen).map(drop)
     }
 }

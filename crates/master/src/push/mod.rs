@@ -1,31 +1,36 @@
-//! One push from the working tree to the history: check, freeze, plan, call, record. The caller holds the [`PushLock`].
+//! One push from its source to the history: check, freeze, plan, call, record. The caller holds the [`PushLock`].
 //!
 //! | file | owns |
 //! |---|---|
+//! | `source` | the tree that is pushed: the working tree, a checkout or a revision |
 //! | `staged` | preparing a push with staging |
 //! | `live` | the same without staging, where hosts read the working tree |
 //! | `rollback` | restoring the working tree, and preparing a rollback |
 
 mod live;
 mod rollback;
+mod source;
 mod staged;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
+use std::path::Path;
 
 use bstr::BString;
 
 use crate::calls::Run;
-use crate::pushes::{Contents, DRAFT, Push, TreeState, git_commit};
+use crate::pushes::{Contents, DRAFT, Push, TreeState};
 use crate::rollout::{Batches, Event, Rollout, RolloutError, Stopped};
-use crate::staging::{Plan, Review, RollbackError, Staging, StagingError, StoppedChange};
+use crate::staging::{NewHosts, Plan, Review, RollbackError, Staging, StagingError, StoppedChange};
 use crate::{Master, PushLock};
 use dsau_policy::data::ValueNames;
 use dsau_transfer::fsx::Revision;
 
+pub use source::{Origin, Source, SourceError};
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// The hosts get the working tree.
+    /// The hosts get the tree of the source.
     Push,
     /// With staging: the hosts run the revisions that they have.
     Rerun,
@@ -53,8 +58,10 @@ pub struct Request<'a> {
 pub enum Doubt {
     #[error("this push deletes {deleted} of {total} golden files")]
     MassDeletion { deleted: usize, total: usize },
-    #[error("this push contains the change of revision {}, whose rollout was stopped", .0.revision)]
+    #[error("this push contains the change of {0}")]
     Stopped(StoppedChange),
+    #[error("the working tree may be older than revision {revision}, which was pushed from {from}")]
+    Stale { revision: u64, from: String },
     #[error("{} was private and will become readable by every user{}", .0[0], others(.0.len()))]
     Readable(Vec<BString>),
     #[error("this push switches StrictSite off")]
@@ -79,6 +86,17 @@ pub struct Move<'a> {
     pub to: u64,
 }
 
+/// Why a rollback leaves the working tree as it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TreeKept {
+    /// The hosts get their revisions from checkouts.
+    Checkouts,
+    /// On a strict site: it is a repository.
+    Git,
+    /// On a strict site: other hosts keep the withdrawn revision.
+    OtherHosts,
+}
+
 /// What the administrator should know.
 pub enum Notice<'a> {
     Review(&'a Review),
@@ -98,14 +116,25 @@ pub enum Notice<'a> {
     DraftSaved(u64),
     /// The working tree has the files of this push now, or would have after a real run.
     Restored(u64, &'a [BString]),
-    Pushing(u64),
+    TreeKept(TreeKept),
+    /// This rollback withdraws nothing new. With the push to which a further one would return.
+    Repeated(Option<u64>),
+    /// The last push was refused, so this rollback withdraws the one before.
+    AfterRefusal,
+    /// These hosts lose the change of this revision, which was rolled back only on others.
+    RollbackSpreads(u64, &'a [String]),
+    /// The checkout lacks the commit of this revision, which some of the hosts have.
+    LacksCommit(u64, &'a str),
+    NewHosts(&'a NewHosts),
+    /// With the title of its commit, if the source is not the working tree.
+    Pushing(u64, &'a str),
 }
 
 /// The administrator, as a push sees them.
 pub trait Operator {
-    /// Whether the policy in the working tree may be pushed. `former` has the values of the revisions that it replaces, unless the tree
-    /// is that of an earlier push.
-    fn check_policy(&mut self, former: Option<&ValueNames>) -> bool;
+    /// Whether the policy in `dir`, which messages call `name`, may be pushed. `former` has the values of the revisions that it
+    /// replaces, unless the tree is that of an earlier push.
+    fn check_policy(&mut self, dir: &Path, name: &str, former: Option<&ValueNames>) -> bool;
     /// Those of these golden files that a rule keeps from being readable by every user.
     fn stay_private(&mut self, paths: &[BString]) -> Vec<BString>;
     /// The golden files that only a rule keeps private, each with whether agents before 0.4.0 skip that rule. `None` if the site
@@ -127,6 +156,8 @@ pub enum PushError {
     #[error("cannot read the push history: {0}")]
     History(#[source] io::Error),
     #[error(transparent)]
+    Source(#[from] SourceError),
+    #[error(transparent)]
     Rollback(#[from] RollbackError),
     #[error(transparent)]
     Staging(#[from] StagingError),
@@ -143,6 +174,10 @@ pub struct Prepared<'a> {
     number: Option<u64>,
     /// In a dry run: the contents that were stored before.
     contents: Option<HashSet<String>>,
+    /// That of the pushed tree, or for a rollback that of the newest revision.
+    is_strict: bool,
+    /// If this rollback fails, the next one completes it.
+    is_repeatable: bool,
 }
 
 impl Drop for Prepared<'_> {
@@ -160,6 +195,7 @@ impl<'a> Prepared<'a> {
     pub fn new(
         (master, lock): (&'a Master, &'a PushLock),
         staging: Option<Staging<'a>>,
+        source: &mut Source,
         request: &Request<'_>,
         operator: &mut dyn Operator,
     ) -> Result<Self, PushError> {
@@ -170,15 +206,22 @@ impl<'a> Prepared<'a> {
             plan: None,
             number: None,
             contents: None,
+            is_strict: false,
+            is_repeatable: false,
         };
         let Some(mut staging) = staging else {
-            push.prepare_live(request, operator)?;
+            push.prepare_live(source, request, operator)?;
             return Ok(push);
         };
         if request.is_dry {
             push.contents = Some(master.push_log().map_err(PushError::History)?.contents());
         }
-        push.prepare_staged(&mut staging, request, operator)?;
+        let prepared = push.prepare_staged(&mut staging, source, request, operator);
+        if prepared.is_err() && request.kind == Kind::Push && !request.is_dry {
+            // The cause of the refusal, such as a full disk, is the error to report.
+            let _ = staging.set_refused(true);
+        }
+        prepared?;
         push.staging = Some(staging);
         Ok(push)
     }
@@ -208,7 +251,38 @@ impl<'a> Prepared<'a> {
         observe: &mut dyn FnMut(Event<'_>),
     ) -> Result<Option<Stopped>, RolloutError> {
         if let (Some(batches), Some(plan), Some(staging)) = (batches, &self.plan, &mut self.staging) {
-            return Rollout { run, plan, batches }.run(staging, observe);
+            let (is_strict, mut withheld) = (self.is_strict, HashSet::<usize>::new());
+            let ended = Rollout {
+                run,
+                plan,
+                batches,
+                is_strict,
+            }
+            .run(staging, &mut |event| {
+                if let Event::Unproved {
+                    hosts,
+                    is_withheld: true,
+                    ..
+                } = event
+                {
+                    withheld.extend(hosts);
+                }
+                observe(event);
+            })?;
+            if let Some(number) = self.number.filter(|_| !withheld.is_empty()) {
+                let hosts = run
+                    .hosts
+                    .iter()
+                    .enumerate()
+                    .filter(|(host, _)| !withheld.contains(host));
+                let moves = plan.moves(&Vec::from_iter(hosts.map(|(_, host)| host.name.as_str())));
+                let amended = self
+                    .master
+                    .push_log()
+                    .and_then(|log| log.amend(number, |push| push.moves = Some(moves)));
+                amended.map_err(StagingError::from)?;
+            }
+            return Ok(ended);
         }
         let revisions: Vec<_> = run.hosts.iter().map(|host| self.revision_of(&host.name)).collect();
         let is_pushed = self.number.is_some();
@@ -221,14 +295,21 @@ impl<'a> Prepared<'a> {
         Ok(None)
     }
 
+    /// Whether a repeated `--rollback` would complete this one if it fails, and not go further back.
+    pub fn is_repeatable(&self) -> bool {
+        self.is_repeatable
+    }
+
+    /// After `--retry` has reached all hosts that had failed.
+    pub fn end_rollback(&mut self) -> Result<(), StagingError> {
+        self.staging.as_mut().map_or(Ok(()), Staging::end_rollback)
+    }
+
     /// Records the outcome, and drops what the history no longer needs.
-    pub fn conclude(&mut self, outcome: &str, is_stopped: bool) -> Result<(), StagingError> {
+    pub fn conclude(&mut self, outcome: &str, is_stopped: bool, has_failures: bool) -> Result<(), StagingError> {
         let Some(number) = self.number else { return Ok(()) };
-        let ended = self
-            .staging
-            .as_mut()
-            .filter(|_| !is_stopped)
-            .map_or(Ok(()), Staging::end_rollback);
+        let is_unfinished = is_stopped || has_failures && self.is_repeatable;
+        let ended = if is_unfinished { Ok(()) } else { self.end_rollback() };
         let in_use = self.staging.as_ref().map(|staging| staging.targets().in_use());
         let log = self.master.push_log()?;
         log.conclude(number, outcome, is_stopped)?;
@@ -262,23 +343,22 @@ impl<'a> Prepared<'a> {
         Some(names)
     }
 
-    /// Adds this push of a frozen tree to the history; returns its revision.
-    fn record(
-        &mut self,
-        restores: u64,
-        frozen: &TreeState,
-        request: &Request<'_>,
-        operator: &mut dyn Operator,
-    ) -> io::Result<Revision> {
-        let commit = git_commit(self.master.tree()).inspect_err(|error| operator.tell(Notice::NoCommit(error)));
-        let entry = Push {
-            restores,
-            commit: commit.ok().flatten().unwrap_or_default(),
+    /// The entry of this push in the history.
+    fn entry(&self, source: &mut Source, request: &Request<'_>, operator: &mut dyn Operator) -> Push {
+        let mut entry = Push {
             // Until it has succeeded.
             stopped: request.is_rollout,
             partial: request.is_partial && crate::staging::is_enabled(self.master),
             ..self.lock.entry()
         };
+        if let Err(error) = source.describe(&mut entry) {
+            operator.tell(Notice::NoCommit(&error));
+        }
+        entry
+    }
+
+    /// Adds this push of a frozen tree to the history; returns its revision.
+    fn record(&mut self, entry: Push, frozen: &TreeState) -> io::Result<Revision> {
         let log = self.master.push_log()?;
         let number = log.record(entry, frozen)?;
         self.number = Some(number);

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use super::{Move, Notice, Operator, Prepared, PushError, Request};
-use crate::pushes::{DRAFT, Push, Retention, TreeState};
+use super::{Move, Notice, Operator, Prepared, PushError, Request, Source, TreeKept};
+use crate::pushes::{AMENDED, DRAFT, Push, Retention, TreeState, git_repository};
 use crate::staging::{Rollback, RollbackError, Staging, StagingError};
 
 impl Prepared<'_> {
@@ -16,16 +16,32 @@ impl Prepared<'_> {
         request: &Request<'_>,
         operator: &mut dyn Operator,
     ) -> Result<(), PushError> {
+        self.is_strict = staging.is_strict();
+        let (follows_refusal, is_repeated) = (
+            to.is_none() && staging.was_refused(),
+            to.is_none() && staging.has_unfinished_rollback(),
+        );
+        let rollback = match to {
+            Some(to) => staging.plan_return(request.named(), to, request.is_dry)?,
+            None => staging.plan_rollback(request.named(), request.is_dry)?,
+        };
+        let kept = self
+            .keeps_working_tree(staging, &rollback, request)
+            .map_err(PushError::History)?;
+        let further = rollback.further(request.hosts);
         let Rollback {
             plan,
             restores,
             tree,
             is_new,
             is_beyond_stack,
-        } = match to {
-            Some(to) => staging.plan_return(request.named(), to, request.is_dry)?,
-            None => staging.plan_rollback(request.named(), request.is_dry)?,
-        };
+        } = rollback;
+        if follows_refusal && !self.is_strict {
+            operator.tell(Notice::AfterRefusal);
+        } else if follows_refusal && kept.is_some() {
+            staging.set_refused(request.is_dry)?;
+            return Err(RollbackError::AfterRefusal(further).into());
+        }
         let mut moves = BTreeMap::<(u64, u64), Vec<&str>>::new();
         for host in request.hosts {
             let (from, to) = (plan.revision_before(host).number, plan.revision_of(host).number);
@@ -36,25 +52,63 @@ impl Prepared<'_> {
             .into_iter()
             .map(|((from, to), hosts)| Move { hosts, from, to })
             .collect();
-        operator.tell(Notice::RollingBack(&moves));
+        self.is_repeatable = self.is_strict && (is_repeated || !moves.is_empty());
+        if moves.is_empty() && (is_repeated || kept.is_some()) {
+            operator.tell(Notice::Repeated(further));
+        } else {
+            operator.tell(Notice::RollingBack(&moves));
+        }
         if is_beyond_stack {
             operator.tell(Notice::BeyondJournals(restores));
         }
         if is_new {
-            request.check_stopped(staging, &tree, operator)?;
+            request.check_stopped(staging, &tree, self.is_strict, operator)?;
         }
-        self.restore(restores, &tree, request, operator)?;
+        match kept {
+            Some(why) => operator.tell(Notice::TreeKept(why)),
+            None => self.restore(restores, &tree, request, operator)?,
+        }
         if !request.is_dry {
-            // What hosts have had needs no second check. A tree that is new to some may be a draft.
-            let frozen = if is_new {
-                self.freeze(staging, request, operator)?
-            } else {
-                staging.freeze()?
+            let mut source = match kept {
+                Some(_) if is_new => Source::of_tree(self.master, restores, tree.clone())?,
+                Some(_) => Source::described(self.master, restores).map_err(PushError::History)?,
+                None => Source::working_tree(self.master),
             };
-            self.record(restores, &frozen, request, operator)
-                .map_err(StagingError::from)?;
+            // What hosts have had needs no second check. A tree that is new to some may be a draft.
+            let frozen = match kept {
+                _ if is_new => self.freeze(staging, &mut source, request, operator)?,
+                Some(_) => tree,
+                None => staging.freeze()?,
+            };
+            let entry = Push {
+                restores,
+                moves: Some(plan.moves(request.hosts)),
+                ..self.entry(&mut source, request, operator)
+            };
+            self.record(entry, &frozen).map_err(StagingError::from)?;
         }
         Ok(self.start(staging, plan, request)?)
+    }
+
+    /// The working tree is restored so that the next push does not bring the change back. That is wrong if the next push does not come
+    /// from it, or if others own its content.
+    fn keeps_working_tree(
+        &self,
+        staging: &Staging<'_>,
+        rollback: &Rollback,
+        request: &Request<'_>,
+    ) -> io::Result<Option<TreeKept>> {
+        let pushes = self.master.push_log()?.pushes()?;
+        let last = pushes.iter().rfind(|push| !push.outcome.starts_with(AMENDED));
+        let restored = pushes.iter().find(|push| push.number == rollback.restores);
+        let has_checkouts = last.into_iter().chain(restored).any(|push| !push.from.is_empty())
+            || !staging.targets().of_checkouts(request.hosts).is_empty();
+        Ok(match self.is_strict {
+            _ if has_checkouts => Some(TreeKept::Checkouts),
+            true if git_repository(self.master.tree()).is_some() => Some(TreeKept::Git),
+            true if rollback.is_partial() => Some(TreeKept::OtherHosts),
+            _ => None,
+        })
     }
 
     /// Without staging; returns the number of the push that is restored.

@@ -1,8 +1,9 @@
-//! A push with staging: the working tree becomes the revision of its hosts.
+//! A push with staging: the tree of its source becomes the revision of its hosts.
 
-use super::{Doubt, Kind, Notice, Operator, Prepared, PushError, Request};
-use crate::pushes::{MEMBERS, TreeState};
-use crate::staging::{Plan, PrivateFiles, Staging, StagingError};
+use super::{Doubt, Kind, Notice, Operator, Origin, Prepared, PushError, Request, Source};
+use crate::pushes::{HostMove, MEMBERS, Push, Retention, TreeState};
+use crate::staging::{Plan, PrivateFiles, Staging, StagingError, StopCause};
+use dsau_base::text::same_host;
 use dsau_transfer::fsx::Revision;
 
 impl Request<'_> {
@@ -11,17 +12,63 @@ impl Request<'_> {
         Some(self.hosts).filter(|_| !self.is_for_all)
     }
 
-    /// Only a rollout may try the change of a stopped one without a question.
+    /// A rollout may try the change of an earlier one again. One that was rolled back has usually passed its rollout, so only a
+    /// rollback to it brings it back without a question.
     pub(super) fn check_stopped(
         &self,
         staging: &Staging<'_>,
         tree: &TreeState,
+        is_strict: bool,
         operator: &mut dyn Operator,
     ) -> Result<(), PushError> {
-        match staging.stopped_change(tree, self.hosts)?.filter(|_| !self.is_rollout) {
-            Some(stopped) if stopped.is_whole => self.settle(Doubt::Stopped(stopped), operator)?,
-            Some(part) => operator.tell(Notice::Doubt(&Doubt::Stopped(part))),
+        let mut causes = Vec::from_iter((self.kind == Kind::Push).then_some(StopCause::Rollback));
+        if !self.is_rollout {
+            causes.extend([StopCause::Failure, StopCause::Interruption]);
+        }
+        match staging.stopped_change(tree, self.hosts, &causes)? {
+            Some(found) if found.is_whole && (is_strict || found.cause == StopCause::Failure) => {
+                self.settle(Doubt::Stopped(found), operator)?
+            }
+            Some(found) => operator.tell(Notice::Doubt(&Doubt::Stopped(found))),
             None => {}
+        }
+        Ok(())
+    }
+
+    /// Compares the source with the revisions that hosts have got from checkouts.
+    fn check_age(
+        &self,
+        staging: &Staging<'_>,
+        source: &Source,
+        tree: &TreeState,
+        operator: &mut dyn Operator,
+    ) -> Result<(), PushError> {
+        let targets = staging.targets();
+        for revision in targets.of_checkouts(self.hosts).into_iter().rev() {
+            let log = staging.master().push_log().map_err(PushError::History)?;
+            let (Push { from, commit, .. }, deployed) = (
+                log.first_with(revision).map_err(PushError::History)?,
+                log.tree_or_empty(revision),
+            );
+            drop(log);
+            if deployed.has_files_of(tree) {
+                continue;
+            }
+            let is_replaced = || {
+                self.hosts
+                    .iter()
+                    .any(|host| targets.revision_of(host).number == revision)
+            };
+            match (source.origin(), source.contains(&commit)) {
+                (Origin::WorkingTree, None | Some(false)) => {
+                    let from = if from.is_empty() { "a checkout".into() } else { from };
+                    return self.settle(Doubt::Stale { revision, from }, operator);
+                }
+                (_, Some(false)) if is_replaced() && !commit.is_empty() => {
+                    operator.tell(Notice::LacksCommit(revision, &commit))
+                }
+                _ => {}
+            }
         }
         Ok(())
     }
@@ -41,16 +88,24 @@ impl Prepared<'_> {
     pub(super) fn prepare_staged(
         &mut self,
         staging: &mut Staging<'_>,
+        source: &mut Source,
         request: &Request<'_>,
         operator: &mut dyn Operator,
     ) -> Result<(), PushError> {
         // The members of groups need the current address of every host.
         let newest = self.master.push_log().and_then(|log| log.newest());
         let has_members = request.kind == Kind::Push && newest.is_ok_and(|tree| tree.get(MEMBERS.as_bytes()).is_some());
-        staging.register(
-            request.managed,
-            if has_members { request.managed } else { request.hosts },
-        )?;
+        let called = if has_members { request.managed } else { request.hosts };
+        for new in staging.register(request.managed, called, request.is_dry)? {
+            if request.kind != Kind::Push
+                || new
+                    .names
+                    .iter()
+                    .any(|name| !request.hosts.iter().any(|host| same_host(host, name)))
+            {
+                operator.tell(Notice::NewHosts(&new));
+            }
+        }
         if request.kind == Kind::Rerun || request.hosts.is_empty() {
             // With a full disk, hosts can still run the revisions that they have.
             if !request.is_dry
@@ -63,44 +118,83 @@ impl Prepared<'_> {
         if let Kind::Rollback(to) = request.kind {
             return self.prepare_rollback(staging, to, request, operator);
         }
-        let frozen = self.freeze(staging, request, operator)?;
-        request.check_stopped(staging, &frozen, operator)?;
+        let frozen = self.freeze(staging, source, request, operator)?;
+        self.is_strict = staging.outline(&frozen).is_strict();
+        request.check_age(staging, source, &frozen, operator)?;
+        request.check_stopped(staging, &frozen, self.is_strict, operator)?;
+        if let Some((revision, hosts)) = staging
+            .spread_rollback(&frozen, request.hosts)?
+            .filter(|_| !self.is_strict)
+        {
+            operator.tell(Notice::RollbackSpreads(revision, &hosts));
+        }
+        let mut commit = String::new();
         let revision = if request.is_dry {
-            self.candidate(&frozen).map_err(PushError::History)?
+            self.candidate(source, &frozen).map_err(PushError::History)?
         } else {
-            self.record(0, &frozen, request, operator).map_err(StagingError::from)?
+            let before = request
+                .hosts
+                .iter()
+                .map(|host| (*host, staging.targets().revision_of(host).number, 0));
+            let entry = Push {
+                moves: Some(HostMove::of(before)),
+                ..self.entry(source, request, operator)
+            };
+            if *source.origin() != Origin::WorkingTree {
+                commit.clone_from(&entry.commit);
+            }
+            self.record(entry, &frozen).map_err(StagingError::from)?
         };
-        let mut plan = staging.plan_push((&revision, &frozen), self.number.unwrap_or(u64::MAX), request.named())?;
+        let number = self.number.unwrap_or(u64::MAX);
+        let mut plan = staging.plan_push((&revision, &frozen), number, request.named())?;
+        if source.is_from_checkout() {
+            plan.set_checkout(number);
+        }
         if !request.is_partial {
             staging.forgive(&mut plan, &frozen)?;
         }
         plan.candidate = Some(frozen).filter(|_| revision.number == 0);
         self.start(staging, plan, request)?;
         if !request.is_dry {
-            operator.tell(Notice::Pushing(revision.number));
+            operator.tell(Notice::Pushing(revision.number, &commit));
         }
         Ok(())
     }
 
-    /// Checks the working tree, and stores it.
+    /// Checks the tree of the source, and stores it.
     pub(super) fn freeze(
         &self,
         staging: &mut Staging<'_>,
+        source: &mut Source,
         request: &Request<'_>,
         operator: &mut dyn Operator,
     ) -> Result<TreeState, PushError> {
-        let read = |dir| TreeState::read(&self.master.tree().join(dir), &TreeState::default()).unwrap_or_default();
-        let checked = ["inputs", "values"].map(|dir| (dir, read(dir)));
-        if !operator.check_policy(self.former_values(Some(staging), request).as_ref()) {
+        let log = || self.master.push_log();
+        let stored = log()
+            .and_then(|log| source.store(&log))
+            .map_err(|error| source.failure(error))?;
+        let read = |dir| TreeState::read(&source.dir().join(dir), &TreeState::default()).unwrap_or_default();
+        // The working tree is checked in place, where somebody may be editing it.
+        let checked = stored
+            .is_none()
+            .then(|| ["inputs", "values"].map(|dir| (dir, read(dir))));
+        if !operator.check_policy(
+            source.dir(),
+            &source.name(),
+            self.former_values(Some(staging), request).as_ref(),
+        ) {
             return Err(PushError::Policy);
         }
-        let frozen = staging.freeze_new()?;
+        let frozen = stored.map_or_else(|| log()?.freeze(Retention::Revision), Ok);
+        let mut frozen = frozen.map_err(StagingError::Freeze)?;
         if checked
             .iter()
+            .flatten()
             .any(|(dir, checked)| !checked.changes(&frozen.below(dir)).is_empty())
         {
             return Err(PushError::PolicyChanged);
         }
+        staging.complete(&mut frozen, matches!(source.origin(), Origin::Revision(_)))?;
         let mut review = staging.review(&frozen, request.hosts)?;
         if !review.refusals.is_empty() {
             return Err(StagingError::Privacy(review.refusals.swap_remove(0)).into());
@@ -129,9 +223,18 @@ impl Prepared<'_> {
         Ok(frozen)
     }
 
-    /// The revision that a preview reads: that of the last push if nothing has changed since, else one with the number 0.
-    fn candidate(&self, frozen: &TreeState) -> std::io::Result<Revision> {
+    /// The revision that a preview reads: the named one or that of the last push if it has this tree, else one with the number 0.
+    fn candidate(&self, source: &Source, frozen: &TreeState) -> std::io::Result<Revision> {
         let log = self.master.push_log()?;
+        if let Origin::Revision(number) = *source.origin()
+            && log.tree_or_empty(number).changes(frozen).is_empty()
+        {
+            return Ok(Revision {
+                number,
+                id: frozen.id(),
+                ..Revision::default()
+            });
+        }
         match log.pushes()?.last() {
             Some(last) if log.newest()?.changes(frozen).is_empty() => log.revision(last.number, frozen),
             _ => Ok(Revision {

@@ -1,4 +1,4 @@
-//! The commit of a working tree that is under git, for the history.
+//! What git says about the working tree or a checkout. Nothing is written there.
 
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -10,74 +10,142 @@ use nix::unistd::{User, geteuid};
 
 use dsau_base::sys::process::{self, Argv, Command};
 
+/// Characters of a line of git, and of the hash and subject of a commit.
+const MAX_LINE: usize = 300;
+const MAX_TITLE: usize = 100;
+
 /// The directory of the tree that is a repository.
 pub fn git_repository(tree: &Path) -> Option<PathBuf> {
     let places = [tree.to_path_buf(), tree.join("inputs"), tree.join("master_files")];
     places.into_iter().find(|place| place.join(".git").exists())
 }
 
-/// The last commit of a tree, as `a1b2c3d Subject`; `a1b2c3d-dirty` with changes since. `None` without a repository or a commit.
-pub fn git_commit(tree: &Path) -> io::Result<Option<String>> {
-    let Some(place) = git_repository(tree) else {
-        return Ok(None);
-    };
-    let log = [
-        "log",
-        "-1",
-        "--no-show-signature",
-        "--format=%h %s",
-        "--ignore-missing",
-        "HEAD",
-        "--",
-    ];
-    let Some(commit) = git(&place, &log)? else {
-        return Ok(None);
-    };
-    let is_dirty = git(&place, &["status", "--porcelain", "--", "."])?.is_some();
-    Ok(Some(match commit.split_once(' ') {
-        Some((hash, subject)) if is_dirty => format!("{hash}-dirty {subject}"),
-        _ => commit,
-    }))
+/// The last commit of a directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Commit {
+    /// `a1b2c3d Subject`; `a1b2c3d-dirty Subject` with changes since.
+    pub title: String,
+    pub author: String,
 }
 
-/// The first line of git's output. Git runs as the owner of the repository, whose configuration can name programs, and does not refresh
-/// the index.
-fn git(place: &Path, query: &[&str]) -> io::Result<Option<String>> {
-    let words = ["git", "--no-optional-locks", "-c", "core.fsmonitor=false", "-C"].map(BString::from);
-    let path = BString::from(place.as_os_str().as_encoded_bytes());
-    // A hook has GIT_DIR and the like, which would select its repository instead.
-    let names = std::env::vars_os().map(|(name, _)| BString::from(name.into_encoded_bytes()));
-    let unset = names
-        .filter(|name| name.starts_with(b"GIT_"))
-        .flat_map(|name| ["-u".into(), name]);
-    let words = std::iter::once("env".into())
-        .chain(unset)
-        .chain(words)
-        .chain([path])
-        .chain(query.iter().map(|word| BString::from(*word)));
-    let mut command = Command::new(Argv::Direct(words.collect()));
-    command.search_path = true;
-    command.timeout = Some(Duration::from_secs(10));
-    let owner = place.join(".git").metadata()?;
-    if geteuid().is_root() && owner.uid() != 0 {
-        (command.uid, command.gid) = (Some(owner.uid()), Some(owner.gid()));
-        let home = User::from_uid(owner.uid().into())?.map_or("/".into(), |user| user.dir);
-        command.env = vec![
-            ("XDG_CONFIG_HOME".into(), home.join(".config").into()),
-            ("HOME".into(), home.into()),
-        ];
+/// A directory that git tracks.
+#[derive(Clone, Debug)]
+pub(crate) struct Repository {
+    dir: PathBuf,
+    /// The `.git` of that directory, or of one above it.
+    marker: PathBuf,
+}
+
+impl Repository {
+    pub fn of_working_tree(tree: &Path) -> Option<Repository> {
+        let dir = git_repository(tree)?;
+        Some(Repository {
+            marker: dir.join(".git"),
+            dir,
+        })
     }
-    let mut first = None;
-    let outcome = process::run(&command, &mut |line| {
-        if !line.starts_with(b"warning: ") {
-            first.get_or_insert_with(|| line.to_str_lossy().chars().take(100).collect::<String>());
+
+    /// The site of a checkout may be a subdirectory of its repository.
+    pub fn of_checkout(dir: &Path) -> Option<Repository> {
+        let above = || {
+            let marker = dir
+                .ancestors()
+                .map(|dir| dir.join(".git"))
+                .find(|marker| marker.exists())?;
+            Some(Repository {
+                dir: dir.into(),
+                marker,
+            })
+        };
+        Repository::of_working_tree(dir).or_else(above)
+    }
+
+    /// `None` without a commit.
+    pub fn commit(&self) -> io::Result<Option<Commit>> {
+        let format = "--format=%an%x09%h %s";
+        let log = self.git(&[
+            "log",
+            "-1",
+            "--no-show-signature",
+            format,
+            "--ignore-missing",
+            "HEAD",
+            "--",
+        ])?;
+        let Some((author, title)) = log.as_ref().and_then(|line| line.split_once('\t')) else {
+            return Ok(None);
+        };
+        let is_dirty = self
+            .git(&["status", "--porcelain", "--untracked-files=normal", "--", "."])?
+            .is_some();
+        let title: String = title.chars().take(MAX_TITLE).collect();
+        Ok(Some(Commit {
+            title: if is_dirty {
+                title.replacen(' ', "-dirty ", 1)
+            } else {
+                title
+            },
+            author: author.into(),
+        }))
+    }
+
+    /// Whether the commit with this title is an ancestor of the last one. False for a dirty commit, and if git cannot tell.
+    pub fn contains(&self, title: &str) -> bool {
+        let hash = title.split(' ').next().unwrap_or_default();
+        let is_hash = !hash.is_empty() && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
+        is_hash && self.git(&["merge-base", "--is-ancestor", hash, "HEAD"]).is_ok()
+    }
+
+    /// The permissions that the umask leaves to a file that git creates.
+    pub fn file_mode(&self) -> io::Result<u32> {
+        // In a linked worktree `.git` is a file.
+        let created = if self.marker.is_dir() {
+            self.marker.join("HEAD")
+        } else {
+            self.marker.clone()
+        };
+        Ok(created.metadata()?.mode() & 0o666)
+    }
+
+    /// The first line of git's output. Git runs as the owner of the repository, whose configuration can name programs, and does not refresh
+    /// the index.
+    fn git(&self, query: &[&str]) -> io::Result<Option<String>> {
+        let words = ["git", "--no-optional-locks", "-c", "core.fsmonitor=false", "-C"].map(BString::from);
+        let path = BString::from(self.dir.as_os_str().as_encoded_bytes());
+        // A hook has GIT_DIR and the like, which would select its repository instead.
+        let names = std::env::vars_os().map(|(name, _)| BString::from(name.into_encoded_bytes()));
+        let unset = names
+            .filter(|name| name.starts_with(b"GIT_"))
+            .flat_map(|name| ["-u".into(), name]);
+        let words = std::iter::once("env".into())
+            .chain(unset)
+            .chain(words)
+            .chain([path])
+            .chain(query.iter().map(|word| BString::from(*word)));
+        let mut command = Command::new(Argv::Direct(words.collect()));
+        command.search_path = true;
+        command.timeout = Some(Duration::from_secs(10));
+        let owner = self.marker.metadata()?;
+        if geteuid().is_root() && owner.uid() != 0 {
+            (command.uid, command.gid) = (Some(owner.uid()), Some(owner.gid()));
+            let home = User::from_uid(owner.uid().into())?.map_or("/".into(), |user| user.dir);
+            command.env = vec![
+                ("XDG_CONFIG_HOME".into(), home.join(".config").into()),
+                ("HOME".into(), home.into()),
+            ];
         }
-    })?;
-    match outcome.status {
-        0 => Ok(first),
-        status => Err(io::Error::other(
-            first.unwrap_or(format!("git exited with status {status}")),
-        )),
+        let mut first = None;
+        let outcome = process::run(&command, &mut |line| {
+            if !line.starts_with(b"warning: ") {
+                first.get_or_insert_with(|| line.to_str_lossy().chars().take(MAX_LINE).collect::<String>());
+            }
+        })?;
+        match outcome.status {
+            0 => Ok(first),
+            status => Err(io::Error::other(
+                first.unwrap_or(format!("git exited with status {status}")),
+            )),
+        }
     }
 }
 
@@ -101,16 +169,18 @@ mod tests {
             assert!(status.unwrap().success());
         };
         sh("git init -q; echo a >motd; git add motd");
-        assert_eq!(git_commit(top.path()).unwrap(), None);
+        let repository = Repository::of_checkout(top.path()).unwrap();
+        assert_eq!(repository.commit().unwrap(), None);
         sh(
             "git -c user.name=a -c user.email=a@example.com commit -qm First; touch -d yesterday motd; chown -R 65534:65534 .",
         );
         let index = || fs::read(top.path().join(".git/index")).unwrap();
         let before = index();
-        let commit = git_commit(top.path()).unwrap().unwrap();
+        let commit = repository.commit().unwrap().unwrap().title;
+        assert!(repository.contains(&commit) && !repository.contains("0123abc Other"));
         assert!(commit.ends_with(" First") && !commit.contains("dirty"), "{commit}");
         assert_eq!(index(), before);
         sh("echo junk >.git/HEAD");
-        assert!(git_commit(top.path()).is_err());
+        assert!(repository.commit().is_err());
     }
 }

@@ -1,6 +1,6 @@
 //! The list of pushes, with the tree of each.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,8 +11,9 @@ use serde::{Deserialize, Serialize};
 use super::content::{Contents, Retention};
 use super::diff::diff;
 use super::restore::{keep_site, restore};
-use super::tree::{MASTER_ONLY, MEMBERS, TreeState};
+use super::tree::{Change, MASTER_ONLY, MEMBERS, TreeState};
 use crate::groups::outline_in;
+use dsau_base::hosts::{self, Host};
 use dsau_base::sys::lock;
 use dsau_transfer::fsx::{Dir, Revision};
 use dsau_transfer::state::{Store, key_of};
@@ -28,6 +29,8 @@ const MAX_PUSHES: usize = 500;
 const MAX_BYTES: u64 = 1 << 30;
 /// Changed paths that an entry names.
 const MAX_PATHS: usize = 50;
+/// Bytes of the names of the hosts of one move.
+const MAX_HOST_LIST: usize = 4000;
 /// Pushes beyond [`MAX_PUSHES`] that are dropped together.
 const PRUNE_STEP: usize = 20;
 /// The newest pushes, which stay even if they changed nothing.
@@ -35,6 +38,7 @@ const KEPT_IDLE: usize = 50;
 
 pub(super) const LOG: &str = "log";
 const TREE: &str = "tree.";
+const NOT_KEPT: &str = "its files are no longer kept";
 
 pub(crate) fn file_of(number: u64) -> String {
     format!("{TREE}{number}")
@@ -54,9 +58,18 @@ pub struct Push {
     pub user: String,
     /// The commit of the tree, if it is under git.
     pub commit: String,
+    /// The author of that commit.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub author: String,
+    /// The checkout that the tree came from; empty for the working tree.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub from: String,
+    /// With staging: the hosts that got another revision. `None` without staging, and in the entries of version 0.4.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub moves: Option<Vec<HostMove>>,
     /// The tree is that of this earlier push; 0: it is not a rollback.
     pub restores: u64,
-    /// What differs from the push before: letter and path. The paths are escaped.
+    /// What the moves changed, or without them what differs from the push before: letter and path. The paths are escaped.
     pub changes: Vec<(char, String)>,
     /// Changes beyond those.
     pub left_out: usize,
@@ -66,6 +79,34 @@ pub struct Push {
     pub stopped: bool,
     /// With staging: only some hosts got it.
     pub partial: bool,
+}
+
+/// Hosts that went from one revision to another.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostMove {
+    /// A host list, cut off after [`MAX_HOST_LIST`] bytes.
+    pub hosts: String,
+    pub from: u64,
+    /// For [`PushLog::record`], 0 stands for the revision that is being recorded.
+    pub to: u64,
+}
+
+impl HostMove {
+    /// Groups hosts by their revisions before and after. Those that keep theirs are left out.
+    pub(crate) fn of<'a>(hosts: impl IntoIterator<Item = (&'a str, u64, u64)>) -> Vec<HostMove> {
+        let mut groups = BTreeMap::<_, Vec<Host>>::new();
+        for (name, from, to) in hosts.into_iter().filter(|(_, from, to)| from != to) {
+            groups.entry((from, to)).or_default().extend(Host::named(name).ok());
+        }
+        let of_group = |((from, to), hosts): (_, Vec<Host>)| {
+            let mut hosts = hosts::fold(&hosts);
+            if hosts.len() > MAX_HOST_LIST {
+                hosts = hosts.chars().take(MAX_HOST_LIST).chain(['…']).collect();
+            }
+            HostMove { hosts, from, to }
+        };
+        groups.into_iter().map(of_group).collect()
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,13 +148,26 @@ impl PushLog {
         Store::peek(&self.store.dir().join(file_of(number)))
     }
 
+    /// For comparisons that a lost tree must not prevent.
+    pub(crate) fn tree_or_empty(&self, number: u64) -> TreeState {
+        self.tree(number).ok().flatten().unwrap_or_default()
+    }
+
     /// The tree of a push.
     pub fn tree_at(&self, number: u64) -> io::Result<TreeState> {
         let pushes = self.pushes()?;
         let push = pushes.iter().find(|push| push.number == number);
-        let push = push.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "no such push"))?;
-        let gone = || io::Error::new(io::ErrorKind::NotFound, "its files are no longer kept");
-        self.tree(push.tree)?.ok_or_else(gone)
+        let push = push.ok_or_else(|| not_found("no such push"))?;
+        self.tree(push.tree)?.ok_or_else(|| not_found(NOT_KEPT))
+    }
+
+    /// The entry that has given a revision its number; an empty one if it was dropped.
+    pub(crate) fn first_with(&self, revision: u64) -> io::Result<Push> {
+        Ok(self
+            .pushes()?
+            .into_iter()
+            .find(|push| push.tree == revision)
+            .unwrap_or_default())
     }
 
     /// The tree of the last push; empty if there is none.
@@ -141,28 +195,42 @@ impl PushLog {
         TreeState::freeze(&self.tree, &self.newest()?, &self.contents, retention)
     }
 
-    /// Appends a push of a frozen tree. Its numbers and changes are filled in; returns its number.
+    /// Appends a push of a frozen tree. Its numbers and changes are filled in; returns its number. If `push` names a revision that has
+    /// this tree, it keeps that one.
     pub fn record(&self, mut push: Push, frozen: &TreeState) -> io::Result<u64> {
         let pushes = self.pushes()?;
         let last = pushes.last().map_or(0, |push| push.tree);
-        let before = self.tree(last).ok().flatten();
-        let changes = before.as_ref().unwrap_or(&TreeState::default()).changes(frozen);
+        let restored = pushes.iter().find(|other| other.number == push.restores);
+        let restored = restored.map_or(push.restores, |restored| restored.tree);
         // The trees count too: a revision that is in use must keep its number even if the list is lost.
         let numbers = pushes.iter().map(|push| push.number).chain(self.trees()?);
         let number = numbers.max().unwrap_or_default() + 1;
-        push.number = number;
-        push.tree = if before.is_some() && changes.is_empty() {
-            last
-        } else {
-            let restored = pushes.iter().find(|other| other.number == push.restores);
-            let restored = restored.map_or(push.restores, |restored| restored.tree);
-            let tree = self.tree(restored).ok().flatten();
-            if tree.is_some_and(|tree| tree.changes(frozen).is_empty()) {
-                restored
-            } else {
-                number
-            }
+        let mut differences = BTreeMap::new();
+        let mut changes_since = |tree: u64| -> (bool, Vec<(BString, Change)>) {
+            let compare = || {
+                let before = self.tree(tree).ok().flatten();
+                (before.is_some(), before.unwrap_or_default().changes(frozen))
+            };
+            differences.entry(tree).or_insert_with(compare).clone()
         };
+        let is_equal = |tree: &u64| *tree > 0 && changes_since(*tree) == (true, Vec::new());
+        push.number = number;
+        push.tree = [push.tree, last, restored].into_iter().find(is_equal).unwrap_or(number);
+        let mut changes = BTreeMap::new();
+        if let Some(moves) = &mut push.moves {
+            moves.retain_mut(|step| {
+                let paths = match step.to {
+                    0 => changes_since(step.from).1,
+                    to => self.tree_or_empty(step.from).changes(&self.tree_or_empty(to)),
+                };
+                step.to = if step.to == 0 { push.tree } else { step.to };
+                let has_changes = !paths.is_empty();
+                changes.extend(paths);
+                has_changes
+            });
+        } else {
+            changes.extend(changes_since(last).1);
+        }
         push.left_out = changes.len().saturating_sub(MAX_PATHS);
         let named = changes.into_iter().take(MAX_PATHS);
         push.changes = named.map(|(path, change)| (change.letter(), key_of(&path))).collect();
@@ -186,13 +254,17 @@ impl PushLog {
 
     /// Records the result of a push. `stopped`: it was a rollout that failed and was taken back.
     pub fn conclude(&self, number: u64, outcome: &str, stopped: bool) -> io::Result<()> {
-        let change = |log: &mut Pushes| {
-            if let Some(push) = log.pushes.iter_mut().find(|push| push.number == number) {
-                outcome.clone_into(&mut push.outcome);
-                push.stopped = stopped;
-            }
+        self.amend(number, |push| (push.outcome, push.stopped) = (outcome.into(), stopped))
+    }
+
+    pub(crate) fn amend(&self, number: u64, change: impl FnOnce(&mut Push)) -> io::Result<()> {
+        let update = |log: &mut Pushes| {
+            log.pushes
+                .iter_mut()
+                .find(|push| push.number == number)
+                .map_or((), change)
         };
-        self.store.update(LOG, change).map(drop)
+        self.store.update(LOG, update).map(drop)
     }
 
     /// The numbers of the trees that are kept.
@@ -333,14 +405,38 @@ impl PushLog {
         self.contents.keep_only(before);
     }
 
-    /// The differences that a push made, as unified diffs. Private files are only named, unless `show_private` is set.
-    pub fn diff(&self, number: u64, show_private: bool) -> io::Result<Vec<BString>> {
-        let new = self.tree_at(number)?;
-        let pushes = self.pushes()?;
-        let old = match pushes.iter().take_while(|push| push.number != number).last() {
-            Some(before) if before.tree > 0 => self.tree_at(before.number)?,
-            _ => TreeState::default(),
-        };
-        Ok(diff(&old, &new, &self.contents, show_private))
+    /// The revisions before and after a push, for each group of its hosts. Without staging, the one before is that of the last push.
+    pub(super) fn moves(&self, push: &Push, pushes: &[Push]) -> Vec<HostMove> {
+        let before = pushes.iter().take_while(|other| other.number != push.number).last();
+        push.moves.clone().unwrap_or_else(|| {
+            vec![HostMove {
+                hosts: String::new(),
+                from: before.map_or(0, |before| before.tree),
+                to: push.tree,
+            }]
+        })
     }
+
+    /// The differences that a push made, as unified diffs below a line that names their hosts. Private files are only named, unless
+    /// `show_private` is set.
+    pub fn diff(&self, number: u64, show_private: bool) -> io::Result<Vec<BString>> {
+        let (pushes, mut lines) = (self.pushes()?, Vec::new());
+        let push = pushes
+            .iter()
+            .find(|push| push.number == number)
+            .ok_or_else(|| not_found("no such push"))?;
+        let kept = |tree| self.tree(tree)?.ok_or_else(|| not_found(NOT_KEPT));
+        for HostMove { hosts, from, to } in self.moves(push, &pushes) {
+            let old = if from > 0 { kept(from)? } else { TreeState::default() };
+            if !hosts.is_empty() {
+                lines.push(format!("# {hosts}: from revision {from} to {to}").into());
+            }
+            lines.extend(diff(&old, &kept(to)?, &self.contents, show_private));
+        }
+        Ok(lines)
+    }
+}
+
+fn not_found(text: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::NotFound, text)
 }

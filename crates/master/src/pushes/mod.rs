@@ -8,7 +8,9 @@
 //! | `content` | the contents of files, each kept once |
 //! | `diff` | the changes of a push as text |
 //! | `restore` | making the tree what it was |
-//! | `git` | the commit of a working tree |
+//! | `paths` | the pushes that changed a path |
+//! | `snapshot` | a private copy of a tree, which a push checks and stores |
+//! | `git` | the commit of a working tree or checkout |
 //! | `import` | the history of earlier versions |
 
 mod content;
@@ -16,16 +18,22 @@ mod diff;
 mod git;
 mod import;
 mod log;
+mod paths;
 mod restore;
+mod snapshot;
 #[cfg(test)]
 mod tests;
 mod tree;
 
 pub(crate) use content::Contents;
 pub(crate) use log::{AMENDED, DRAFT, file_of};
-pub(crate) use tree::{MASTER_ONLY, MAX_POLICY, MEMBERS, ObjectKind, RECIPIENTS, TreeObject, path_of};
+pub(crate) use tree::{
+    CLIENTS, MASTER_ONLY, MAX_POLICY, MEMBERS, ObjectKind, RECIPIENTS, TreeObject, path_of, place_of,
+};
 
 pub use content::Retention;
-pub use git::{git_commit, git_repository};
-pub use log::{Push, PushLog};
+pub use git::git_repository;
+pub(crate) use git::{Commit, Repository};
+pub use log::{HostMove, Push, PushLog};
+pub(crate) use snapshot::Snapshot;
 pub use tree::{Change, TreeState, is_work_file};

@@ -12,7 +12,7 @@ use dsau_policy::Outline;
 use dsau_transfer::fsx::{Dir, StagedFile, Wanted, place_symlink, remove_tree};
 use dsau_transfer::state::key_of;
 
-/// Keeps what connects the master and its clients in a tree that is about to be restored: the name of the master, and the domains
+/// Keeps what connects the master and its clients in a tree that is about to be restored or pushed: the name of the master, and the domains
 /// of clients that were added since. `current` reads a policy file that has them.
 pub(super) fn keep_site(
     wanted: &mut TreeState,
@@ -34,11 +34,15 @@ pub(super) fn keep_site(
         )));
     }
     if let Some((old, current)) = values(wanted, "cfservd.conf", "domain_list")
-        && old
+        && current
             .split(',')
-            .all(|domain| current.split(',').any(|other| other == domain))
+            .any(|domain| old.split(',').all(|other| other != domain))
     {
-        replace_value(wanted, contents, "domain_list", (&old, &current))?;
+        let own = old
+            .split(',')
+            .filter(|domain| current.split(',').all(|other| other != *domain));
+        let both = Vec::from_iter(current.split(',').chain(own)).join(",");
+        replace_value(wanted, contents, "domain_list", (&old, &both))?;
     }
     Ok(())
 }

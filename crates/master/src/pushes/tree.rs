@@ -10,10 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use super::content::{Contents, Retention};
 use crate::groups::Inputs;
+use crate::secrets::SUFFIX;
 use dsau_base::sys::at::file_meta;
 use dsau_base::sys::clock;
 use dsau_policy::Outline;
-use dsau_policy::data::{Layer, ValueFile, ValueNames};
+use dsau_policy::data::{Layer, TEMPLATE_SUFFIX, ValueFile, ValueNames};
 use dsau_transfer::fsx::{self, Dir, Entry, Kind, Select, Stamp, WORK_FILES};
 use dsau_transfer::state::key_of;
 
@@ -100,8 +101,11 @@ impl TreeObject {
 
     /// Whether a client would see a difference. Times of directories and links do not count.
     pub fn equals(&self, other: &TreeObject) -> bool {
+        self.has_content_of(other) && self.permissions() == other.permissions()
+    }
+
+    pub fn has_content_of(&self, other: &TreeObject) -> bool {
         (self.kind, &self.digest, &self.target) == (other.kind, &other.digest, &other.target)
-            && self.permissions() == other.permissions()
     }
 
     fn permissions(&self) -> Option<[u32; 3]> {
@@ -115,6 +119,14 @@ fn nanos(time: i128) -> i64 {
 
 pub(crate) fn path_of(key: &str) -> BString {
     Vec::unescape_bytes(key).into()
+}
+
+/// The path on a host of a file in a class directory: `/etc/motd` for `master_files/all/etc/motd.cftemplate`.
+pub(crate) fn place_of(path: &[u8]) -> Option<&[u8]> {
+    let rest = path.strip_prefix(b"master_files/")?;
+    let rest = &rest[rest.find_byte(b'/')?..];
+    let rest = rest.strip_suffix(SUFFIX.as_bytes()).unwrap_or(rest);
+    Some(rest.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(rest))
 }
 
 /// Whether a name is that of a version control directory, or of an editor's backup, swap or lock file.
@@ -213,7 +225,7 @@ impl TreeState {
     /// Looks at the tree. Files that have not changed since `before` are not read again.
     pub fn read(tree: &Path, before: &TreeState) -> io::Result<TreeState> {
         let (mut state, unknown) = TreeState::list(tree, before, |_| true)?;
-        state.fill(tree, unknown, false, &mut |file| hash(file))?;
+        state.fill(tree, unknown, false, &mut |_, file| hash(file))?;
         Ok(state)
     }
 
@@ -228,7 +240,7 @@ impl TreeState {
         let (mut state, unknown) = TreeState::list(tree, before, is_kept)?;
         let sizes = unknown.iter().map(|entry| entry.size);
         let mut batch = contents.batch(sizes.filter(|size| retention.keeps(*size)).sum())?;
-        state.fill(tree, unknown, retention == Retention::Revision, &mut |mut file| {
+        state.fill(tree, unknown, retention == Retention::Revision, &mut |_, mut file| {
             if retention.keeps(file.metadata()?.len()) {
                 batch.add(&mut file)
             } else {
@@ -236,6 +248,23 @@ impl TreeState {
             }
         })?;
         batch.commit()?;
+        Ok(state)
+    }
+
+    /// Stores the content of a single file, which may be a link to one.
+    pub(crate) fn freeze_file(path: &Path, contents: &Contents) -> io::Result<TreeObject> {
+        let mut file = File::open(path)?;
+        let object = TreeObject::of(&Entry::of(BString::default(), &file_meta(&file)?), ObjectKind::File, 0);
+        let mut batch = contents.batch(object.size)?;
+        let content = batch.add(&mut file)?;
+        batch.commit()?;
+        Ok(object.with_content(content))
+    }
+
+    /// Looks at the tree, and has `read` read each file. One that is being written is an error.
+    pub(super) fn read_with(tree: &Path, read: &mut ReadFile<'_>) -> io::Result<TreeState> {
+        let (mut state, files) = TreeState::list(tree, &TreeState::default(), |_| false)?;
+        state.fill(tree, files, true, read)?;
         Ok(state)
     }
 
@@ -288,7 +317,7 @@ impl TreeState {
             let file = dir.read(name)?;
             let before = file_meta(&file)?;
             let mut object = TreeObject::of(&Entry::of(path.into(), &before), ObjectKind::File, began);
-            (object.digest, object.size) = read(&file)?;
+            (object.digest, object.size) = read(path, &file)?;
             if strict && (Stamp::of(&file_meta(&file)?) != Stamp::of(&before) || object.size != before.size()) {
                 return Err(io::Error::other("file changed while being read"));
             }
@@ -320,6 +349,14 @@ impl TreeState {
                 .filter(|(key, _)| !MASTER_ONLY.contains(&key.as_str()))
         });
         own.clone().count() == other.clone().count() && own.zip(other).all(|(a, b)| a.0 == b.0 && a.1.equals(b.1))
+    }
+
+    /// Whether two trees have the same files, whatever their modes and owners. Git has no empty directories.
+    pub(crate) fn has_files_of(&self, other: &TreeState) -> bool {
+        let [own, other] = [self, other].map(|tree| tree.clone().without_clients().objects);
+        let [own, other] = [&own, &other].map(|all| all.iter().filter(|(_, object)| object.kind != ObjectKind::Dir));
+        own.clone().count() == other.clone().count()
+            && own.zip(other).all(|(a, b)| a.0 == b.0 && a.1.has_content_of(b.1))
     }
 
     /// The objects below a directory, as a tree of their own.
@@ -382,8 +419,8 @@ impl TreeState {
     }
 }
 
-/// Reads a file; returns its digest and size.
-type ReadFile<'a> = dyn FnMut(&File) -> io::Result<(String, u64)> + 'a;
+/// Reads the file at a path; returns its digest and size.
+pub(super) type ReadFile<'a> = dyn FnMut(&BStr, &File) -> io::Result<(String, u64)> + 'a;
 
 fn hash(file: &File) -> io::Result<(String, u64)> {
     let mut hasher = blake3::Hasher::new();

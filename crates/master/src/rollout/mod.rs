@@ -6,20 +6,24 @@
 //! | file | owns |
 //! |---|---|
 //! | `batches` | the sizes of the batches |
+//! | `canaries` | which hosts may be in one batch, and what stays untested |
 //! | `proof` | when a host is good |
 //! | `witnesses` | whether the master still serves its clients |
 //! | `stop` | the way back |
 
 mod batches;
+mod canaries;
 mod proof;
 mod stop;
 mod witnesses;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::calls::{CallResult, FailureKind, Progress, Run};
+use crate::staging::changes::Changes;
 use crate::staging::{Plan, Staging, StagingError};
+use canaries::Canaries;
 use proof::Proofs;
 
 pub use batches::{BatchSizes, InvalidBatchSize};
@@ -36,6 +40,12 @@ pub enum Event<'a> {
     /// The revision has changed nothing on these hosts, so the first batch goes on with others.
     Untested(&'a [usize]),
     Call(Progress<CallResult>),
+    /// These skipped hosts would get this change, which no host has tested. On a strict site they keep their revisions.
+    Unproved {
+        hosts: &'a [usize],
+        change: &'a str,
+        is_withheld: bool,
+    },
     /// The hosts so far are checked again after this time.
     Pausing(Duration),
     /// A host that was good is no longer.
@@ -64,6 +74,8 @@ pub(crate) struct Rollout<'a> {
     pub run: &'a Run<'a>,
     pub plan: &'a Plan,
     pub batches: &'a Batches<'a>,
+    /// The revision is that of a strict site.
+    pub is_strict: bool,
 }
 
 /// Why a rollout could not go on.
@@ -76,28 +88,33 @@ pub enum RolloutError {
 }
 
 impl Rollout<'_> {
-    /// `None`: all batches were good, and the skipped hosts get the revision with their next run.
+    /// `None`: all batches were good, and the skipped hosts get the revision with their next run, unless it is withheld.
     pub fn run(
         &self,
         staging: &mut Staging<'_>,
         observe: &mut dyn FnMut(Event<'_>),
     ) -> Result<Option<Stopped>, RolloutError> {
-        let (clients, master) = self.probe(observe)?;
-        let mut proofs = Proofs::new(self, staging.master());
-        let (mut touched, mut rest, mut index) = (Vec::new(), clients.as_slice(), 0);
-        let (sizes, mut master) = (&self.batches.sizes, master.as_slice());
-        while !(rest.is_empty() && master.is_empty()) {
-            let count = index + sizes.count(index, rest.len(), clients.len()) + master.len();
-            let batch = match rest.split_off(..sizes.size(index, clients.len()).min(rest.len())) {
-                Some(batch) if !batch.is_empty() => batch,
-                _ => std::mem::take(&mut master),
+        let (mut rest, mut master) = self.probe(observe)?;
+        let (own, sizes, clients) = (staging.master().clone(), &self.batches.sizes, rest.len());
+        let all = Vec::from_iter(0..self.run.hosts.len());
+        let limit = if self.is_strict { 1 } else { sizes.size(0, clients) };
+        let mut canaries = Canaries::new(Changes::new(&own, self.plan), self.names(&all), limit);
+        let mut proofs = Proofs::new(self, &own);
+        let (mut touched, mut index) = (Vec::new(), 0);
+        while !(rest.is_empty() && master.is_none()) {
+            let count = index + sizes.count(index, rest.len(), clients) + master.iter().len();
+            let batch = &if rest.is_empty() {
+                Vec::from_iter(master.take())
+            } else {
+                canaries.next_batch(&mut rest, sizes.size(index, clients))
             };
             touched.extend(batch);
             staging.try_out(self.plan, &self.names(batch), self.batches.confirm_timeout)?;
             observe(Event::Batch(index + 1, count, batch));
-            let mut bad = proofs.run_batch(batch, observe);
+            let mut bad = proofs.run_batch(batch, &mut canaries, observe);
             let is_tested = batch.iter().any(|host| proofs.has_tested(*host));
-            if bad.is_empty() && is_tested && !self.batches.wait.is_zero() {
+            let has_effect = batch.iter().any(|host| proofs.has_effect(*host));
+            if bad.is_empty() && has_effect && !self.batches.wait.is_zero() {
                 observe(Event::Pausing(self.batches.wait));
                 std::thread::sleep(self.batches.wait);
             }
@@ -117,7 +134,21 @@ impl Rollout<'_> {
                 index += 1;
             }
         }
-        staging.commit(self.plan)?;
+        let touched = BTreeSet::from_iter(touched);
+        let skipped = Vec::from_iter(
+            all.into_iter()
+                .filter(|host| !touched.contains(host) && self.plan.is_push()),
+        );
+        let untested = canaries.untested(&skipped, &|host| self.plan.revision_before(self.name(host)).number);
+        let withheld = Vec::from_iter(untested.values().flatten().copied().filter(|_| self.is_strict));
+        staging.commit(&self.plan.without(&self.names(&withheld)))?;
+        for (change, hosts) in &untested {
+            observe(Event::Unproved {
+                hosts,
+                change,
+                is_withheld: self.is_strict,
+            });
+        }
         Ok(None)
     }
 

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Mutex, PoisonError};
 
+use super::canaries::Canaries;
 use super::witnesses::Witnesses;
 use super::{Event, Rollout};
 use crate::Master;
@@ -26,17 +27,21 @@ pub(super) struct Proofs<'a> {
 struct Good {
     /// The revision has changed something on it.
     has_effect: bool,
+    /// That was not just a repair of drift.
+    has_tested: bool,
     has_services: bool,
 }
 
 impl Good {
     /// An older agent does not say what the revision did, only what its run did.
-    fn of(result: &CallResult) -> Good {
+    fn of(host: usize, result: &CallResult, canaries: &mut Canaries<'_>) -> Good {
         let report = result.report.as_ref();
         let generations = report.and_then(|report| report.generations.as_ref());
         let has_changed = || report.is_none_or(RunReport::has_changed);
+        let has_effect = generations.map_or_else(has_changed, |generations| generations.has_effect);
         Good {
-            has_effect: generations.map_or_else(has_changed, |generations| generations.has_effect),
+            has_effect,
+            has_tested: canaries.note_good(host, result, has_effect),
             has_services: generations.is_some_and(|generations| generations.has_services),
         }
     }
@@ -67,12 +72,21 @@ impl<'a> Proofs<'a> {
         }
     }
 
-    pub fn has_tested(&self, host: usize) -> bool {
+    pub fn has_effect(&self, host: usize) -> bool {
         self.good.get(&host).is_some_and(|good| good.has_effect)
     }
 
+    pub fn has_tested(&self, host: usize) -> bool {
+        self.good.get(&host).is_some_and(|good| good.has_tested)
+    }
+
     /// Runs a batch; returns its bad hosts.
-    pub fn run_batch(&mut self, batch: &[usize], observe: &mut dyn FnMut(Event<'_>)) -> Vec<usize> {
+    pub fn run_batch(
+        &mut self,
+        batch: &[usize],
+        canaries: &mut Canaries<'_>,
+        observe: &mut dyn FnMut(Event<'_>),
+    ) -> Vec<usize> {
         let (mut good, mut bad) = (Vec::new(), Vec::new());
         self.rollout
             .run
@@ -80,7 +94,7 @@ impl<'a> Proofs<'a> {
                 Progress::Began(host) => observe(Event::Call(Progress::Began(host))),
                 Progress::Ended(host, (is_good, result)) => {
                     if is_good {
-                        good.push((host, Good::of(&result)))
+                        good.push((host, Good::of(host, &result, canaries)))
                     } else {
                         bad.push(host)
                     }

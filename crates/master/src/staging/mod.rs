@@ -8,7 +8,9 @@
 //! | `targets` | the revision and the identity of each host: [`Targets`] |
 //! | `stack` | the revisions that one host has been given |
 //! | `plan`, `rollback` | the targets after a push or a rollback: [`Plan`], [`Rollback`] |
-//! | `stopped` | whether a tree has the change of a stopped rollout |
+//! | `changes` | what a plan changes on each host |
+//! | `new_hosts` | the first revision of a host |
+//! | `stopped` | whether a tree has a change that was stopped or rolled back |
 //! | `update` | changing the targets: [`Staging`], [`enable`], [`amend`] |
 //! | `mark` | whether missing targets are lost or disabled |
 //! | `registry` | who each host is, and the directories that belong to them |
@@ -20,11 +22,13 @@
 //! | `local` | a revision as a source for the master's own agent: [`LocalRevision`] |
 
 mod catalog;
+pub(crate) mod changes;
 mod decrypted;
 mod frozen;
 mod local;
 mod mark;
 mod members;
+mod new_hosts;
 mod persons;
 mod plan;
 mod registry;
@@ -44,13 +48,14 @@ use bstr::BString;
 pub use catalog::{Assignment, Catalog, Client};
 pub use local::LocalRevision;
 pub(crate) use mark::unmark;
+pub use new_hosts::NewHosts;
 pub use plan::Plan;
 pub use registry::Conflict;
 pub use registry::group_members::{Undecidable, group_members};
 pub use registry::listing::RegisteredHost;
 pub use review::{PrivateFiles, Review, Warning};
 pub use rollback::{Rollback, RollbackError};
-pub use stopped::StoppedChange;
+pub use stopped::{StopCause, StoppedChange};
 pub use targets::{RolloutState, Targets, UnfinishedRollout};
 pub use update::{Staging, amend, disable, enable, is_enabled, read, refresh_hosts};
 pub use view::{Listing, LookupError, Resolved, RevisionView};

@@ -11,7 +11,10 @@ use dsau_transfer::fsx::{Entry, Kind, PERSON};
 /// service.
 pub(super) fn anonymize(entries: &mut [Entry], persons: &PersonalIds) {
     let mut primary_groups = HashMap::new();
-    for entry in entries.iter_mut().filter(|entry| persons.has_user(entry.uid)) {
+    for entry in entries
+        .iter_mut()
+        .filter(|entry| entry.uid != PERSON && persons.has_user(entry.uid))
+    {
         let primary = primary_groups
             .entry(entry.uid)
             .or_insert_with(|| Some(User::from_uid(Uid::from_raw(entry.uid)).ok()??.gid.as_raw()));

@@ -27,13 +27,13 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::is_localhost;
-use super::stack::Target;
+
 use super::targets::Targets;
 use super::view::{class_name, host_classes};
-use super::{Staging, StagingError};
+use super::{NewHosts, Staging, StagingError};
 use crate::Master;
 use crate::groups::Groups;
-use crate::pushes::{Contents, TreeState};
+use crate::pushes::TreeState;
 pub use aliases::Conflict;
 pub(super) use aliases::Findings;
 use dsau_base::hosts::CfrunHosts;
@@ -104,7 +104,7 @@ impl Targets {
         self.retire(|name| !listed.contains_key(name) || observed.renamed.contains(name));
         let is_new = |name: &&String| !self.identities.contains_key(*name);
         let added = Vec::from_iter(observed.hosts.keys().filter(is_new).cloned());
-        self.take_up(&added, &observed);
+        let new_hosts = self.take_up(&added, &observed);
         let looked_up = Vec::from_iter(observed.hosts.keys().cloned());
         for (name, host) in observed.hosts {
             let record = self.identities.entry(name).or_default();
@@ -116,7 +116,7 @@ impl Targets {
         let is_former = |name: &String| self.former.iter().any(|host| host.name == *name);
         self.hosts
             .retain(|name, _| self.identities.contains_key(name) || is_former(name));
-        findings
+        Findings { new_hosts, ..findings }
     }
 
     fn retire(&mut self, is_gone: impl Fn(&String) -> bool) {
@@ -133,14 +133,8 @@ impl Targets {
         }
     }
 
-    /// Gives each added host the record and the target of the former host with its key, or else with its name. Any other gets the
-    /// newest revision that all listed hosts have had.
-    fn take_up(&mut self, added: &[String], observed: &Observed) {
-        if added.is_empty() {
-            return;
-        }
-        let others = Vec::from_iter(self.identities.keys().map(|name| self.target_of(name)));
-        let common = Target::common(&others).filter(|common| common.revision != self.default.revision);
+    /// Gives each added host the record and the target of the former host with its key, or else with its name. Returns the others.
+    fn take_up(&mut self, added: &[String], observed: &Observed) -> Vec<String> {
         let mut returning = BTreeMap::new();
         for by_key in [true, false] {
             for name in added {
@@ -169,19 +163,34 @@ impl Targets {
                     .map(|target| (host.name.clone(), target)),
             );
         }
+        let mut new_hosts = Vec::new();
         for name in added {
             let (target, record) = match returning.remove(name) {
                 Some((target, host)) => (target, host.inherited_by(name, observed)),
                 None => {
-                    // It may have run the default revision already.
-                    let mut target = self.default.clone();
-                    common.iter().for_each(|common| target.return_to(common));
-                    (common.as_ref().map(|_| target), Record::default())
+                    new_hosts.push(name.clone());
+                    (None, Record::default())
                 }
             };
             self.hosts.extend(target.map(|target| (name.clone(), target)));
             self.identities.insert(name.clone(), record);
         }
+        new_hosts
+    }
+
+    /// The listed hosts that are this master: by their names, or by the key that the members of a cluster share.
+    pub(super) fn masters(&self) -> BTreeSet<&str> {
+        let facts = HostFacts::detect();
+        let own = Vec::from_iter(self.identities.iter().filter(|(name, _)| is_own_name(name, &facts)));
+        let is_master = |(name, record): &(&String, &Record)| {
+            own.iter()
+                .any(|(own, master)| own == name || !master.keys.is_disjoint(&record.keys))
+        };
+        self.identities
+            .iter()
+            .filter(is_master)
+            .map(|(name, _)| name.as_str())
+            .collect()
     }
 
     /// Whether a host was taken out of `cfrun.hosts`, and has not come back.
@@ -239,11 +248,13 @@ pub(super) fn listed_hosts(master: &Master, targets: &Targets) -> Result<Listed,
 
 impl Staging<'_> {
     /// Makes `managed` the known hosts. Keys and addresses are looked up for new ones and for those in `called`.
-    pub fn register(&mut self, managed: &[&str], called: &[&str]) -> Result<(), StagingError> {
+    /// Returns the new hosts whose revision is in doubt.
+    pub fn register(&mut self, managed: &[&str], called: &[&str], is_dry: bool) -> Result<Vec<NewHosts>, StagingError> {
         let lines = lines(self.master)?;
         let names = managed.iter().map(|name| normalized_host_name(name).into_owned());
         let listed = names.map(|name| (name.clone(), lines.get(&name).cloned().unwrap_or_default()));
-        self.register_as(&listed.collect(), called)
+        self.register_as(&listed.collect(), called)?;
+        self.place_new_hosts(is_dry)
     }
 
     fn register_as(&mut self, listed: &Listed, called: &[&str]) -> Result<(), StagingError> {
@@ -262,8 +273,7 @@ impl Staging<'_> {
 
     /// Notes which directories of a tree are private.
     pub(super) fn protect(&mut self, tree: &TreeState) {
-        let outline = tree.outline("cfagent.conf", &Contents::of(&self.master.records().join("pushes")));
-        self.targets.protect_directories(tree, &outline);
+        self.targets.protect_directories(tree, &self.outline(tree));
     }
 
     /// Registers the hosts of `cfrun.hosts` and the master itself, and protects their directories. With `renewed`, only these are
@@ -277,6 +287,9 @@ impl Staging<'_> {
         let listed = listed_hosts(self.master, &self.targets)?;
         let called = listed.keys().filter(|_| renewed.is_empty());
         self.register_as(&listed, &Vec::from_iter(called.map(String::as_str)))?;
+        self.place_new_hosts(false)?
+            .iter()
+            .for_each(|hosts| ::log::warn!("{hosts}"));
         for revision in self.targets.current() {
             if let Some(tree) = self.master.push_log()?.tree(revision)? {
                 self.protect(&tree);

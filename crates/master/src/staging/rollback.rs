@@ -22,10 +22,31 @@ pub struct Rollback {
     pub is_beyond_stack: bool,
 }
 
+impl Rollback {
+    /// Whether a listed host keeps a revision that is newer than the restored one.
+    pub fn is_partial(&self) -> bool {
+        let wanted = &self.plan.wanted;
+        wanted
+            .newest_top()
+            .is_some_and(|top| wanted.rolled_back.contains(&top.origin))
+    }
+
+    /// The push to which one more rollback of these hosts would return.
+    pub fn further(&self, hosts: &[&str]) -> Option<u64> {
+        let targets = hosts.iter().map(|host| self.plan.wanted.target_of(host));
+        let targets = targets.filter(|target| target.previous().is_some());
+        let newest = targets.max_by_key(|target| target.stack.last().map(|top| top.push))?;
+        newest.previous().map(|entry| entry.push)
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum RollbackError {
     #[error("there is no earlier push to roll back to")]
     NoEarlier,
+    /// With the push to which the next rollback returns.
+    #[error("the last push was refused and reached no host, so nothing was rolled back")]
+    AfterRefusal(Option<u64>),
     #[error("cannot restore the files of push {0}: {1}")]
     Lost(u64, #[source] std::io::Error),
     #[error(transparent)]
@@ -52,8 +73,18 @@ impl Staging<'_> {
         Ok((tree, has_changed))
     }
 
+    /// Whether the next rollback only completes the last one.
+    pub fn has_unfinished_rollback(&self) -> bool {
+        self.targets.rollback.is_some()
+    }
+
+    /// Whether the last thing that happened is a push which reached no host.
+    pub fn was_refused(&self) -> bool {
+        self.targets.was_refused && self.targets.rollback.is_none() && self.targets.rollout.is_none()
+    }
+
     /// Withdraws the most recently pushed revision that one of the hosts has, from those that have it. After a rollout or rollback
-    /// that did not finish, it is the revision of that. A dry run records no revision for the wizard's settings.
+    /// that did not finish, it is the revision of that; after a refused push on a strict site, none. A dry run records no revision for the wizard's settings.
     pub fn plan_rollback(&self, hosts: Option<&[&str]>, is_dry: bool) -> Result<Rollback, RollbackError> {
         let unfinished = match &self.targets.rollback {
             Some(UnfinishedRollback::Return(to, None)) => return self.plan_return(hosts, *to, is_dry),
@@ -63,12 +94,13 @@ impl Staging<'_> {
                 return self.plan_return(Some(&named), *to, is_dry);
             }
             Some(UnfinishedRollback::Withdraw(origin)) => Some(*origin),
+            None if self.was_refused() && self.is_strict() => Some(0),
             None => self.targets.rollout.map(|rollout| rollout.revision),
         };
         // The default revision counts only if no known host has one to withdraw.
         let newest_of = |hosts: &mut dyn Iterator<Item = &str>| {
-            let stacks = hosts.map(|host| &self.targets.target_of(host).stack);
-            let tops = stacks.filter(|stack| stack.len() > 1).filter_map(|stack| stack.last());
+            let targets = hosts.map(|host| self.targets.target_of(host));
+            let tops = targets.filter_map(|target| target.previous().and(target.stack.last()));
             tops.max_by_key(|top| top.push).map(|top| top.origin)
         };
         let newest = match hosts {
@@ -97,12 +129,13 @@ impl Staging<'_> {
         for target in wanted
             .targets_mut(hosts)
             .into_iter()
-            .filter(|target| target.origin() == withdrawn)
+            .filter(|target| target.origin() == withdrawn && target.previous().is_some())
         {
             target.truncate(target.stack.len().saturating_sub(1));
         }
         wanted.rollback = Some(UnfinishedRollback::Withdraw(withdrawn));
         self.update_settings(&mut plan, is_dry)?;
+        plan.mark_rolled_back();
         let wanted = &plan.wanted;
         let entry = wanted.newest(|entry| !wanted.rolled_back.contains(&entry.origin));
         let entry = entry
@@ -140,6 +173,7 @@ impl Staging<'_> {
         let next = pushes.iter().map(|push| push.number + 1).max().unwrap_or(to);
         let entry = Entry {
             has_old_settings: true,
+            is_checkout: pushes.iter().any(|push| push.number == to && !push.from.is_empty()),
             ..Entry::new(next, revision)
         };
         let (mut plan, mut withdrawn, mut is_new) = (self.plan(), Vec::new(), false);
@@ -164,6 +198,7 @@ impl Staging<'_> {
         plan.wanted.rollback = Some(UnfinishedRollback::Return(to, named));
         plan.wanted.rolled_back.retain(|number| *number != revision);
         self.update_settings(&mut plan, is_dry)?;
+        plan.mark_rolled_back();
         let current = self.targets.newest(|entry| !entry.has_old_settings);
         let is_exact = plan
             .wanted
@@ -200,7 +235,7 @@ impl Staging<'_> {
                 None if !key.1 => self.tree_of(key.0).map(|_| key.0)?,
                 None => match self.with_settings(key.0, was.revision)? {
                     (tree, true) if !is_dry => {
-                        let new = self.record(&tree, &format!("{AMENDED}settings kept"), true)?;
+                        let new = self.record(&tree, &format!("{AMENDED}settings kept"), true, Some(Vec::new()))?;
                         ids.insert(new.number, new.id);
                         new.number
                     }

@@ -1,13 +1,15 @@
 //! The revisions that one host has been given, as a stack: a push adds to it, and a rollback takes off it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 
 use serde::{Deserialize, Serialize};
 
+use super::stopped::StopCause;
 use super::targets::{RolloutState, Targets, UnfinishedRollout};
 use crate::pushes::{AMENDED, Push};
 use dsau_base::sys::clock;
+use dsau_transfer::fsx::Revision;
 
 /// Earlier targets that are remembered for each host.
 const MAX_EARLIER: usize = 4;
@@ -17,10 +19,10 @@ const MAX_STACK: usize = 16;
 const MAX_WITHDRAWN: usize = 16;
 
 /// A revision as one push gave it to a host.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Entry {
-    /// The name under which the host keeps the journal. It is random, because a revision can be pushed more than once, and numbers
-    /// begin anew when the records are lost.
+    /// The name under which the host keeps the journal; see [`Revision::ORDERED`]. A revision can be pushed more than once, and its
+    /// number is used again after the records were lost or restored.
     pub generation: u64,
     /// The number of the push, which orders the entries of all hosts.
     pub push: u64,
@@ -30,17 +32,25 @@ pub(super) struct Entry {
     /// The wizard has changed its settings since. The host must not return to the old ones.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_old_settings: bool,
+    /// The revision came from a checkout, so the working tree may be older.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_checkout: bool,
+    /// The revision is the empty one of a new host that waits for its first push. No rollback returns to it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_placeholder: bool,
 }
 
 impl Entry {
     pub fn new(push: u64, revision: u64) -> Entry {
+        let now = u64::try_from(clock::now() / 1000)
+            .ok()
+            .filter(|now| Revision::ORDERED.contains(now));
         Entry {
-            // Above all revision numbers, and exact as a number of JSON.
-            generation: RandomState::new().hash_one(clock::now()) >> 12 | 1 << 52,
+            generation: now.unwrap_or_else(|| RandomState::new().hash_one(clock::now()) >> 12 | Revision::ORDERED.end),
             push,
             revision,
             origin: revision,
-            has_old_settings: false,
+            ..Entry::default()
         }
     }
 }
@@ -75,9 +85,31 @@ impl Target {
         self.stack.last().map_or(self.revision, |top| top.origin)
     }
 
-    pub fn push(&mut self, entry: Entry) {
-        self.stack.push(entry);
+    pub fn is_waiting(&self) -> bool {
+        self.stack.last().is_some_and(|top| top.is_placeholder)
+    }
+
+    /// The entry to which a rollback returns.
+    pub fn previous(&self) -> Option<&Entry> {
+        self.stack.iter().rev().nth(1).filter(|entry| !entry.is_placeholder)
+    }
+
+    /// A generation that follows all that the host knows, even if the clock has gone back.
+    fn next_generation(&self, proposed: u64) -> u64 {
+        let known = self.stack.iter().map(|entry| &entry.generation).chain(&self.withdrawn);
+        let last = known.filter(|known| Revision::ORDERED.contains(known)).max();
+        last.map_or(proposed, |last| proposed.max(last + 1))
+    }
+
+    /// As [`Target::push`], for an entry that the host is not served yet.
+    pub fn stack_up(&mut self, entry: Entry) {
+        let generation = self.next_generation(entry.generation);
+        self.stack.push(Entry { generation, ..entry });
         self.stack.drain(..self.stack.len().saturating_sub(MAX_STACK));
+    }
+
+    pub fn push(&mut self, entry: Entry) {
+        self.stack_up(entry);
         self.move_to(entry.revision);
     }
 
@@ -110,14 +142,14 @@ impl Target {
     pub fn return_to(&mut self, before: &Target) {
         let was_there = |entry: &Entry| before.stack.iter().any(|old| old.generation == entry.generation);
         self.truncate(self.stack.iter().take_while(|entry| was_there(entry)).count());
-        let withdrawn = self.withdrawn.clone();
+        let mut next = self.next_generation(Entry::new(0, 0).generation)..;
         self.stack = before.stack.clone();
         for entry in self
             .stack
             .iter_mut()
-            .filter(|entry| withdrawn.contains(&entry.generation))
+            .filter(|entry| self.withdrawn.contains(&entry.generation))
         {
-            entry.generation = Entry::new(0, 0).generation;
+            entry.generation = next.next().unwrap_or_default();
         }
         self.trial = None;
         self.move_to(before.revision);
@@ -136,7 +168,7 @@ impl Target {
     pub fn common(targets: &[&Target]) -> Option<Target> {
         let is_common = |entry: &&Entry| {
             let has = |target: &&Target| target.stack.iter().any(|other| other.origin == entry.origin);
-            targets.iter().all(has)
+            !entry.is_placeholder && targets.iter().all(has)
         };
         let stack: Vec<Entry> = targets.first()?.stack.iter().filter(is_common).copied().collect();
         Some(Target {
@@ -171,7 +203,7 @@ impl Target {
                 push,
                 revision,
                 origin,
-                has_old_settings: false,
+                ..Entry::default()
             });
         }
     }
@@ -194,9 +226,27 @@ impl Targets {
                 state,
             });
             if state == RolloutState::Stopped {
-                self.mark_stopped(last.tree, []);
+                self.mark_stopped(last.tree, [], StopCause::Failure);
             }
         }
+    }
+
+    /// The most recently pushed entry that a listed host has on top.
+    pub(super) fn newest_top(&self) -> Option<Entry> {
+        let tops = self
+            .identities
+            .keys()
+            .filter_map(|name| self.target_of(name).stack.last());
+        tops.max_by_key(|top| top.push).or(self.default.stack.last()).copied()
+    }
+
+    /// The revisions from checkouts that the working tree may lack: those of these hosts, and the newest of all hosts.
+    pub(crate) fn of_checkouts(&self, hosts: &[&str]) -> BTreeSet<u64> {
+        let tops = hosts
+            .iter()
+            .filter_map(|host| self.target_of(host).stack.last().copied());
+        let tops = tops.chain(self.newest_top());
+        tops.filter(|top| top.is_checkout).map(|top| top.revision).collect()
     }
 
     /// The most recently pushed entry that `is_wanted` accepts. The stacks of removed hosts do not count.
@@ -247,8 +297,17 @@ mod tests {
     fn expired_trial_is_withdrawn() {
         let (mut target, entries) = (Target::default(), [Entry::new(1, 1), Entry::new(2, 2)]);
         entries.into_iter().for_each(|entry| target.push(entry));
+        let tried = target.stack[1].generation;
         target.trial = Some(60);
         target.expire();
-        assert_eq!((target.revision, target.withdrawn), (1, vec![entries[1].generation]));
+        assert_eq!((target.revision, target.withdrawn), (1, vec![tried]));
+    }
+
+    #[test]
+    fn generations_rise_although_the_clock_goes_back() {
+        let (mut target, mut entries) = (Target::default(), [Entry::new(1, 1), Entry::new(2, 2)]);
+        entries[0].generation += 1_000_000_000;
+        entries.into_iter().for_each(|entry| target.push(entry));
+        assert!(target.stack[0].generation < target.stack[1].generation);
     }
 }

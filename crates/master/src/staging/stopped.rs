@@ -1,32 +1,58 @@
-//! The change of a stopped rollout stays in the working tree, where the next push would take it along. This finds it there, also
-//! in a file that has been edited further.
+//! A change that was stopped or rolled back stays in the working tree or in git, where the next push would take it along. This finds it
+//! there, also in a file that has been edited further.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashMap};
+use std::fmt;
 
 use bstr::{BString, ByteSlice};
 use serde::{Deserialize, Serialize};
 
-use super::targets::Targets;
+use super::targets::{RolloutState, Targets};
 use super::{Plan, Staging, StagingError};
-use crate::pushes::{Contents, MASTER_ONLY, ObjectKind, PushLog, TreeObject, TreeState};
+use crate::pushes::{Contents, MASTER_ONLY, MEMBERS, ObjectKind, PushLog, TreeObject, TreeState};
 
 /// Stopped changes that are remembered.
-const MAX_STOPPED: usize = 8;
+const MAX_STOPPED: usize = 16;
 /// The largest file that is compared line by line.
 const MAX_TEXT: u64 = 4 << 20;
 
-/// The change from `base` to `revision` has failed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum StopCause {
+    /// Its rollout ended before the last batch.
+    Interruption,
+    Rollback,
+    /// A host failed in its rollout.
+    #[default]
+    Failure,
+}
+
+/// The change from `base` to `revision` was taken back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Stopped {
     pub revision: u64,
     pub base: u64,
+    #[serde(default)]
+    pub cause: StopCause,
 }
 
-/// What a tree has of the change of a stopped rollout.
+impl fmt::Display for StoppedChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let what = match self.cause {
+            StopCause::Interruption => "whose rollout was interrupted",
+            StopCause::Rollback => "which was rolled back",
+            StopCause::Failure => "whose rollout was stopped",
+        };
+        write!(f, "revision {}, {what}", self.revision)
+    }
+}
+
+/// What a tree has of a stopped change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoppedChange {
     pub revision: u64,
+    pub cause: StopCause,
     /// The files that still have their change.
     pub paths: Vec<BString>,
     /// They are all that the revision changed.
@@ -35,13 +61,49 @@ pub struct StoppedChange {
 
 impl Targets {
     /// Marks the change from the newest revision before, and from those that the failed hosts had.
-    pub(super) fn mark_stopped(&mut self, revision: u64, bases: impl IntoIterator<Item = u64>) {
+    pub(super) fn mark_stopped(&mut self, revision: u64, bases: impl IntoIterator<Item = u64>, cause: StopCause) {
         let newest = self.newest(|entry| entry.origin != revision && !self.rolled_back.contains(&entry.origin));
-        let bases: BTreeSet<u64> = bases.into_iter().chain(newest.map(|entry| entry.revision)).collect();
+        let newest = newest.filter(|entry| !entry.is_placeholder).map(|entry| entry.revision);
         self.stopped.retain(|stopped| stopped.revision != revision);
+        for base in BTreeSet::from_iter(bases.into_iter().chain(newest)) {
+            self.add_stopped(Stopped { revision, base, cause });
+        }
+    }
+
+    fn add_stopped(&mut self, new: Stopped) {
         self.stopped
-            .extend(bases.into_iter().map(|base| Stopped { revision, base }));
+            .retain(|old| (old.revision, old.base) != (new.revision, new.base));
+        self.stopped.push(new);
         self.stopped.drain(..self.stopped.len().saturating_sub(MAX_STOPPED));
+    }
+
+    /// Marks the change of a rollout that has ended with its `cfrun`.
+    pub(super) fn mark_interrupted(&mut self) {
+        let rollout = self
+            .rollout
+            .filter(|rollout| rollout.state == RolloutState::Interrupted);
+        let is_marked = |revision| self.stopped.iter().any(|stopped| stopped.revision == revision);
+        if let Some(rollout) = rollout.filter(|rollout| !is_marked(rollout.revision)) {
+            self.mark_stopped(rollout.revision, [], StopCause::Interruption);
+        }
+    }
+}
+
+impl Plan {
+    /// Marks what a rollback takes from hosts.
+    pub(super) fn mark_rolled_back(&mut self) {
+        let tops = self.before.identities.keys().filter_map(|host| {
+            let [from, to] = [&self.before, &self.wanted].map(|targets| targets.target_of(host));
+            let is_gone = to.withdrawn.contains(&from.stack.last()?.generation);
+            is_gone.then_some((from.revision, to.revision))
+        });
+        for (revision, base) in BTreeSet::from_iter(tops.filter(|(_, base)| *base > 0)) {
+            self.wanted.add_stopped(Stopped {
+                revision,
+                base,
+                cause: StopCause::Rollback,
+            });
+        }
     }
 }
 
@@ -75,7 +137,7 @@ impl Stopped {
     fn found_in(self, tree: &TreeState, log: &PushLog) -> Option<StoppedChange> {
         let (base, stopped) = (log.tree(self.base).ok()??, log.tree(self.revision).ok()??);
         let mut paths: Vec<BString> = base.changes(&stopped).into_iter().map(|(path, _)| path).collect();
-        paths.retain(|path| MASTER_ONLY.iter().all(|own| path != own));
+        paths.retain(|path| MASTER_ONLY.iter().chain([&MEMBERS]).all(|own| path != own));
         let changed = paths.len();
         paths.retain(|path| has_change([&base, &stopped, tree].map(|tree| tree.get(path)), &log.contents));
         let is_whole = paths.len() == changed;
@@ -83,6 +145,7 @@ impl Stopped {
         paths.retain(|path| is_whole || tree.get(path).is_none_or(|object| object.kind != ObjectKind::Dir));
         (!paths.is_empty()).then_some(StoppedChange {
             revision: self.revision,
+            cause: self.cause,
             paths,
             is_whole,
         })
@@ -90,15 +153,27 @@ impl Stopped {
 }
 
 impl Staging<'_> {
-    /// What a tree would bring to these hosts of stopped rollouts: a whole change if there is one, else a part.
-    pub fn stopped_change(&self, tree: &TreeState, hosts: &[&str]) -> Result<Option<StoppedChange>, StagingError> {
-        if self.targets.stopped.is_empty() {
+    /// What a tree would bring to these hosts of the changes that were stopped for one of `causes`: a whole change if there is one,
+    /// else a part.
+    pub fn stopped_change(
+        &self,
+        tree: &TreeState,
+        hosts: &[&str],
+        causes: &[StopCause],
+    ) -> Result<Option<StoppedChange>, StagingError> {
+        let marks = Vec::from_iter(
+            self.targets
+                .stopped
+                .iter()
+                .filter(|stopped| causes.contains(&stopped.cause)),
+        );
+        if marks.is_empty() {
             return Ok(None);
         }
         let log = self.master.push_log()?;
         let current: BTreeSet<u64> = hosts.iter().map(|host| self.targets.target_of(host).revision).collect();
         let current = LazyCell::new(|| Vec::from_iter(current.iter().map(|number| log.tree(*number).ok().flatten())));
-        let found = self.targets.stopped.iter().filter_map(|stopped| {
+        let found = marks.into_iter().filter_map(|stopped| {
             let mut found = stopped.found_in(tree, &log)?;
             let had = |tree: &Option<TreeState>| Some(stopped.found_in(tree.as_ref()?, &log)?.paths);
             let had: Vec<BTreeSet<BString>> = current
@@ -108,7 +183,30 @@ impl Staging<'_> {
             found.paths.retain(|path| !had.iter().all(|paths| paths.contains(path)));
             (!found.paths.is_empty()).then_some(found)
         });
-        Ok(found.max_by_key(|found| found.is_whole))
+        Ok(found.max_by_key(|found| (found.is_whole, found.cause)))
+    }
+
+    /// A revision that was rolled back on other hosts, with those of `hosts` from which a tree takes its whole change.
+    pub fn spread_rollback(
+        &self,
+        tree: &TreeState,
+        hosts: &[&str],
+    ) -> Result<Option<(u64, Vec<String>)>, StagingError> {
+        for stopped in self
+            .targets
+            .stopped
+            .iter()
+            .filter(|stopped| stopped.cause == StopCause::Rollback)
+        {
+            let holders = hosts
+                .iter()
+                .filter(|host| self.targets.target_of(host).revision == stopped.revision);
+            let holders = Vec::from_iter(holders.map(ToString::to_string));
+            if !holders.is_empty() && stopped.found_in(tree, &self.master.push_log()?).is_none() {
+                return Ok(Some((stopped.revision, holders)));
+            }
+        }
+        Ok(None)
     }
 
     /// For a push to all hosts or a rollout, which an administrator wants although it has stopped changes: they are no longer

@@ -21,7 +21,7 @@ use dsau_transfer::state::Store;
 /// `cfrun` or a failover, whatever the clocks say.
 pub(super) const ACTIVE_LOCK: &str = "active.lock";
 /// The revisions at the top of each stack that no limit of the history drops: three rollbacks are always possible.
-const KEPT_REVISIONS: usize = 4;
+pub(super) const KEPT_REVISIONS: usize = 4;
 
 /// What has become of a rollout that did not succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,7 +41,7 @@ pub struct UnfinishedRollout {
     pub state: RolloutState,
 }
 
-/// A rollback that was interrupted or stopped. The next one completes it.
+/// A rollback that was interrupted or stopped, or has failed on a strict site. The next one completes it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum UnfinishedRollback {
@@ -71,7 +71,10 @@ pub struct Targets {
     pub(super) rollout: Option<UnfinishedRollout>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) rollback: Option<UnfinishedRollback>,
-    /// The changes of the last stopped rollouts, the oldest first.
+    /// The last push was refused, and reached no host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) was_refused: bool,
+    /// The last changes that were stopped or rolled back, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) stopped: Vec<Stopped>,
     /// The origins of the last revisions that were rolled back on some host. The working tree does not return to them.
@@ -110,6 +113,11 @@ impl Targets {
 
     pub fn unfinished_rollout(&self) -> Option<UnfinishedRollout> {
         self.rollout
+    }
+
+    /// Whether a new host has no revision of the site yet, and waits for a push.
+    pub fn is_waiting(&self, host: &str) -> bool {
+        self.target_of(host).is_waiting()
     }
 
     pub(super) fn target_of(&self, host: &str) -> &Target {

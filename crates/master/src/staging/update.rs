@@ -8,12 +8,14 @@ use bstr::ByteSlice;
 
 use super::registry::Findings;
 use super::stack::Entry;
+use super::stopped::StopCause;
 use super::targets::{ACTIVE_LOCK, RolloutState, Targets, UnfinishedRollout};
 use super::{CANDIDATE, GOLDEN, KNOWN_HOSTS, PREVIEW, PRIVATE, Plan, StagingError, VALUES, mark};
-use crate::pushes::{AMENDED, Contents, MAX_POLICY, ObjectKind, Retention, TreeState};
+use crate::pushes::{AMENDED, Contents, HostMove, MAX_POLICY, ObjectKind, Push, Retention, TreeState};
 use crate::records::TARGETS;
 use crate::{Master, PushLock};
 use dsau_base::sys::lock;
+use dsau_policy::Outline;
 use dsau_transfer::fsx::{Dir, Revision};
 use dsau_transfer::state::{Store, key_of};
 
@@ -53,6 +55,7 @@ impl<'a> Staging<'a> {
         if staging.targets.default.stack.is_empty() {
             staging.targets.derive_stacks(&master.push_log()?.pushes()?);
         }
+        staging.targets.mark_interrupted();
         Ok(Some(staging))
     }
 
@@ -83,25 +86,50 @@ impl<'a> Staging<'a> {
         Ok(mark::mark(self.master)?)
     }
 
+    /// Whether the revision that was pushed last is that of a strict site.
+    pub fn is_strict(&self) -> bool {
+        let newest = self.targets.newest_top().map_or(0, |top| top.revision);
+        let tree = self.master.push_log().map(|log| log.tree_or_empty(newest));
+        self.outline(&tree.unwrap_or_default()).is_strict()
+    }
+
+    pub(crate) fn outline(&self, tree: &TreeState) -> Outline {
+        tree.outline("cfagent.conf", &Contents::of(&self.master.records().join("pushes")))
+    }
+
+    /// Notes whether the last push was refused. Nothing else of this value is written.
+    pub(crate) fn set_refused(&self, was_refused: bool) -> Result<(), StagingError> {
+        if self.targets.was_refused != was_refused {
+            Store::open(self.master.records())?
+                .update(TARGETS, |stored: &mut Targets| stored.was_refused = was_refused)?;
+        }
+        Ok(())
+    }
+
     /// Stores the working tree, with the members of its groups as far as they are known.
     pub fn freeze(&mut self) -> Result<TreeState, StagingError> {
-        self.freeze_with_doubt().map(|(frozen, _)| frozen)
-    }
-
-    /// As [`Staging::freeze`], for a tree that is new to its hosts: fails unless its members and secrets can be served.
-    pub fn freeze_new(&mut self) -> Result<TreeState, StagingError> {
-        match self.freeze_with_doubt()? {
-            (_, Some(doubt)) => Err(StagingError::Members(doubt)),
-            (frozen, None) => self.check_secrets(&frozen).map(|()| frozen),
-        }
-    }
-
-    fn freeze_with_doubt(&mut self) -> Result<(TreeState, Option<String>), StagingError> {
         let mut frozen = self
             .master
             .push_log()?
             .freeze(Retention::Revision)
             .map_err(StagingError::Freeze)?;
+        let outline = self.accept(&frozen)?;
+        self.add_members(&mut frozen, &outline)?;
+        Ok(frozen)
+    }
+
+    /// For a stored tree that is new to its hosts: fails unless its members and secrets can be served. An earlier revision keeps the
+    /// members that it has.
+    pub(crate) fn complete(&mut self, frozen: &mut TreeState, keeps_members: bool) -> Result<(), StagingError> {
+        let outline = self.accept(frozen)?;
+        if !keeps_members && let Some(doubt) = self.add_members(frozen, &outline)? {
+            return Err(StagingError::Members(doubt));
+        }
+        self.check_secrets(frozen)
+    }
+
+    /// Checks that a tree can be served, and protects its directories. Returns its policy.
+    fn accept(&mut self, frozen: &TreeState) -> Result<Outline, StagingError> {
         let is_link = |name: &&str| {
             frozen
                 .get(name.as_bytes())
@@ -111,10 +139,9 @@ impl<'a> Staging<'a> {
             return Err(StagingError::Link(name));
         }
         frozen.get(b"inputs/cfagent.conf").ok_or(StagingError::NoPolicy)?;
-        let outline = frozen.outline("cfagent.conf", &Contents::of(&self.master.records().join("pushes")));
-        self.targets.protect_directories(&frozen, &outline);
-        let doubt = self.add_members(&mut frozen, &outline)?;
-        Ok((frozen, doubt))
+        let outline = self.outline(frozen);
+        self.targets.protect_directories(frozen, &outline);
+        Ok(outline)
     }
 
     /// Sets the targets of a plan.
@@ -127,6 +154,7 @@ impl<'a> Staging<'a> {
         let targets = &mut self.targets;
         targets.default.adopt(&wanted.default);
         targets.ids.extend(wanted.ids.clone());
+        targets.was_refused = false;
         (targets.rollout, targets.rollback) = (wanted.rollout, wanted.rollback.clone());
         (targets.stopped, targets.rolled_back) = (wanted.stopped.clone(), wanted.rolled_back.clone());
         self.save()
@@ -135,6 +163,7 @@ impl<'a> Staging<'a> {
     /// Begins to carry out a plan in batches. From now on a rollback concerns this plan, whether or not a host gets it.
     pub fn begin_rollout(&mut self, plan: &Plan) -> Result<(), StagingError> {
         self.activate()?;
+        self.targets.was_refused = false;
         if plan.pushed.is_some() || plan.wanted.rollback.is_some() {
             self.targets.rollback.clone_from(&plan.wanted.rollback);
             self.targets.rollout = plan.pushed.map(|revision| UnfinishedRollout {
@@ -151,7 +180,8 @@ impl<'a> Staging<'a> {
         self.targets.ids.extend(plan.wanted.ids.clone());
         for host in hosts {
             let (target, wanted) = (self.targets.target_mut(host), plan.wanted.target_of(host));
-            let is_new = wanted.stack.iter().rev().nth(1) == target.stack.last();
+            let is_first = target.is_waiting() && !wanted.is_waiting();
+            let is_new = is_first || wanted.stack.iter().rev().nth(1) == target.stack.last();
             target.adopt(wanted);
             target.trial = is_new.then_some(confirm_timeout.as_secs().max(1));
         }
@@ -173,8 +203,9 @@ impl<'a> Staging<'a> {
             rollout.state = RolloutState::Stopped;
             let revision = rollout.revision;
             let bases = failed.iter().map(|host| plan.before.target_of(host));
-            let bases = bases.filter(|base| base.origin() != revision).map(|base| base.revision);
-            self.targets.mark_stopped(revision, bases);
+            let bases = bases.filter(|base| base.origin() != revision && !base.is_waiting());
+            self.targets
+                .mark_stopped(revision, bases.map(|base| base.revision), StopCause::Failure);
         }
         // Even if the targets cannot be written, the trials end here.
         let saved = self.save();
@@ -182,7 +213,7 @@ impl<'a> Staging<'a> {
         saved
     }
 
-    /// After a rollback has called its hosts: the next one goes further back.
+    /// After a rollback is complete: the next one goes further back.
     pub fn end_rollback(&mut self) -> Result<(), StagingError> {
         match self.targets.rollback.take() {
             Some(_) => self.save(),
@@ -224,11 +255,21 @@ impl<'a> Staging<'a> {
         Ok(())
     }
 
-    /// Adds a tree to the history, without a push.
-    pub(super) fn record(&self, tree: &TreeState, outcome: &str, partial: bool) -> Result<Revision, StagingError> {
+    /// Adds a tree to the history, without a push. See [`Push::moves`].
+    pub(super) fn record(
+        &self,
+        tree: &TreeState,
+        outcome: &str,
+        partial: bool,
+        moves: Option<Vec<HostMove>>,
+    ) -> Result<Revision, StagingError> {
         let log = self.master.push_log()?;
-        let mut entry = self.lock.entry();
-        (entry.outcome, entry.partial) = (outcome.into(), partial);
+        let entry = Push {
+            outcome: outcome.into(),
+            partial,
+            moves,
+            ..self.lock.entry()
+        };
         let push = log.record(entry, tree)?;
         Ok(log.revision(push, tree)?)
     }
@@ -271,7 +312,7 @@ pub fn enable(master: &Master) -> Result<u64, StagingError> {
     if let Some(refusal) = staging.review(&frozen, &[])?.refusals.into_iter().next() {
         return Err(StagingError::Privacy(refusal));
     }
-    let revision = staging.record(&frozen, "staging enabled", false)?;
+    let revision = staging.record(&frozen, "staging enabled", false, None)?;
     staging.targets.default.revision = revision.number;
     staging.targets.default.stack = vec![Entry::new(revision.number, revision.number)];
     staging.targets.ids.insert(revision.number, revision.id);
@@ -337,11 +378,14 @@ pub fn amend(master: &Master, what: &str, paths: &[&str], edit: &mut Edit<'_>) -
         for number in staging.targets.current() {
             if let Some(tree) = edited(master, number, paths, edit)? {
                 staging.protect(&tree);
-                let revision = staging.record(
-                    &tree,
-                    &format!("{AMENDED}{what}"),
-                    number != staging.targets.default.revision,
-                )?;
+                let hosts = staging
+                    .targets
+                    .identities
+                    .keys()
+                    .filter(|host| staging.targets.target_of(host).revision == number);
+                let moves = HostMove::of(hosts.map(|host| (host.as_str(), number, 0)));
+                let is_partial = number != staging.targets.default.revision;
+                let revision = staging.record(&tree, &format!("{AMENDED}{what}"), is_partial, Some(moves))?;
                 staging.targets.ids.insert(revision.number, revision.id);
                 amended.insert(number, revision.number);
             }

@@ -1,5 +1,7 @@
 //! The rules that put something on a host, also those that its agent has not read today.
 
+use std::collections::BTreeSet;
+
 use bstr::{BStr, BString, ByteSlice};
 
 use super::imports::Guard;
@@ -41,6 +43,24 @@ impl Outline {
     pub fn rules_of<'a>(&'a self, host: &'a HostClasses<'_>) -> impl Iterator<Item = (&'a RuleOutline, Membership)> {
         let all = self.rules.iter().map(|rule| (rule, host.passes_all(&rule.guards)));
         all.filter(|(_, applies)| *applies != Membership::No)
+    }
+
+    /// The rules of all sections.
+    pub fn all_rules(&self) -> impl Iterator<Item = &Rule> {
+        self.all_rules.iter().map(|(rule, _)| rule)
+    }
+
+    /// Whether a host has each of [`Outline::all_rules`].
+    pub fn memberships_of_rules<'a>(&'a self, host: &'a HostClasses<'_>) -> impl Iterator<Item = Membership> {
+        self.all_rules.iter().map(|(_, guards)| host.passes_all(guards))
+    }
+
+    /// The variables that another policy assigns differently. The results of functions count as equal.
+    pub fn changed_variables<'a>(&'a self, other: &'a Outline) -> BTreeSet<&'a BString> {
+        let names = self.texts.keys().chain(other.texts.keys());
+        names
+            .filter(|name| self.texts.get(*name) != other.texts.get(*name))
+            .collect()
     }
 
     /// Whether the source of some copy has the name of the host in it.

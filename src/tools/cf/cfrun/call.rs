@@ -22,7 +22,7 @@ use dsau_base::text::same_host;
 use dsau_master::attempts::{self, AttemptResult};
 use dsau_master::calls::{Lacks, MAX_PARALLEL, Run, default_parallel};
 use dsau_master::fleet::Archive;
-use dsau_master::push::{Kind, Prepared, Request};
+use dsau_master::push::{Kind, Prepared, Request, Source};
 use dsau_master::rollout::Batches;
 use dsau_master::staging::Staging;
 use dsau_master::{Master, PushLock};
@@ -38,7 +38,12 @@ pub struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    pub fn run(&self, mut options: Vec<BString>, mut classes: Vec<BString>) -> Result<Exit, Fail> {
+    pub fn run(
+        &self,
+        mut source: Option<Source>,
+        mut options: Vec<BString>,
+        mut classes: Vec<BString>,
+    ) -> Result<Exit, Fail> {
         let (given, paths) = (&self.given, &self.paths);
         let file = hosts_file(given.file.as_ref(), paths)?;
         let mut list = CfrunHosts::read(&file).map_err(|e| Fail::new(Exit::Policy, e))?;
@@ -57,7 +62,12 @@ impl<'a> Call<'a> {
             return Err(fail.hint("'csync_wizard --enable staging' on the master enables it"));
         }
         let is_for_all = given.hosts.is_empty() && classes.is_empty() && given.file.is_none() && !given.retry;
-        let Some(selection) = self.select(&list, &file)? else {
+        let tree = source.as_ref().map(|source| source.dir().to_path_buf());
+        let inputs = tree
+            .as_ref()
+            .filter(|_| self.kind() == Kind::Push)
+            .map(|tree| tree.join("inputs"));
+        let Some(selection) = self.select(&list, &file, inputs.as_deref())? else {
             return Ok(Exit::Done);
         };
         let Selection {
@@ -68,10 +78,11 @@ impl<'a> Call<'a> {
         let soft_classes = !groups.is_empty() || select::policy_classes(&classes, paths);
         classes.splice(0..0, groups);
         if staging.is_some() && !classes.is_empty() {
-            select::keep_members(&mut hosts, &std::mem::take(&mut classes), paths)?;
+            select::keep_members(&mut hosts, &std::mem::take(&mut classes), paths, inputs.as_deref())?;
         }
         let is_staged = staging.is_some();
-        let mut push = self.prepare(staging, &list, &hosts, is_for_all)?;
+        let mut push = self.prepare(staging, source.as_mut(), &list, &hosts, is_for_all)?;
+        let tree = tree.filter(|_| self.master.is_some());
         if self.is_dry && !is_staged && given.pushes.rollback.is_some() {
             stderr_line("cfrun: without staging, hosts can preview only the working tree; no host was called");
             return Ok(Exit::Done);
@@ -83,7 +94,7 @@ impl<'a> Call<'a> {
         let at_once = given.parallel.or_else(|| u16::try_from(list.max_child?).ok());
         let (new_rule, old_hosts) = (OnceLock::new(), Mutex::new(Vec::new()));
         let warn_of_old_host = |host: &CfrunHost, lacks: Lacks| {
-            let find = || self.master.and_then(|_| policy_check::rule_for_new_agents(paths));
+            let find = || policy_check::rule_for_new_agents(paths, tree.as_ref()?);
             if lacks == Lacks::Services
                 && let Some(rule) = new_rule.get_or_init(find)
             {
@@ -107,6 +118,7 @@ impl<'a> Call<'a> {
             classes,
             preview: given.preview,
             offers_revisions: self.is_dry && push.as_ref().is_some_and(|push| push.plan().is_some()),
+            keeps_newer: is_staged && self.kind() == Kind::Rerun,
             list: &list,
             at_once: at_once.map_or(default_parallel(hosts.len()), |at_once| {
                 at_once.min(MAX_PARALLEL).into()
@@ -132,8 +144,8 @@ impl<'a> Call<'a> {
         }
         let exit = self.call(&run, results, push.as_mut());
         let old_hosts = old_hosts.into_inner().unwrap_or_default();
-        if self.master.is_some() && !old_hosts.is_empty() {
-            policy_check::warn_of_old_hosts(paths, &old_hosts);
+        if let Some(tree) = tree.as_ref().filter(|_| !old_hosts.is_empty()) {
+            policy_check::warn_of_old_hosts(tree, &old_hosts);
         }
         exit
     }
@@ -157,8 +169,13 @@ impl<'a> Call<'a> {
     }
 
     /// `None`: there is nothing to retry.
-    fn select<'l>(&self, list: &'l CfrunHosts, file: &Path) -> Result<Option<Selection<'l>>, Fail> {
-        let mut selection = select::select(&self.given.hosts, list, file, &self.paths)?;
+    fn select<'l>(
+        &self,
+        list: &'l CfrunHosts,
+        file: &Path,
+        inputs: Option<&Path>,
+    ) -> Result<Option<Selection<'l>>, Fail> {
+        let mut selection = select::select(&self.given.hosts, list, file, &self.paths, inputs)?;
         if !self.is_dry {
             let _ = attempts::import(&self.paths.state(), &self.records);
         }
@@ -207,17 +224,18 @@ impl<'a> Call<'a> {
     fn prepare(
         &self,
         staging: Option<Staging<'a>>,
+        source: Option<&mut Source>,
         list: &CfrunHosts,
         hosts: &[&CfrunHost],
         is_for_all: bool,
     ) -> Result<Option<Prepared<'a>>, Fail> {
         let (given, names) = (&self.given, host_names(hosts));
-        let Some(master) = self.master else {
+        let Some((master, source)) = self.master.zip(source) else {
             if given.pushes.rollback.is_some() {
                 role::master(&self.paths)?;
                 return Err(Fail::new(Exit::Failed, "cannot lock the master's records"));
             }
-            return operator::check_policy(&self.paths, given, &names, Purpose::Check).map(|_| None);
+            return operator::check_policy(&self.paths, None, given, &names, Purpose::Check).map(|_| None);
         };
         let usual = (given.file.is_some() && staging.is_some()).then(|| self.usual_hosts(&names));
         let usual = usual.transpose()?;
@@ -233,7 +251,7 @@ impl<'a> Call<'a> {
             is_partial: !is_for_all && (given.file.is_some() || clients(hosts) != clients(&managed)),
         };
         let mut terminal = Terminal::new(&self.paths, given, &request);
-        let prepared = Prepared::new(master, staging, &request, &mut terminal);
+        let prepared = Prepared::new(master, staging, source, &request, &mut terminal);
         prepared.map(Some).map_err(|error| terminal.failure(error))
     }
 
@@ -264,9 +282,16 @@ impl<'a> Call<'a> {
         results.flush();
         let is_stopped = !matches!(ended, Ok(None));
         let prefix = if is_stopped { "rollout stopped after " } else { "" };
-        if let Some(Err(error)) = push.map(|push| push.conclude(&format!("{prefix}{}", results.summary()), is_stopped))
-        {
-            stderr_line(&format!("cfrun: {error}"));
+        let has_failures = results.has_failures();
+        if let Some(push) = push {
+            let mut concluded = push.conclude(&format!("{prefix}{}", results.summary()), is_stopped, has_failures);
+            if given.retry && !has_failures && !self.is_dry {
+                concluded = concluded.and_then(|()| push.end_rollback());
+            }
+            if let Err(error) = concluded {
+                stderr_line(&format!("cfrun: {error}"));
+            }
+            results.is_repeatable = push.is_repeatable();
         }
         results.has_closing_line &= ended.is_ok();
         let exit = results.conclude(given, ended.as_ref().ok().and_then(Option::as_ref));

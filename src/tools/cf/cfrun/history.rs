@@ -1,7 +1,9 @@
 //! `--history`, and the options that name a push.
 
-use std::ffi::OsString;
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
 use std::io;
+use std::path::Path;
 
 use bstr::{BString, ByteSlice};
 use serde_json::json;
@@ -16,9 +18,9 @@ const MAX_PATHS: usize = 3;
 
 #[derive(clap::Args)]
 pub struct HistoryOptions {
-    /// On a master: list the pushes, or show what this one changed
-    #[arg(long, value_name = "PUSH", value_parser = clap::value_parser!(u64).range(1..))]
-    history: Option<Option<u64>>,
+    /// On a master: list the pushes, or those that changed a path; or show what one push changed
+    #[arg(long, value_name = "PUSH|PATH")]
+    history: Option<Option<OsString>>,
     /// On a master: withdraw the last push, or all after this one, and restore the working tree
     #[arg(long, value_name = "PUSH", value_parser = clap::value_parser!(u64).range(1..))]
     pub rollback: Option<Option<u64>>,
@@ -52,19 +54,50 @@ fn open(paths: &Paths) -> Result<PushLog, Fail> {
 
 /// Answers `--history`, if it was given.
 pub fn answer(options: &HistoryOptions, json: bool, show_private: bool, paths: &Paths) -> Option<Result<Exit, Fail>> {
-    options.history.map(|number| show(number, json, show_private, paths))
+    let subject = options.history.as_ref()?;
+    Some(show(subject.as_deref(), json, show_private, paths))
 }
 
-fn show(number: Option<u64>, json: bool, show_private: bool, paths: &Paths) -> Result<Exit, Fail> {
+/// A path as the history knows it: below the working tree, or on the hosts.
+fn path_in_history<'a>(path: &'a Path, paths: &Paths) -> &'a [u8] {
+    let path = path
+        .strip_prefix(paths.master())
+        .or_else(|_| path.strip_prefix("."))
+        .unwrap_or(path);
+    path.as_os_str().as_encoded_bytes().trim_end_with(|c| c == '/')
+}
+
+fn show(subject: Option<&OsStr>, json: bool, show_private: bool, paths: &Paths) -> Result<Exit, Fail> {
     let log = open(paths)?;
-    let lines: Vec<BString> = match number {
-        Some(number) => log
+    let list = |pushes: Vec<Push>| {
+        let line = |push: &Push| {
+            if json {
+                as_json(push)
+            } else {
+                as_text(push, subject.is_some())
+            }
+        };
+        pushes.iter().map(line).map(BString::from).collect()
+    };
+    let lines: Vec<BString> = match subject.map(|word| (word, word.to_str().and_then(|word| word.parse().ok()))) {
+        None => list(log.pushes().map_err(cannot("cannot read the push history"))?),
+        Some((_, Some(0))) => return Err(Fail::usage("pushes are counted from 1")),
+        Some((_, Some(number))) => log
             .diff(number, show_private)
             .map_err(cannot(&format!("cannot show push {number}")))?,
-        None => {
-            let pushes = log.pushes().map_err(cannot("cannot read the push history"))?;
-            let line = |push: &Push| if json { as_json(push) } else { as_text(push) };
-            pushes.iter().map(line).map(BString::from).collect()
+        Some((path, None)) => {
+            let pushes = log.pushes_of(path_in_history(Path::new(path), paths));
+            let pushes = pushes.map_err(cannot("cannot read the push history"))?;
+            if pushes.is_empty() {
+                let fail = Fail::new(
+                    Exit::Failed,
+                    format!("no push in the history has changed {}", path.display()),
+                );
+                return Err(
+                    fail.hint("name a path of the site, such as inputs/cf.main, or that of a golden file on the hosts")
+                );
+            }
+            list(pushes)
         }
     };
     let mut out = Out::stdout();
@@ -85,12 +118,13 @@ fn as_json(push: &Push) -> String {
         "push": push.number, "at": at.to_string(), "user": push.user, "commit": push.commit,
         "restores": (push.restores > 0).then_some(push.restores), "changes": changes, "left_out": push.left_out,
         "outcome": push.outcome, "revision": (push.tree > 0).then_some(push.tree), "stopped": push.stopped, "partial": push.partial,
+"author": push.author, "from": push.from, "moves": push.moves,
     })
     .to_string()
 }
 
-/// `12  2026-12-21 18:20  alice  M inputs/cf.main  12 hosts: 12 done`
-fn as_text(push: &Push) -> String {
+/// `12  2026-12-21 18:20  alice  M inputs/cf.main; 12 hosts: 12 done; revision 12 on web[1-12]`
+fn as_text(push: &Push, with_author: bool) -> String {
     let at = jiff::Timestamp::from_second(push.at).unwrap_or_default();
     let at = at.to_zoned(jiff::tz::TimeZone::system()).strftime("%Y-%m-%d %H:%M");
     let named: Vec<String> = push
@@ -113,15 +147,25 @@ fn as_text(push: &Push) -> String {
     if push.restores > 0 {
         what = format!("rollback to {}: {what}", push.restores);
     }
-    if !push.commit.is_empty() {
+    if with_author && !push.author.is_empty() {
+        what += &format!(" [{}, by {}]", push.commit, push.author);
+    } else if !push.commit.is_empty() {
         what += &format!(" [{}]", push.commit);
     }
-    let outcome = if push.outcome.is_empty() {
-        "interrupted"
-    } else {
-        &push.outcome
+    let mut hosts = BTreeMap::<u64, Vec<&str>>::new();
+    for step in push.moves.iter().flatten() {
+        hosts.entry(step.to).or_default().push(&step.hosts);
+    }
+    let hosts = String::from_iter(
+        hosts
+            .iter()
+            .map(|(to, hosts)| format!("; revision {to} on {}", hosts.join(","))),
+    );
+    let outcome = match format!(" {}", push.outcome).replace(" 1 hosts:", " 1 host:") {
+        _ if push.outcome.is_empty() => " interrupted".into(),
+        outcome => outcome,
     };
-    format!("{:>4}  {at}  {}  {what}; {outcome}", push.number, push.user)
+    format!("{:>4}  {at}  {}  {what};{outcome}{hosts}", push.number, push.user)
 }
 
 /// Whether an option of the agent makes a dry run.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::io::{self, IsTerminal};
+use std::path::Path;
 
 use bstr::{BStr, BString, ByteSlice};
 
@@ -12,9 +13,9 @@ use dsau_base::diag::{Exit, Fail, harmless, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_master::Master;
 use dsau_master::fleet::NewestReports;
-use dsau_master::push::{Doubt, Move, Notice, Operator, PushError, Request};
+use dsau_master::push::{Doubt, Move, Notice, Operator, PushError, Request, SourceError, TreeKept};
 use dsau_master::pushes::git_repository;
-use dsau_master::staging::{RollbackError, StagingError};
+use dsau_master::staging::{RollbackError, StagingError, StopCause};
 use dsau_policy::data::ValueNames;
 
 /// Files or warnings that a push prints.
@@ -35,6 +36,7 @@ pub struct Terminal<'a> {
 /// Returns the site of a master, as it was checked for these hosts.
 pub fn check_policy(
     paths: &Paths,
+    source: Option<(&Path, &str)>,
     options: &Options,
     hosts: &[&str],
     purpose: Purpose<'_>,
@@ -42,7 +44,7 @@ pub fn check_policy(
     if options.no_check {
         return Ok(None);
     }
-    policy_check::check(paths, hosts, purpose, options.json)
+    policy_check::check(paths, source, hosts, purpose, options.json)
         .map_err(|fail| fail.hint("nothing was pushed; --no-check pushes anyway"))
 }
 
@@ -76,16 +78,34 @@ pub fn failed(error: PushError) -> Fail {
         PushError::Refused(Doubt::MassDeletion { .. } | Doubt::LostLogin { .. } | Doubt::LostGroup(_)) => {
             "nothing was pushed; use --allow-deletions to confirm"
         }
+        PushError::Refused(Doubt::Stopped(change)) if change.cause == StopCause::Rollback => {
+            "nothing was pushed; revert or fix the change, leave out the hosts that were rolled back, or confirm it with --allow-stopped"
+        }
+        PushError::Refused(Doubt::Stale { .. }) => {
+            "nothing was pushed; use --from or --revision, have the hosts run their revisions with --no-freeze, or confirm with --allow-stale"
+        }
+        PushError::Source(SourceError::NoPolicy(_)) => "name the directory that has inputs and master_files",
+        PushError::Rollback(RollbackError::AfterRefusal(push)) => {
+            return further_back(*push)
+                .into_iter()
+                .fold(Fail::new(Exit::Failed, error), Fail::hint);
+        }
         PushError::Refused(Doubt::Stopped(_)) => {
             "nothing was pushed; try it again with --batch, discard it with --rollback, or confirm it with --allow-stopped"
         }
         PushError::Refused(Doubt::EndsStrict) => {
             "nothing was pushed; restore it with 'csync_wizard --enable strict', or confirm with --allow-non-strict"
         }
-        PushError::Rollback(RollbackError::NoEarlier) => "cfrun --history lists them",
+        PushError::Rollback(RollbackError::NoEarlier) | PushError::Source(SourceError::Revision(..)) => {
+            "cfrun --history lists them"
+        }
         _ => NOT_PUSHED,
     };
     Fail::new(Exit::Failed, error).hint(hint)
+}
+
+fn further_back(push: Option<u64>) -> Option<String> {
+    push.map(|push| format!("'--rollback {push}' withdraws the revision that the hosts have now"))
 }
 
 fn print_some(indent: &str, lines: &[BString], most: usize) {
@@ -148,9 +168,15 @@ impl<'a> Terminal<'a> {
 }
 
 impl Operator for Terminal<'_> {
-    fn check_policy(&mut self, former: Option<&ValueNames>) -> bool {
+    fn check_policy(&mut self, dir: &Path, name: &str, former: Option<&ValueNames>) -> bool {
         let purpose = former.map_or(Purpose::Rollback, Purpose::Push);
-        (self.site, self.refusal) = match check_policy(self.paths, self.options, self.request.managed, purpose) {
+        (self.site, self.refusal) = match check_policy(
+            self.paths,
+            Some((dir, name)),
+            self.options,
+            self.request.managed,
+            purpose,
+        ) {
             Ok(site) => (site, None),
             Err(fail) => (None, Some(fail)),
         };
@@ -186,6 +212,7 @@ impl Operator for Terminal<'_> {
         let is_allowed = match doubt {
             Doubt::MassDeletion { .. } | Doubt::LostLogin { .. } | Doubt::LostGroup(_) => self.options.allow_deletions,
             Doubt::Stopped(_) => self.options.allow_stopped,
+            Doubt::Stale { .. } => self.options.allow_stale,
             Doubt::Readable(_) => self.options.allow_readable,
             Doubt::EndsStrict => self.options.allow_non_strict,
         };
@@ -199,10 +226,7 @@ impl Operator for Terminal<'_> {
                 print_some("", &review.warnings.iter().map(warning).collect::<Vec<_>>(), MAX_LISTED);
             }
             Notice::Doubt(Doubt::Stopped(part)) if !part.is_whole => {
-                let revision = part.revision;
-                stderr_line(&format!(
-                    "cfrun: warning: these files are as in revision {revision}, whose rollout was stopped:"
-                ));
+                stderr_line(&format!("cfrun: warning: these files are as in {part}:"));
                 print_some("  ", &part.paths, MAX_LISTED);
             }
             Notice::Doubt(doubt) => stderr_line(&format!("cfrun: warning: {doubt}")),
@@ -228,13 +252,42 @@ impl Operator for Terminal<'_> {
                 stderr_line(&format!("cfrun: edits since the last push are saved as {number}"))
             }
             Notice::Restored(push, changed) => self.print_restored(push, changed),
-            Notice::Pushing(revision) => {
+            Notice::TreeKept(TreeKept::Checkouts | TreeKept::Git) => {
+                stderr_line("  hint: no file in git is changed; revert the commit before the next push");
+            }
+            Notice::TreeKept(TreeKept::OtherHosts) => {
+                stderr_line("cfrun: the working tree is not restored, because other hosts keep the change");
+            }
+            Notice::Repeated(further) => {
+                stderr_line(
+                    "cfrun: this only completes the last rollback or stopped rollout, and withdraws nothing else",
+                );
+                further_back(further).inspect(|hint| stderr_line(&format!("  hint: {hint}")));
+            }
+            Notice::AfterRefusal => {
+                stderr_line("cfrun: warning: the last push was refused, so this rollback withdraws the one before it");
+            }
+            Notice::RollbackSpreads(revision, hosts) => stderr_line(&format!(
+                "cfrun: warning: this push takes the change of revision {revision} from {}; it was rolled back only on other hosts",
+                folded(&Vec::from_iter(hosts.iter().map(String::as_str)))
+            )),
+            Notice::LacksCommit(revision, commit) => stderr_line(&format!(
+                "cfrun: warning: this checkout lacks the commit of revision {revision}, which it replaces: {}",
+                dsau_base::log::clean(commit)
+            )),
+            Notice::NewHosts(hosts) => stderr_line(&format!("cfrun: warning: {hosts}")),
+            Notice::Pushing(revision, commit) => {
                 let whom = if self.request.is_for_all {
                     "all hosts".into()
                 } else {
                     folded(self.request.hosts)
                 };
-                stderr_line(&format!("cfrun: pushing revision {revision} to {whom}"));
+                let commit = if commit.is_empty() {
+                    String::new()
+                } else {
+                    format!(" [{}]", dsau_base::log::clean(commit))
+                };
+                stderr_line(&format!("cfrun: pushing revision {revision} to {whom}{commit}"));
             }
         }
     }

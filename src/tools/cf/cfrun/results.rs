@@ -37,6 +37,10 @@ pub struct Results<'a> {
     /// With staging, except in a dry run.
     pub revisions: Option<Revisions<'a>>,
     pub has_closing_line: bool,
+    /// See [`dsau_master::push::Prepared::is_repeatable`].
+    pub is_repeatable: bool,
+    /// What a rollout says at its end about skipped hosts, and whether it has withheld the revision from some.
+    unproved: (Vec<String>, bool),
     /// For each host: whether its last call has ended.
     finished: Arc<[AtomicBool]>,
 }
@@ -63,6 +67,8 @@ impl<'a> Results<'a> {
             skipped: Vec::new(),
             revisions: None,
             has_closing_line: false,
+            is_repeatable: false,
+            unproved: (Vec::new(), false),
             finished: hosts.iter().map(|_| AtomicBool::new(false)).collect(),
         }
     }
@@ -144,6 +150,19 @@ impl<'a> Results<'a> {
                     "cfrun: the revision changes nothing on {hosts}, so the first batch goes on"
                 ));
             }
+            Event::Unproved {
+                hosts,
+                change,
+                is_withheld,
+            } => {
+                let (hosts, change) = (names(self.hosts, hosts), dsau_base::log::clean(change));
+                self.unproved.0.push(if is_withheld {
+                    format!("cfrun: revision not released to {hosts}: no host has tested {change}")
+                } else {
+                    format!("cfrun: warning: the next run of {hosts} applies {change}, which no host has tested")
+                });
+                self.unproved.1 |= is_withheld;
+            }
             Event::Pausing(time) => {
                 self.flush();
                 let time = counted(time.as_secs(), "second");
@@ -197,6 +216,10 @@ impl<'a> Results<'a> {
         }
     }
 
+    pub fn has_failures(&self) -> bool {
+        !self.outcome.failed.is_empty()
+    }
+
     /// `5 hosts: 4 done, 1 failed, 0 unreachable`
     pub fn summary(&self) -> String {
         self.outcome.summary(self.missing.len())
@@ -223,7 +246,7 @@ impl<'a> Results<'a> {
             .map(|number| self.hosts[*number].name.as_str());
         let failed: Vec<&str> = failed.chain(self.missing.iter().map(String::as_str)).collect();
         if let Some((revisions, stopped)) = self.revisions.as_ref().zip(stopped) {
-            revisions.print_stop(stopped);
+            revisions.print_stop(stopped, options.from.is_some() || options.revision.is_some());
             return Exit::Failed;
         }
         self.revisions.iter().for_each(Revisions::print_remains);
@@ -236,10 +259,22 @@ impl<'a> Results<'a> {
                 folded(&failed)
             ));
         }
+        let (unproved, is_withheld) = &self.unproved;
+        unproved.iter().for_each(|line| stderr_line(line));
+        if *is_withheld {
+            stderr_line("  hint: when they answer, repeat the command, or name them after --revision and its number");
+        }
+        if self.revisions.as_ref().is_some_and(|revisions| revisions.is_rollback) && self.has_failures() {
+            stderr_line(if self.is_repeatable {
+                "  hint: repeating the command completes this rollback, and goes no further back"
+            } else {
+                "  hint: 'cfrun --retry' completes this rollback; another one goes further back"
+            });
+        }
         if let Some(revisions) = self.revisions.as_ref().filter(|_| self.has_closing_line) {
             stderr_line(&format!("cfrun: {}: {}", revisions.title(), self.summary()));
         }
-        if options.exit_status && !failed.is_empty() {
+        if options.exit_status && !failed.is_empty() || *is_withheld {
             Exit::Failed
         } else {
             Exit::Done

@@ -152,7 +152,7 @@ impl<'a> Revisions<'a> {
         }
     }
 
-    pub fn print_stop(&self, stopped: &Stopped) {
+    pub fn print_stop(&self, stopped: &Stopped, has_other_source: bool) {
         let untouched = match stopped.untouched {
             1 => "1 host was".to_string(),
             count => format!("{count} hosts were"),
@@ -173,9 +173,8 @@ impl<'a> Revisions<'a> {
             .iter()
             .for_each(|line| stderr_line(&format!("  {line}")));
         stderr_line(match self.moves.iter().any(|(before, after)| before.id != after.id) {
-            _ if self.is_rollback => {
-                "  hint: the working tree is restored; to roll back anyway, repeat the command without --batch"
-            }
+            _ if self.is_rollback => "  hint: to roll back anyway, repeat the command without --batch",
+            true if has_other_source => "  hint: fix or revert the change, and push again",
             true => "  hint: the working tree still has the change: fix it, or discard it with 'cfrun --rollback'",
             false => "  hint: all hosts had this revision already; 'cfrun --rollback' withdraws it",
         });

@@ -52,16 +52,26 @@ pub fn find_master(paths: &Paths) -> Result<Option<Master>, Fail> {
 }
 
 /// Waits for other pushes. `None`: the records cannot be written, which prevents a push only with staging.
-pub fn lock(master: &Master, purpose: &str) -> Result<Option<PushLock>, Fail> {
+pub fn lock(
+    master: &Master,
+    purpose: &str,
+    before_waiting: &mut dyn FnMut() -> Result<(), Fail>,
+) -> Result<Option<PushLock>, Fail> {
+    let mut prepared = Ok(());
     let mut wait = |holder: &str| {
         // An agent that a push has started would wait for that push.
-        let waits = std::env::var_os(PUSHED).is_none();
-        if waits {
+        if std::env::var_os(PUSHED).is_some() {
+            return false;
+        }
+        prepared = before_waiting();
+        if prepared.is_ok() {
             stderr_line(&format!("cfrun: waiting for another push: {holder}"));
         }
-        waits
+        prepared.is_ok()
     };
-    match PushLock::acquire(master, purpose, &mut wait) {
+    let lock = PushLock::acquire(master, purpose, &mut wait);
+    prepared?;
+    match lock {
         Ok(lock) => Ok(Some(lock)),
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
             Err(Fail::new(Exit::Failed, "another push is running").because(error))

@@ -22,8 +22,14 @@ pub struct Selection<'a> {
     pub classes: Vec<BString>,
 }
 
-/// The hosts for these arguments, each a host list of hostlist(7) with short or full names.
-pub fn select<'a>(words: &[String], list: &'a CfrunHosts, file: &Path, paths: &Paths) -> Result<Selection<'a>, Fail> {
+/// The hosts for these arguments, each a host list of hostlist(7) with short or full names. `inputs` has the policy that is pushed.
+pub fn select<'a>(
+    words: &[String],
+    list: &'a CfrunHosts,
+    file: &Path,
+    paths: &Paths,
+    inputs: Option<&Path>,
+) -> Result<Selection<'a>, Fail> {
     let mut all: Vec<&CfrunHost> = Vec::new();
     let mut seen = HashSet::new();
     all.extend(
@@ -46,12 +52,15 @@ pub fn select<'a>(words: &[String], list: &'a CfrunHosts, file: &Path, paths: &P
         let fail = Fail::usage("empty host name");
         return Err(fail.hint("if no name is given, all hosts are called"));
     }
-    let mut source = SystemSources::default();
+    let mut source = SystemSources {
+        inputs: inputs.map(Into::into),
+        ..SystemSources::default()
+    };
     let mut lists = Vec::new();
     for word in words {
         let class = word.strip_prefix('@').filter(|name| !name.contains(':'));
         match hosts::expand_with(word, &mut source) {
-            Err(_) if class.is_some_and(|class| policy_check::sets_class(paths, class)) => {
+            Err(_) if class.is_some_and(|class| sets_class(paths, inputs, class)) => {
                 selection.classes.push(class.unwrap_or_default().into());
             }
             _ => lists.push(word.as_str()),
@@ -122,8 +131,13 @@ fn keep_named(selection: &mut Selection<'_>, named: &HostSet, file: &Path) {
 
 /// Keeps the hosts that have one of these classes in the policy of the master. With staging the hosts cannot decide that: their
 /// revisions are set before they are called.
-pub fn keep_members(hosts: &mut Vec<&CfrunHost>, classes: &[BString], paths: &Paths) -> Result<(), Fail> {
-    let groups = Groups::read(&paths.edited_inputs());
+pub fn keep_members(
+    hosts: &mut Vec<&CfrunHost>,
+    classes: &[BString],
+    paths: &Paths,
+    inputs: Option<&Path>,
+) -> Result<(), Fail> {
+    let groups = Groups::of_site(paths, inputs);
     let names: Vec<&str> = hosts.iter().map(|host| host.name.as_str()).collect();
     let mut members = HashSet::new();
     for class in classes {
@@ -145,8 +159,12 @@ pub fn keep_members(hosts: &mut Vec<&CfrunHost>, classes: &[BString], paths: &Pa
 /// Whether the policy of this master sets one of the classes after the second `--`. If so, the clients evaluate them once they
 /// have the new policy; otherwise the cfservd of each client does.
 pub fn policy_classes(classes: &[BString], paths: &Paths) -> bool {
-    let sets = |class: &BString| class.to_str().is_ok_and(|class| policy_check::sets_class(paths, class));
+    let sets = |class: &BString| class.to_str().is_ok_and(|class| sets_class(paths, None, class));
     classes.iter().any(sets)
+}
+
+fn sets_class(paths: &Paths, inputs: Option<&Path>, class: &str) -> bool {
+    policy_check::sets_class(paths, inputs.unwrap_or(&paths.edited_inputs()), class)
 }
 
 /// Folds names: `client[1-3,7]`, without the domain if all have the same one.

@@ -61,6 +61,8 @@ pub(in crate::staging) struct Findings {
     pub conflicts: Vec<Conflict>,
     /// The hosts that would get other aliases if they were added again, with those aliases.
     pub changed_names: BTreeMap<String, Vec<String>>,
+    /// The added hosts that were never listed before.
+    pub new_hosts: Vec<String>,
 }
 
 impl Record {

@@ -44,7 +44,7 @@ impl Outlines {
     }
 }
 
-fn groups_of(outline: &Outline, targets: &Targets, host: KnownHost<'_>) -> Vec<String> {
+pub(in crate::staging) fn groups_of(outline: &Outline, targets: &Targets, host: KnownHost<'_>) -> Vec<String> {
     let names = outline.groups();
     let groups = Site::new(outline, &names, targets).access(host).groups;
     names

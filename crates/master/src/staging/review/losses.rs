@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bstr::{BStr, BString, ByteSlice};
 
 use super::{Warning, files_of_classes};
-use crate::pushes::{Contents, MAX_POLICY, TreeState};
+use crate::pushes::{Contents, MAX_POLICY, TreeState, place_of};
 use crate::secrets::SUFFIX;
 use crate::staging::frozen::class_of;
 use crate::staging::registry::access::Site;
@@ -33,11 +33,10 @@ impl<'a> Side<'a> {
     pub fn new(tree: &'a TreeState, site: Site<'a>) -> Self {
         let mut secrets = files_of_classes(tree);
         let on_host = |path: &BString| {
-            let rest = path.strip_prefix(b"master_files/")?;
-            let rest = &rest[rest.find_byte(b'/')?..];
-            let rest = rest.strip_suffix(SUFFIX.as_bytes()).unwrap_or(rest);
-            Some((rest.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(rest).into(), path.clone()))
-                .filter(|_| is_login_file(rest))
+            Some((
+                place_of(path).filter(|place| is_login_file(place))?.into(),
+                path.clone(),
+            ))
         };
         let login_files = secrets.keys().filter_map(on_host).collect();
         secrets.retain(|path, _| path.ends_with(SUFFIX.as_bytes()));

@@ -69,6 +69,19 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
     };
     let mut hosts = sources.overview();
     let copied = copied_keys(master, &mut hosts, now.as_second());
+    let is_down = is_server_down(master);
+    for host in &mut hosts {
+        if host.role == "master" && is_down {
+            (host.state, host.why) = (
+                HostState::Failing,
+                "its cfservd is not running, so no host can fetch".into(),
+            );
+        } else if host.state == HostState::InSync
+            && targets.as_ref().is_some_and(|targets| targets.is_waiting(&host.name))
+        {
+            (host.state, host.why) = (HostState::Behind, "is new, and waits for its first push".into());
+        }
+    }
     let inherited = hosts
         .iter()
         .filter(|host| host.seen > 0 && last_foreign.is_some_and(|at| host.seen <= at));
@@ -92,6 +105,12 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
         notes,
         rollout: targets.as_ref().and_then(Targets::unfinished_rollout),
     })
+}
+
+/// Whether cfservd is set up to run, and does not.
+fn is_server_down(master: &Master) -> bool {
+    let config = dsau_wizard::CurrentConfig::read(master.paths());
+    config.is_ok_and(|config| config.running.is_none() && (config.at_boot || master.is_package()))
 }
 
 /// A host whose key keeps changing between two addresses is failing. Returns a note for each that has gone back only once.

@@ -1,0 +1,280 @@
+//! Where the tree of a push comes from: the working tree, a checkout, or a stored revision.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::Master;
+use crate::groups::Groups;
+use crate::pushes::{CLIENTS, Commit, ObjectKind, Push, PushLog, RECIPIENTS, Repository, Snapshot, TreeState};
+use dsau_base::hosts::CfrunHosts;
+use dsau_transfer::fsx::PERSON;
+use dsau_transfer::state::key_of;
+
+#[derive(Debug, thiserror::Error)]
+pub enum SourceError {
+    #[error("{} has no inputs/cfagent.conf", .0.display())]
+    NoPolicy(PathBuf),
+    #[error("cannot freeze {}: {}", .0.display(), .1)]
+    Freeze(PathBuf, #[source] io::Error),
+    #[error("cannot read revision {0}: {1}")]
+    Revision(u64, #[source] io::Error),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Origin {
+    WorkingTree,
+    Checkout(PathBuf),
+    Revision(u64),
+}
+
+pub struct Source {
+    origin: Origin,
+    /// `None`: the working tree is read in place.
+    snapshot: Option<Snapshot>,
+    working_tree: PathBuf,
+    repository: Option<Repository>,
+    /// `None` until git is asked.
+    commit: Option<io::Result<Commit>>,
+    /// See [`Push::from`].
+    checkout: String,
+}
+
+impl Source {
+    /// The working tree as it is when the push checks it.
+    pub fn working_tree(master: &Master) -> Source {
+        Source {
+            origin: Origin::WorkingTree,
+            snapshot: None,
+            working_tree: master.tree().into(),
+            repository: Repository::of_working_tree(master.tree()),
+            commit: None,
+            checkout: String::new(),
+        }
+    }
+
+    /// The directory `dir` as it is now. It may change or vanish afterwards.
+    pub fn checkout(master: &Master, dir: &Path) -> Result<Source, SourceError> {
+        if !dir.join("inputs/cfagent.conf").exists() {
+            return Err(SourceError::NoPolicy(dir.into()));
+        }
+        let dir = dir
+            .canonicalize()
+            .map_err(|error| SourceError::Freeze(dir.into(), error))?;
+        let mut source = Source {
+            repository: Repository::of_checkout(&dir),
+            checkout: dir.display().to_string(),
+            origin: Origin::Checkout(dir),
+            ..Source::working_tree(master)
+        };
+        source.pin(master)?;
+        Ok(source)
+    }
+
+    /// The revision with this number, or that of the push with this number.
+    pub fn revision(master: &Master, number: u64) -> Result<Source, SourceError> {
+        let read = |log: PushLog| log.tree(number)?.map_or_else(|| log.tree_at(number), Ok);
+        let tree = master
+            .push_log()
+            .and_then(read)
+            .map_err(|error| SourceError::Revision(number, error))?;
+        Source::of_tree(master, number, tree)
+    }
+
+    /// `tree` is that of the push, perhaps with other settings of the wizard.
+    pub(super) fn of_tree(master: &Master, push: u64, tree: TreeState) -> Result<Source, SourceError> {
+        let export = || {
+            let (mut source, log) = (Source::described(master, push)?, master.push_log()?);
+            source
+                .snapshot
+                .insert(Snapshot::empty(master.records())?)
+                .update(tree, Some(&log.contents))?;
+            Ok(source)
+        };
+        export().map_err(|error| SourceError::Revision(push, error))
+    }
+
+    /// The revision of a push without its files, for the history alone.
+    pub(super) fn described(master: &Master, push: u64) -> io::Result<Source> {
+        let log = master.push_log()?;
+        let revision = log
+            .pushes()?
+            .iter()
+            .find(|entry| entry.number == push)
+            .map_or(push, |entry| entry.tree);
+        let first = log.first_with(revision)?;
+        Ok(Source {
+            origin: Origin::Revision(revision),
+            snapshot: None,
+            repository: None,
+            commit: Some(Ok(Commit {
+                title: first.commit,
+                author: first.author,
+            })),
+            checkout: first.from,
+            working_tree: master.tree().into(),
+        })
+    }
+
+    /// Makes later changes of the directory irrelevant to this push.
+    pub fn pin(&mut self, master: &Master) -> Result<(), SourceError> {
+        if self.snapshot.is_some() {
+            return Ok(());
+        }
+        let dir = match &self.origin {
+            Origin::Checkout(dir) => dir,
+            _ => &self.working_tree,
+        };
+        let failed = |error| SourceError::Freeze(dir.clone(), error);
+        let (before, snapshot) = (self.read_commit(), Snapshot::of(master.records(), dir).map_err(failed)?);
+        let after = self.read_commit();
+        if before.as_ref().ok() != after.as_ref().ok() {
+            return Err(failed(io::Error::other("it changed while being read")));
+        }
+        (self.snapshot, self.commit) = (Some(snapshot), Some(after));
+        Ok(())
+    }
+
+    fn read_commit(&self) -> io::Result<Commit> {
+        let commit = self.repository.as_ref().map(Repository::commit).transpose()?;
+        Ok(commit.flatten().unwrap_or_default())
+    }
+
+    pub fn origin(&self) -> &Origin {
+        &self.origin
+    }
+
+    /// The directory that has its files now.
+    pub fn dir(&self) -> &Path {
+        self.snapshot.as_ref().map_or(&self.working_tree, Snapshot::dir)
+    }
+
+    /// For messages.
+    pub fn name(&self) -> String {
+        match &self.origin {
+            Origin::WorkingTree => self.working_tree.display().to_string(),
+            Origin::Checkout(dir) => dir.display().to_string(),
+            Origin::Revision(number) => format!("revision {number}"),
+        }
+    }
+
+    pub(super) fn failure(&self, error: io::Error) -> SourceError {
+        SourceError::Freeze(self.name().into(), error)
+    }
+
+    pub(super) fn is_from_checkout(&self) -> bool {
+        !self.checkout.is_empty()
+    }
+
+    /// Whether git says that it has all changes of the commit with this title. `None` without git.
+    pub(super) fn contains(&self, title: &str) -> Option<bool> {
+        Some(self.repository.as_ref()?.contains(title))
+    }
+
+    /// Fills in where the tree of an entry of the history came from. An error only leaves the commit out.
+    pub(super) fn describe(&mut self, push: &mut Push) -> io::Result<()> {
+        push.from.clone_from(&self.checkout);
+        if let Origin::Revision(number) = self.origin {
+            push.tree = number;
+        }
+        let commit = self.commit.take().unwrap_or_else(|| self.read_commit())?;
+        (push.commit, push.author) = (commit.title, commit.author);
+        Ok(())
+    }
+
+    /// Stores a snapshot, and gives it what the master itself decides: the list of hosts and the wizard's settings. Returns its tree;
+    /// `None` without a snapshot. The caller holds the push lock.
+    pub(super) fn store(&mut self, log: &PushLog) -> io::Result<Option<TreeState>> {
+        let Some(snapshot) = &mut self.snapshot else {
+            return Ok(None);
+        };
+        snapshot.store(&log.contents)?;
+        let mut tree = snapshot.tree.clone();
+        if !matches!(self.origin, Origin::Revision(_)) {
+            add_host_list(&mut tree, &self.working_tree, log)?;
+        }
+        if matches!(self.origin, Origin::Checkout(_)) {
+            if !tree.objects.contains_key(RECIPIENTS) {
+                add_file(&mut tree, &self.working_tree, Path::new(RECIPIENTS), log)?;
+            }
+            let git_mode = self
+                .repository
+                .as_ref()
+                .and_then(|repository| repository.file_mode().ok());
+            let is_strict = Groups::read(&snapshot.dir().join("inputs")).is_strict();
+            disown(&mut tree, git_mode, is_strict);
+            set_times(&mut tree, &log.newest()?);
+        }
+        log.with_site(&mut tree, None)?;
+        snapshot.update(tree.clone(), Some(&log.contents))?;
+        Ok(Some(tree))
+    }
+}
+
+/// Adds `cfrun.hosts` of the working tree, and the files there from which it includes hosts.
+fn add_host_list(tree: &mut TreeState, working_tree: &Path, log: &PushLog) -> io::Result<()> {
+    let list = working_tree.join(CLIENTS);
+    let hosts = CfrunHosts::read(&list).unwrap_or_default().hosts;
+    let files = BTreeSet::from_iter(hosts.into_iter().map(|host| host.file).chain([list]));
+    let mut inside = files.iter().filter_map(|file| file.strip_prefix(working_tree).ok());
+    inside.try_for_each(|path| add_file(tree, working_tree, path, log))
+}
+
+/// Adds a file of the working tree, if it exists and `tree` has its directory.
+fn add_file(tree: &mut TreeState, working_tree: &Path, path: &Path, log: &PushLog) -> io::Result<()> {
+    let key = |path: &Path| key_of(path.as_os_str().as_encoded_bytes());
+    let is_dir = |dir: &Path| {
+        tree.objects
+            .get(&key(dir))
+            .is_some_and(|dir| dir.kind == ObjectKind::Dir)
+    };
+    let fits = path
+        .parent()
+        .is_none_or(|dir| dir.as_os_str().is_empty() || is_dir(dir))
+        && !is_dir(path);
+    if fits && working_tree.join(path).is_file() {
+        let object = TreeState::freeze_file(&working_tree.join(path), &log.contents)?;
+        if tree
+            .objects
+            .get(&key(path))
+            .is_none_or(|old| !old.has_content_of(&object))
+        {
+            tree.objects.insert(key(path), object);
+        }
+    }
+    Ok(())
+}
+
+/// Removes what comes from the account that has made a checkout, so that one commit gives the same tree from every clone. `git_mode`
+/// is the mode with which git creates files there.
+fn disown(tree: &mut TreeState, git_mode: Option<u32>, is_strict: bool) {
+    let own = (nix::unistd::geteuid().as_raw(), nix::unistd::getegid().as_raw());
+    for (key, object) in tree.objects.iter_mut() {
+        let is_executable = object.kind == ObjectKind::Dir || object.mode & 0o100 != 0;
+        // No host gets these modes.
+        let is_ordinary = key.split('/').next() == Some("inputs")
+            || key == "master_files"
+            || git_mode.is_some_and(|mode| mode & 0o044 == object.mode & 0o044);
+        object.mode = match (is_ordinary, is_executable) {
+            (true, true) => 0o755,
+            (true, false) => 0o644,
+            (false, _) => object.mode & 0o755,
+        };
+        // Each host of a strict site chooses the owner of a person's file.
+        (object.uid, object.gid) = if is_strict { (PERSON, PERSON) } else { own };
+    }
+}
+
+/// The times of a checkout are those of its clone. For rules that compare times, a file is as old as its content in the history.
+fn set_times(tree: &mut TreeState, before: &TreeState) {
+    for (key, object) in tree
+        .objects
+        .iter_mut()
+        .filter(|(_, object)| object.kind == ObjectKind::File)
+    {
+        *object = object.with_content((object.digest.clone(), object.size));
+        if let Some(old) = before.objects.get(key).filter(|old| old.has_content_of(object)) {
+            (object.mtime, object.ctime) = (old.mtime, old.ctime);
+        }
+    }
+}

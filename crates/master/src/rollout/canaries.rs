@@ -1,0 +1,147 @@
+//! The first hosts of each change. Until a host has proved a change, a batch has few hosts that get it.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use crate::calls::CallResult;
+use crate::fleet::PromiseNote;
+use crate::staging::changes::{Changes, Evidence};
+
+/// A change may have no effect on any host. For each this many hosts on which it had none, a batch may try it on one more.
+const MISSES_PER_HOST: usize = 10;
+
+/// What is tried on few hosts first, by its number in [`Changes`].
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Subject {
+    Change(usize),
+    /// Changes may fail only together.
+    Kind(usize),
+}
+
+/// Hosts are indices into the names.
+pub(super) struct Canaries<'a> {
+    changes: Changes<'a>,
+    names: Vec<&'a str>,
+    kinds: Vec<usize>,
+    /// For each kind: what is not proved yet.
+    open: Vec<Vec<Subject>>,
+    proved: HashSet<Subject>,
+    misses: HashMap<Subject, usize>,
+    /// The hosts of a batch that may get something which is not proved.
+    limit: usize,
+    good: Vec<usize>,
+}
+
+/// Whether a run shows a change. A report that is incomplete, or of an older agent, tells only whether the revision had any effect.
+fn shows(result: &CallResult, evidence: &Evidence, has_effect: bool) -> bool {
+    let report = result.report.as_ref();
+    let Some(report) = report.filter(|report| report.generations.is_some() && report.left_out == 0) else {
+        return has_effect;
+    };
+    let is_of = |note: &PromiseNote| match evidence {
+        Evidence::Object(path) => note.object.as_bytes().ends_with(path),
+        Evidence::Rule(place) => note.rule.rsplit('/').next() == Some(place),
+        Evidence::Effect => true,
+    };
+    has_effect && (*evidence == Evidence::Effect || report.changes.iter().any(is_of))
+}
+
+impl<'a> Canaries<'a> {
+    pub fn new(mut changes: Changes<'a>, names: Vec<&'a str>, limit: usize) -> Self {
+        let kinds = Vec::from_iter(names.iter().map(|name| changes.kind_of(name, name)));
+        let subjects = |(kind, numbers): (usize, &Vec<usize>)| {
+            let whole = (!numbers.is_empty()).then_some(Subject::Kind(kind));
+            whole
+                .into_iter()
+                .chain(numbers.iter().copied().map(Subject::Change))
+                .collect()
+        };
+        Canaries {
+            open: changes.kinds.iter().enumerate().map(subjects).collect(),
+            changes,
+            names,
+            kinds,
+            proved: HashSet::new(),
+            misses: HashMap::new(),
+            limit,
+            good: Vec::new(),
+        }
+    }
+
+    /// Takes up to `size` hosts out of `rest`, in their order, and passes over those that must wait for a proof.
+    pub fn next_batch(&mut self, rest: &mut Vec<usize>, size: usize) -> Vec<usize> {
+        self.open
+            .iter_mut()
+            .for_each(|open| open.retain(|subject| !self.proved.contains(subject)));
+        let (mut tried, mut batch) = (HashMap::<Subject, usize>::new(), Vec::new());
+        rest.retain(|host| {
+            let open = &self.open[self.kinds[*host]];
+            let has_room = |subject: &Subject| {
+                let misses = self.misses.get(subject).copied().unwrap_or_default();
+                tried
+                    .get(subject)
+                    .is_none_or(|tried| *tried < self.limit + misses / MISSES_PER_HOST)
+            };
+            let is_taken = batch.len() < size && open.iter().all(has_room);
+            if is_taken {
+                open.iter().for_each(|subject| *tried.entry(*subject).or_default() += 1);
+                batch.push(*host);
+            }
+            !is_taken
+        });
+        batch
+    }
+
+    /// Takes the run of a good host. Returns whether it has tested the revision, and not just repaired drift.
+    pub fn note_good(&mut self, host: usize, result: &CallResult, has_effect: bool) -> bool {
+        let kind = self.kinds[host];
+        for subject in &self.open[kind] {
+            match subject {
+                Subject::Change(number) if !shows(result, &self.changes.all[*number].evidence, has_effect) => {
+                    *self.misses.entry(*subject).or_default() += 1;
+                }
+                _ => drop(self.proved.insert(*subject)),
+            }
+        }
+        self.good.push(host);
+        let is_proved = |number: &usize| self.proved.contains(&Subject::Change(*number));
+        // A revision may change something that the master cannot attribute to any host.
+        has_effect && (self.changes.all.is_empty() || self.changes.kinds[kind].iter().any(is_proved))
+    }
+
+    /// Those of the `skipped` hosts that would get a change which no other host has, by the name of that change.
+    pub fn untested(
+        &mut self,
+        skipped: &[usize],
+        revision_before: &dyn Fn(usize) -> u64,
+    ) -> BTreeMap<String, Vec<usize>> {
+        let (mut untested, mut known) = (BTreeMap::<String, Vec<usize>>::new(), HashMap::new());
+        for host in skipped {
+            let (model, own) = (self.names[*host], self.changes.kinds[self.kinds[*host]].clone());
+            let mut open = own
+                .into_iter()
+                .filter(|number| !self.proved.contains(&Subject::Change(*number)))
+                .peekable();
+            if open.peek().is_none() {
+                continue;
+            }
+            // This host may lack changes that the others have had for long.
+            let of_others = known.entry(revision_before(*host)).or_insert_with(|| {
+                let others = self
+                    .good
+                    .iter()
+                    .map(|good| self.names[*good])
+                    .chain(self.changes.holders(model));
+                let kinds = HashSet::<usize>::from_iter(others.map(|other| self.changes.kind_of(other, model)));
+                HashSet::<usize>::from_iter(kinds.into_iter().flat_map(|kind| self.changes.kinds[kind].clone()))
+            });
+            let is_untested = |number: &usize| !(self.changes.all[*number].is_certain && of_others.contains(number));
+            if let Some(number) = open.find(is_untested) {
+                untested
+                    .entry(self.changes.all[number].name.clone())
+                    .or_default()
+                    .push(*host);
+            }
+        }
+        untested
+    }
+}

@@ -1,0 +1,355 @@
+//! What a plan changes on each host, as far as the master can tell from the two revisions. Hosts with the same changes are one kind.
+//!
+//! A change is named by its source, not by its result, so a template is one change on all hosts. Which rules and templates use a
+//! value is not known: a changed value is one change for each combination of groups.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::frozen::class_of;
+use super::registry::names::own_directories;
+use super::targets::Targets;
+use super::view::class_name;
+use super::{GOLDEN, Plan};
+use crate::Master;
+use crate::groups::Inputs;
+use crate::pushes::{Contents, MASTER_ONLY, ObjectKind, TreeObject, TreeState, place_of};
+use dsau_policy::{ClassExpr, HostClasses, KnownHost, Membership, Outline, Rule, Section, canonify, is_time_class};
+use dsau_transfer::fsx::PERSON;
+
+/// How the report of a host shows that a change has had an effect there.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Evidence {
+    /// A change of the object whose path ends like this.
+    Object(BString),
+    /// A change by the rule at `FILE:LINE`.
+    Rule(String),
+    /// Any effect of the revision.
+    Effect,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Change {
+    /// For messages.
+    pub name: String,
+    pub evidence: Evidence,
+    /// False if only the hosts can tell whether it concerns them.
+    pub is_certain: bool,
+    /// The revision that has it.
+    revision: u64,
+    /// The groups for which it counts, if it may do other things for others.
+    role: String,
+}
+
+/// One of two revisions.
+struct Side {
+    outline: Outline,
+    /// For each rule: a digest of its text, without its place and its class.
+    digests: Vec<u64>,
+    policy_files: BTreeSet<BString>,
+}
+
+/// What differs between two revisions.
+struct Difference {
+    old: Side,
+    new: Side,
+    /// Golden files and values, by their class in lower case.
+    by_class: HashMap<String, Vec<BString>>,
+    /// The classes among them that belong to no host and no group.
+    public_classes: Vec<BString>,
+    /// The changed files that a plain `copy` rule may name.
+    sources: Vec<BString>,
+    /// Variables, and files that all hosts get and that the outline has not read.
+    shared: Vec<String>,
+    /// The kinds that were found, by all that a kind depends on.
+    kinds: HashMap<String, usize>,
+}
+
+pub(crate) struct Changes<'a> {
+    master: &'a Master,
+    plan: &'a Plan,
+    differences: HashMap<(u64, u64), Difference>,
+    numbers: HashMap<Change, usize>,
+    pub all: Vec<Change>,
+    kind_numbers: HashMap<Vec<usize>, usize>,
+    /// For each kind: the numbers of its changes, in order.
+    pub kinds: Vec<Vec<usize>>,
+}
+
+impl Side {
+    fn of(tree: &TreeState, contents: &Contents) -> Side {
+        let mut inputs = Inputs::frozen(tree, contents);
+        let outline = Outline::read("cfagent.conf", &mut inputs);
+        let digest = |rule: &Rule| {
+            let rule = Rule {
+                class: ClassExpr::any(),
+                ..rule.clone()
+            };
+            let mut hasher = DefaultHasher::new();
+            format!("{:?}", rule.without_positions()).hash(&mut hasher);
+            hasher.finish()
+        };
+        Side {
+            digests: outline.all_rules().map(digest).collect(),
+            policy_files: inputs.texts.into_keys().collect(),
+            outline,
+        }
+    }
+
+    /// The rules that a host has or may have, each with its digest.
+    fn rules<'a>(&'a self, host: &'a HostClasses<'_>) -> impl Iterator<Item = (&'a Rule, u64, Membership)> {
+        let all = self
+            .outline
+            .all_rules()
+            .zip(&self.digests)
+            .zip(self.outline.memberships_of_rules(host));
+        all.map(|((rule, digest), applies)| (rule, *digest, applies))
+            .filter(|(.., applies)| *applies != Membership::No)
+    }
+
+    /// Whether a path is at or below one that a rule names. What follows a variable or a wildcard may be anything.
+    fn covers(&self, named: &[u8], path: &[u8]) -> bool {
+        let named = self.outline.expand(named.as_bstr());
+        let named = named.rsplit_str("/cfengine_master/").next().unwrap_or_default();
+        match named.find_byteset("$*?[") {
+            Some(end) => end > 0 && path.starts_with(&named[..end]),
+            None => path
+                .strip_prefix(named.trim_end_with(|c| c == '/'))
+                .is_some_and(|rest| matches!(rest, [] | [b'/', ..])),
+        }
+    }
+}
+
+/// Whether hosts get something else. A file from a checkout has no owner of its own.
+fn differs_on_hosts(path: &[u8], [old, new]: [Option<&TreeObject>; 2]) -> bool {
+    match (old, new) {
+        _ if [old, new].iter().flatten().all(|object| object.kind == ObjectKind::Dir) => false,
+        (Some(old), Some(new)) if old.has_content_of(new) => {
+            path.starts_with(GOLDEN.as_bytes()) && (old.mode != new.mode || old.uid != PERSON && new.uid != PERSON)
+        }
+        _ => !MASTER_ONLY.iter().any(|own| own.as_bytes() == path),
+    }
+}
+
+/// The classes that no rollout can choose: every agent has them, or they depend on the time.
+fn fixed_class(class: &BStr) -> Option<Membership> {
+    if class == "linux" || class.starts_with(b"dsau_") {
+        return Some(Membership::Yes);
+    }
+    is_time_class(class).then_some(Membership::No)
+}
+
+impl Difference {
+    fn of(master: &Master, targets: &Targets, from: u64, to: u64) -> Difference {
+        let load = |number| {
+            master
+                .push_log()
+                .map(|log| log.tree_or_empty(number))
+                .unwrap_or_default()
+        };
+        let (trees, contents) = ([load(from), load(to)], Contents::of(&master.records().join("pushes")));
+        let [old, new] = trees.each_ref().map(|tree| Side::of(tree, &contents));
+        let variables = old.outline.changed_variables(&new.outline).into_iter();
+        let mut shared = Vec::from_iter(variables.map(|name| format!("the variable {name}")));
+        let (mut by_class, mut public_classes, mut sources) =
+            (HashMap::<_, Vec<_>>::new(), BTreeSet::new(), Vec::new());
+        for (path, _) in trees[0].changes(&trees[1]) {
+            if !differs_on_hosts(&path, trees.each_ref().map(|tree| tree.get(&path))) {
+                continue;
+            }
+            if let Some(class) = class_of(path.as_bstr()) {
+                by_class.entry(class_name(class)).or_default().push(path.clone());
+                public_classes.extend((!targets.private.contains(&class_name(class))).then(|| class.to_owned()));
+            }
+            match path.strip_prefix(b"inputs/").map(ByteSlice::as_bstr) {
+                Some(name) if old.policy_files.contains(name) || new.policy_files.contains(name) => {}
+                None if path == crate::pushes::MEMBERS => shared.push("the members of groups".into()),
+                Some(_) => shared.push(path.to_string()),
+                None => sources.push(path),
+            }
+        }
+        let public_classes = public_classes.into_iter().collect();
+        Difference {
+            old,
+            new,
+            by_class,
+            public_classes,
+            sources,
+            shared,
+            kinds: HashMap::new(),
+        }
+    }
+
+    /// The classes with changed files that a host has or may have.
+    fn classes(&self, host: KnownHost<'_>, sides: &[HostClasses<'_>; 2]) -> BTreeMap<String, Membership> {
+        let own = own_directories(host).into_iter().chain(["all".into()]);
+        let own = own.map(|class| (class, Membership::Yes));
+        let groups = sides.iter().flat_map(|side| side.groups().possible());
+        let groups = groups.map(|(group, is)| (class_name(group), is));
+        let public = self
+            .public_classes
+            .iter()
+            .map(|class| (class_name(class), sides[1].has(canonify(class).as_bstr())));
+        let mut classes = BTreeMap::new();
+        for (class, is) in own.chain(groups).chain(public) {
+            if is != Membership::No && self.by_class.contains_key(&class) {
+                classes
+                    .entry(class)
+                    .and_modify(|known| *known = is.max(*known))
+                    .or_insert(is);
+            }
+        }
+        classes
+    }
+
+    /// `add` gets the name of each change of a host, its evidence, whether it is certain, and whether it depends on the groups.
+    fn list(
+        &self,
+        host: KnownHost<'_>,
+        sides: &[HostClasses<'_>; 2],
+        add: &mut dyn FnMut(String, Evidence, Membership, bool),
+    ) {
+        let mut places = Vec::new();
+        for (class, applies) in self.classes(host, sides) {
+            for path in &self.by_class[&class] {
+                let place = place_of(path);
+                let evidence = place.map_or(Evidence::Effect, |place| Evidence::Object(place.into()));
+                add(path.to_string(), evidence, applies, place.is_none());
+                places.extend(place);
+            }
+        }
+        self.shared
+            .iter()
+            .for_each(|name| add(name.clone(), Evidence::Effect, Membership::Yes, true));
+        let [before, after] = sides
+            .each_ref()
+            .map(|side| BTreeSet::from_iter(side.groups().possible().map(|(group, _)| group)));
+        for group in before.symmetric_difference(&after) {
+            add(
+                format!("the members of {group}"),
+                Evidence::Effect,
+                Membership::Yes,
+                true,
+            );
+        }
+        // A rule that a changed file triggers counts as a new one.
+        let triggers = HashSet::<BString>::from_iter(
+            places
+                .iter()
+                .map(|place| [&canonify(&place[1..])[..], b"_changed"].concat().into()),
+        );
+        let other = |class: &BStr| fixed_class(class).or(triggers.contains(class).then_some(Membership::Yes));
+        let triggered = self.new.outline.classes_with(host, &other);
+        let mut gone = HashMap::<_, _>::from_iter(self.old.rules(&sides[0]).map(|(rule, digest, _)| (digest, rule)));
+        let had = HashSet::<u64>::from_iter(gone.keys().copied());
+        for (rule, digest, applies) in self.new.rules(&triggered) {
+            gone.remove(&digest);
+            let is_plain_copy = rule.section == Section::Copy && rule.attrs.get("classdirs").is_none();
+            let copies = is_plain_copy && self.sources.iter().any(|path| self.new.covers(&rule.promiser, path));
+            let watches = rule
+                .attrs
+                .all("watch")
+                .any(|watch| places.iter().any(|place| self.new.covers(&watch.value, place)));
+            if copies || watches || !had.contains(&digest) {
+                let place = format!(
+                    "{}:{}",
+                    rule.pos.file.rsplit('/').next().unwrap_or_default(),
+                    rule.pos.line
+                );
+                let evidence = if applies == Membership::Yes {
+                    Evidence::Effect
+                } else {
+                    Evidence::Rule(place.clone())
+                };
+                add(format!("the rule at {place}"), evidence, applies, false);
+            }
+        }
+        for rule in gone.values() {
+            let name = format!(
+                "the removal of the rule for {}",
+                rule.promiser.fields().next().unwrap_or_default().as_bstr()
+            );
+            add(name, Evidence::Effect, Membership::Yes, false);
+        }
+    }
+}
+
+impl<'a> Changes<'a> {
+    pub fn new(master: &'a Master, plan: &'a Plan) -> Self {
+        Changes {
+            master,
+            plan,
+            differences: HashMap::new(),
+            numbers: HashMap::new(),
+            all: Vec::new(),
+            kind_numbers: HashMap::new(),
+            kinds: Vec::new(),
+        }
+    }
+
+    /// The kind of a host. It has the changes that the host would get in the place of `model`, which is usually the host itself.
+    pub fn kind_of(&mut self, host: &str, model: &str) -> usize {
+        let (from, to) = (
+            self.plan.revision_before(model).number,
+            self.plan.revision_of(model).number,
+        );
+        let (targets, name) = (&self.plan.wanted, dsau_base::text::normalized_host_name(host));
+        let compare = || Difference::of(self.master, targets, from, to);
+        let difference = self.differences.entry((from, to)).or_insert_with(compare);
+        let host = targets.known_host(&name);
+        let outlines = [&difference.old.outline, &difference.new.outline];
+        let sides = outlines.map(|outline| outline.classes_with(host, &fixed_class));
+        let [old_role, role] = sides
+            .each_ref()
+            .map(|side| format!("{:?}", Vec::from_iter(side.groups().possible())));
+        let own = sides[1].own().chain(sides[1].by_alias());
+        let asked = BTreeSet::from_iter(own.filter(|class| outlines.iter().any(|outline| outline.asks_for(class))));
+        let addresses = Vec::from_iter(
+            host.addresses
+                .iter()
+                .filter(|_| outlines.iter().any(|outline| outline.asks_for_addresses())),
+        );
+        let key = format!(
+            "{old_role} {role} {asked:?} {addresses:?} {:?}",
+            difference.classes(host, &sides)
+        );
+        if let Some(kind) = difference.kinds.get(&key) {
+            return *kind;
+        }
+        let mut numbers = BTreeSet::new();
+        difference.list(host, &sides, &mut |name, evidence, applies, depends_on_role| {
+            let change = Change {
+                name,
+                evidence,
+                is_certain: applies == Membership::Yes,
+                revision: to,
+                role: if depends_on_role { role.clone() } else { String::new() },
+            };
+            numbers.insert(intern(change, &mut self.numbers, &mut self.all));
+        });
+        let kind = intern(numbers.into_iter().collect(), &mut self.kind_numbers, &mut self.kinds);
+        drop(sides);
+        difference.kinds.insert(key, kind);
+        kind
+    }
+
+    /// The listed hosts that had the revision of `model` before the plan.
+    pub fn holders(&self, model: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+        let (before, wanted) = (&self.plan.before, self.plan.wanted.target_of(model).origin());
+        before
+            .identities
+            .keys()
+            .map(String::as_str)
+            .filter(move |name| before.target_of(name).origin() == wanted)
+    }
+}
+
+/// The position of a value in a list without duplicates, to which it is added if necessary.
+fn intern<T: Clone + Eq + Hash>(value: T, positions: &mut HashMap<T, usize>, list: &mut Vec<T>) -> usize {
+    *positions.entry(value).or_insert_with_key(|value| {
+        list.push(value.clone());
+        list.len() - 1
+    })
+}

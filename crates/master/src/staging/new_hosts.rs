@@ -1,0 +1,208 @@
+//! The first revision of a host: that of the clients like it. It never gets one that was chosen only for other hosts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use super::registry::listing::groups_of;
+use super::stack::{Entry, Target};
+use super::targets::{KEPT_REVISIONS, Targets};
+use super::{Staging, StagingError};
+use crate::pushes::{AMENDED, ObjectKind};
+use dsau_policy::Outline;
+
+/// The whole policy of a host that waits.
+const EMPTY_POLICY: &str = "\
+# This host waits for its first push.
+control:
+   StrictSite = ( on )
+   actionsequence = ( copy )
+";
+
+/// New hosts whose peers have different revisions.
+pub struct NewHosts {
+    pub names: Vec<String>,
+    revisions: BTreeSet<u64>,
+    /// `None`: they wait for a push.
+    gets: Option<u64>,
+}
+
+impl fmt::Display for NewHosts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names = self.names.join(" ");
+        let revisions = Vec::from_iter(self.revisions.iter().map(u64::to_string)).join(", ");
+        write!(
+            f,
+            "the clients like {names} have different revisions ({revisions}), so "
+        )?;
+        match self.gets {
+            Some(number) => write!(f, "the first one is {number}, which all of them have had"),
+            None => write!(
+                f,
+                "nothing is applied until a push, such as 'cfrun --revision N {names}'"
+            ),
+        }
+    }
+}
+
+/// The groups of the established clients in one revision.
+struct Grouping<'a> {
+    outline: Outline,
+    clients: Vec<(&'a str, Vec<String>)>,
+}
+
+impl<'a> Grouping<'a> {
+    /// The clients that are in all of these groups; if there are none, those in any of them; if there are none, all.
+    fn peers(&self, groups: &[String]) -> Vec<&'a str> {
+        let sharing = |least: usize| {
+            let shares = |own: &[String]| groups.iter().filter(|group| own.contains(group)).count() >= least;
+            Vec::from_iter(
+                self.clients
+                    .iter()
+                    .filter(|(_, own)| shares(own))
+                    .map(|(name, _)| *name),
+            )
+        };
+        let mut choices = [groups.len(), 1, 0].into_iter().map(sharing);
+        choices.find(|peers| !peers.is_empty()).unwrap_or_default()
+    }
+}
+
+impl Staging<'_> {
+    /// Gives the hosts that the last registration has found to be new their targets. A dry run records no revision for those that wait.
+    pub(super) fn place_new_hosts(&mut self, is_dry: bool) -> Result<Vec<NewHosts>, StagingError> {
+        let new = std::mem::take(&mut self.findings.new_hosts);
+        if new.is_empty() || self.targets.default.stack.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut in_doubt = Vec::new();
+        for (peers, names) in self.by_peers(&new)? {
+            let peers = Vec::from_iter(peers.iter().map(|name| self.targets.target_of(name)));
+            let mut first = Target::common(&peers);
+            if peers.iter().any(|peer| peer.origin() != peers[0].origin()) {
+                let revisions = BTreeSet::from_iter(peers.iter().map(|peer| peer.revision));
+                let waits = self.is_strict();
+                if waits && !is_dry {
+                    first = Some(self.placeholder(revisions.first().copied().unwrap_or_default(), &names)?);
+                }
+                let gets = (!waits).then(|| first.as_ref().unwrap_or(&self.targets.default).revision);
+                in_doubt.push(NewHosts {
+                    names: names.clone(),
+                    revisions,
+                    gets,
+                });
+            }
+            // It may have run the default revision already.
+            if let Some(first) = first.filter(|first| first.revision != self.targets.default.revision) {
+                names
+                    .iter()
+                    .for_each(|name| self.targets.target_mut(name).return_to(&first));
+            }
+        }
+        // Otherwise each refused push would record another placeholder.
+        if !is_dry && !in_doubt.is_empty() {
+            self.save()?;
+        }
+        Ok(in_doubt)
+    }
+
+    /// The new hosts by the hosts whose revision they follow. The groups are those of the newest revision that puts a host in one.
+    fn by_peers(&self, new: &[String]) -> Result<BTreeMap<Vec<String>, Vec<String>>, StagingError> {
+        let (targets, masters) = (&self.targets, self.targets.masters());
+        let is_new = BTreeSet::from_iter(new.iter().map(String::as_str));
+        let known = targets.identities.keys().map(String::as_str);
+        let known = known.filter(|name| !is_new.contains(name) && !targets.is_waiting(name));
+        let (own, clients): (Vec<&str>, Vec<&str>) = known.partition(|name| masters.contains(name));
+        let clients = if clients.is_empty() { &own } else { &clients };
+        let log = self.master.push_log()?;
+        let revisions = BTreeSet::from_iter(clients.iter().map(|name| targets.target_of(name).revision));
+        // With one revision the groups make no difference.
+        let distinct = revisions.iter().rev().filter(|_| revisions.len() > 1);
+        let groupings = Vec::from_iter(distinct.map(|number| {
+            let outline = self.outline(&log.tree_or_empty(*number));
+            let clients = clients
+                .iter()
+                .map(|name| (*name, groups_of(&outline, targets, targets.known_host(name))))
+                .collect();
+            Grouping { outline, clients }
+        }));
+        let mut by_groups = BTreeMap::<_, Vec<String>>::new();
+        for name in new {
+            let groups = groupings
+                .iter()
+                .map(|one| groups_of(&one.outline, targets, targets.known_host(name)));
+            let groups = groups.enumerate().find(|(_, groups)| !groups.is_empty());
+            by_groups
+                .entry((masters.contains(name.as_str()), groups))
+                .or_default()
+                .push(name.clone());
+        }
+        let mut by_peers = BTreeMap::<_, Vec<String>>::new();
+        for (key, names) in by_groups {
+            let peers = match key {
+                (true, _) => own.clone(),
+                (false, Some((at, groups))) => groupings[at].peers(&groups),
+                (false, None) => clients.clone(),
+            };
+            by_peers
+                .entry(peers.into_iter().map(String::from).collect())
+                .or_default()
+                .extend(names);
+        }
+        Ok(by_peers)
+    }
+
+    /// A target that keeps a host in touch with the master as the revision `base` does, and changes nothing on it.
+    fn placeholder(&mut self, base: u64, names: &[String]) -> Result<Target, StagingError> {
+        let log = self.master.push_log()?;
+        let mut tree = log.tree_or_empty(base);
+        tree.objects.retain(|key, _| key.split('/').next() == Some("inputs"));
+        let mut batch = log.contents.batch(0)?;
+        let content = batch.add(&mut EMPTY_POLICY.as_bytes())?;
+        batch.commit()?;
+        drop(log);
+        let policy = tree
+            .objects
+            .get_mut("inputs/cfagent.conf")
+            .ok_or(StagingError::NoPolicy)?;
+        *policy = policy.with_content(content);
+        (policy.kind, policy.target) = (ObjectKind::File, String::new());
+        let outcome = format!("{AMENDED}no revision for {} yet", names.join(" "));
+        let revision = self.record(&tree, &outcome, true, Some(Vec::new()))?;
+        self.targets.ids.insert(revision.number, revision.id);
+        let mut target = Target::default();
+        target.push(Entry {
+            is_placeholder: true,
+            ..Entry::new(0, revision.number)
+        });
+        Ok(target)
+    }
+}
+
+impl Targets {
+    /// Gives each host whose wait a push ends the earlier revisions of the hosts that have its new one, so that a rollback takes it
+    /// back with them.
+    pub(super) fn give_history(&mut self, before: &Targets) {
+        let has_ended = |name: &&String| before.is_waiting(name) && !self.is_waiting(name);
+        for name in Vec::from_iter(before.hosts.keys().filter(has_ended)) {
+            let others = self.identities.keys().filter(|other| !before.is_waiting(other));
+            let others = others.map(|other| self.target_of(other));
+            let origin = self.target_of(name).origin();
+            let common = Target::common(&Vec::from_iter(others.filter(|other| other.origin() == origin)));
+            let target = self.target_mut(name);
+            let top = target.stack.pop();
+            let earlier = common
+                .into_iter()
+                .flat_map(|common| common.stack)
+                .take_while(|entry| entry.origin != origin);
+            for entry in Vec::from_iter(earlier)
+                .into_iter()
+                .rev()
+                .take(KEPT_REVISIONS)
+                .rev()
+                .chain(top)
+            {
+                target.stack_up(entry);
+            }
+        }
+    }
+}

@@ -1,0 +1,275 @@
+//! `--from`, `--revision`, and what the history says about them.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use super::*;
+
+fn sh(dir: &Path, line: &str) -> String {
+    let mut command = std::process::Command::new("sh");
+    let git = "git() { command git -c user.name=Alice -c user.email=alice@example.com -c safe.directory='*' \"$@\"; }";
+    let output = command
+        .args(["-ec", &format!("{git}\n{line}")])
+        .current_dir(dir)
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{line}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+impl Site {
+    /// A repository with the working tree as its first commit.
+    fn repository(&self) -> PathBuf {
+        let top = self.server.host.root.path();
+        sh(
+            top,
+            &format!(
+                "cp -r {} repo; cd repo; git init -q; git add -A; git commit -qm First",
+                self.path("").display()
+            ),
+        );
+        top.join("repo")
+    }
+
+    fn deploy(&self, dir: &Path, args: &[&str]) -> Assert {
+        self.cfrun(&[&["--from", dir.to_str().unwrap()], args].concat())
+    }
+
+    fn history(&self, args: &[&str]) -> String {
+        let output = self.cfrun(&[&["--history"], args].concat()).success();
+        String::from_utf8(output.get_output().stdout.clone()).unwrap()
+    }
+}
+
+fn commit(dir: &Path, motd: &str) {
+    sh(
+        dir,
+        &format!("printf {motd} >{MOTD}; git add -A; git commit -qm 'Say {motd}'"),
+    );
+}
+
+#[test]
+fn commit_goes_to_test_and_then_to_production() {
+    testkit::needs!("git");
+    let site = Site::strict(3, "");
+    let repo = site.repository();
+    sh(
+        &repo,
+        "echo 'classes: test = ( IPRange(127.0.0.2) ) # dsau: allow unused-group' >>inputs/cfagent.conf",
+    );
+    commit(&repo, "two");
+    let listing = || sh(&repo, "find . -printf '%p %T@ %C@\\n' | sort");
+    let before = listing();
+    site.deploy(&repo, &["--preview"]).success();
+    site.deploy(&repo, &["--no-check", "@test"])
+        .success()
+        .stderr(contains("pushing revision 2 to 127.0.0.2 ["));
+    assert_eq!((site.state(), listing()), ("two one one / one".into(), before));
+
+    commit(&repo, "three");
+    site.deploy(&repo, &["--no-check", "@test"]).success();
+    site.cfrun(&["--revision", "2", "--no-check", "--preview", "127.0.0.3"])
+        .success();
+    assert_eq!(site.motds(), ["three", "one", "one"]);
+    site.cfrun(&[
+        "--revision",
+        "2",
+        "--no-check",
+        "--batch",
+        "1",
+        "127.0.0.3",
+        "127.0.0.4",
+    ])
+    .success();
+    assert_eq!(site.state(), "three two two / one");
+    assert_eq!(site.connect(2).revision().unwrap().number, 2);
+    site.cfrun(&["--revision", "9"])
+        .code(1)
+        .stderr(contains("cannot read revision 9: no such push"));
+
+    let promotion = site.history(&["4"]);
+    assert!(
+        promotion.contains("# 127.0.0.[3-4]: from revision 1 to 2") && promotion.contains("\n+two"),
+        "{promotion}"
+    );
+    for path in [MOTD, "/motd", "master_files/"] {
+        let lines = site.history(&[path]);
+        let last = lines.lines().last().unwrap();
+        assert!(
+            last.contains("M master_files/all/motd") && last.contains(" Say two, by Alice]"),
+            "{lines}"
+        );
+        assert!(
+            last.ends_with("; revision 2 on 127.0.0.[3-4]") && lines.lines().count() == 4,
+            "{lines}"
+        );
+    }
+    site.cfrun(&["--history", "/mot"])
+        .code(1)
+        .stderr(contains("no push in the history has changed /mot"));
+
+    assert_eq!(site.roll_back(&["127.0.0.3", "127.0.0.4"]), "three one one / one");
+    assert_eq!(sh(&repo, "git status --porcelain"), "");
+}
+
+#[test]
+fn every_clone_gives_the_same_revision() {
+    testkit::needs!("root", "git");
+    let site = Site::staged(1);
+    let repo = site.repository();
+    commit(&repo, "two");
+    let top = repo.parent().unwrap();
+    fs::set_permissions(top, fs::Permissions::from_mode(0o755)).unwrap();
+    for umask in ["002", "077", "022"] {
+        sh(
+            top,
+            &format!("umask {umask}; git clone -q repo {umask}; chown -R 1{umask}:1{umask} {umask}"),
+        );
+        site.deploy(&top.join(umask), &[])
+            .success()
+            .stderr(contains("pushing revision 2 to all hosts"));
+    }
+    let entry = |path| site.connect(0).manifest(&site.path(path), &all()).unwrap().remove(0);
+    assert_eq!((entry(MOTD).mode, entry(MOTD).uid, entry(MOTD).gid), (0o644, 0, 0));
+    sh(&top.join("022"), "umask 077; echo secret >master_files/all/key");
+    site.deploy(&top.join("022"), &[])
+        .success()
+        .stderr(contains("-dirty Say two]"));
+    assert_eq!(entry("master_files/all/key").mode, 0o600);
+    assert_eq!(top.join("022/.git/index").metadata().unwrap().uid(), 1022);
+}
+
+#[test]
+fn stale_clone_locks_nobody_out() {
+    testkit::needs!("git");
+    let site = Site::staged(2);
+    let repo = site.repository();
+    site.write("inputs/update.conf", "control:\n policyhost = ( 127.0.0.9 )\n");
+    site.write("inputs/cfservd.conf", "control:\n domain_list = ( \"*.a,*.new\" )\n");
+    sh(
+        &repo,
+        r#"echo gone.example.com >inputs/cfrun.hosts; echo 'control: policyhost = ( 127.0.0.8 )' >inputs/update.conf
+        echo 'control: domain_list = ( "*.a,*.own" )' >inputs/cfservd.conf"#,
+    );
+    commit(&repo, "two");
+    site.deploy(&repo, &["--exit-status"]).success();
+    assert_eq!(site.motds(), ["two"; 2]);
+    let served = |name: &str| site.get(1, &format!("inputs/{name}")).unwrap();
+    assert_eq!(
+        served("cfrun.hosts"),
+        fs::read_to_string(site.path("inputs/cfrun.hosts")).unwrap()
+    );
+    assert!(served("update.conf").contains("127.0.0.9") && served("cfservd.conf").contains("*.a,*.new,*.own"));
+}
+
+#[test]
+fn older_working_tree_needs_consent() {
+    testkit::needs!("git");
+    let site = Site::staged(2);
+    let repo = site.repository();
+    commit(&repo, "two");
+    site.deploy(&repo, &["127.0.0.2"]).success();
+    for args in [&[][..], &["127.0.0.3"]] {
+        site.cfrun(args)
+            .code(1)
+            .stderr(contains("the working tree may be older than revision 2"));
+    }
+    assert_eq!(site.motds(), ["two", "one"]);
+    // A working tree that has the commit is not older.
+    sh(
+        &site.path(""),
+        &format!(
+            "git init -q; git fetch -q {}; git reset -q --hard FETCH_HEAD",
+            repo.display()
+        ),
+    );
+    site.push("three", &[]);
+    commit(&repo, "four");
+    site.deploy(&repo, &[]).success();
+    site.cfrun(&[]).code(1);
+    site.cfrun(&["--allow-stale"]).success();
+    site.push("five", &[]);
+}
+
+#[test]
+fn checkout_without_a_hotfix_is_noted() {
+    testkit::needs!("git");
+    let site = Site::staged(1);
+    let repo = site.repository();
+    commit(&repo, "hotfix");
+    site.deploy(&repo, &[]).success();
+    sh(&repo, "git checkout -q -b feature HEAD~");
+    commit(&repo, "feature");
+    site.deploy(&repo, &["--preview"])
+        .success()
+        .stderr(contains("lacks the commit of revision 2"));
+}
+
+#[test]
+fn waiting_pushes_deliver_what_they_were_given() {
+    testkit::needs!("git");
+    let site = Site::staged(3);
+    let repo = site.repository();
+    commit(&repo, "commit");
+    let mut first = site.hold(0, &["127.0.0.2"]);
+    site.write(MOTD, "reviewed");
+    let waiting = [
+        &["--allow-stale", "127.0.0.3"][..],
+        &["--from", repo.to_str().unwrap(), "127.0.0.4"],
+    ]
+    .map(|args| {
+        let log = repo.with_file_name(args[0]);
+        let child = site
+            .command(args)
+            .stderr(fs::File::create(&log).unwrap())
+            .spawn()
+            .unwrap();
+        support::wait_for("the message", || {
+            fs::read_to_string(&log).unwrap().contains("waiting for")
+        });
+        child
+    });
+    site.write(MOTD, "draft");
+    fs::remove_dir_all(&repo).unwrap();
+    site.release(0);
+    assert!(first.wait().unwrap().success());
+    waiting
+        .into_iter()
+        .for_each(|mut child| assert!(child.wait().unwrap().success()));
+    assert_eq!(site.motds(), ["one", "reviewed", "commit"]);
+    assert!(site.history(&[]).contains(" Say commit]"));
+    assert!(!sh(site.master().records(), "ls").contains("snapshot"));
+}
+
+#[test]
+fn rollback_leaves_a_repository_alone() {
+    testkit::needs!("git");
+    let site = Site::strict(1, "");
+    sh(&site.path(""), "git init -q");
+    commit(&site.path(""), "bad");
+    site.cfrun(&[]).success();
+    assert_eq!(site.roll_back(&[]), "one / bad");
+    site.cfrun(&[]).code(1);
+    site.cfrun(&["--rollback"])
+        .code(1)
+        .stderr(contains("the last push was refused"));
+}
+
+#[test]
+fn bad_sources_are_refused() {
+    let site = Site::staged(1);
+    let top = site.server.host.root.path();
+    site.deploy(top, &[])
+        .code(1)
+        .stderr(contains("has no inputs/cfagent.conf"));
+    site.server.host.write("other/inputs/cfagent.conf", "bogus: ((");
+    let other = top.join("other");
+    site.deploy(&other, &[])
+        .code(3)
+        .stderr(contains(format!("the site in {} has", other.display())));
+    staging::disable(&site.master()).unwrap();
+    site.deploy(&other, &[])
+        .code(2)
+        .stderr(contains("need a master with staging"));
+    assert!(site.calls(0).is_empty());
+}
