@@ -450,3 +450,14 @@ fn overview_names_revisions_and_rollout() {
     }
     assert!(openmetrics(&overview).contains("dsau_unfinished_rollout_revision{state=\"interrupted\"} 8\n"));
 }
+
+#[test]
+fn master_without_its_server_is_failing() {
+    let master = master("control: actionsequence = ( files )\n");
+    master.run(&["-q"]);
+    assert_eq!(fleet(&master, &["--exit-status"]).0, 0);
+    fs::create_dir_all(master.root().join("etc/rc.config.d")).unwrap();
+    fs::write(master.root().join("etc/rc.config.d/cfservd"), "CSYNC_CONFIGURED=1\n").unwrap();
+    let (status, text) = fleet(&master, &["--exit-status"]);
+    assert!(status == 1 && text.contains("its cfservd is not running"), "{text}");
+}

@@ -482,3 +482,13 @@ fn host_ahead_of_a_restored_master_waits_for_a_push() {
     assert_ran(&push_rules(&client, ""), 0, "");
     assert_eq!(client.read("etc/a.conf"), "chosen\n");
 }
+
+#[test]
+fn old_failure_with_a_time_in_it_is_excused() {
+    let rules = r#"services: any:: app settle=0 healthtimeout=0 health="W/probe""#;
+    let client = staged(rules);
+    support::write_program(client.w().join("probe"), "#!/bin/sh\necho \"no answer after $(date +%N) ns\"; exit 7\n");
+    assert_ran(&run(&client), 1, "no answer after");
+    golden(&client, "master_files/all/motd", Some("x\n"));
+    assert_eq!(objection(&client), "");
+}

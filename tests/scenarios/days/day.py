@@ -2,10 +2,11 @@
 
 import random
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import TypeVar
 
 from .lab import Broken
-from .model import APP, CLIENTS, Disk, Host, Tree, file, newest
+from .model import APP, CLIENTS, NEW_CLIENT, Disk, Host, Tree, app_files, file, newest
 from .site import Site
 
 T = TypeVar("T")
@@ -31,11 +32,13 @@ class Day:
         self.site, self.rng = site, rng
         self.changes, self.defects = deck(rng, changes), deck(rng, defects)
         self.tree = Tree.initial(site.is_strict)
-        self.hosts = {name: Host(name, self.tree) for name in site.hosts}
+        self.hosts = {name: Host(name, [self.tree]) for name in site.hosts}
         # The working tree as it was written, by serial.
         self.written: list[Disk] = []
         # The serials of the revisions that were rolled back on some host.
         self.rolled_back: set[int] = set()
+        # On a strict site: the revision of a rollback that has failed, and that the next one completes.
+        self.unfinished: Tree | None = None
 
     def run(self, events: list[Event], steps: int) -> None:
         self.write()
@@ -104,12 +107,37 @@ class Day:
         """The status of a command that succeeds. It is not specified if one of its hosts is off."""
         return None if set(names or self.hosts) & set(self.off()) else 0
 
-    def push(self, names: Sequence[str] = (), options: str = "") -> None:
-        """Pushes a good working tree; without names to all hosts."""
-        self.site.cfrun(" ".join(["--exit-status", *options.split(), *names]), self.status_for(names))
+    @contextmanager
+    def loading_once(self) -> Iterator[None]:
+        """Within it, the service of each host is loaded at most once, and keeps its process if its files end as they were."""
+        files = {name: app_files(self.hosts[name].disk) for name in self.on()}
+        before = self.site.loads(list(files))
+        yield
+        for name, count in self.site.loads(list(files)).items():
+            allowed = int(files[name] != app_files(self.hosts[name].disk))
+            if count - before[name] > allowed:
+                raise Broken(f"the service on {name} was loaded or stopped {count - before[name]} times, instead of {allowed}")
+
+    def push(self, names: Sequence[str] = (), options: str = "", tree: Tree | None = None) -> None:
+        """Pushes a good tree, by default the working tree; without names to all hosts."""
+        tree = tree or self.tree
+        options += " --allow-stopped" * (tree.serial in self.rolled_back)
+        self.site.cfrun(" ".join(["--exit-status", *dict.fromkeys(options.split()), *names]), self.status_for(names))
+        self.rolled_back.discard(tree.serial)
+        self.unfinished = None
         for name in names or self.hosts:
-            self.hosts[name].push(self.tree)
+            if name in self.on() or "--batch" not in options or self.is_released(tree, name):
+                self.hosts[name].push(tree)
             self.hosts[name].run()
+
+    def is_released(self, tree: Tree, name: str) -> bool:
+        """Whether a rollout has given its revision to a host that is off. On a strict site its own files would be untested."""
+        targets = self.site.overview("target")
+        is_released = targets[name] == targets[self.site.master]
+        own = [{key: node for key, node in one.golden.items() if key[0] == name} for one in (tree, self.hosts[name].stack[-1])]
+        if is_released == self.site.is_strict and (not is_released or own[0] != own[1]):
+            raise Broken(f"the rollout has {'released its revision to' if is_released else 'withheld its revision from'} {name}")
+        return is_released
 
     def run_agents(self, names: list[str]) -> None:
         self.site.run_agents(names)
@@ -129,16 +157,24 @@ class Day:
         if self.rng.random() < 0.3:
             self.site.cfrun(f"--preview {command}", self.status_for(names))
             self.check()
-        self.site.cfrun(command, self.status_for(names))
-        for name in self.holders(tree, names):
-            self.hosts[name].stack.pop()
-            self.hosts[name].run()
+        holders = self.holders(tree, names)
+        with self.loading_once():
+            self.site.cfrun(command, self.status_for(names))
+            for name in holders:
+                self.hosts[name].stack.pop()
+            for name in names or self.hosts:
+                self.hosts[name].run()
         self.rolled_back.add(tree.serial)
-        trees = [other for host in self.hosts.values() for other in host.stack]
-        self.tree = newest([other for other in trees if other.serial not in self.rolled_back])
+        has_failed = self.site.is_strict and self.status_for(names) is None and (holders or self.unfinished)
+        self.unfinished = tree if has_failed else None
+        # A strict site restores the working tree only when no host keeps the change.
+        if not self.site.is_strict or newest([host.stack[-1] for host in self.hosts.values()]).serial not in self.rolled_back:
+            trees = [other for host in self.hosts.values() for other in host.stack]
+            self.tree = newest([other for other in trees if other.serial not in self.rolled_back])
 
     def after_stop(self) -> None:
         """Checks that a stopped rollout has left no trace, and takes one of the ways on."""
+        self.unfinished = None
         self.check()
         if self.rng.random() < 0.3:
             self.run_agents(self.on())
@@ -210,10 +246,82 @@ def late_failure(day: Day) -> bool:
 
 def rollback(day: Day) -> bool:
     names = day.rng.choice([[], day.some_clients()])
-    tree = newest([day.hosts[name].stack[-1] for name in names or day.hosts])
+    tree = day.unfinished or newest([day.hosts[name].stack[-1] for name in names or day.hosts])
     if not all(day.hosts[name].can_withdraw() for name in day.holders(tree, names)):
         return False
     day.withdraw(tree, names)
+    return True
+
+
+def promote(day: Day) -> bool:
+    """The newest revision goes to further hosts, although the working tree has changed since."""
+    tree = newest([host.stack[-1] for host in day.hosts.values()])
+    names = [name for name in day.on(CLIENTS) if tree not in day.hosts[name].stack]
+    if not names:
+        return False
+    number = day.site.overview("target")[day.holders(tree)[0]]
+    day.edit()
+    with day.loading_once():
+        day.push(names, f"--revision {number} {day.rng.choice(['', '--batch 1'])}", tree)
+    return True
+
+
+def repair_drift(day: Day) -> bool:
+    """A push repairs a file of the service, and is rolled back."""
+    if day.off() or any(host.is_behind() for host in day.hosts.values()):
+        return False
+    name = day.rng.choice(CLIENTS)
+    day.site.note(f"    {APP}/main is edited on {name}")
+    day.site.must(name, f"echo drift >{APP}/main")
+    day.edit()
+    day.push()
+    day.check()
+    day.withdraw(day.tree)
+    return True
+
+
+def add_client(day: Day) -> bool:
+    """It gets what the clients share. If they differ, it waits for a push on a strict site."""
+    stacks = [day.hosts[name].stack for name in CLIENTS]
+    common = [tree for tree in stacks[0] if all(tree in stack for stack in stacks)]
+    if NEW_CLIENT in day.hosts or day.off() or len(common) < 2:
+        return False
+    day.site.note(f"    {NEW_CLIENT} is added")
+    day.site.must(day.site.master, f"csync_wizard {NEW_CLIENT}")
+    day.site.hosts.append(NEW_CLIENT)
+    day.hosts[NEW_CLIENT] = host = Host(NEW_CLIENT, common, is_new=True)
+    if day.site.is_strict and any(stack[-1] is not common[-1] for stack in stacks):
+        day.site.must(NEW_CLIENT, f"cfagent --no-splay --exit-status && test ! -e {APP}")
+        if NEW_CLIENT in day.site.in_sync():
+            raise Broken(f'cfshow calls {NEW_CLIENT} "in sync", although it waits for a push')
+        common[:] = [tree for tree in common if tree in day.hosts[day.site.master].stack]
+        day.edit()
+        day.push()
+    host.run()
+    day.check()
+    tree = day.unfinished or newest([host.stack[-1] for host in day.hosts.values()])
+    if all(day.hosts[name].can_withdraw() for name in day.holders(tree)):
+        day.withdraw(tree)
+    return True
+
+
+def restore_master(day: Day) -> bool:
+    """The backup lacks the last push. No host goes back until the next one, below which the stacks are not compared."""
+    if day.off():
+        return False
+    day.site.back_up()
+    day.edit()
+    day.push()
+    day.site.restore()
+    day.site.run_agents(day.on())
+    day.site.cfrun("--no-freeze")
+    day.check()
+    if synced := day.site.in_sync():
+        raise Broken(f'cfshow calls {", ".join(sorted(synced))} "in sync" with the restored master')
+    day.edit()
+    day.push(options=day.rng.choice(["", "--batch 1,100%"]))
+    for host in day.hosts.values():
+        host.stack, host.snapshots, host.journals = host.stack[-1:], host.snapshots[-1:], 0
     return True
 
 
@@ -237,4 +345,4 @@ def change_host_name(day: Day) -> bool:
 
 STRICT_EVENTS: list[Event] = [change_host_name]
 EVENTS: list[Event] = [push, push_to_some, push_to_some, push_again, rollout, bad_rollout, bad_rollout, late_failure, draft]
-EVENTS += [rollback] * 3
+EVENTS += [promote, repair_drift, add_client, restore_master] + [rollback] * 3

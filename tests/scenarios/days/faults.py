@@ -25,6 +25,7 @@ def switch_on(day: Day) -> bool:
             day.run_agents([name])
         else:
             day.site.cfrun("--retry --exit-status")
+            day.unfinished = None
             day.hosts[name].run()
     return bool(behind)
 
@@ -98,6 +99,7 @@ def interrupt(day: Day, fault: str) -> bool:
         day.site.fail_master_over()
     day.site.expect(cfrun, None)
     day.site.open_gate(name)
+    day.unfinished = None
     for other in completed:
         day.hosts[other].push(day.tree)
     day.run_agents(day.on())

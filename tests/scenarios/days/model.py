@@ -6,6 +6,8 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 CLIENTS = ["client1", "client2", "client3"]
+# This client is added during the day.
+NEW_CLIENT = "client4"
 # On a strict site each client is in one of these groups. 'cart' is a part of 'web'.
 GROUPS = ["web", "cart", "db"]
 # A host can withdraw this many revisions exactly.
@@ -179,13 +181,13 @@ class Tree:
 
 
 class Host:
-    def __init__(self, name: str, first: Tree) -> None:
+    def __init__(self, name: str, stack: list[Tree], is_new: bool = False) -> None:
         self.name = name
         self.is_on = True
         # The revisions that the master has for it.
-        self.stack = [first]
+        self.stack = stack
         # Those that it has run, each with the disk that it left. They differ from the stack while the host is off.
-        self.snapshots = [(first, first.applied_to(name, initial_disk()))]
+        self.snapshots = [(Tree(-1), initial_disk())] if is_new else [(stack[0], stack[0].applied_to(name, initial_disk()))]
         # How many of the snapshots it can still take back.
         self.journals = 0
 
@@ -202,19 +204,23 @@ class Host:
 
     def can_withdraw(self) -> bool:
         """Whether an exact return from the top of the stack is promised."""
-        withdrawn = sum(tree not in self.stack[:-1] for tree, _ in self.snapshots)
+        withdrawn = sum(tree not in self.stack[:-1] for tree, _ in self.snapshots[1:])
         return len(self.stack) > 1 and withdrawn <= self.journals
 
     def run(self) -> None:
         """Its agent runs, if it is on."""
         if not self.is_on:
             return
-        while self.snapshots[-1][0] not in self.stack:
+        while len(self.snapshots) > 1 and self.snapshots[-1][0] not in self.stack:
             self.snapshots.pop()
             self.journals -= 1
         if self.is_behind():
             self.snapshots.append((self.stack[-1], self.stack[-1].applied_to(self.name, self.disk)))
             self.journals = min(self.journals + 1, DEPTH)
+
+
+def app_files(disk: Disk) -> Disk:
+    return {path: node for path, node in disk.items() if path.startswith(APP)}
 
 
 def newest(trees: list[Tree]) -> Tree:

@@ -4,11 +4,12 @@ import json
 import shlex
 
 from .lab import HERE, Broken, Command, Lab, wait_for
-from .model import APP, CLIENTS, FIREWALL, GOLDEN, GROUPS, LINKED, LOCAL, REAL, SECRET, SERVICES, STAMP
+from .model import APP, CLIENTS, FIREWALL, GOLDEN, GROUPS, LINKED, LOCAL, NEW_CLIENT, REAL, SECRET, SERVICES, STAMP
 from .model import Disk, Node, Tree, fact, file, initial_disk
 
 MASTER = "/var/opt/dsau/cfengine_master"
 INPUTS = "/var/opt/dsau/cfengine/inputs"
+RECORDS = f"records={INPUTS}/../records; [ ! -L {MASTER} ] || records=$(readlink -f {MASTER})/../records"
 MEMBERS = ["n1", "n2", "n3"]
 # What the defect "update.conf" appends to the path of the master's policy.
 TYPO = "-typo"
@@ -87,7 +88,7 @@ class Site(Lab):
         self.master = self.hosts[len(CLIENTS)]
 
     def set_up(self) -> None:
-        self.up([f"{host}:member" if host in self.members else host for host in reversed(self.hosts)])
+        self.up([f"{host}:member" if host in self.members else host for host in [*reversed(self.hosts), NEW_CLIENT]])
         if self.members:
             nodes = " ".join(f"-n {member}" for member in self.members)
             self.must(self.master, f"cmquerycl -C c.ascii {nodes} --fence fence_lab && cmapplyconf -f -C c.ascii && cmruncl")
@@ -106,7 +107,7 @@ class Site(Lab):
         for script, path in ("gate", "/root/gate"), ("service", "/etc/init.d/app"), ("service", "/etc/init.d/aux"):
             text = (HERE / "days" / script).read_text().replace("NAME", path.rsplit("/", 1)[1])
             lines.append(creating(path, Node("f", "755", text)))
-        self.on_each(self.hosts, "sh -e", "\n".join([*lines, "update-rc.d aux defaults"]))
+        self.on_each([*self.hosts, NEW_CLIENT], "sh -e", "\n".join([*lines, "update-rc.d aux defaults"]))
 
     def write(self, tree: Tree) -> None:
         """Makes this the working tree."""
@@ -136,17 +137,34 @@ class Site(Lab):
 
     def working_tree(self) -> Disk:
         files = LIST.format("master_files") + r"; cksum inputs/* | sed 's/\(.*\) \(.*\)/\2\tf\t\t\1/'"
-        return parse_disk(self.must(self.master, f"cd {MASTER}; {files}"))
+        disk = parse_disk(self.must(self.master, f"cd {MASTER}; {files}"))
+        # No rollback changes the list of clients.
+        return {path: node for path, node in disk.items() if path != "inputs/cfrun.hosts"}
 
     def disks(self, hosts: list[str]) -> dict[str, Disk]:
         line = LIST.format(f"{APP} {GOLDEN} {LOCAL} {LINKED} {REAL} {SERVICES} {FIREWALL}") + FACTS
         return {host: parse_disk(listing) for host, listing in self.on_each(hosts, line).items()}
 
-    def in_sync(self) -> set[str]:
-        """The hosts that the overview calls "in sync"."""
+    def loads(self, hosts: list[str]) -> dict[str, int]:
+        """How often the service app was started, reloaded or stopped on each host."""
+        return {host: int(count) for host, count in self.on_each(hosts, "cat /var/log/day.app 2>/dev/null | wc -l").items()}
+
+    def overview(self, field: str) -> dict[str, object]:
         lines = self.must(self.master, "cfshow --fleet --json").splitlines()
         rows = [json.loads(line) for line in lines if line.startswith("{")]
-        return {row["host"].split(".")[0] for row in rows if row.get("state") == "in sync" and "host" in row}
+        return {row["host"].split(".")[0]: row[field] for row in rows if "host" in row}
+
+    def in_sync(self) -> set[str]:
+        """The hosts that the overview calls "in sync"."""
+        return {host for host, state in self.overview("state").items() if state == "in sync"}
+
+    def back_up(self) -> None:
+        self.note("    the master is backed up")
+        self.must(self.master, f"{RECORDS}; tar -cf /root/backup.tar -C $records .")
+
+    def restore(self) -> None:
+        self.note("    the records of the master are restored")
+        self.must(self.master, f"{RECORDS}; find $records -mindepth 1 -delete && tar -xpf /root/backup.tar -C $records")
 
     def begin_cfrun(self, arguments: str) -> Command:
         # The master remembers that a file was private, also after the rollback of that mode. The model does not.
