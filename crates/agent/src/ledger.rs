@@ -64,10 +64,9 @@ impl Copied {
         }
     }
 
-    /// Whether a file has the content that a copy has provided last.
-    pub fn is_newest(&self, path: &Path) -> bool {
-        let digest = dsau_base::sys::at::open_plain(path).and_then(fsx::digest_of);
-        !path.is_symlink() && digest.is_ok_and(|digest| self.digests.first() == Some(&short(&digest)))
+    /// Whether this is the content that a copy has provided last.
+    pub fn is_newest(&self, digest: &[u8; 32]) -> bool {
+        self.digests.first() == Some(&short(digest))
     }
 
     pub fn has_target(&self, target: &[u8]) -> bool {

@@ -535,9 +535,7 @@ impl<'a> AgentRun<'a> {
         }
         self.called = run.effects.called.take();
         if let Some(promised) = &mut run.effects.state.trial.promised {
-            promised
-                .copies
-                .clone_from(&run.effects.ledger.observed.borrow().provided);
+            promised.add_policy(&run.query, &run.effects.ledger);
         }
         history::note_phase(&mut run);
         let (stop, broken) = (run.effects.stop.clone(), run.effects.broken);

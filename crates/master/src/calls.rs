@@ -221,12 +221,17 @@ impl Run<'_> {
 
     /// Runs the agent of a host, which should get this revision.
     pub fn call(&self, number: usize, revision: Option<&Revision>) -> CallResult {
-        self.call_with(number, revision, &self.options)
+        self.call_with(number, revision, &self.options, self.keeps_newer)
+    }
+
+    /// The same for the revision that it had before a stopped rollout, which is no push of that.
+    pub fn call_back(&self, number: usize, revision: &Revision) -> CallResult {
+        self.call_with(number, Some(revision), &self.options, true)
     }
 
     /// Makes a dry run of the host's own revision.
     pub fn rehearse(&self, number: usize) -> CallResult {
-        self.call_with(number, None, &["--dry-run".into()])
+        self.call_with(number, None, &["--dry-run".into()], false)
     }
 
     /// A host that has moved is reached where it has last connected from. Everything else goes by its name.
@@ -243,7 +248,13 @@ impl Run<'_> {
         }
     }
 
-    fn call_with(&self, number: usize, revision: Option<&Revision>, options: &[BString]) -> CallResult {
+    fn call_with(
+        &self,
+        number: usize,
+        revision: Option<&Revision>,
+        options: &[BString],
+        keeps_newer: bool,
+    ) -> CallResult {
         let host = self.hosts[number];
         let mut result = CallResult::default();
         let done = self.connect(number).and_then(|mut remote| {
@@ -275,7 +286,7 @@ impl Run<'_> {
                         .then(|| format!("--withdraw-to={}", revision.generation).into()),
                 );
             }
-            args.extend((self.keeps_newer && remote.supports_strict()).then(|| "--keep-newer".into()));
+            args.extend((keeps_newer && remote.supports_strict()).then(|| "--keep-newer".into()));
             self.exec(number, &mut remote, args, &mut result).map(Some)
         });
         result.failure = match done {

@@ -103,8 +103,15 @@ impl Wizard<'_> {
         for line in fleet.report() {
             self.dialog.say(&line)?;
         }
+        let targets = super::staging::targets(self.paths);
         for name in fleet.succeeded_names() {
             self.dialog.say(&text::added(&name))?;
+            if let Some(note) = targets
+                .as_ref()
+                .and_then(|targets| super::staging::revision_note(targets, &name))
+            {
+                self.dialog.say(&note)?;
+            }
         }
         self.record_failed(&run.master, fleet, &lost)?;
         self.report_first_runs(&run)?;

@@ -140,7 +140,12 @@ impl Wizard<'_> {
             if switches_strict && has_policy && strict::is_enabled(self.paths) != on {
                 return Err(WizardError::StrictElsewhere);
             }
-            if staging::staged_master(self.paths).is_some() {
+            if staging::targets(self.paths).is_some_and(|targets| targets.has_checkouts()) {
+                let file = self.paths.master().join("inputs/cf.main");
+                self.dialog.line(&format!(
+"The hosts get their revisions from checkouts, so this has no effect until you copy the change of {}, \
+ with the files that it names, into your repository.", file.display()))?;
+            } else if staging::staged_master(self.paths).is_some() {
                 self.dialog
                     .line("With staging enabled, this takes effect on the next push: run cfrun.")?;
             } else if on

@@ -26,6 +26,22 @@ pub(super) fn staged_master(paths: &Paths) -> Option<Master> {
     Master::find(paths).ok().filter(staging::is_enabled)
 }
 
+/// `None` without staging, and if they cannot be read.
+pub(super) fn targets(paths: &Paths) -> Option<staging::Targets> {
+    staging::Targets::read(&staged_master(paths)?).ok()?
+}
+
+/// What an administrator would not expect of the revision of a client that has just been added.
+pub(super) fn revision_note(targets: &staging::Targets, name: &str) -> Option<String> {
+    if targets.is_waiting(name) {
+        return Some(format!(
+            "{name} applies nothing until a push: the clients like it have different revisions."
+        ));
+    }
+    let number = targets.revision_of(name).number;
+    (targets.current().len() > 1).then(|| format!("{name} gets revision {number}; other hosts have different ones."))
+}
+
 /// Exists if staging was enabled before the master was set up.
 fn request_file(paths: &Paths) -> PathBuf {
     paths.wizard_answers().with_file_name("csync_wizard.staging")

@@ -107,7 +107,7 @@ struct Options {
     /// With staging: push even if most golden files are deleted, or those of a whole group or the recorded login
     #[arg(long)]
     allow_deletions: bool,
-    /// With staging: push the working tree even if hosts have got a later revision with --from
+    /// With staging: push the working tree or a revision even if it lacks what hosts have got with --from
     #[arg(long)]
     allow_stale: bool,
     /// With staging: push a change that was rolled back, or without --batch that of a stopped rollout

@@ -55,21 +55,20 @@ fn commit_goes_to_test_and_then_to_production() {
     let repo = site.repository();
     sh(
         &repo,
-        "echo 'classes: test = ( IPRange(127.0.0.2) ) # dsau: allow unused-group' >>inputs/cfagent.conf",
+        "echo 'classes: test = ( IPRange(127.0.0.2) )' >>inputs/cfagent.conf",
     );
     commit(&repo, "two");
     let listing = || sh(&repo, "find . -printf '%p %T@ %C@\\n' | sort");
     let before = listing();
     site.deploy(&repo, &["--preview"]).success();
-    site.deploy(&repo, &["--no-check", "@test"])
+    site.deploy(&repo, &["@test"])
         .success()
         .stderr(contains("pushing revision 2 to 127.0.0.2 ["));
     assert_eq!((site.state(), listing()), ("two one one / one".into(), before));
 
     commit(&repo, "three");
-    site.deploy(&repo, &["--no-check", "@test"]).success();
-    site.cfrun(&["--revision", "2", "--no-check", "--preview", "127.0.0.3"])
-        .success();
+    site.deploy(&repo, &["@test"]).success();
+    site.cfrun(&["--revision", "2", "--preview", "127.0.0.3"]).success();
     assert_eq!(site.motds(), ["three", "one", "one"]);
     site.cfrun(&[
         "--revision",
@@ -252,7 +251,7 @@ fn rollback_leaves_a_repository_alone() {
     site.cfrun(&[]).code(1);
     site.cfrun(&["--rollback"])
         .code(1)
-        .stderr(contains("the last push was refused"));
+        .stderr(contains("nothing was rolled back"));
 }
 
 #[test]
@@ -272,4 +271,53 @@ fn bad_sources_are_refused() {
         .code(2)
         .stderr(contains("need a master with staging"));
     assert!(site.calls(0).is_empty());
+}
+
+#[test]
+fn promotion_does_not_lose_a_hotfix() {
+    testkit::needs!("git");
+    let site = Site::strict(2, "");
+    let repo = site.repository();
+    site.deploy(&repo, &[]).success();
+    commit(&repo, "feature");
+    site.deploy(&repo, &["127.0.0.2"]).success();
+    sh(
+        &repo,
+        "git branch feature; git checkout -q -b hotfix HEAD~; echo x >master_files/all/fix; git add -A; git commit -qm Fix",
+    );
+    site.deploy(&repo, &["127.0.0.3"]).success();
+    sh(&repo, "git checkout -q feature");
+    commit(&repo, "more");
+    site.deploy(&repo, &["127.0.0.2"]).success();
+    for tested in ["3", "5"] {
+        site.cfrun(&["--revision", tested, "127.0.0.3"])
+            .code(1)
+            .stderr(contains("lacks the commit of revision 4"));
+    }
+    sh(&repo, "git merge -q --no-edit hotfix");
+    site.deploy(&repo, &["127.0.0.2"]).success();
+    site.cfrun(&["--revision", "6", "127.0.0.3"]).success();
+    assert_eq!(
+        (site.motds(), site.get(1, "master_files/all/fix").unwrap()),
+        (vec!["more".to_string(); 2], "x\n".into())
+    );
+}
+
+#[test]
+fn failed_deployment_concerns_only_its_own_hosts() {
+    testkit::needs!("git");
+    let site = Site::strict(2, "");
+    let repo = site.repository();
+    commit(&repo, "bad");
+    site.deploy(&repo, &[]).success();
+    commit(&repo, "worse");
+    for host in ["127.0.0.2", "127.0.0.3"] {
+        site.hook(0, "rm hook; exit 1");
+        site.deploy(&repo, &["--batch", "1", "127.0.0.2"]).code(1);
+        site.cfrun(&["--rollback", host]).code(i32::from(host == "127.0.0.2"));
+    }
+    assert_eq!(site.motds(), ["bad", "one"]);
+    site.cfrun(&["--rollback", "2"])
+        .code(1)
+        .stderr(contains("which was rolled back"));
 }

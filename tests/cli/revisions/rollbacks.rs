@@ -327,7 +327,7 @@ fn repeating_completes_a_failed_rollback() {
     site.cfrun(&["--rollback", "--exit-status"]).code(1);
     site.cfrun(&["--rollback"])
         .success()
-        .stderr(contains("'--rollback 2' withdraws"));
+        .stderr(contains("to go further back, name push 2"));
     site.clients[1].again();
     assert_eq!(site.roll_back(&[]), "good good / good");
     site.hook(0, "rm hook; exit 1");

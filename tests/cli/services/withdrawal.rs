@@ -457,6 +457,17 @@ fn repaired_drift_is_not_brought_back() {
     withdraw(&client, rules);
     assert_ran(&run(&client), 0, "");
     assert!(calls(&client).is_empty() && !client.w().join("etc/motd").exists());
+    // Nor is it loaded on the way back from a change of that file.
+    client.file("etc/a.conf", "drift\n", 0o644);
+    golden(&client, "master_files/all/a.conf", Some("new\n"));
+    assert_ran(&push_rules(&client, rules), 0, "Reloaded");
+    calls(&client);
+    withdraw(&client, rules);
+    assert_ran(&run(&client), 0, "");
+    assert_eq!(
+        (client.read("loaded").as_str(), calls(&client).as_str()),
+        ("old\n", "reload")
+    );
 }
 
 #[test]
@@ -487,7 +498,10 @@ fn host_ahead_of_a_restored_master_waits_for_a_push() {
 fn old_failure_with_a_time_in_it_is_excused() {
     let rules = r#"services: any:: app settle=0 healthtimeout=0 health="W/probe""#;
     let client = staged(rules);
-    support::write_program(client.w().join("probe"), "#!/bin/sh\necho \"no answer after $(date +%N) ns\"; exit 7\n");
+    support::write_program(
+        client.w().join("probe"),
+        "#!/bin/sh\necho \"no answer after $(date +%N) ns\"; exit 7\n",
+    );
     assert_ran(&run(&client), 1, "no answer after");
     golden(&client, "master_files/all/motd", Some("x\n"));
     assert_eq!(objection(&client), "");

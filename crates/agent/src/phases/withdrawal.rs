@@ -40,7 +40,7 @@ fn found(report: &mut Report<'_>, object: &str, what: What, is_shown: bool) {
 
 impl AgentRun<'_> {
     /// Makes a silent dry run of the withdrawal and of the revision that follows it.
-    fn forecast(&mut self) -> Result<Forecast, EarlyExit> {
+    fn forecast(&mut self, way: Way) -> Result<Forecast, EarlyExit> {
         let (host, actions, env) = (self.host, self.actions, self.env.clone());
         let parts = self.parts()?;
         let own = parts.options;
@@ -80,6 +80,7 @@ impl AgentRun<'_> {
                     promised,
                     outcome: parts.files.clone(),
                     ledger: Ledger::of(&parts.paths.state()),
+                    is_known: way == Way::PreferShortcut,
                 })),
                 _ => Forecast::Incomplete,
             },
@@ -90,9 +91,9 @@ impl AgentRun<'_> {
     pub(super) fn plan_shortcut(&mut self) -> Result<(), EarlyExit> {
         let parts = self.parts()?;
         let options = parts.options;
-        if options.withdraw_to.is_some()
-            && trial::way(&parts.paths.state(), &options.withdraw, None, options.withdraw_to) != Way::Revert
-            && let Forecast::Shortcut(shortcut) = self.forecast()?
+        let way = |target| trial::way(&parts.paths.state(), &options.withdraw, None, Some(target));
+        if let Some(way) = options.withdraw_to.map(way).filter(|way| *way != Way::Revert)
+            && let Forecast::Shortcut(shortcut) = self.forecast(way)?
         {
             self.parts()?.state.shortcut = Some(*shortcut);
         }
@@ -105,23 +106,25 @@ impl AgentRun<'_> {
         let parts = self.parts()?;
         let (served, options) = (std::mem::take(&mut parts.state.trial), parts.options);
         let (paths, undo, served) = (parts.paths, parts.state.undo(), served.revision());
-        let revert = || trial::withdraw(paths, &undo, &options.withdraw, served);
-        let withdrawal = match trial::way(&paths.state(), &options.withdraw, served, options.withdraw_to) {
-            Way::Revert => revert(),
-            Way::Shortcut { number, is_on_trial } => {
-                let mut forecast = self.forecast()?;
-                if matches!(forecast, Forecast::CannotFetch) {
-                    trial::revert_update_conf(paths, &undo, &options.withdraw);
-                    forecast = self.forecast()?;
-                }
-                match forecast {
-                    Forecast::Shortcut(shortcut) => shortcut.take(paths, &undo, &options.withdraw),
-                    Forecast::CannotFetch if !is_on_trial => Err(io::Error::other(format!(
-                        "this host has never had the revision to return to and cannot fetch it, so it keeps revision {number}"
-                    ))),
-                    Forecast::CannotFetch | Forecast::Incomplete => revert(),
-                }
-            }
+
+        let way = trial::way(&paths.state(), &options.withdraw, served, options.withdraw_to);
+        let mut forecast = (way != Way::Revert).then(|| self.forecast(way)).transpose()?;
+        if matches!((way, &forecast), (Way::Shortcut { .. }, Some(Forecast::CannotFetch))) {
+            trial::revert_update_conf(paths, &undo, &options.withdraw);
+            forecast = Some(self.forecast(way)?);
+        }
+        let withdrawal = match (forecast, way) {
+            (Some(Forecast::Shortcut(shortcut)), _) => shortcut.take(paths, &undo, &options.withdraw),
+            (
+                Some(Forecast::CannotFetch),
+                Way::Shortcut {
+                    number,
+                    is_on_trial: false,
+                },
+            ) => Err(io::Error::other(format!(
+                "this host has never had the revision to return to and cannot fetch it, so it keeps revision {number}"
+            ))),
+            _ => trial::withdraw(paths, &undo, &options.withdraw, served),
         };
         let report = &mut self.parts()?.report;
         let failure = |cause: &dyn std::fmt::Display| What::Failure {

@@ -11,7 +11,7 @@
 //! | `session` | what a run records in its generation: [`Trial`] |
 //! | `open`, `promises` | the beginning and the end of that; what each promise adds |
 //! | `withdraw` | reverting generations |
-//! | `shortcut` | leaving them for a revision that this host has never had |
+//! | `shortcut` | leaving them without the state in between |
 //! | `files`, `goals`, `restorer` | their files; the earlier state of their services; the steps to it |
 //! | `confirm` | the proofs of a trial, and the watchdog that ends it without them |
 

@@ -1,12 +1,14 @@
-//! Goes from withdrawn generations straight to a revision that this host has never had. A revert would pass through an older state, on
-//! a new host that without any revision.
+//! Goes from withdrawn generations straight to the next revision, where a revert would pass through another state: an older revision or
+//! none, if the host has never had the next one, or drift that the generations have repaired.
 //!
-//! A dry run shows the result of the revert and the new revision together. Only what would then differ from now is reverted, and the
-//! run of the new revision loads it with its own changes. The generations stay with their journals, as that of the new revision.
+//! A dry run shows the result of the revert and the next revision together. Only what would then differ from now is reverted, and the
+//! run of that revision loads it with its own changes. If it is new to the host, it takes over the journals.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
+
+use bstr::ByteSlice;
 
 use super::files::{RevertedFiles, is_shown};
 use super::goals::{Goal, changes_for};
@@ -15,6 +17,8 @@ use super::restorer::Restorer;
 use super::stack::{Generation, Generations, Stack, generation_of};
 use super::state::State;
 use super::withdraw::{Marked, Withdrawal, net_changes};
+use crate::Query;
+use crate::event::program_of;
 use crate::ledger::Ledger;
 use crate::leftovers;
 use crate::planned::{Node, Planned};
@@ -22,7 +26,8 @@ use crate::services::Watch;
 use crate::triggers::changed_class;
 use crate::undo::{NetChange, ObjectState, Undo};
 use dsau_base::sys::Paths;
-use dsau_transfer::fsx::Revision;
+use dsau_policy::Section;
+use dsau_transfer::fsx::{Revision, digest_of};
 use dsau_transfer::state::key_of;
 
 /// What the rules of a dry run have promised.
@@ -37,31 +42,86 @@ pub struct Promised {
     pub has_failed_copy: bool,
 }
 
+impl Promised {
+    /// At the end of a phase. A command counts also if its class does not hold now: it may have run to make that so.
+    pub fn add_policy(&mut self, query: &Query<'_>, ledger: &Ledger) {
+        self.copies.clone_from(&ledger.observed.borrow().provided);
+        for rule in query
+            .all_rules()
+            .iter()
+            .filter(|rule| rule.section == Section::ShellCommands)
+        {
+            let line = query.context().expand(rule.promiser.as_bstr());
+            self.titles
+                .insert(format!("shellcommands {}", program_of(&line.to_str_lossy())));
+        }
+    }
+}
+
 /// How the marked generations are left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
-    /// The host has the next revision below them, or a revert has begun.
+    /// A revert leads to the next revision, or has begun.
     Revert,
-    /// By a shortcut. If the host cannot fetch its next revision, it keeps what it has, unless that is on trial.
+    /// A revert leads to the next revision with drift, so a shortcut is better.
+    PreferShortcut,
+    /// The host has never had the next revision. If it cannot fetch that, it keeps the one with this number, unless that is on trial.
     Shortcut { number: u64, is_on_trial: bool },
+}
+
+/// Whether a generation has replaced a copied file that was not as the copy had left it.
+fn has_repaired_drift(generations: &Generations, generation: &Generation) -> bool {
+    let saved = Ledger::of(&generations.dir_of(generation));
+    let is_drift = |change: &NetChange| {
+        let entry = saved
+            .get(&change.path())
+            .ok()
+            .flatten()
+            .filter(|entry| !entry.is_dir && !entry.is_blank());
+        entry.is_some_and(|entry| match change.was() {
+            ObjectState::Nothing => true,
+            ObjectState::File(_) if !change.is_of_permissions() => {
+                let digest = change.old_content().and_then(|old| digest_of(old).ok());
+                digest.is_some_and(|digest| !entry.is_newest(&digest))
+            }
+            _ => false,
+        })
+    };
+    generations
+        .journal(generation)
+        .net_changes(&Undo::default())
+        .unwrap_or_default()
+        .iter()
+        .any(is_drift)
 }
 
 /// `target` is the generation that takes the place of the withdrawn ones, if the master has named it and has not `served` it yet.
 pub fn way(state: &Path, withdrawn: &[u64], served: Option<&Revision>, target: Option<u64>) -> Way {
-    let before = Generations::of(state).peek();
-    let mut stack = before.clone();
-    let count = stack.mark(withdrawn, served);
+    let generations = Generations::of(state);
+    let before = generations.peek();
+    let count = before.clone().mark(withdrawn, served);
     let (below, marked) = before.generations.split_at(before.generations.len() - count);
-    let is_target = |generation: &Generation| match served {
-        Some(served) => generation.is(served),
-        None => target.is_none_or(|target| generation.name == target),
+    let Some(top) = marked.last().filter(|top| top.state != State::Reverting) else {
+        return Way::Revert;
     };
-    match marked.last() {
-        Some(top) if top.state != State::Reverting && !below.last().is_some_and(is_target) => Way::Shortcut {
+    let named = target.map(|generation| Revision {
+        generation,
+        ..Revision::default()
+    });
+    let next = served.or(named.as_ref());
+    match below.last() {
+        // It is ahead of a restored master.
+        Some(below) if next.is_some_and(|next| !below.is(next) && next.precedes(below.name)) => Way::Revert,
+        Some(below) if next.is_none_or(|next| below.is(next)) => {
+            let has_drift = marked
+                .iter()
+                .any(|generation| has_repaired_drift(&generations, generation));
+            if has_drift { Way::PreferShortcut } else { Way::Revert }
+        }
+        _ => Way::Shortcut {
             number: top.number,
             is_on_trial: top.state.is_on_trial(),
         },
-        _ => Way::Revert,
     }
 }
 
@@ -96,6 +156,8 @@ pub struct Shortcut {
     pub outcome: Planned,
     /// What copies have installed so far.
     pub ledger: Ledger,
+    /// The host has had the revision: it is the generation below the withdrawn ones.
+    pub is_known: bool,
 }
 
 fn has_same_content(one: &Node, other: &Node) -> bool {
@@ -139,7 +201,7 @@ impl Shortcut {
         let all = std::mem::take(&mut marked.goals).into_iter();
         let (own, others): (BTreeMap<_, _>, _) = all.partition(|(key, _)| self.promised.services.contains(key));
         marked.goals = others;
-        marked.spares_neighbours = own.values().any(|goal| goal.service.before.is_some());
+        marked.spares_neighbours = !self.is_known && own.values().any(|goal| goal.service.before.is_some());
         own
     }
 
@@ -189,26 +251,26 @@ impl Shortcut {
         let mut stack = generations.open()?;
         stack.mark(withdrawn, Some(&self.revision));
         let (mut marked, mut withdrawal) = (Marked::of(&generations, &stack), Withdrawal::default());
-        let Some(journal) = marked.generations.first().map(|(top, _)| generations.journal(top)) else {
+        let (Some((top, _)), Some((first, _))) = (marked.generations.first(), marked.generations.last()) else {
             return Ok(withdrawal);
         };
+        let (top, first) = (top.clone(), generations.dir_of(first));
         let own = self.take_services(&mut marked);
         let mut restorer = Restorer::new(paths, marked.neighbours(), marked.goals.values());
         restorer.stop_first(marked.goals.values(), &mut withdrawal)?;
         // With the revert in it, the journal still leads from the first state to the last.
+        let journal = generations.journal(&top);
         journal.set_optional();
-        undo.attach(&journal);
+        if !self.is_known {
+            undo.attach(&journal);
+        }
         let restored = self.revert_files(paths, undo, &generations, (&mut marked, &own), &mut withdrawal);
         undo.flush();
         undo.detach(&journal);
         if journal.finish(false).is_err() {
-            generations.set_incomplete(marked.generations.first().map(|(top, _)| top));
+            generations.set_incomplete(Some(&top));
         }
-        let restored = restored?;
-        let saved = Ledger::of(&generations.dir_of(&Generation {
-            slot: marked.first_slot(),
-            ..Generation::default()
-        }));
+        let (restored, saved) = (restored?, Ledger::of(&first));
         for path in &restored {
             self.ledger.set(path, saved.get(path)?)?;
         }
@@ -216,8 +278,12 @@ impl Shortcut {
         self.ledger.save()?;
         withdrawal.repeat_commands(&marked, &mut stack, |command| self.must_repeat(&marked, command));
         restorer.restore_all(marked.services(), &restored, &mut withdrawal)?;
-        withdrawal.add_leftovers(&marked, &mut stack);
-        self.rename(&generations, marked, stack)?;
+        if self.is_known {
+            withdrawal.conclude(&generations, marked, stack)?;
+        } else {
+            withdrawal.add_leftovers(&marked, &mut stack);
+            self.rename(&generations, marked, stack)?;
+        }
         let _ = leftovers::add_not_undone(&paths.state(), &withdrawal.remains);
         Ok(withdrawal)
     }

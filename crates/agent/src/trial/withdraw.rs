@@ -14,7 +14,7 @@ use super::shortcut::Shortcut;
 use super::stack::{Generation, Generations, Leftovers, Stack};
 use super::state::State;
 use crate::event::ChangeKind;
-use crate::ledger::{DIR as LEDGERS, Ledger};
+use crate::ledger::DIR as LEDGERS;
 use crate::services::{self, Change, Failure, Files, Neighbours, Step};
 use crate::undo::{NetChange, Undo, Verdict};
 use crate::{check, leftovers};
@@ -102,39 +102,6 @@ impl Marked {
             earlier,
             spares_neighbours: false,
         }
-    }
-
-    /// Takes out the files whose drift the first run of a generation has repaired. They are as the generation below installs them, so a
-    /// revert would only bring the drift back.
-    fn spare_repairs(&self, generations: &Generations) -> impl Fn(&mut Vec<NetChange>) + use<> {
-        let is_sound = self
-            .earlier
-            .as_ref()
-            .is_some_and(|earlier| earlier.is_applied && earlier.failing.is_empty());
-        let first = self.generations.last().filter(|_| is_sound);
-        let saved = first.map(|(first, _)| Ledger::of(&generations.dir_of(first)));
-        move |changes| {
-            let Some(saved) = &saved else { return };
-            let listed = BTreeSet::from_iter(saved.progress().leftovers.iter().filter_map(|left| left.subject.path()));
-            let is_repair = |change: &&NetChange| {
-                let path = change.path();
-                !change.is_of_permissions()
-                    && !listed.contains(&path)
-                    && saved
-                        .get(&path)
-                        .ok()
-                        .flatten()
-                        .is_some_and(|entry| entry.is_newest(&path))
-                    && matches!(change.verdict(), Ok(Verdict::Can))
-            };
-            let repairs = BTreeSet::from_iter(changes.iter().filter(is_repair).map(NetChange::path));
-            changes.retain(|change| !repairs.contains(&change.main_path()));
-        }
-    }
-
-    /// That of the earliest generation.
-    pub fn first_slot(&self) -> u64 {
-        self.generations.last().map_or(0, |(first, _)| first.slot)
     }
 
     pub fn neighbours(&self) -> Neighbours {
@@ -244,17 +211,13 @@ impl Withdrawal {
         generations: &Generations,
         marked: &mut Marked,
     ) -> io::Result<()> {
-        let (first, spare_repairs) = (marked.first_slot(), marked.spare_repairs(generations));
         for (generation, record) in marked
             .generations
             .iter_mut()
             .filter(|(_, record)| record.reverted.is_none())
         {
             undo.set_secrets(record.secrets.clone());
-            let mut changes = net_changes(generations, generation, undo);
-            if generation.slot == first {
-                spare_repairs(&mut changes);
-            }
+            let changes = net_changes(generations, generation, undo);
             let services = changes_for(paths, &marked.goals, &changes);
             let scopes = Vec::from_iter(marked.goals.values().map(|goal| goal.service.spec.scope(paths)));
             let watched = changes.iter().map(NetChange::path);
@@ -279,7 +242,7 @@ impl Withdrawal {
     }
 
     /// Takes the generations off the stack, and keeps what is left of each.
-    fn conclude(&mut self, generations: &Generations, marked: Marked, mut stack: Stack) -> io::Result<()> {
+    pub(super) fn conclude(&mut self, generations: &Generations, marked: Marked, mut stack: Stack) -> io::Result<()> {
         self.add_leftovers(&marked, &mut stack);
         // What is left of an older revision cannot be told from the host's own files.
         let first = stack.generations.first();
@@ -376,18 +339,14 @@ pub fn preview(
     stack.mark(withdrawn, served);
     let (mut marked, mut withdrawal) = (Marked::of(&generations, &stack), Withdrawal::default());
     let (mut files, mut restored) = (Vec::new(), BTreeSet::new());
-    let (first, spare_repairs) = (marked.first_slot(), marked.spare_repairs(&generations));
+
     shortcut.inspect(|shortcut| drop(shortcut.take_services(&mut marked)));
     for (generation, record) in &mut marked.generations {
         let mut changes = generations
             .journal(generation)
             .net_changes(&Undo::default())
             .unwrap_or_default();
-        match shortcut {
-            Some(shortcut) => shortcut.spare(paths, &mut changes),
-            None if generation.slot == first => spare_repairs(&mut changes),
-            None => {}
-        }
+        shortcut.inspect(|shortcut| shortcut.spare(paths, &mut changes));
         let services = changes_for(paths, &marked.goals, &changes);
         let (mut staying, mut remains) = (BTreeSet::new(), Vec::new());
         for change in changes.into_iter().filter(|change| is_shown(paths, change)) {

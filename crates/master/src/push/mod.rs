@@ -62,6 +62,8 @@ pub enum Doubt {
     Stopped(StoppedChange),
     #[error("the working tree may be older than revision {revision}, which was pushed from {from}")]
     Stale { revision: u64, from: String },
+    #[error("revision {number} lacks the commit of revision {revision}, which it would replace: {commit}")]
+    Outdated { number: u64, revision: u64, commit: String },
     #[error("{} was private and will become readable by every user{}", .0[0], others(.0.len()))]
     Readable(Vec<BString>),
     #[error("this push switches StrictSite off")]
@@ -219,7 +221,7 @@ impl<'a> Prepared<'a> {
         let prepared = push.prepare_staged(&mut staging, source, request, operator);
         if prepared.is_err() && request.kind == Kind::Push && !request.is_dry {
             // The cause of the refusal, such as a full disk, is the error to report.
-            let _ = staging.set_refused(true);
+            let _ = staging.note_refusal(request.named());
         }
         prepared?;
         push.staging = Some(staging);

@@ -17,6 +17,9 @@ impl Prepared<'_> {
         operator: &mut dyn Operator,
     ) -> Result<(), PushError> {
         self.is_strict = staging.is_strict();
+        if self.is_strict || !staging.targets().of_checkouts(request.hosts).is_empty() {
+            staging.ignore_others(request.named());
+        }
         let (follows_refusal, is_repeated) = (
             to.is_none() && staging.was_refused(),
             to.is_none() && staging.has_unfinished_rollback(),
@@ -38,9 +41,6 @@ impl Prepared<'_> {
         } = rollback;
         if follows_refusal && !self.is_strict {
             operator.tell(Notice::AfterRefusal);
-        } else if follows_refusal && kept.is_some() {
-            staging.set_refused(request.is_dry)?;
-            return Err(RollbackError::AfterRefusal(further).into());
         }
         let mut moves = BTreeMap::<(u64, u64), Vec<&str>>::new();
         for host in request.hosts {
@@ -53,11 +53,18 @@ impl Prepared<'_> {
             .map(|((from, to), hosts)| Move { hosts, from, to })
             .collect();
         self.is_repeatable = self.is_strict && (is_repeated || !moves.is_empty());
-        if moves.is_empty() && (is_repeated || kept.is_some()) {
-            operator.tell(Notice::Repeated(further));
-        } else {
-            operator.tell(Notice::RollingBack(&moves));
+        if moves.is_empty() && to.is_none() && !is_repeated && kept.is_some() {
+            if !request.is_dry {
+                staging.commit(&plan)?;
+                staging.end_rollback()?;
+            }
+            return Err(RollbackError::NotPushed.into());
         }
+        operator.tell(if moves.is_empty() && is_repeated {
+            Notice::Repeated(further)
+        } else {
+            Notice::RollingBack(&moves)
+        });
         if is_beyond_stack {
             operator.tell(Notice::BeyondJournals(restores));
         }

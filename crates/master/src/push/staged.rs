@@ -12,8 +12,7 @@ impl Request<'_> {
         Some(self.hosts).filter(|_| !self.is_for_all)
     }
 
-    /// A rollout may try the change of an earlier one again. One that was rolled back has usually passed its rollout, so only a
-    /// rollback to it brings it back without a question.
+    /// A rollout may try the change of an earlier one again, but not one that was rolled back: that has usually passed its rollout.
     pub(super) fn check_stopped(
         &self,
         staging: &Staging<'_>,
@@ -21,7 +20,7 @@ impl Request<'_> {
         is_strict: bool,
         operator: &mut dyn Operator,
     ) -> Result<(), PushError> {
-        let mut causes = Vec::from_iter((self.kind == Kind::Push).then_some(StopCause::Rollback));
+        let mut causes = vec![StopCause::Rollback];
         if !self.is_rollout {
             causes.extend([StopCause::Failure, StopCause::Interruption]);
         }
@@ -35,42 +34,70 @@ impl Request<'_> {
         Ok(())
     }
 
-    /// Compares the source with the revisions that hosts have got from checkouts.
+    /// Compares the source with the revisions that hosts have got from checkouts. Returns those that a checkout lacks.
     fn check_age(
         &self,
         staging: &Staging<'_>,
         source: &Source,
         tree: &TreeState,
         operator: &mut dyn Operator,
-    ) -> Result<(), PushError> {
-        let targets = staging.targets();
-        for revision in targets.of_checkouts(self.hosts).into_iter().rev() {
-            let log = staging.master().push_log().map_err(PushError::History)?;
-            let (Push { from, commit, .. }, deployed) = (
-                log.first_with(revision).map_err(PushError::History)?,
-                log.tree_or_empty(revision),
-            );
-            drop(log);
-            if deployed.has_files_of(tree) {
-                continue;
-            }
-            let is_replaced = || {
-                self.hosts
-                    .iter()
-                    .any(|host| targets.revision_of(host).number == revision)
+    ) -> Result<Vec<u64>, PushError> {
+        let (targets, mut lacks) = (staging.targets(), Vec::new());
+        let first_with = |revision| staging.master().push_log()?.first_with(revision);
+        for revision in targets.of_checkouts(self.managed).into_iter().rev() {
+            let Push { from, commit, .. } = first_with(revision).map_err(PushError::History)?;
+            let has_files = || {
+                staging
+                    .master()
+                    .push_log()
+                    .is_ok_and(|log| log.tree_or_empty(revision).has_files_of(tree))
             };
-            match (source.origin(), source.contains(&commit)) {
-                (Origin::WorkingTree, None | Some(false)) => {
-                    let from = if from.is_empty() { "a checkout".into() } else { from };
-                    return self.settle(Doubt::Stale { revision, from }, operator);
+            let mut holders = self
+                .hosts
+                .iter()
+                .filter(|host| targets.revision_of(host).number == revision);
+            match source.origin() {
+                Origin::WorkingTree => {
+                    if targets.of_checkouts(self.hosts).contains(&revision)
+                        && source.contains(&commit) != Some(true)
+                        && !has_files()
+                    {
+                        let from = if from.is_empty() { "a checkout".into() } else { from };
+                        return self.settle(Doubt::Stale { revision, from }, operator).map(|()| lacks);
+                    }
                 }
-                (_, Some(false)) if is_replaced() && !commit.is_empty() => {
-                    operator.tell(Notice::LacksCommit(revision, &commit))
+                _ if commit.is_empty() => {}
+                Origin::Checkout(_) => {
+                    if source.contains(&commit) == Some(false) && !has_files() {
+                        lacks.push(revision);
+                        holders
+                            .next()
+                            .inspect(|_| operator.tell(Notice::LacksCommit(revision, &commit)));
+                    }
                 }
-                _ => {}
+                // A host that has had the revision goes back to it on purpose.
+                Origin::Revision(number) => {
+                    let is_lacking = *number < revision
+                        || first_with(*number)
+                            .map_err(PushError::History)?
+                            .lacks
+                            .contains(&revision);
+                    if is_lacking && holders.any(|host| !targets.has_had(host, *number)) && !has_files() {
+                        return self
+                            .settle(
+                                Doubt::Outdated {
+                                    number: *number,
+                                    revision,
+                                    commit,
+                                },
+                                operator,
+                            )
+                            .map(|()| lacks);
+                    }
+                }
             }
         }
-        Ok(())
+        Ok(lacks)
     }
 
     /// A dry run only reports a doubt.
@@ -120,7 +147,7 @@ impl Prepared<'_> {
         }
         let frozen = self.freeze(staging, source, request, operator)?;
         self.is_strict = staging.outline(&frozen).is_strict();
-        request.check_age(staging, source, &frozen, operator)?;
+        let lacks = request.check_age(staging, source, &frozen, operator)?;
         request.check_stopped(staging, &frozen, self.is_strict, operator)?;
         if let Some((revision, hosts)) = staging
             .spread_rollback(&frozen, request.hosts)?
@@ -138,6 +165,7 @@ impl Prepared<'_> {
                 .map(|host| (*host, staging.targets().revision_of(host).number, 0));
             let entry = Push {
                 moves: Some(HostMove::of(before)),
+                lacks,
                 ..self.entry(source, request, operator)
             };
             if *source.origin() != Origin::WorkingTree {
@@ -251,6 +279,7 @@ impl Prepared<'_> {
         plan: Plan,
         request: &Request<'_>,
     ) -> Result<(), StagingError> {
+        staging.note_hosts(request.named());
         if request.is_dry {
             staging.offer(&plan)?;
         } else if request.is_rollout {

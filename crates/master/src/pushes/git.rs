@@ -137,7 +137,13 @@ impl Repository {
         let mut first = None;
         let outcome = process::run(&command, &mut |line| {
             if !line.starts_with(b"warning: ") {
-                first.get_or_insert_with(|| line.to_str_lossy().chars().take(MAX_LINE).collect::<String>());
+                first.get_or_insert_with(|| {
+                    line.to_str_lossy()
+                        .chars()
+                        .map(|c| if c.is_control() && c != '\t' { ' ' } else { c })
+                        .take(MAX_LINE)
+                        .collect::<String>()
+                });
             }
         })?;
         match outcome.status {

@@ -64,6 +64,9 @@ pub struct Push {
     /// The checkout that the tree came from; empty for the working tree.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub from: String,
+    /// The revisions that some host had at that time, and whose commits the checkout lacked.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lacks: Vec<u64>,
     /// With staging: the hosts that got another revision. `None` without staging, and in the entries of version 0.4.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub moves: Option<Vec<HostMove>>,
@@ -225,7 +228,18 @@ impl PushLog {
                 };
                 step.to = if step.to == 0 { push.tree } else { step.to };
                 let has_changes = !paths.is_empty();
-                changes.extend(paths);
+                let old = if push.from.is_empty() {
+                    TreeState::default()
+                } else {
+                    self.tree_or_empty(step.from)
+                };
+                // The first checkout changes the owners of all files, which no host sees.
+                let is_seen = |(path, _): &(BString, Change)| {
+                    old.get(path)
+                        .zip(frozen.get(path))
+                        .is_none_or(|(old, new)| old.differs_on_hosts(new, path))
+                };
+                changes.extend(paths.into_iter().filter(is_seen));
                 has_changes
             });
         } else {

@@ -17,8 +17,12 @@ fn is_meant(path: &[u8], wanted: &[u8]) -> bool {
 
 impl PushLog {
     /// The pushes that changed something at or below a path of the tree or of the hosts, each with only these changes and their hosts.
+    /// The changes of a template include those of the values, any of which it may use.
     pub fn pushes_of(&self, wanted: &[u8]) -> io::Result<Vec<Push>> {
         let (pushes, mut found) = (self.pushes()?, Vec::new());
+        let is_template = |key: &String| key.contains(".cftemplate") && is_meant(&path_of(key), wanted);
+        let uses_values = wanted.starts_with(b"/") && self.newest()?.objects.keys().any(is_template);
+        let is_meant = |path: &[u8], wanted| is_meant(path, wanted) || uses_values && path.starts_with(b"values/");
         for mut push in pushes.iter().filter(|push| push.outcome != DRAFT).cloned() {
             let mut moves = self.moves(&push, &pushes);
             push.changes.retain(|(_, key)| is_meant(&path_of(key), wanted));

@@ -15,7 +15,7 @@ use dsau_base::sys::at::file_meta;
 use dsau_base::sys::clock;
 use dsau_policy::Outline;
 use dsau_policy::data::{Layer, TEMPLATE_SUFFIX, ValueFile, ValueNames};
-use dsau_transfer::fsx::{self, Dir, Entry, Kind, Select, Stamp, WORK_FILES};
+use dsau_transfer::fsx::{self, Dir, Entry, Kind, PERSON, Select, Stamp, WORK_FILES};
 use dsau_transfer::state::key_of;
 
 /// The list of clients in a tree.
@@ -102,6 +102,13 @@ impl TreeObject {
     /// Whether a client would see a difference. Times of directories and links do not count.
     pub fn equals(&self, other: &TreeObject) -> bool {
         self.has_content_of(other) && self.permissions() == other.permissions()
+    }
+
+    /// For two objects at this path that are not equal. The policy does not keep its modes on hosts, and a checkout has no owners.
+    pub fn differs_on_hosts(&self, other: &TreeObject, path: &[u8]) -> bool {
+        let has_owners = self.uid != PERSON && other.uid != PERSON;
+        !self.has_content_of(other)
+            || !path.starts_with(b"inputs") && path != b"master_files" && (self.mode != other.mode || has_owners)
     }
 
     pub fn has_content_of(&self, other: &TreeObject) -> bool {

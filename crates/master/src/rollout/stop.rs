@@ -80,7 +80,7 @@ impl Rollout<'_> {
         while !waiting.is_empty() {
             let is_last = began.elapsed() > patience;
             let mut silent = Vec::new();
-            let call = |host| self.run.call(host, Some(&previous(host)));
+            let call = |host| self.run.call_back(host, &previous(host));
             self.run.each(&waiting, &call, &mut |progress| {
                 let Progress::Ended(host, result) = progress else {
                     return;

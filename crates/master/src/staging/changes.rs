@@ -8,16 +8,15 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use bstr::{BStr, BString, ByteSlice};
 
+use super::Plan;
 use super::frozen::class_of;
 use super::registry::names::own_directories;
 use super::targets::Targets;
 use super::view::class_name;
-use super::{GOLDEN, Plan};
 use crate::Master;
 use crate::groups::Inputs;
 use crate::pushes::{Contents, MASTER_ONLY, ObjectKind, TreeObject, TreeState, place_of};
 use dsau_policy::{ClassExpr, HostClasses, KnownHost, Membership, Outline, Rule, Section, canonify, is_time_class};
-use dsau_transfer::fsx::PERSON;
 
 /// How the report of a host shows that a change has had an effect there.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -122,15 +121,11 @@ impl Side {
     }
 }
 
-/// Whether hosts get something else. A file from a checkout has no owner of its own.
 fn differs_on_hosts(path: &[u8], [old, new]: [Option<&TreeObject>; 2]) -> bool {
-    match (old, new) {
-        _ if [old, new].iter().flatten().all(|object| object.kind == ObjectKind::Dir) => false,
-        (Some(old), Some(new)) if old.has_content_of(new) => {
-            path.starts_with(GOLDEN.as_bytes()) && (old.mode != new.mode || old.uid != PERSON && new.uid != PERSON)
-        }
-        _ => !MASTER_ONLY.iter().any(|own| own.as_bytes() == path),
-    }
+    let is_directory = [old, new].iter().flatten().all(|object| object.kind == ObjectKind::Dir);
+    !is_directory
+        && !MASTER_ONLY.iter().any(|own| own.as_bytes() == path)
+        && old.zip(new).is_none_or(|(old, new)| old.differs_on_hosts(new, path))
 }
 
 /// The classes that no rollout can choose: every agent has them, or they depend on the time.

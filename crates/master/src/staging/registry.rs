@@ -287,9 +287,7 @@ impl Staging<'_> {
         let listed = listed_hosts(self.master, &self.targets)?;
         let called = listed.keys().filter(|_| renewed.is_empty());
         self.register_as(&listed, &Vec::from_iter(called.map(String::as_str)))?;
-        self.place_new_hosts(false)?
-            .iter()
-            .for_each(|hosts| ::log::warn!("{hosts}"));
+        self.place_new_hosts(false)?;
         for revision in self.targets.current() {
             if let Some(tree) = self.master.push_log()?.tree(revision)? {
                 self.protect(&tree);

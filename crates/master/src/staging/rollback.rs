@@ -44,9 +44,8 @@ impl Rollback {
 pub enum RollbackError {
     #[error("there is no earlier push to roll back to")]
     NoEarlier,
-    /// With the push to which the next rollback returns.
-    #[error("the last push was refused and reached no host, so nothing was rolled back")]
-    AfterRefusal(Option<u64>),
+    #[error("the last push was refused or stopped, and these hosts do not have it, so nothing was rolled back")]
+    NotPushed,
     #[error("cannot restore the files of push {0}: {1}")]
     Lost(u64, #[source] std::io::Error),
     #[error(transparent)]

@@ -249,6 +249,11 @@ impl Targets {
         tops.filter(|top| top.is_checkout).map(|top| top.revision).collect()
     }
 
+    /// Whether the revision that was pushed last came from a checkout.
+    pub fn has_checkouts(&self) -> bool {
+        !self.of_checkouts(&[]).is_empty()
+    }
+
     /// The most recently pushed entry that `is_wanted` accepts. The stacks of removed hosts do not count.
     pub(super) fn newest(&self, is_wanted: impl Fn(&Entry) -> bool) -> Option<Entry> {
         let listed = self.hosts.iter().filter(|(name, _)| !self.is_removed(name));

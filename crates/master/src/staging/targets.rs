@@ -74,6 +74,9 @@ pub struct Targets {
     /// The last push was refused, and reached no host.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) was_refused: bool,
+    /// The hosts of that push, or of the unfinished rollout or rollback, unless it was for all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) unfinished_hosts: Option<BTreeSet<String>>,
     /// The last changes that were stopped or rolled back, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) stopped: Vec<Stopped>,
@@ -113,6 +116,14 @@ impl Targets {
 
     pub fn unfinished_rollout(&self) -> Option<UnfinishedRollout> {
         self.rollout
+    }
+
+    /// Whether a revision is in the stack of a host.
+    pub(crate) fn has_had(&self, host: &str, revision: u64) -> bool {
+        self.target_of(host)
+            .stack
+            .iter()
+            .any(|entry| [entry.revision, entry.origin].contains(&revision))
     }
 
     /// Whether a new host has no revision of the site yet, and waits for a push.
@@ -176,8 +187,16 @@ impl Targets {
         previous.chain(stacked).chain(stopped).chain(self.current()).collect()
     }
 
+    /// Whether the last command has left something for a rollback to complete.
+    pub(super) fn is_unfinished(&self) -> bool {
+        self.was_refused || self.rollout.is_some() || self.rollback.is_some()
+    }
+
     /// Drops what nothing refers to.
     pub(super) fn tidy(&mut self) {
+        if !self.is_unfinished() {
+            self.unfinished_hosts = None;
+        }
         self.hosts.retain(|_, target| *target != self.default);
         let earlier = self.all().flat_map(|target| &target.earlier);
         let stacked = self.all().flat_map(|target| &target.stack).map(|entry| entry.revision);

@@ -15,6 +15,7 @@ use crate::pushes::{AMENDED, Contents, HostMove, MAX_POLICY, ObjectKind, Push, R
 use crate::records::TARGETS;
 use crate::{Master, PushLock};
 use dsau_base::sys::lock;
+use dsau_base::text::normalized_host_name;
 use dsau_policy::Outline;
 use dsau_transfer::fsx::{Dir, Revision};
 use dsau_transfer::state::{Store, key_of};
@@ -97,13 +98,36 @@ impl<'a> Staging<'a> {
         tree.outline("cfagent.conf", &Contents::of(&self.master.records().join("pushes")))
     }
 
-    /// Notes whether the last push was refused. Nothing else of this value is written.
-    pub(crate) fn set_refused(&self, was_refused: bool) -> Result<(), StagingError> {
-        if self.targets.was_refused != was_refused {
-            Store::open(self.master.records())?
-                .update(TARGETS, |stored: &mut Targets| stored.was_refused = was_refused)?;
-        }
+    /// Notes that a push to these hosts, or to all, was refused. Nothing else of this value is written.
+    pub(crate) fn note_refusal(&self, hosts: Option<&[&str]>) -> Result<(), StagingError> {
+        Store::open(self.master.records())?.update(TARGETS, |stored: &mut Targets| {
+            let earlier = if stored.is_unfinished() {
+                stored.unfinished_hosts.take()
+            } else {
+                Some(BTreeSet::new())
+            };
+            stored.unfinished_hosts = earlier.zip(normalized(hosts)).map(|(earlier, new)| &earlier | &new);
+            stored.was_refused = true;
+        })?;
         Ok(())
+    }
+
+    /// Before a plan for these hosts, or for all, is carried out.
+    pub(crate) fn note_hosts(&mut self, hosts: Option<&[&str]>) {
+        self.targets.unfinished_hosts = normalized(hosts);
+    }
+
+    /// Before a rollback of these hosts: what a command for other hosts has left unfinished is not theirs to complete.
+    pub(crate) fn ignore_others(&mut self, hosts: Option<&[&str]>) {
+        let targets = &mut self.targets;
+        if targets
+            .unfinished_hosts
+            .as_ref()
+            .zip(normalized(hosts))
+            .is_some_and(|(others, own)| others.is_disjoint(&own))
+        {
+            (targets.rollout, targets.rollback, targets.was_refused) = (None, None, false);
+        }
     }
 
     /// Stores the working tree, with the members of its groups as far as they are known.
@@ -273,6 +297,15 @@ impl<'a> Staging<'a> {
         let push = log.record(entry, tree)?;
         Ok(log.revision(push, tree)?)
     }
+}
+
+fn normalized(hosts: Option<&[&str]>) -> Option<BTreeSet<String>> {
+    hosts.map(|hosts| {
+        hosts
+            .iter()
+            .map(|host| normalized_host_name(host).into_owned())
+            .collect()
+    })
 }
 
 fn lock(master: &Master) -> Result<PushLock, StagingError> {

@@ -118,7 +118,7 @@ impl<'a> Call<'a> {
             classes,
             preview: given.preview,
             offers_revisions: self.is_dry && push.as_ref().is_some_and(|push| push.plan().is_some()),
-            keeps_newer: is_staged && self.kind() == Kind::Rerun,
+            keeps_newer: is_staged && self.kind() != Kind::Push,
             list: &list,
             at_once: at_once.map_or(default_parallel(hosts.len()), |at_once| {
                 at_once.min(MAX_PARALLEL).into()

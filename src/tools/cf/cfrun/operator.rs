@@ -1,13 +1,13 @@
 //! The messages and questions of a push, before it calls any host.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io::{self, IsTerminal};
 use std::path::Path;
 
 use bstr::{BStr, BString, ByteSlice};
 
 use super::{Options, ask_yes_no, folded};
-use crate::tools::cf::policy_check;
+use crate::tools::cf::{policy_check, site};
 use dsau_agent::site_check::{Purpose, Site};
 use dsau_base::diag::{Exit, Fail, harmless, stderr_line};
 use dsau_base::sys::Paths;
@@ -79,17 +79,16 @@ pub fn failed(error: PushError) -> Fail {
             "nothing was pushed; use --allow-deletions to confirm"
         }
         PushError::Refused(Doubt::Stopped(change)) if change.cause == StopCause::Rollback => {
-            "nothing was pushed; revert or fix the change, leave out the hosts that were rolled back, or confirm it with --allow-stopped"
+            "nothing was pushed; revert or fix the change, name only hosts that still have it, or confirm it with --allow-stopped"
         }
         PushError::Refused(Doubt::Stale { .. }) => {
             "nothing was pushed; use --from or --revision, have the hosts run their revisions with --no-freeze, or confirm with --allow-stale"
         }
-        PushError::Source(SourceError::NoPolicy(_)) => "name the directory that has inputs and master_files",
-        PushError::Rollback(RollbackError::AfterRefusal(push)) => {
-            return further_back(*push)
-                .into_iter()
-                .fold(Fail::new(Exit::Failed, error), Fail::hint);
+        PushError::Refused(Doubt::Outdated { .. }) => {
+            "nothing was pushed; merge that commit and test the result, or confirm with --allow-stale"
         }
+        PushError::Source(SourceError::NoPolicy(_)) => "name the directory that has inputs and master_files",
+        PushError::Rollback(RollbackError::NotPushed) => "repeat the command to withdraw the revision that they have",
         PushError::Refused(Doubt::Stopped(_)) => {
             "nothing was pushed; try it again with --batch, discard it with --rollback, or confirm it with --allow-stopped"
         }
@@ -102,10 +101,6 @@ pub fn failed(error: PushError) -> Fail {
         _ => NOT_PUSHED,
     };
     Fail::new(Exit::Failed, error).hint(hint)
-}
-
-fn further_back(push: Option<u64>) -> Option<String> {
-    push.map(|push| format!("'--rollback {push}' withdraws the revision that the hosts have now"))
 }
 
 fn print_some(indent: &str, lines: &[BString], most: usize) {
@@ -131,6 +126,15 @@ impl<'a> Terminal<'a> {
     pub fn failure(&mut self, error: PushError) -> Fail {
         let refusal = self.refusal.take().filter(|_| matches!(error, PushError::Policy));
         refusal.unwrap_or_else(|| failed(error))
+    }
+
+    /// Whether the checkout of `--from` lists other hosts than the master.
+    fn has_other_hosts(&self) -> bool {
+        let listed = |dir: &Path| site::listed_hosts(dir).ok().map(BTreeSet::from_iter);
+        self.options
+            .from
+            .as_ref()
+            .is_some_and(|dir| listed(dir) != listed(&self.paths.master()))
     }
 
     fn print_moves(&self, moves: &[Move<'_>]) {
@@ -178,6 +182,11 @@ impl Operator for Terminal<'_> {
             purpose,
         ) {
             Ok(site) => (site, None),
+            Err(fail) if self.has_other_hosts() => {
+                let hint = "the master's cfrun.hosts counts, and that of the checkout differs: add a host with csync_wizard before \
+    a group names it, and take it out of its groups before --remove";
+                (None, Some(fail.hint(hint)))
+            }
             Err(fail) => (None, Some(fail)),
         };
         self.refusal.is_none()
@@ -212,7 +221,7 @@ impl Operator for Terminal<'_> {
         let is_allowed = match doubt {
             Doubt::MassDeletion { .. } | Doubt::LostLogin { .. } | Doubt::LostGroup(_) => self.options.allow_deletions,
             Doubt::Stopped(_) => self.options.allow_stopped,
-            Doubt::Stale { .. } => self.options.allow_stale,
+            Doubt::Stale { .. } | Doubt::Outdated { .. } => self.options.allow_stale,
             Doubt::Readable(_) => self.options.allow_readable,
             Doubt::EndsStrict => self.options.allow_non_strict,
         };
@@ -259,10 +268,12 @@ impl Operator for Terminal<'_> {
                 stderr_line("cfrun: the working tree is not restored, because other hosts keep the change");
             }
             Notice::Repeated(further) => {
-                stderr_line(
-                    "cfrun: this only completes the last rollback or stopped rollout, and withdraws nothing else",
-                );
-                further_back(further).inspect(|hint| stderr_line(&format!("  hint: {hint}")));
+                stderr_line("cfrun: completing the last rollback");
+                further.inspect(|push| {
+                    stderr_line(&format!(
+                        "  hint: to go further back, name push {push} after --rollback"
+                    ))
+                });
             }
             Notice::AfterRefusal => {
                 stderr_line("cfrun: warning: the last push was refused, so this rollback withdraws the one before it");
@@ -273,7 +284,7 @@ impl Operator for Terminal<'_> {
             )),
             Notice::LacksCommit(revision, commit) => stderr_line(&format!(
                 "cfrun: warning: this checkout lacks the commit of revision {revision}, which it replaces: {}",
-                dsau_base::log::clean(commit)
+                commit
             )),
             Notice::NewHosts(hosts) => stderr_line(&format!("cfrun: warning: {hosts}")),
             Notice::Pushing(revision, commit) => {
@@ -285,7 +296,7 @@ impl Operator for Terminal<'_> {
                 let commit = if commit.is_empty() {
                     String::new()
                 } else {
-                    format!(" [{}]", dsau_base::log::clean(commit))
+                    format!(" [{}]", commit)
                 };
                 stderr_line(&format!("cfrun: pushing revision {revision} to {whom}{commit}"));
             }

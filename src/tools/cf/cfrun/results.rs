@@ -34,6 +34,7 @@ pub struct Results<'a> {
     push: u64,
     unsaved: Attempts,
     skipped: Vec<usize>,
+    has_skipped: bool,
     /// With staging, except in a dry run.
     pub revisions: Option<Revisions<'a>>,
     pub has_closing_line: bool,
@@ -65,6 +66,7 @@ impl<'a> Results<'a> {
             push,
             unsaved: Attempts::new(),
             skipped: Vec::new(),
+            has_skipped: false,
             revisions: None,
             has_closing_line: false,
             is_repeatable: false,
@@ -125,6 +127,7 @@ impl<'a> Results<'a> {
         match event {
             Event::Call(progress) => self.call(progress),
             Event::Skipped(number, result) => {
+                self.has_skipped = true;
                 self.skipped.push(number);
                 self.record(number, &result);
                 self.outcome.add(number, self.hosts[number], &result);
@@ -263,6 +266,8 @@ impl<'a> Results<'a> {
         unproved.iter().for_each(|line| stderr_line(line));
         if *is_withheld {
             stderr_line("  hint: when they answer, repeat the command, or name them after --revision and its number");
+        } else if self.has_skipped {
+            stderr_line("  hint: skipped hosts get the revision with their next run, or with 'cfrun --retry'");
         }
         if self.revisions.as_ref().is_some_and(|revisions| revisions.is_rollback) && self.has_failures() {
             stderr_line(if self.is_repeatable {
