@@ -109,6 +109,12 @@ fn commit_goes_to_test_and_then_to_production() {
 
     assert_eq!(site.roll_back(&["127.0.0.3", "127.0.0.4"]), "three one one / one");
     assert_eq!(sh(&repo, "git status --porcelain"), "");
+    let history = site.history(&[]);
+    let last = history.lines().last().unwrap();
+    assert!(
+        last.contains("rollback to 1: ") && last.contains("M master_files/all/motd") && !last.contains("Say"),
+        "{last}"
+    );
 }
 
 #[test]
@@ -292,7 +298,7 @@ fn promotion_does_not_lose_a_hotfix() {
     for tested in ["3", "5"] {
         site.cfrun(&["--revision", tested, "127.0.0.3"])
             .code(1)
-            .stderr(contains("lacks the commit of revision 4"));
+            .stderr(contains("may lack the commit of revision 4"));
     }
     sh(&repo, "git merge -q --no-edit hotfix");
     site.deploy(&repo, &["127.0.0.2"]).success();
@@ -320,4 +326,21 @@ fn failed_deployment_concerns_only_its_own_hosts() {
     site.cfrun(&["--rollback", "2"])
         .code(1)
         .stderr(contains("which was rolled back"));
+}
+
+#[test]
+fn ignored_files_are_left_out() {
+    testkit::needs!("git");
+    let site = Site::staged(1);
+    let repo = site.repository();
+    sh(
+        &repo,
+        r#"printf '*.plain\n.env\n' >.gitignore; mkdir .env; touch .env/token 'master_files/all/a "b".plain'"#,
+    );
+    commit(&repo, "two");
+    let push = site.deploy(&repo, &[]).success();
+    push.stderr(contains("left out:\n  master_files/all/a \"b\".plain\ncfrun: pushing"));
+    for path in [".env", "master_files/all/a \"b\".plain"] {
+        assert!(matches!(site.get(0, path), Err(SourceError::Missing)), "{path}");
+    }
 }

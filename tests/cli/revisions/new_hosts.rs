@@ -27,6 +27,11 @@ fn new_host_follows_its_groups_or_waits() {
     assert_eq!(site.get(2, MOTD).unwrap(), "two");
     assert!(matches!(site.get(3, MOTD), Err(SourceError::Missing)));
     assert!(!site.get(3, "inputs/cfagent.conf").unwrap().contains("classes"));
+    for option in ["--revision", "--rollback"] {
+        site.cfrun(&["127.0.0.3", option, "5"])
+            .code(1)
+            .stderr(contains("only the empty policy of a new host"));
+    }
     // It goes back with the hosts whose revision it has got.
     site.cfrun(&["--no-check", "--revision", "4", "127.0.0.5"]).success();
     assert_eq!(site.motds(), ["three", "two", "two", "three"]);

@@ -314,7 +314,10 @@ fn rollback_of_one_host_leaves_the_others_their_change() {
     assert_eq!(site.roll_back(&["127.0.0.2"]), "one fix / fix");
     site.cfrun(&[]).code(1);
     site.cfrun(&["127.0.0.3"]).success();
-    assert_eq!(site.state(), "one fix / fix");
+    site.write(MOTD, "bad");
+    site.hook(1, "rm hook; exit 1");
+    site.cfrun(&["--batch", "1"]).code(1);
+    assert_eq!(site.roll_back(&[]), "one fix / fix");
 }
 
 #[test]

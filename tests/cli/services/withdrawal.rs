@@ -487,6 +487,7 @@ fn host_ahead_of_a_restored_master_waits_for_a_push() {
             .unwrap()
     };
     pushed(&["--keep-newer"]);
+    assert!(!client.run(&["-n"]).out.contains("a.conf"));
     assert_eq!(client.read("etc/a.conf"), "new\n");
     // A push reaches it also if it is off at that time.
     golden(&client, "master_files/all/a.conf", Some("chosen\n"));

@@ -167,10 +167,9 @@ class Day:
         self.rolled_back.add(tree.serial)
         has_failed = self.site.is_strict and self.status_for(names) is None and (holders or self.unfinished)
         self.unfinished = tree if has_failed else None
-        # A strict site restores the working tree only when no host keeps the change.
-        if not self.site.is_strict or newest([host.stack[-1] for host in self.hosts.values()]).serial not in self.rolled_back:
-            trees = [other for host in self.hosts.values() for other in host.stack]
-            self.tree = newest([other for other in trees if other.serial not in self.rolled_back])
+        # On a strict site the working tree keeps a change as long as a host does.
+        trees = [other for host in self.hosts.values() for other in host.stack]
+        self.tree = newest([other for other in trees if self.site.is_strict or other.serial not in self.rolled_back])
 
     def after_stop(self) -> None:
         """Checks that a stopped rollout has left no trace, and takes one of the ways on."""

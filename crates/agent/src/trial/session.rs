@@ -28,8 +28,6 @@ pub enum Entered {
     ApplyUnrecorded(io::Error),
     /// Nothing, until an earlier generation is reverted.
     WithdrawFirst,
-    /// Nothing until a push: the host has this later revision, which the master does not know. It was probably restored from a backup.
-    Ahead(u64),
 }
 
 /// What the master learns about the generations of a host.
@@ -42,7 +40,7 @@ pub struct RevisionOutcome {
     /// A confirmation is refused for any failure that the revision before did not have.
     pub knows_earlier_failures: bool,
     pub leftovers: Vec<Leftovers>,
-    /// See [`Entered::Ahead`].
+    /// See [`Trial::ahead_of`].
     pub ahead_with: Option<u64>,
 }
 
@@ -92,15 +90,7 @@ impl Trial {
         if self.revision.is_some() {
             return Ok(Entered::Apply);
         }
-        let is_push = options.pushed && !options.keeps_newer;
-        if let Some(number) = Generations::of(&paths.state())
-            .peek()
-            .later_than(revision)
-            .filter(|_| !is_push)
-        {
-            self.ahead_with = Some(number);
-            return Ok(Entered::Ahead(number));
-        }
+
         // The server may name another generation than the one that the run has continued. An error has marked that as incomplete.
         let _ = self.finish(paths, undo, false);
         self.open = None;
@@ -147,6 +137,18 @@ impl Trial {
 
     pub fn is_ahead(&self) -> bool {
         self.ahead_with.is_some()
+    }
+
+    /// The number of this host's revision if that is later than the served one, as after a restore of the master. Nothing may be copied
+    /// then, except in a push.
+    pub fn ahead_of(&mut self, state: &Path, served: &Revision, options: &RunOptions) -> Option<u64> {
+        if self.revision.is_none() && (!options.pushed || options.keeps_newer) {
+            let stack = Generations::of(state).peek();
+            // A real run reverts what is withdrawn, and then comes here again.
+            let is_due = !options.dry_run && stack.clone().mark(&[], Some(served)) > 0;
+            self.ahead_with = stack.later_than(served).filter(|_| !is_due);
+        }
+        self.ahead_with
     }
 
     /// Whether the run has a generation.

@@ -116,11 +116,11 @@ impl Stack {
         marked.count()
     }
 
-    /// The number of the top revision, if it was pushed after the served one and is not withdrawn.
+    /// The number of the last revision that is not withdrawn, if it was pushed after the served one.
     pub fn later_than(mut self, served: &Revision) -> Option<u64> {
-        let is_withdrawn = self.mark(&[], Some(served)) > 0;
-        let top = self.generations.last().filter(|top| !is_withdrawn && !top.is(served))?;
-        served.precedes(top.name).then_some(top.number)
+        self.mark(&[], Some(served));
+        let kept = self.generations.iter().rfind(|one| one.state != State::Reverting)?;
+        (!kept.is(served) && served.precedes(kept.name)).then_some(kept.number)
     }
 }
 

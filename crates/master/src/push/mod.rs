@@ -3,10 +3,12 @@
 //! | file | owns |
 //! |---|---|
 //! | `source` | the tree that is pushed: the working tree, a checkout or a revision |
+//! | `deployed` | whether that tree is older than what hosts have got from checkouts |
 //! | `staged` | preparing a push with staging |
 //! | `live` | the same without staging, where hosts read the working tree |
 //! | `rollback` | restoring the working tree, and preparing a rollback |
 
+mod deployed;
 mod live;
 mod rollback;
 mod source;
@@ -62,7 +64,7 @@ pub enum Doubt {
     Stopped(StoppedChange),
     #[error("the working tree may be older than revision {revision}, which was pushed from {from}")]
     Stale { revision: u64, from: String },
-    #[error("revision {number} lacks the commit of revision {revision}, which it would replace: {commit}")]
+    #[error("revision {number} may lack the commit of revision {revision}, which it would replace: {commit}")]
     Outdated { number: u64, revision: u64, commit: String },
     #[error("{} was private and will become readable by every user{}", .0[0], others(.0.len()))]
     Readable(Vec<BString>),
@@ -88,17 +90,6 @@ pub struct Move<'a> {
     pub to: u64,
 }
 
-/// Why a rollback leaves the working tree as it is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TreeKept {
-    /// The hosts get their revisions from checkouts.
-    Checkouts,
-    /// On a strict site: it is a repository.
-    Git,
-    /// On a strict site: other hosts keep the withdrawn revision.
-    OtherHosts,
-}
-
 /// What the administrator should know.
 pub enum Notice<'a> {
     Review(&'a Review),
@@ -118,7 +109,10 @@ pub enum Notice<'a> {
     DraftSaved(u64),
     /// The working tree has the files of this push now, or would have after a real run.
     Restored(u64, &'a [BString]),
-    TreeKept(TreeKept),
+    /// The site is kept in git, so a rollback leaves the working tree alone.
+    GitUnchanged,
+    /// These paths of the site in a checkout are left out, because git ignores them.
+    Ignored(&'a [BString]),
     /// This rollback withdraws nothing new. With the push to which a further one would return.
     Repeated(Option<u64>),
     /// The last push was refused, so this rollback withdraws the one before.

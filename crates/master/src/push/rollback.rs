@@ -4,9 +4,19 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use super::{Move, Notice, Operator, Prepared, PushError, Request, Source, TreeKept};
+use super::{Move, Notice, Operator, Prepared, PushError, Request, Source};
 use crate::pushes::{AMENDED, DRAFT, Push, Retention, TreeState, git_repository};
-use crate::staging::{Rollback, RollbackError, Staging, StagingError};
+use crate::staging::{Plan, Rollback, RollbackError, Staging, StagingError};
+
+fn moves<'a>(plan: &Plan, hosts: &[&'a str]) -> Vec<Move<'a>> {
+    let mut moves = BTreeMap::<(u64, u64), Vec<&str>>::new();
+    for host in hosts {
+        let (from, to) = (plan.revision_before(host).number, plan.revision_of(host).number);
+        moves.entry((from, to)).or_default().push(host);
+    }
+    let moves = moves.into_iter().filter(|((from, to), _)| from != to);
+    moves.map(|((from, to), hosts)| Move { hosts, from, to }).collect()
+}
 
 impl Prepared<'_> {
     pub(super) fn prepare_rollback(
@@ -20,102 +30,93 @@ impl Prepared<'_> {
         if self.is_strict || !staging.targets().of_checkouts(request.hosts).is_empty() {
             staging.ignore_others(request.named());
         }
-        let (follows_refusal, is_repeated) = (
-            to.is_none() && staging.was_refused(),
-            to.is_none() && staging.has_unfinished_rollback(),
-        );
+        let is_repeated = to.is_none() && staging.has_unfinished_rollback();
+        if to.is_none() && staging.was_refused() && !self.is_strict {
+            operator.tell(Notice::AfterRefusal);
+        }
         let rollback = match to {
             Some(to) => staging.plan_return(request.named(), to, request.is_dry)?,
             None => staging.plan_rollback(request.named(), request.is_dry)?,
         };
-        let kept = self
-            .keeps_working_tree(staging, &rollback, request)
+        let is_in_git = self
+            .is_in_git(staging, &rollback, request)
             .map_err(PushError::History)?;
-        let further = rollback.further(request.hosts);
-        let Rollback {
-            plan,
-            restores,
-            tree,
-            is_new,
-            is_beyond_stack,
-        } = rollback;
-        if follows_refusal && !self.is_strict {
-            operator.tell(Notice::AfterRefusal);
-        }
-        let mut moves = BTreeMap::<(u64, u64), Vec<&str>>::new();
-        for host in request.hosts {
-            let (from, to) = (plan.revision_before(host).number, plan.revision_of(host).number);
-            moves.entry((from, to)).or_default().push(host);
-        }
-        moves.retain(|(from, to), _| from != to);
-        let moves: Vec<Move<'_>> = moves
-            .into_iter()
-            .map(|((from, to), hosts)| Move { hosts, from, to })
-            .collect();
-        self.is_repeatable = self.is_strict && (is_repeated || !moves.is_empty());
-        if moves.is_empty() && to.is_none() && !is_repeated && kept.is_some() {
+        let moves = moves(&rollback.plan, request.hosts);
+        if moves.is_empty() && to.is_none() && !is_repeated && is_in_git {
             if !request.is_dry {
-                staging.commit(&plan)?;
+                staging.commit(&rollback.plan)?;
                 staging.end_rollback()?;
             }
             return Err(RollbackError::NotPushed.into());
         }
-        operator.tell(if moves.is_empty() && is_repeated {
-            Notice::Repeated(further)
-        } else {
-            Notice::RollingBack(&moves)
-        });
-        if is_beyond_stack {
-            operator.tell(Notice::BeyondJournals(restores));
+        if rollback.is_new {
+            request.check_stopped(staging, &rollback.tree, self.is_strict, operator)?;
         }
-        if is_new {
-            request.check_stopped(staging, &tree, self.is_strict, operator)?;
+        self.is_repeatable = self.is_strict && (is_repeated || !moves.is_empty());
+        if moves.is_empty() && is_repeated {
+            operator.tell(Notice::Repeated(rollback.further(request.hosts)));
+        } else if !(moves.is_empty() && is_in_git) {
+            operator.tell(Notice::RollingBack(&moves));
         }
-        match kept {
-            Some(why) => operator.tell(Notice::TreeKept(why)),
-            None => self.restore(restores, &tree, request, operator)?,
+        if rollback.is_beyond_stack {
+            operator.tell(Notice::BeyondJournals(rollback.restores));
+        }
+        // On a strict site the next push must not take a change from the hosts that keep it.
+        let in_use = rollback.still_in_use().filter(|_| self.is_strict);
+        match in_use {
+            _ if is_in_git => operator.tell(Notice::GitUnchanged),
+            Some(revision) => self.restore(revision, &staging.tree_of(revision)?, request, operator)?,
+            None => self.restore(rollback.restores, &rollback.tree, request, operator)?,
         }
         if !request.is_dry {
-            let mut source = match kept {
-                Some(_) if is_new => Source::of_tree(self.master, restores, tree.clone())?,
-                Some(_) => Source::described(self.master, restores).map_err(PushError::History)?,
-                None => Source::working_tree(self.master),
-            };
-            // What hosts have had needs no second check. A tree that is new to some may be a draft.
-            let frozen = match kept {
-                _ if is_new => self.freeze(staging, &mut source, request, operator)?,
-                Some(_) => tree,
-                None => staging.freeze()?,
-            };
-            let entry = Push {
-                restores,
-                moves: Some(plan.moves(request.hosts)),
-                ..self.entry(&mut source, request, operator)
-            };
-            self.record(entry, &frozen).map_err(StagingError::from)?;
+            self.record_rollback(staging, &rollback, !is_in_git && in_use.is_none(), request, operator)?;
         }
-        Ok(self.start(staging, plan, request)?)
+        Ok(self.start(staging, rollback.plan, request)?)
     }
 
-    /// The working tree is restored so that the next push does not bring the change back. That is wrong if the next push does not come
-    /// from it, or if others own its content.
-    fn keeps_working_tree(
-        &self,
-        staging: &Staging<'_>,
-        rollback: &Rollback,
-        request: &Request<'_>,
-    ) -> io::Result<Option<TreeKept>> {
+    /// Whether the site is kept in git, which a rollback leaves alone: in checkouts, or on a strict site in the working tree.
+    fn is_in_git(&self, staging: &Staging<'_>, rollback: &Rollback, request: &Request<'_>) -> io::Result<bool> {
         let pushes = self.master.push_log()?.pushes()?;
         let last = pushes.iter().rfind(|push| !push.outcome.starts_with(AMENDED));
         let restored = pushes.iter().find(|push| push.number == rollback.restores);
-        let has_checkouts = last.into_iter().chain(restored).any(|push| !push.from.is_empty())
-            || !staging.targets().of_checkouts(request.hosts).is_empty();
-        Ok(match self.is_strict {
-            _ if has_checkouts => Some(TreeKept::Checkouts),
-            true if git_repository(self.master.tree()).is_some() => Some(TreeKept::Git),
-            true if rollback.is_partial() => Some(TreeKept::OtherHosts),
-            _ => None,
-        })
+        Ok(last.into_iter().chain(restored).any(|push| !push.from.is_empty())
+            || !staging.targets().of_checkouts(request.hosts).is_empty()
+            || self.is_strict && git_repository(self.master.tree()).is_some())
+    }
+
+    /// Records the working tree if it `is_restored`, and else the revision that the hosts return to. What hosts have had needs no second
+    /// check, but a tree that is new to some may be a draft.
+    fn record_rollback(
+        &mut self,
+        staging: &mut Staging<'_>,
+        rollback: &Rollback,
+        is_restored: bool,
+        request: &Request<'_>,
+        operator: &mut dyn Operator,
+    ) -> Result<(), PushError> {
+        let destination = rollback
+            .destination(request.hosts)
+            .filter(|_| !is_restored && !rollback.is_new);
+        let restores = destination.unwrap_or(rollback.restores);
+        let mut source = match (is_restored, rollback.is_new) {
+            (true, _) => Source::working_tree(self.master),
+            (false, true) => Source::of_tree(self.master, restores, rollback.tree.clone())?,
+            (false, false) => Source::described(self.master, restores).map_err(PushError::History)?,
+        };
+        let frozen = match destination {
+            _ if rollback.is_new => self.freeze(staging, &mut source, request, operator)?,
+            _ if is_restored => staging.freeze()?,
+            Some(revision) => staging.tree_of(revision)?,
+            None => rollback.tree.clone(),
+        };
+        let moves = Some(rollback.plan.moves(request.hosts));
+        let entry = Push {
+            restores,
+            moves,
+            ..self.entry(&mut source, request, operator)
+        };
+        self.record(entry, &frozen).map_err(StagingError::from)?;
+        Ok(())
     }
 
     /// Without staging; returns the number of the push that is restored.

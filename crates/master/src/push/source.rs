@@ -4,9 +4,13 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use bstr::{BString, ByteSlice};
+
 use crate::Master;
 use crate::groups::Groups;
-use crate::pushes::{CLIENTS, Commit, ObjectKind, Push, PushLog, RECIPIENTS, Repository, Snapshot, TreeState};
+use crate::pushes::{
+    CLIENTS, Commit, ObjectKind, Push, PushLog, RECIPIENTS, Repository, Snapshot, TreeState, is_work_file,
+};
 use dsau_base::hosts::CfrunHosts;
 use dsau_transfer::fsx::PERSON;
 use dsau_transfer::state::key_of;
@@ -17,6 +21,8 @@ pub enum SourceError {
     NoPolicy(PathBuf),
     #[error("cannot freeze {}: {}", .0.display(), .1)]
     Freeze(PathBuf, #[source] io::Error),
+    #[error("cannot ask git about {}: {}", .0.display(), .1)]
+    Git(PathBuf, #[source] io::Error),
     #[error("cannot read revision {0}: {1}")]
     Revision(u64, #[source] io::Error),
 }
@@ -38,6 +44,8 @@ pub struct Source {
     commit: Option<io::Result<Commit>>,
     /// See [`Push::from`].
     checkout: String,
+    /// What git ignores in a checkout. It is no part of the commit, and may be a decrypted secret.
+    ignored: Vec<BString>,
 }
 
 impl Source {
@@ -50,6 +58,7 @@ impl Source {
             repository: Repository::of_working_tree(master.tree()),
             commit: None,
             checkout: String::new(),
+            ignored: Vec::new(),
         }
     }
 
@@ -61,8 +70,16 @@ impl Source {
         let dir = dir
             .canonicalize()
             .map_err(|error| SourceError::Freeze(dir.into(), error))?;
+        let repository = Repository::of_checkout(&dir);
+        let ignored = repository
+            .as_ref()
+            .map(|repository| repository.ignored(&dir))
+            .transpose();
         let mut source = Source {
-            repository: Repository::of_checkout(&dir),
+            ignored: ignored
+                .map_err(|error| SourceError::Git(dir.clone(), error))?
+                .unwrap_or_default(),
+            repository,
             checkout: dir.display().to_string(),
             origin: Origin::Checkout(dir),
             ..Source::working_tree(master)
@@ -73,7 +90,11 @@ impl Source {
 
     /// The revision with this number, or that of the push with this number.
     pub fn revision(master: &Master, number: u64) -> Result<Source, SourceError> {
-        let read = |log: PushLog| log.tree(number)?.map_or_else(|| log.tree_at(number), Ok);
+        // A revision that is in use outlasts its entry.
+        let read = |log: PushLog| match log.tree(number)? {
+            Some(tree) if log.pushes()?.iter().all(|push| push.number != number) => Ok(tree),
+            _ => log.tree_at(number),
+        };
         let tree = master
             .push_log()
             .and_then(read)
@@ -112,7 +133,7 @@ impl Source {
                 author: first.author,
             })),
             checkout: first.from,
-            working_tree: master.tree().into(),
+            ..Source::working_tree(master)
         })
     }
 
@@ -126,7 +147,10 @@ impl Source {
             _ => &self.working_tree,
         };
         let failed = |error| SourceError::Freeze(dir.clone(), error);
-        let (before, snapshot) = (self.read_commit(), Snapshot::of(master.records(), dir).map_err(failed)?);
+        let (before, snapshot) = (
+            self.read_commit(),
+            Snapshot::of(master.records(), dir, &self.ignored).map_err(failed)?,
+        );
         let after = self.read_commit();
         if before.as_ref().ok() != after.as_ref().ok() {
             return Err(failed(io::Error::other("it changed while being read")));
@@ -160,6 +184,18 @@ impl Source {
 
     pub(super) fn failure(&self, error: io::Error) -> SourceError {
         SourceError::Freeze(self.name().into(), error)
+    }
+
+    /// The ignored paths that hosts might have been meant to get.
+    pub(super) fn ignored(&self) -> Vec<BString> {
+        let is_of_site = |path: &&BString| {
+            let mut names = path.split_str("/");
+            names
+                .next()
+                .is_some_and(|top| matches!(top, b"inputs" | b"master_files" | b"values"))
+                && !names.any(is_work_file)
+        };
+        self.ignored.iter().filter(is_of_site).cloned().collect()
     }
 
     pub(super) fn is_from_checkout(&self) -> bool {

@@ -1,5 +1,6 @@
 //! A push with staging: the tree of its source becomes the revision of its hosts.
 
+use super::deployed::Deployed;
 use super::{Doubt, Kind, Notice, Operator, Origin, Prepared, PushError, Request, Source};
 use crate::pushes::{HostMove, MEMBERS, Push, Retention, TreeState};
 use crate::staging::{Plan, PrivateFiles, Staging, StagingError, StopCause};
@@ -34,74 +35,8 @@ impl Request<'_> {
         Ok(())
     }
 
-    /// Compares the source with the revisions that hosts have got from checkouts. Returns those that a checkout lacks.
-    fn check_age(
-        &self,
-        staging: &Staging<'_>,
-        source: &Source,
-        tree: &TreeState,
-        operator: &mut dyn Operator,
-    ) -> Result<Vec<u64>, PushError> {
-        let (targets, mut lacks) = (staging.targets(), Vec::new());
-        let first_with = |revision| staging.master().push_log()?.first_with(revision);
-        for revision in targets.of_checkouts(self.managed).into_iter().rev() {
-            let Push { from, commit, .. } = first_with(revision).map_err(PushError::History)?;
-            let has_files = || {
-                staging
-                    .master()
-                    .push_log()
-                    .is_ok_and(|log| log.tree_or_empty(revision).has_files_of(tree))
-            };
-            let mut holders = self
-                .hosts
-                .iter()
-                .filter(|host| targets.revision_of(host).number == revision);
-            match source.origin() {
-                Origin::WorkingTree => {
-                    if targets.of_checkouts(self.hosts).contains(&revision)
-                        && source.contains(&commit) != Some(true)
-                        && !has_files()
-                    {
-                        let from = if from.is_empty() { "a checkout".into() } else { from };
-                        return self.settle(Doubt::Stale { revision, from }, operator).map(|()| lacks);
-                    }
-                }
-                _ if commit.is_empty() => {}
-                Origin::Checkout(_) => {
-                    if source.contains(&commit) == Some(false) && !has_files() {
-                        lacks.push(revision);
-                        holders
-                            .next()
-                            .inspect(|_| operator.tell(Notice::LacksCommit(revision, &commit)));
-                    }
-                }
-                // A host that has had the revision goes back to it on purpose.
-                Origin::Revision(number) => {
-                    let is_lacking = *number < revision
-                        || first_with(*number)
-                            .map_err(PushError::History)?
-                            .lacks
-                            .contains(&revision);
-                    if is_lacking && holders.any(|host| !targets.has_had(host, *number)) && !has_files() {
-                        return self
-                            .settle(
-                                Doubt::Outdated {
-                                    number: *number,
-                                    revision,
-                                    commit,
-                                },
-                                operator,
-                            )
-                            .map(|()| lacks);
-                    }
-                }
-            }
-        }
-        Ok(lacks)
-    }
-
     /// A dry run only reports a doubt.
-    fn settle(&self, doubt: Doubt, operator: &mut dyn Operator) -> Result<(), PushError> {
+    pub(super) fn settle(&self, doubt: Doubt, operator: &mut dyn Operator) -> Result<(), PushError> {
         if self.is_dry {
             operator.tell(Notice::Doubt(&doubt));
         } else if !operator.agrees(&doubt) {
@@ -145,9 +80,18 @@ impl Prepared<'_> {
         if let Kind::Rollback(to) = request.kind {
             return self.prepare_rollback(staging, to, request, operator);
         }
+        let ignored = source.ignored();
+        if !ignored.is_empty() {
+            operator.tell(Notice::Ignored(&ignored));
+        }
         let frozen = self.freeze(staging, source, request, operator)?;
         self.is_strict = staging.outline(&frozen).is_strict();
-        let lacks = request.check_age(staging, source, &frozen, operator)?;
+        let lacks = Deployed {
+            staging,
+            request,
+            tree: &frozen,
+        }
+        .compare(source, operator)?;
         request.check_stopped(staging, &frozen, self.is_strict, operator)?;
         if let Some((revision, hosts)) = staging
             .spread_rollback(&frozen, request.hosts)?

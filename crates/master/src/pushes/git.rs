@@ -5,14 +5,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bstr::{BString, ByteSlice};
+use bstr::{BString, ByteSlice, ByteVec};
 use nix::unistd::{User, geteuid};
 
 use dsau_base::sys::process::{self, Argv, Command};
 
-/// Characters of a line of git, and of the hash and subject of a commit.
-const MAX_LINE: usize = 300;
-const MAX_TITLE: usize = 100;
+/// Characters of a message of git, an author, or the hash and subject of a commit.
+const MAX_TEXT: usize = 100;
 
 /// The directory of the tree that is a repository.
 pub fn git_repository(tree: &Path) -> Option<PathBuf> {
@@ -52,10 +51,14 @@ impl Repository {
                 .ancestors()
                 .map(|dir| dir.join(".git"))
                 .find(|marker| marker.exists())?;
-            Some(Repository {
+            let repository = Repository {
                 dir: dir.into(),
                 marker,
-            })
+            };
+            repository
+                .git(&["ls-files", "--error-unmatch", "inputs/cfagent.conf"])
+                .is_ok()
+                .then_some(repository)
         };
         Repository::of_working_tree(dir).or_else(above)
     }
@@ -72,20 +75,20 @@ impl Repository {
             "HEAD",
             "--",
         ])?;
-        let Some((author, title)) = log.as_ref().and_then(|line| line.split_once('\t')) else {
+        let Some((author, title)) = log.first().and_then(|line| line.split_once_str("\t")) else {
             return Ok(None);
         };
-        let is_dirty = self
+        let is_dirty = !self
             .git(&["status", "--porcelain", "--untracked-files=normal", "--", "."])?
-            .is_some();
-        let title: String = title.chars().take(MAX_TITLE).collect();
+            .is_empty();
+        let title = printable(title);
         Ok(Some(Commit {
             title: if is_dirty {
                 title.replacen(' ', "-dirty ", 1)
             } else {
                 title
             },
-            author: author.into(),
+            author: printable(author),
         }))
     }
 
@@ -94,6 +97,29 @@ impl Repository {
         let hash = title.split(' ').next().unwrap_or_default();
         let is_hash = !hash.is_empty() && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
         is_hash && self.git(&["merge-base", "--is-ancestor", hash, "HEAD"]).is_ok()
+    }
+
+    /// The files and directories that git ignores, by their paths below `top`.
+    pub fn ignored(&self, top: &Path) -> io::Result<Vec<BString>> {
+        let query = [
+            "-c",
+            "core.quotePath=false",
+            "ls-files",
+            "--others",
+            "--ignored",
+            "--exclude-standard",
+            "--directory",
+        ];
+        let prefix = self.dir.strip_prefix(top).unwrap_or(Path::new(""));
+        let path = |line: BString| {
+            let quoted = line.strip_prefix(b"\"").and_then(|line| line.strip_suffix(b"\""));
+            let name = quoted.map_or(line.to_vec(), |name| {
+                Vec::unescape_bytes(name.replace("\\\"", "\"").to_str_lossy())
+            });
+            let path = prefix.join(name.trim_end_with(|c| c == '/').to_path_lossy());
+            BString::from(path.into_os_string().into_encoded_bytes())
+        };
+        Ok(self.git(&query)?.into_iter().map(path).collect())
     }
 
     /// The permissions that the umask leaves to a file that git creates.
@@ -107,9 +133,9 @@ impl Repository {
         Ok(created.metadata()?.mode() & 0o666)
     }
 
-    /// The first line of git's output. Git runs as the owner of the repository, whose configuration can name programs, and does not refresh
+    /// The lines of git's output. Git runs as the owner of the repository, whose configuration can name programs, and does not refresh
     /// the index.
-    fn git(&self, query: &[&str]) -> io::Result<Option<String>> {
+    fn git(&self, query: &[&str]) -> io::Result<Vec<BString>> {
         let words = ["git", "--no-optional-locks", "-c", "core.fsmonitor=false", "-C"].map(BString::from);
         let path = BString::from(self.dir.as_os_str().as_encoded_bytes());
         // A hook has GIT_DIR and the like, which would select its repository instead.
@@ -134,25 +160,21 @@ impl Repository {
                 ("HOME".into(), home.into()),
             ];
         }
-        let mut first = None;
+        let mut lines = Vec::new();
         let outcome = process::run(&command, &mut |line| {
-            if !line.starts_with(b"warning: ") {
-                first.get_or_insert_with(|| {
-                    line.to_str_lossy()
-                        .chars()
-                        .map(|c| if c.is_control() && c != '\t' { ' ' } else { c })
-                        .take(MAX_LINE)
-                        .collect::<String>()
-                });
-            }
+            lines.extend((!line.starts_with(b"warning: ")).then(|| BString::from(line.to_vec())))
         })?;
-        match outcome.status {
-            0 => Ok(first),
-            status => Err(io::Error::other(
-                first.unwrap_or(format!("git exited with status {status}")),
-            )),
+        match (outcome.status, lines.first()) {
+            (0, _) => Ok(lines),
+            (_, Some(line)) => Err(io::Error::other(printable(line))),
+            (status, None) => Err(io::Error::other(format!("git exited with status {status}"))),
         }
     }
+}
+
+fn printable(text: &[u8]) -> String {
+    let chars = text.chars().map(|c| if c.is_control() { ' ' } else { c });
+    chars.take(MAX_TEXT).collect()
 }
 
 #[cfg(test)]

@@ -23,6 +23,9 @@ pub(crate) const DRAFT: &str = "edited and not pushed";
 /// The beginning of the outcome of an entry in which the wizard has changed its settings.
 pub(crate) const AMENDED: &str = "csync_wizard: ";
 
+/// Likewise for the revision of a host that waits for its first push.
+pub(crate) const PLACEHOLDER: &str = "csync_wizard: no revision yet for ";
+
 /// Pushes in the list.
 const MAX_PUSHES: usize = 500;
 /// Bytes of all contents. The oldest trees are dropped beyond that, their entries in the list stay.
@@ -64,7 +67,7 @@ pub struct Push {
     /// The checkout that the tree came from; empty for the working tree.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub from: String,
-    /// The revisions that some host had at that time, and whose commits the checkout lacked.
+    /// The revisions that were in use at that time, and whose commits the checkout lacked.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lacks: Vec<u64>,
     /// With staging: the hosts that got another revision. `None` without staging, and in the entries of version 0.4.
@@ -161,6 +164,9 @@ impl PushLog {
         let pushes = self.pushes()?;
         let push = pushes.iter().find(|push| push.number == number);
         let push = push.ok_or_else(|| not_found("no such push"))?;
+        if push.outcome.starts_with(PLACEHOLDER) {
+            return Err(not_found("it is only the empty policy of a new host"));
+        }
         self.tree(push.tree)?.ok_or_else(|| not_found(NOT_KEPT))
     }
 
@@ -220,24 +226,19 @@ impl PushLog {
         push.number = number;
         push.tree = [push.tree, last, restored].into_iter().find(is_equal).unwrap_or(number);
         let mut changes = BTreeMap::new();
+        let has_checkouts = pushes.iter().chain([&push]).any(|push| !push.from.is_empty());
         if let Some(moves) = &mut push.moves {
             moves.retain_mut(|step| {
-                let paths = match step.to {
-                    0 => changes_since(step.from).1,
-                    to => self.tree_or_empty(step.from).changes(&self.tree_or_empty(to)),
-                };
+                let other = (step.to != 0).then(|| self.tree_or_empty(step.to));
+                let new = other.as_ref().unwrap_or(frozen);
+                let old = self.tree_or_empty(step.from);
+                let paths = old.changes(new);
                 step.to = if step.to == 0 { push.tree } else { step.to };
                 let has_changes = !paths.is_empty();
-                let old = if push.from.is_empty() {
-                    TreeState::default()
-                } else {
-                    self.tree_or_empty(step.from)
-                };
-                // The first checkout changes the owners of all files, which no host sees.
+                // Between a checkout and the working tree the owners of all files differ, which no host sees.
                 let is_seen = |(path, _): &(BString, Change)| {
-                    old.get(path)
-                        .zip(frozen.get(path))
-                        .is_none_or(|(old, new)| old.differs_on_hosts(new, path))
+                    let objects = old.get(path).zip(new.get(path)).filter(|_| has_checkouts);
+                    objects.is_none_or(|(old, new)| old.differs_on_hosts(new, path))
                 };
                 changes.extend(paths.into_iter().filter(is_seen));
                 has_changes

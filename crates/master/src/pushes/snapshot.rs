@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
-use bstr::ByteSlice;
+use bstr::{BString, ByteSlice};
 
 use super::content::Contents;
 use super::tree::{ObjectKind, TreeState, path_of};
@@ -59,11 +59,11 @@ impl Snapshot {
         })
     }
 
-    /// Copies a directory. Links in it are not followed.
-    pub fn of(records: &Path, source: &Path) -> io::Result<Snapshot> {
+    /// Copies a directory, except the paths `left_out`. Links in it are not followed.
+    pub fn of(records: &Path, source: &Path, left_out: &[BString]) -> io::Result<Snapshot> {
         let mut snapshot = Snapshot::empty(records)?;
         let dir = &snapshot.dir;
-        let tree = TreeState::read_with(source, &mut |path, mut file| {
+        let tree = TreeState::read_with(source, left_out, &mut |path, mut file| {
             let copy = dir.join(path.to_path_lossy());
             fs::create_dir_all(copy.parent().unwrap_or(dir))?;
             let size = io::copy(&mut file, &mut File::create_new(&copy)?)?;

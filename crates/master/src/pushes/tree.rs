@@ -1,6 +1,6 @@
 //! The objects of a tree with their attributes and the digests of their contents.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
 use std::io;
 use std::path::Path;
@@ -268,9 +268,18 @@ impl TreeState {
         Ok(object.with_content(content))
     }
 
-    /// Looks at the tree, and has `read` read each file. One that is being written is an error.
-    pub(super) fn read_with(tree: &Path, read: &mut ReadFile<'_>) -> io::Result<TreeState> {
-        let (mut state, files) = TreeState::list(tree, &TreeState::default(), |_| false)?;
+    /// Looks at the tree without what is at or below the paths `left_out`, and has `read` read each file. One that is being written is
+    /// an error.
+    pub(super) fn read_with(tree: &Path, left_out: &[BString], read: &mut ReadFile<'_>) -> io::Result<TreeState> {
+        let (mut state, mut files) = TreeState::list(tree, &TreeState::default(), |_| false)?;
+        let left_out = HashSet::<&[u8]>::from_iter(left_out.iter().map(|path| path.as_slice()));
+        let is_wanted = |path: &[u8]| {
+            path.find_iter("/")
+                .chain([path.len()])
+                .all(|end| !left_out.contains(&path[..end]))
+        };
+        state.objects.retain(|key, _| is_wanted(&path_of(key)));
+        files.retain(|file| is_wanted(&file.path));
         state.fill(tree, files, true, read)?;
         Ok(state)
     }

@@ -14,6 +14,7 @@ use super::registry::names::own_directories;
 use super::targets::Targets;
 use super::view::class_name;
 use crate::Master;
+use crate::fleet::MAX_NOTES;
 use crate::groups::Inputs;
 use crate::pushes::{Contents, MASTER_ONLY, ObjectKind, TreeObject, TreeState, place_of};
 use dsau_policy::{ClassExpr, HostClasses, KnownHost, Membership, Outline, Rule, Section, canonify, is_time_class};
@@ -50,16 +51,26 @@ struct Side {
     policy_files: BTreeSet<BString>,
 }
 
+/// The changed golden files and values of one class.
+#[derive(Default)]
+struct ClassChanges {
+    paths: Vec<BString>,
+    /// The classes that their changes define, as far as the policy asks for them.
+    triggers: Vec<BString>,
+    /// The digests of the rules that watch them.
+    watchers: HashSet<u64>,
+}
+
 /// What differs between two revisions.
 struct Difference {
     old: Side,
     new: Side,
-    /// Golden files and values, by their class in lower case.
-    by_class: HashMap<String, Vec<BString>>,
+    /// By the name of the class in lower case.
+    by_class: HashMap<String, ClassChanges>,
     /// The classes among them that belong to no host and no group.
     public_classes: Vec<BString>,
-    /// The changed files that a plain `copy` rule may name.
-    sources: Vec<BString>,
+    /// The digests of the plain `copy` rules that name a changed file.
+    copiers: HashSet<u64>,
     /// Variables, and files that all hosts get and that the outline has not read.
     shared: Vec<String>,
     /// The kinds that were found, by all that a kind depends on.
@@ -108,17 +119,37 @@ impl Side {
             .filter(|(.., applies)| *applies != Membership::No)
     }
 
-    /// Whether a path is at or below one that a rule names. What follows a variable or a wildcard may be anything.
-    fn covers(&self, named: &[u8], path: &[u8]) -> bool {
-        let named = self.outline.expand(named.as_bstr());
-        let named = named.rsplit_str("/cfengine_master/").next().unwrap_or_default();
-        match named.find_byteset("$*?[") {
-            Some(end) => end > 0 && path.starts_with(&named[..end]),
-            None => path
-                .strip_prefix(named.trim_end_with(|c| c == '/'))
-                .is_some_and(|rest| matches!(rest, [] | [b'/', ..])),
-        }
+    /// The paths that rules name, on a host or below the master's tree, each with the digest of its rule.
+    fn paths(&self, named: impl Fn(&Rule) -> Vec<&BString>) -> Vec<(BString, u64)> {
+        let rules = self.outline.all_rules().zip(&self.digests);
+        let paths = rules.flat_map(|(rule, digest)| {
+            named(rule)
+                .into_iter()
+                .map(|path| (self.outline.expand(path.as_bstr()), *digest))
+        });
+        paths
+            .map(|(path, digest)| {
+                (
+                    path.rsplit_str("/cfengine_master/").next().unwrap_or_default().into(),
+                    digest,
+                )
+            })
+            .collect()
     }
+}
+
+/// The digests of the rules that name a path, or one above it. What follows a variable or a wildcard may be anything.
+fn covering<'a>(named: &'a [(BString, u64)], path: &'a [u8]) -> impl Iterator<Item = u64> {
+    let covers = |named: &BString| match named.find_byteset("$*?[") {
+        Some(end) => end > 0 && path.starts_with(&named[..end]),
+        None => path
+            .strip_prefix(named.trim_end_with(|c| c == '/'))
+            .is_some_and(|rest| matches!(rest, [] | [b'/', ..])),
+    };
+    named
+        .iter()
+        .filter(move |(named, _)| covers(named))
+        .map(|(_, digest)| *digest)
 }
 
 fn differs_on_hosts(path: &[u8], [old, new]: [Option<&TreeObject>; 2]) -> bool {
@@ -148,21 +179,34 @@ impl Difference {
         let [old, new] = trees.each_ref().map(|tree| Side::of(tree, &contents));
         let variables = old.outline.changed_variables(&new.outline).into_iter();
         let mut shared = Vec::from_iter(variables.map(|name| format!("the variable {name}")));
-        let (mut by_class, mut public_classes, mut sources) =
-            (HashMap::<_, Vec<_>>::new(), BTreeSet::new(), Vec::new());
+        let (mut by_class, mut public_classes, mut copiers) =
+            (HashMap::<_, ClassChanges>::new(), BTreeSet::new(), HashSet::new());
+        let watched = new.paths(|rule| Vec::from_iter(rule.attrs.all("watch").map(|watch| &watch.value)));
+        let copied = new.paths(|rule| {
+            let is_plain_copy = rule.section == Section::Copy && rule.attrs.get("classdirs").is_none();
+            Vec::from_iter(is_plain_copy.then_some(&rule.promiser))
+        });
         for (path, _) in trees[0].changes(&trees[1]) {
             if !differs_on_hosts(&path, trees.each_ref().map(|tree| tree.get(&path))) {
                 continue;
             }
             if let Some(class) = class_of(path.as_bstr()) {
-                by_class.entry(class_name(class)).or_default().push(path.clone());
+                let changes = by_class.entry(class_name(class)).or_default();
+                if let Some(place) = place_of(&path) {
+                    let trigger = BString::from([&canonify(&place[1..])[..], b"_changed"].concat());
+                    changes
+                        .triggers
+                        .extend(new.outline.asks_for(trigger.as_bstr()).then_some(trigger));
+                    changes.watchers.extend(covering(&watched, place));
+                }
+                changes.paths.push(path.clone());
                 public_classes.extend((!targets.private.contains(&class_name(class))).then(|| class.to_owned()));
             }
             match path.strip_prefix(b"inputs/").map(ByteSlice::as_bstr) {
                 Some(name) if old.policy_files.contains(name) || new.policy_files.contains(name) => {}
                 None if path == crate::pushes::MEMBERS => shared.push("the members of groups".into()),
                 Some(_) => shared.push(path.to_string()),
-                None => sources.push(path),
+                None => copiers.extend(covering(&copied, &path)),
             }
         }
         let public_classes = public_classes.into_iter().collect();
@@ -171,7 +215,7 @@ impl Difference {
             new,
             by_class,
             public_classes,
-            sources,
+            copiers,
             shared,
             kinds: HashMap::new(),
         }
@@ -206,15 +250,21 @@ impl Difference {
         sides: &[HostClasses<'_>; 2],
         add: &mut dyn FnMut(String, Evidence, Membership, bool),
     ) {
-        let mut places = Vec::new();
-        for (class, applies) in self.classes(host, sides) {
-            for path in &self.by_class[&class] {
+        let classes = self.classes(host, sides);
+        for (class, applies) in &classes {
+            let paths = &self.by_class[class].paths;
+            // A report does not name that many changes.
+            if paths.len() > MAX_NOTES {
+                add(format!("the files of {class}"), Evidence::Effect, *applies, true);
+                continue;
+            }
+            for path in paths {
                 let place = place_of(path);
                 let evidence = place.map_or(Evidence::Effect, |place| Evidence::Object(place.into()));
-                add(path.to_string(), evidence, applies, place.is_none());
-                places.extend(place);
+                add(path.to_string(), evidence, *applies, place.is_none());
             }
         }
+        let changed = || classes.keys().map(|class| &self.by_class[class]);
         self.shared
             .iter()
             .for_each(|name| add(name.clone(), Evidence::Effect, Membership::Yes, true));
@@ -230,24 +280,16 @@ impl Difference {
             );
         }
         // A rule that a changed file triggers counts as a new one.
-        let triggers = HashSet::<BString>::from_iter(
-            places
-                .iter()
-                .map(|place| [&canonify(&place[1..])[..], b"_changed"].concat().into()),
-        );
+        let triggers =
+            HashSet::<&BStr>::from_iter(changed().flat_map(|class| &class.triggers).map(|class| class.as_bstr()));
         let other = |class: &BStr| fixed_class(class).or(triggers.contains(class).then_some(Membership::Yes));
         let triggered = self.new.outline.classes_with(host, &other);
         let mut gone = HashMap::<_, _>::from_iter(self.old.rules(&sides[0]).map(|(rule, digest, _)| (digest, rule)));
         let had = HashSet::<u64>::from_iter(gone.keys().copied());
         for (rule, digest, applies) in self.new.rules(&triggered) {
             gone.remove(&digest);
-            let is_plain_copy = rule.section == Section::Copy && rule.attrs.get("classdirs").is_none();
-            let copies = is_plain_copy && self.sources.iter().any(|path| self.new.covers(&rule.promiser, path));
-            let watches = rule
-                .attrs
-                .all("watch")
-                .any(|watch| places.iter().any(|place| self.new.covers(&watch.value, place)));
-            if copies || watches || !had.contains(&digest) {
+            let uses_change = self.copiers.contains(&digest) || changed().any(|class| class.watchers.contains(&digest));
+            if uses_change || !had.contains(&digest) {
                 let place = format!(
                     "{}:{}",
                     rule.pos.file.rsplit('/').next().unwrap_or_default(),

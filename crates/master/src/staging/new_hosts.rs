@@ -7,7 +7,7 @@ use super::registry::listing::groups_of;
 use super::stack::{Entry, Target};
 use super::targets::{KEPT_REVISIONS, Targets};
 use super::{Staging, StagingError};
-use crate::pushes::{AMENDED, ObjectKind};
+use crate::pushes::{ObjectKind, PLACEHOLDER};
 use dsau_policy::Outline;
 
 /// The whole policy of a host that waits.
@@ -166,7 +166,7 @@ impl Staging<'_> {
             .ok_or(StagingError::NoPolicy)?;
         *policy = policy.with_content(content);
         (policy.kind, policy.target) = (ObjectKind::File, String::new());
-        let outcome = format!("{AMENDED}no revision for {} yet", names.join(" "));
+        let outcome = format!("{PLACEHOLDER}{}", names.join(" "));
         let revision = self.record(&tree, &outcome, true, Some(Vec::new()))?;
         self.targets.ids.insert(revision.number, revision.id);
         let mut target = Target::default();
@@ -183,26 +183,25 @@ impl Targets {
     /// back with them.
     pub(super) fn give_history(&mut self, before: &Targets) {
         let has_ended = |name: &&String| before.is_waiting(name) && !self.is_waiting(name);
+        let mut histories = BTreeMap::<u64, Vec<Entry>>::new();
         for name in Vec::from_iter(before.hosts.keys().filter(has_ended)) {
-            let others = self.identities.keys().filter(|other| !before.is_waiting(other));
-            let others = others.map(|other| self.target_of(other));
             let origin = self.target_of(name).origin();
-            let common = Target::common(&Vec::from_iter(others.filter(|other| other.origin() == origin)));
+            let history = histories.entry(origin).or_insert_with(|| {
+                let others = self.identities.keys().filter(|other| !before.is_waiting(other));
+                let others = others
+                    .map(|other| self.target_of(other))
+                    .filter(|other| other.origin() == origin);
+                let mut stack = Target::common(&Vec::from_iter(others)).unwrap_or_default().stack;
+                stack.retain(|entry| entry.origin != origin);
+                stack.split_off(stack.len().saturating_sub(KEPT_REVISIONS))
+            });
             let target = self.target_mut(name);
             let top = target.stack.pop();
-            let earlier = common
-                .into_iter()
-                .flat_map(|common| common.stack)
-                .take_while(|entry| entry.origin != origin);
-            for entry in Vec::from_iter(earlier)
-                .into_iter()
-                .rev()
-                .take(KEPT_REVISIONS)
-                .rev()
+            history
+                .iter()
+                .copied()
                 .chain(top)
-            {
-                target.stack_up(entry);
-            }
+                .for_each(|entry| target.stack_up(entry));
         }
     }
 }

@@ -23,12 +23,23 @@ pub struct Rollback {
 }
 
 impl Rollback {
-    /// Whether a listed host keeps a revision that is newer than the restored one.
-    pub fn is_partial(&self) -> bool {
+    /// The newest revision that one of these hosts returns to.
+    pub fn destination(&self, hosts: &[&str]) -> Option<u64> {
+        self.plan
+            .moves(hosts)
+            .iter()
+            .map(|step| step.to)
+            .max()
+            .filter(|revision| *revision > 0)
+    }
+
+    /// The newest revision of the listed hosts, if it was rolled back on others.
+    pub fn still_in_use(&self) -> Option<u64> {
         let wanted = &self.plan.wanted;
-        wanted
+        let top = wanted
             .newest_top()
-            .is_some_and(|top| wanted.rolled_back.contains(&top.origin))
+            .filter(|top| wanted.rolled_back.contains(&top.origin));
+        top.map(|top| top.revision).filter(|revision| *revision > 0)
     }
 
     /// The push to which one more rollback of these hosts would return.
@@ -53,7 +64,7 @@ pub enum RollbackError {
 }
 
 impl Staging<'_> {
-    fn tree_of(&self, revision: u64) -> Result<TreeState, RollbackError> {
+    pub(crate) fn tree_of(&self, revision: u64) -> Result<TreeState, RollbackError> {
         let tree = self.master.push_log().and_then(|log| log.tree(revision));
         let tree = tree.and_then(|tree| tree.ok_or_else(|| lost("the tree", revision)));
         tree.map_err(|error| RollbackError::Lost(revision, error))

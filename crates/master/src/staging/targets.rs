@@ -118,14 +118,6 @@ impl Targets {
         self.rollout
     }
 
-    /// Whether a revision is in the stack of a host.
-    pub(crate) fn has_had(&self, host: &str, revision: u64) -> bool {
-        self.target_of(host)
-            .stack
-            .iter()
-            .any(|entry| [entry.revision, entry.origin].contains(&revision))
-    }
-
     /// Whether a new host has no revision of the site yet, and waits for a push.
     pub fn is_waiting(&self, host: &str) -> bool {
         self.target_of(host).is_waiting()

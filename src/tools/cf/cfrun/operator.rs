@@ -13,7 +13,7 @@ use dsau_base::diag::{Exit, Fail, harmless, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_master::Master;
 use dsau_master::fleet::NewestReports;
-use dsau_master::push::{Doubt, Move, Notice, Operator, PushError, Request, SourceError, TreeKept};
+use dsau_master::push::{Doubt, Move, Notice, Operator, PushError, Request, SourceError};
 use dsau_master::pushes::git_repository;
 use dsau_master::staging::{RollbackError, StagingError, StopCause};
 use dsau_policy::data::ValueNames;
@@ -87,6 +87,7 @@ pub fn failed(error: PushError) -> Fail {
         PushError::Refused(Doubt::Outdated { .. }) => {
             "nothing was pushed; merge that commit and test the result, or confirm with --allow-stale"
         }
+        PushError::Source(SourceError::Git(..)) => "nothing was pushed; install git here, or name a copy without .git",
         PushError::Source(SourceError::NoPolicy(_)) => "name the directory that has inputs and master_files",
         PushError::Rollback(RollbackError::NotPushed) => "repeat the command to withdraw the revision that they have",
         PushError::Refused(Doubt::Stopped(_)) => {
@@ -261,11 +262,12 @@ impl Operator for Terminal<'_> {
                 stderr_line(&format!("cfrun: edits since the last push are saved as {number}"))
             }
             Notice::Restored(push, changed) => self.print_restored(push, changed),
-            Notice::TreeKept(TreeKept::Checkouts | TreeKept::Git) => {
-                stderr_line("  hint: no file in git is changed; revert the commit before the next push");
+            Notice::GitUnchanged => {
+                stderr_line("  hint: no file in git is changed; revert the commit before the next push")
             }
-            Notice::TreeKept(TreeKept::OtherHosts) => {
-                stderr_line("cfrun: the working tree is not restored, because other hosts keep the change");
+            Notice::Ignored(paths) => {
+                stderr_line("cfrun: warning: git ignores these files, so they are left out:");
+                print_some("  ", paths, MAX_LISTED);
             }
             Notice::Repeated(further) => {
                 stderr_line("cfrun: completing the last rollback");

@@ -234,6 +234,21 @@ fn from_server(run: &mut Run<'_>, job: &Job, options: &CopyOptions, server: &BSt
 fn may_copy(run: &mut Run<'_>, job: &Job, revision: &Revision) -> bool {
     let (options, effects, number) = (run.query.options, &mut run.effects, revision.number);
     let is_first_in_main = effects.state.trial.revision().is_none() && run.query.phase == Phase::Main;
+    let (trial, state) = (&mut effects.state.trial, run.query.paths.state());
+    if trial.is_ahead() {
+        return false;
+    }
+    if let Some(own) = options
+        .applies_revision()
+        .then(|| trial.ahead_of(&state, revision, options))
+        .flatten()
+    {
+        let text = format!("The master serves revision {number}, which is older than revision {own} of this host");
+        effects
+            .report
+            .say(Level::Silent, text + "; nothing is copied until a push");
+        return false;
+    }
     if effects.dry || !options.applies_revision() {
         effects.state.trial.see(revision);
         if is_first_in_main && options.dry_run && options.withdraw.is_empty() {
@@ -244,7 +259,7 @@ fn may_copy(run: &mut Run<'_>, job: &Job, revision: &Revision) -> bool {
     if effects.stop == Some(StopReason::Withdrawal) {
         return false;
     }
-    let (undo, was_ahead) = (effects.state.undo(), effects.state.trial.is_ahead());
+    let undo = effects.state.undo();
     match effects.state.trial.enter(run.query.paths, revision, &undo, options) {
         Ok(Entered::Apply) => {
             if is_first_in_main {
@@ -258,12 +273,8 @@ fn may_copy(run: &mut Run<'_>, job: &Job, revision: &Revision) -> bool {
             ));
             return true;
         }
-        Ok(Entered::Ahead(_)) if was_ahead => {}
-Ok(Entered::Ahead(own)) => effects.report.say(
-Level::Silent,
-format_args!("The master serves revision {number}, which is older than revision {own} of this host; nothing is copied until a push"),
-),
-Ok(Entered::WithdrawFirst) => effects.stop = Some(StopReason::Withdrawal),
+
+        Ok(Entered::WithdrawFirst) => effects.stop = Some(StopReason::Withdrawal),
         Err(error) => {
             effects
                 .report
