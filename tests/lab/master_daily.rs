@@ -101,6 +101,21 @@ impl<'a> Site<'a> {
         ));
     }
 
+    /// A checkout goes to one client, and the next master gives its revision to all hosts.
+    fn promote_a_checkout(&mut self, before: &str) {
+        self.ok(&format!(
+            "set -e; rm -rf /root/clone; cp -r {INPUTS}/../. /root/clone; echo cloned >/root/clone/master_files/all/etc/motd
+            cfrun --from /root/clone --exit-status client1; rm -r /root/clone"
+        ));
+        self.assert_motd(&["client1"], "cloned\n");
+        self.assert_motd(&[self.owner], before);
+        self.move_package();
+        self.ok("cfrun --revision $(cfrun --history | awk 'END { print $1 }') --exit-status");
+        self.assert_motd(&["client1", self.owner], "cloned\n");
+        self.ok("cfrun --allow-stale --exit-status");
+        self.assert_motd(&["client1", self.owner], before);
+    }
+
     fn edit(&self, text: &str) -> String {
         let text = format!("{text} {}\n", self.round);
         self.lab.write(self.owner, &format!("{FILES}/all/etc/motd"), &text);
@@ -163,6 +178,9 @@ impl<'a> Site<'a> {
 
         self.run_with_recorded_login();
         self.rename_a_used_value();
+        if self.is_staged {
+            self.promote_a_checkout(&good);
+        }
 
         // Edit and preview.
         let new = self.edit("new");
