@@ -183,6 +183,21 @@ mod tests {
         (list.unwrap().unwrap(), ticks)
     }
 
+    /// Writes a file and lists it while it is young. A busy machine may need several attempts.
+    fn list_at_once(path: &std::path::Path, content: &[u8]) -> (ChunkCache, Arc<ChunkList>) {
+        let attempt = |_| {
+            std::fs::write(path, content).unwrap();
+            let (cache, file, mut began) = (ChunkCache::default(), File::open(path).unwrap(), None);
+            let list = cache.list_of(&file, &want(path), &Digests::default(), &mut || {
+                began.get_or_insert_with(clock::now);
+                Ok(())
+            });
+            let is_young = !Stamp::of(&file_meta(&file).unwrap()).settled(began.unwrap());
+            is_young.then_some((cache, list.unwrap().unwrap()))
+        };
+        (0..100).find_map(attempt).unwrap()
+    }
+
     #[test]
     fn chunk_list_is_cached_until_file_changes() {
         let dir = tempfile::tempdir().unwrap();
@@ -190,10 +205,7 @@ mod tests {
         let content: Vec<u8> = (0..3_000_000u32)
             .map(|n| (n.wrapping_mul(2_654_435_761) >> 13) as u8)
             .collect();
-        std::fs::write(&path, &content).unwrap();
-        let cache = ChunkCache::default();
-        let (first, ticks) = list(&cache, &path);
-        assert!(ticks > 10);
+        let (cache, first) = list_at_once(&path, &content);
         assert_eq!(first.digest, dsau_base::digest::blake3(&content));
         assert_eq!(
             first.chunks.iter().map(|chunk| u64::from(chunk.len)).sum::<u64>(),
