@@ -535,7 +535,7 @@ impl<'a> AgentRun<'a> {
         }
         self.called = run.effects.called.take();
         if let Some(promised) = &mut run.effects.state.trial.promised {
-            promised.add_policy(&run.query, &run.effects.ledger);
+            withdrawal::add_policy(promised, &run.query, &run.effects.ledger);
         }
         history::note_phase(&mut run);
         let (stop, broken) = (run.effects.stop.clone(), run.effects.broken);

@@ -1,4 +1,4 @@
-//! A host goes back by reverting what the revision did.
+//! `cfagent` takes a host back by reverting what the revision did.
 
 use std::time::Duration;
 

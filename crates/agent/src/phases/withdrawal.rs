@@ -2,13 +2,16 @@
 
 use std::io;
 
+use bstr::ByteSlice;
+
 use super::{AgentRun, EarlyExit, Setup};
-use crate::event::{Change, Finding, What};
+use crate::Query;
+use crate::event::{Change, Finding, What, program_of};
 use crate::ledger::Ledger;
 use crate::options::RunOptions;
 use crate::report::{Level, Levels, Report, Sink};
 use crate::trial::{self, Promised, Shortcut, Way};
-use dsau_policy::Context;
+use dsau_policy::{Context, Section};
 
 enum Forecast {
     Shortcut(Box<Shortcut>),
@@ -25,6 +28,17 @@ impl Sink for Discard {
     fn err(&mut self, _line: &[u8]) {}
 
     fn syslog(&mut self, _priority: &str, _line: &str) {}
+}
+
+/// At the end of a phase. A command counts also if its class does not hold now: it may have run to make that so.
+pub(super) fn add_policy(promised: &mut Promised, query: &Query<'_>, ledger: &Ledger) {
+    promised.copies.clone_from(&ledger.observed.borrow().provided);
+    let rules = query.all_rules().iter();
+    for rule in rules.filter(|rule| rule.section == Section::ShellCommands) {
+        let line = query.context().expand(rule.promiser.as_bstr());
+        let title = format!("shellcommands {}", program_of(&line.to_str_lossy()));
+        promised.titles.insert(title);
+    }
 }
 
 fn found(report: &mut Report<'_>, object: &str, what: What, is_shown: bool) {

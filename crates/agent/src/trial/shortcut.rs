@@ -8,8 +8,6 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use bstr::ByteSlice;
-
 use super::files::{RevertedFiles, is_shown};
 use super::goals::{Goal, changes_for};
 use super::record::{INTERRUPTED, Record, Reverted, SavedCommand};
@@ -17,8 +15,6 @@ use super::restorer::Restorer;
 use super::stack::{Generation, Generations, Stack, generation_of};
 use super::state::State;
 use super::withdraw::{Marked, Withdrawal, net_changes};
-use crate::Query;
-use crate::event::program_of;
 use crate::ledger::Ledger;
 use crate::leftovers;
 use crate::planned::{Node, Planned};
@@ -26,7 +22,6 @@ use crate::services::Watch;
 use crate::triggers::changed_class;
 use crate::undo::{NetChange, ObjectState, Undo};
 use dsau_base::sys::Paths;
-use dsau_policy::Section;
 use dsau_transfer::fsx::{Revision, digest_of};
 use dsau_transfer::state::key_of;
 
@@ -40,22 +35,6 @@ pub struct Promised {
     /// The paths that copies provide.
     pub copies: HashSet<PathBuf>,
     pub has_failed_copy: bool,
-}
-
-impl Promised {
-    /// At the end of a phase. A command counts also if its class does not hold now: it may have run to make that so.
-    pub fn add_policy(&mut self, query: &Query<'_>, ledger: &Ledger) {
-        self.copies.clone_from(&ledger.observed.borrow().provided);
-        for rule in query
-            .all_rules()
-            .iter()
-            .filter(|rule| rule.section == Section::ShellCommands)
-        {
-            let line = query.context().expand(rule.promiser.as_bstr());
-            self.titles
-                .insert(format!("shellcommands {}", program_of(&line.to_str_lossy())));
-        }
-    }
 }
 
 /// How the marked generations are left.
