@@ -101,7 +101,7 @@ fn former_group_takes_its_files_and_secrets_along() {
     site.ok("cfrun --rollback --exit-status; ! cfshow --fleet | grep 'left behind'");
     assert_eq!(site.files(), all);
 
-    site.push("web nobody");
+    site.ok("web nobody; cfrun --exit-status --allow-deletions --allow-stopped");
     let listed = site
         .client("cfagent --leftovers | grep -q adopted; rm /srv/adopted; cfagent -K >/dev/null; cfagent --leftovers");
     assert_eq!(listed, "");
