@@ -80,7 +80,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         }
     }
     if !steps.is_empty() {
-        let running = proposal.nodes.running().map(|(member, _)| member);
+        let running = proposal.survey.member(&proposal.nodes);
         let packages: BTreeSet<&String> = steps.iter().map(|step| &step.package).collect();
         super::record(&TOOL, args, &Vec::from_iter(packages), running);
     }

@@ -6,7 +6,7 @@ use super::Site;
 use super::members::{self, Purpose};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail};
-use dsau_cluster::control::{ChangeRequest, ControlError, Proposal, distribute, refuse_detached};
+use dsau_cluster::control::{ChangeRequest, ControlError, Operation, Proposal, Survey, distribute, permit};
 use dsau_cluster::node::protocol::Request;
 
 pub static TOOL: Tool = Tool {
@@ -69,16 +69,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
 
 fn delete_cluster(mut site: Site, force: bool) -> Result<Exit, Fail> {
     let (nodes, _) = members::connect(&mut site, Purpose::Delete)?;
-    let require_halted = || {
-        if nodes.running().is_some() {
-            let what = format!("the cluster {}", site.cluster.name);
-            return Err(ControlError::MustBeHalted {
-                what,
-                halt: "cmhaltcl".into(),
-            });
-        }
-        refuse_detached(&nodes, |_| true)
-    };
+    let require_halted = || permit(Operation::DeleteCluster(&site.cluster.name), &Survey::of(&nodes)?);
     require_halted()?;
     for node in site.node_names() {
         if nodes.members.iter().all(|member| member.name != node) {

@@ -7,10 +7,9 @@ use super::members::{self, Purpose};
 use super::preview::{Prediction, Preview, errors, protect_caller};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail};
-use dsau_cluster::control::change::may_miss_a_change;
-use dsau_cluster::control::{ControlError, Presence, detach_cluster, halt_cluster, halt_packages, presence};
-use dsau_cluster::engine::Engine;
-use dsau_cluster::model::Node;
+use dsau_cluster::control::{
+    ControlError, Operation, Survey, confirm_halted, detach_cluster, halt_cluster, halt_packages, permit,
+};
 use dsau_cluster::node::Member;
 
 pub static TOOL: Tool = Tool {
@@ -44,55 +43,39 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         super::audit(&TOOL, args);
     }
     let mut site = Site::open(None)?;
-    let predict = |site: &Site, member: &Member| {
+    let (name, force) = (site.cluster.name.to_string(), options.force);
+    let predict = |site: &Site, survey: &Survey, member: &Member| {
         Prediction::of(site, member, |_, copy| {
-            let place = format!("cluster {}", site.cluster.name);
-            errors([halt_packages(&copy.engine, None, place, options.force, &|_| {})])
+            let permitted = permit(Operation::HaltCluster { name: &name, force }, survey);
+            let halt = |running| halt_packages(&copy.engine, running, None, &|_| {}).map(drop);
+            errors([permitted.and_then(|()| survey.running.iter().try_for_each(halt))])
         })
     };
     if options.preview.test {
-        return predict(&site, &site.running_member()?)?.print(&TOOL);
+        let survey = Survey::of(&site.connect(&site.node_names()).0)?;
+        return predict(&site, &survey, &site.running_member()?)?.print(&TOOL);
     }
     let (nodes, failed) = members::connect(&mut site, Purpose::Halt)?;
-    let say = super::progress_printer(&TOOL, options.verbose);
-    let running = nodes.running();
-    let is_formed = |member: &Member| Engine::new(member).is_formed().unwrap_or(false);
-    let is_whole = running.as_ref().is_some_and(|(member, state)| {
-        state.quorate && state.nodes.iter().all(|node| !node.unclean) && is_formed(member)
-    });
-    let is_quorate = running.as_ref().is_some_and(|(_, state)| state.quorate);
-    if let Some((member, state)) = running {
-        let explain = |_: &_| {
-            failed
-                .iter()
-                .map(ToString::to_string)
-                .for_each(|why| super::warner(&TOOL)(&why))
-        };
-        nodes.require_online(&state, |_| true).inspect_err(explain)?;
+    let (survey, say) = (Survey::of(&nodes)?, super::progress_printer(&TOOL, options.verbose));
+    if let Some(member) = survey.member(&nodes) {
         if !options.detach {
-            protect_caller(&site.paths, || predict(&site, member).map(Prediction::into_steps))?;
+            protect_caller(&site.paths, || {
+                predict(&site, &survey, member).map(Prediction::into_steps)
+            })?;
         }
         let names: Vec<&String> = nodes.members.iter().map(|member| &member.name).collect();
         super::record(&TOOL, args, &names, &nodes.members);
     }
-    if options.detach {
-        detach_cluster(&nodes, &site.cluster, &say)?;
+    let halted = if options.detach {
+        detach_cluster(&nodes, &survey, &site.cluster, &say)
     } else {
-        halt_cluster(&nodes, options.force, &say)?;
+        halt_cluster(&nodes, &survey, force, &say)
+    };
+    if let Err(ControlError::Unreachable(_)) = halted {
+        failed.iter().for_each(|why| super::warner(&TOOL)(&why.to_string()));
     }
-    // Until the cluster has formed and fenced them, the nodes that do not answer may be a cluster of their own.
-    let is_silent = |node: &&Node| !is_whole && nodes.members.iter().all(|member| member.name != *node.name);
-    let mut silent = presence(
-        &site.cluster.nodes.iter().filter(is_silent).collect::<Vec<_>>(),
-        &site.paths,
-    );
-    silent.retain(|_, presence| *presence != Presence::Down);
-    if !silent.is_empty() {
-        return Err(ControlError::PartlyHalted(Vec::from_iter(silent.into_keys()).join(", ")).into());
-    }
-    if !is_quorate && may_miss_a_change(nodes.members.len(), site.cluster.nodes.len()) {
-        return Err(ControlError::PartlyHalted("a node that was added while they were down".into()).into());
-    }
+    halted?;
+    confirm_halted(&survey, &site.cluster, &site.paths)?;
     super::print("cmhaltcl: Cluster successfully halted.");
     Ok(Exit::Done)
 }

@@ -6,7 +6,7 @@ use super::Site;
 use super::preview::{Prediction, Preview, errors, protect_caller};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_cluster::control::{ControlError, detach_node, halt_node, halt_packages};
+use dsau_cluster::control::{ControlError, detach_node, empty_node, halt_node};
 use dsau_cluster::engine::EngineError;
 
 pub static TOOL: Tool = Tool {
@@ -53,7 +53,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
                     .node(node)
                     .filter(|node| node.online)
                     .ok_or(EngineError::NotRunning)?;
-                halt_packages(&copy.engine, Some(node), format!("node {node}"), options.force, &|_| {}).map(drop)
+                empty_node(&copy.engine, node, options.force, &|_| {}).map(drop)
             };
             errors([chosen.iter().try_for_each(halt)])
         })

@@ -239,7 +239,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         Some(known) => discovery::changed_cluster(known, &infos),
         None => discovery::new_cluster(name, &infos),
     };
-    options.networks.check(&nodes, &cluster)?;
+    options.networks.check(&nodes, &infos, &cluster)?;
     if family == Some(Family::Ipv6) {
         cluster.address_family = AddressFamily::Ipv6;
     }

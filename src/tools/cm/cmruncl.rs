@@ -12,7 +12,7 @@ use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_cluster::control::change::may_miss_a_change;
 use dsau_cluster::control::{
-    Absent, ClusterNodes, Presence, can_be_fenced, find_detached, presence, refuse_detached, run_cluster,
+    Absent, ControlError, Operation, Presence, Survey, can_be_fenced, permit, presence, run_cluster,
 };
 
 pub static TOOL: Tool = Tool {
@@ -51,11 +51,11 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let named = options.nodes;
     if options.preview.test {
         let chosen = site.nodes_or_all(&named)?;
-        let nodes = site.connect(&site.node_names()).0;
-        refuse_running(&nodes)?;
+        let survey = Survey::of(&site.connect(&site.node_names()).0)?;
+        permit_start(&chosen, &survey)?;
         let chosen = Vec::from_iter(site.node_names().into_iter().filter(|node| chosen.contains(node)));
         return super::preview::cold_start(&site, &chosen)?
-            .without(&site, &find_detached(&nodes))
+            .without(&site, &survey.present_packages())
             .print(&TOOL);
     }
     let purpose = if named.is_empty() {
@@ -64,25 +64,21 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         Purpose::StartOnly(&named)
     };
     let (mut nodes, _) = members::connect(&mut site, purpose)?;
-    refuse_running(&nodes)?;
+    let survey = Survey::of(&nodes)?;
     let is_chosen = |node: &str| named.is_empty() || named.iter().any(|name| name == node);
     let (chosen, others): (Vec<&str>, Vec<&str>) = site.node_names().into_iter().partition(|node| is_chosen(node));
-    let excluded = ClusterNodes {
-        name: nodes.name.clone(),
-        members: nodes
-            .members
-            .extract_if(.., |member| !is_chosen(&member.name))
-            .collect(),
-    };
-    options.networks.check(&nodes, &site.cluster)?;
+    permit_start(&chosen, &survey)?;
+    nodes.members.retain(|member| is_chosen(&member.name));
+    options.networks.check(&nodes, &survey.nodes, &site.cluster)?;
     let absent = if others.is_empty() {
         Absent::Awaited
     } else {
-        exclude(&site, &others, excluded, options.force)?
+        exclude(&site, &others, &survey, options.force)?
     };
     super::record(&TOOL, args, &chosen, &nodes.members);
     run_cluster(
         &nodes,
+        &survey,
         &absent,
         site.start_timeout(),
         &super::progress_printer(&TOOL, options.verbose),
@@ -91,25 +87,21 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     Ok(Exit::Done)
 }
 
-/// Nodes that wait for others after a power failure are no running cluster.
-fn refuse_running(nodes: &ClusterNodes) -> Result<(), Fail> {
-    let Some((_, state)) = nodes.running().filter(|(_, state)| state.quorate) else {
-        return Ok(());
-    };
-    for node in state.nodes.iter().filter(|node| node.online) {
-        super::print(&format!("cmruncl: Cluster is already running on \"{}\".", node.name));
-    }
-    Err(Fail::silent(Exit::Failed))
+fn permit_start(chosen: &[&str], survey: &Survey) -> Result<(), Fail> {
+    permit(Operation::StartCluster(chosen), survey).map_err(|error| match error {
+        ControlError::AlreadyRunning(nodes) => {
+            for node in nodes {
+                super::print(&format!("cmruncl: Cluster is already running on \"{node}\"."));
+            }
+            Fail::silent(Exit::Failed)
+        }
+        error => super::fail(error).hint("include that node when starting the cluster"),
+    })
 }
 
-/// Decides about the `others`, which are not to be started; `nodes` are the members among them that answer. If one may be running, the
-/// user must confirm the start.
-fn exclude(site: &Site, others: &[&str], nodes: ClusterNodes, force: bool) -> Result<Absent, Fail> {
-    // The cluster would start them a second time.
-    refuse_detached(&nodes, |_| true)
-        .map_err(|error| super::fail(error).hint("include that node when starting the cluster"))?;
-    let size = site.cluster.nodes.len();
-    let may_be_outdated = may_miss_a_change(size - others.len() + nodes.members.len(), size);
+/// Decides about the `others`, which are not to be started. If one may be running, the user must confirm the start.
+fn exclude(site: &Site, others: &[&str], survey: &Survey, force: bool) -> Result<Absent, Fail> {
+    let may_be_outdated = may_miss_a_change(survey.nodes.len(), site.cluster.nodes.len());
     let others: Vec<_> = others.iter().filter_map(|name| site.cluster.node(name)).collect();
     let presence = presence(&others, &site.paths);
     let (mut silent, mut unfenced) = (Vec::new(), BTreeSet::new());

@@ -8,7 +8,7 @@ use super::preview::{Prediction, Preview, errors, protect_caller};
 use super::probes::NetworkProbe;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail};
-use dsau_cluster::control::{preview_start, run_node};
+use dsau_cluster::control::{Survey, preview_start, run_node};
 use dsau_cluster::node::Member;
 
 pub static TOOL: Tool = Tool {
@@ -57,8 +57,9 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     super::audit(&TOOL, args);
     // Some of the other nodes may be down, as after a power failure.
     let (nodes, _) = members::connect(&mut site, Purpose::Start(&named))?;
-    options.networks.check(&nodes, &site.cluster)?;
-    let running = nodes.running().map(|(member, _)| member);
+    let mut survey = Survey::of(&nodes)?;
+    options.networks.check(&nodes, &survey.nodes, &site.cluster)?;
+    let running = survey.member(&nodes);
     if let Some(member) = running {
         // A node that joins can cause a failback.
         protect_caller(&site.paths, || predict(&site, member).map(Prediction::into_steps))?;
@@ -67,9 +68,20 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     super::record(&TOOL, args, &chosen, running.or(local));
     let say = super::progress_printer(&TOOL, options.verbose);
     for (at, name) in chosen.iter().enumerate() {
-        let member = nodes.members.iter().find(|member| member.name == *name);
+        if at > 0 {
+            survey = Survey::of(&nodes)?;
+        }
+        let member = nodes.member(name);
         let member = member.ok_or_else(|| Fail::new(Exit::Failed, format!("cannot reach node {name}")))?;
-        run_node(&nodes, member, &chosen[at + 1..], begun, site.start_timeout(), &say)?;
+        run_node(
+            &nodes,
+            &survey,
+            member,
+            &chosen[at + 1..],
+            begun,
+            site.start_timeout(),
+            &say,
+        )?;
         super::print(&format!("cmrunnode: Node {name} has joined the cluster."));
     }
     Ok(Exit::Done)

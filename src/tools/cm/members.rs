@@ -3,7 +3,7 @@
 use super::{Site, fail};
 use dsau_base::diag::Fail;
 use dsau_cluster::control::distribute::{self, Standing};
-use dsau_cluster::control::{ClusterNodes, ControlError, renew_node_list};
+use dsau_cluster::control::{ClusterNodes, ControlError, Survey, renew_node_list};
 use dsau_cluster::node::protocol::NodeInfo;
 use dsau_cluster::node::{Member, MemberError};
 
@@ -33,15 +33,15 @@ impl<'a> Purpose<'a> {
 }
 
 /// The listed nodes, by what they answer.
-struct Survey {
+struct Listed {
     members: ClusterNodes,
     infos: Vec<NodeInfo>,
     others: Vec<(Member, Standing, NodeInfo)>,
     failed: Vec<MemberError>,
 }
 
-impl Survey {
-    fn of(site: &Site) -> Survey {
+impl Listed {
+    fn of(site: &Site) -> Listed {
         let (mut members, mut failed) = site.connect_any(&site.node_names());
         let (probed, mut infos, mut others) = (distribute::probe(&members), Vec::new(), Vec::new());
         for (member, info) in std::mem::take(&mut members.members).into_iter().zip(probed) {
@@ -54,7 +54,7 @@ impl Survey {
                 Err(error) => failed.push(error),
             }
         }
-        Survey {
+        Listed {
             members,
             infos,
             others,
@@ -63,16 +63,16 @@ impl Survey {
     }
 
     /// Gives the newest configuration to the members that missed a change, and to `site`.
-    fn current(site: &mut Site, purpose: Purpose<'_>) -> Result<Survey, Fail> {
+    fn current(site: &mut Site, purpose: Purpose<'_>) -> Result<Listed, Fail> {
         loop {
-            let survey = Survey::of(site);
-            distribute::catch_up(&survey.members, &survey.infos, &purpose.needed(site))?;
+            let listed = Listed::of(site);
+            distribute::catch_up(&listed.members, &listed.infos, &purpose.needed(site))?;
             let old = std::mem::replace(site, Site::open(None)?);
             if old.node_names() == site.node_names() {
-                if survey.infos.iter().any(|info| info.pacemaker) {
-                    renew_node_list(&survey.members, &site.cluster.nodes).map_err(ControlError::from)?;
+                if listed.infos.iter().any(|info| info.pacemaker) {
+                    renew_node_list(&listed.members, &site.cluster.nodes).map_err(ControlError::from)?;
                 }
-                return Ok(survey);
+                return Ok(listed);
             }
         }
     }
@@ -81,12 +81,12 @@ impl Survey {
 /// Connects with the members that answer, and with the needed nodes that have no configuration. All of them, and `site`, then have the
 /// newest one. Also returns why the others did not answer.
 pub(super) fn connect(site: &mut Site, purpose: Purpose<'_>) -> Result<(ClusterNodes, Vec<MemberError>), Fail> {
-    let Survey {
+    let Listed {
         members: mut nodes,
-        infos,
         others,
         failed,
-    } = Survey::current(site, purpose)?;
+        ..
+    } = Listed::current(site, purpose)?;
     let needed = purpose.needed(site);
     needed.iter().try_for_each(|name| site.check_node(name))?;
     if let Some(error) = failed.iter().find(|error| needed.contains(&error.node())) {
@@ -111,7 +111,7 @@ pub(super) fn connect(site: &mut Site, purpose: Purpose<'_>) -> Result<(ClusterN
         blank.extend(is_needed.then_some(member));
     }
     if let Some(first) = blank.first() {
-        distribute::vouch_for(&nodes, &infos, &first.name)?;
+        distribute::vouch_for(&Survey::of(&nodes)?, &first.name)?;
         nodes.members.extend(blank);
         let infos: Result<Vec<_>, _> = distribute::probe(&nodes).into_iter().collect();
         distribute::catch_up(&nodes, &infos.map_err(ControlError::from)?, &needed)?;

@@ -125,7 +125,8 @@ pub(super) fn protect_caller(
 
 /// Prints which packages a change of the configuration would halt or start, and returns these steps.
 pub(super) fn announce(tool: &'static Tool, proposal: &Proposal, paths: &Paths) -> Vec<Step> {
-    let steps = proposal.change.preview(&proposal.nodes, paths).unwrap_or_else(|error| {
+    let steps = proposal.change.preview(&proposal.nodes, &proposal.survey, paths);
+    let steps = steps.unwrap_or_else(|error| {
         super::warner(tool)(&format!("cannot predict whether packages will move: {error}"));
         Vec::new()
     });

@@ -2,6 +2,7 @@
 
 use dsau_cluster::control::{ClusterNodes, ControlError, check_interfaces, check_reach};
 use dsau_cluster::model::ClusterConfig;
+use dsau_cluster::node::protocol::NodeInfo;
 
 // A doc comment on these would replace the one of the tool.
 
@@ -21,10 +22,10 @@ pub(super) struct NetworkProbe {
 
 impl NetworkProbe {
     /// With `local`, checks the addresses of each node; with `full`, also that the nodes reach each other.
-    pub fn check(&self, nodes: &ClusterNodes, cluster: &ClusterConfig) -> Result<(), ControlError> {
+    pub fn check(&self, nodes: &ClusterNodes, infos: &[NodeInfo], cluster: &ClusterConfig) -> Result<(), ControlError> {
         let probe = self.probe.as_deref().unwrap_or("none");
         if probe != "none" {
-            check_interfaces(nodes, cluster)?;
+            check_interfaces(nodes, infos, cluster)?;
         }
         let unreachable = (probe == "full").then(|| check_reach(nodes, cluster));
         unreachable

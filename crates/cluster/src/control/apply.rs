@@ -6,7 +6,7 @@ use super::change::{Change, patch};
 use super::check::{CSYNC, is_csync};
 use super::distribute::{distribute, keep, member_files, probe};
 use super::start::wait_for;
-use super::{ClusterNodes, ControlError, Progress, running_on};
+use super::{ClusterNodes, ControlError, Progress, Survey, running_on};
 use crate::applied::Applied;
 use crate::configuration::Configuration;
 use crate::engine::{Engine, EngineError, EngineState};
@@ -20,14 +20,10 @@ const JOIN: Duration = Duration::from_secs(120);
 /// How often a step is tried that another change or a passing fault can disturb.
 const TRIES: usize = 5;
 
-/// Puts the change in force. The connected nodes must be locked.
-pub fn apply(nodes: &ClusterNodes, change: &Change, say: Progress<'_>) -> Result<(), ControlError> {
+/// Puts a permitted change in force. The connected nodes must have been locked before the survey.
+pub fn apply(nodes: &ClusterNodes, survey: &Survey, change: &Change, say: Progress<'_>) -> Result<(), ControlError> {
     let (applied, configuration) = &change.after;
-    let running = nodes.running();
-    if let Some((member, state)) = &running {
-        change.refuse_detached(member)?;
-        change.refuse(state)?;
-    }
+    let running = survey.member(nodes).zip(survey.state());
     let staying = |member: &&Member| configuration.cluster.node(&member.name).is_some();
     let (mut added, removed) = (change.added(), change.removed());
     if let Some((_, state)) = &running {
@@ -48,7 +44,7 @@ pub fn apply(nodes: &ClusterNodes, change: &Change, say: Progress<'_>) -> Result
     let mut unfinished = None;
     if let Some((member, state)) = running {
         let engine = Engine::new(member);
-        tell_csync(nodes, &state, configuration, MemberEvent::Added, &added, say);
+        tell_csync(nodes, state, configuration, MemberEvent::Added, &added, say);
         // A reload resets the votes, so it is for changes only.
         let same = |(applied, before): &(Applied, Configuration)| {
             let before = plan::corosync_conf(&before.cluster, applied);
@@ -73,7 +69,7 @@ pub fn apply(nodes: &ClusterNodes, change: &Change, say: Progress<'_>) -> Result
                 let _ = member.ask(&Request::StopCorosync);
             }
             let _ = reload();
-            tell_csync(nodes, &state, configuration, MemberEvent::Deleted, &added, say);
+            tell_csync(nodes, state, configuration, MemberEvent::Deleted, &added, say);
             return Err(error);
         }
         // From here on, the change is in force: if a step fails, the others are done all the same.
@@ -81,7 +77,7 @@ pub fn apply(nodes: &ClusterNodes, change: &Change, say: Progress<'_>) -> Result
         if !added.is_empty() {
             unfinished = give_votes(nodes, &engine, &corosync(&[])).err();
         }
-        tell_csync(nodes, &state, configuration, MemberEvent::Deleted, &removed, say);
+        tell_csync(nodes, state, configuration, MemberEvent::Deleted, &removed, say);
         for node in &removed {
             match forget_node(&engine, node) {
                 Ok(true) => {}

@@ -48,9 +48,9 @@ pub(super) fn check_nodes(
 }
 
 /// Checks that the connected nodes still have the interfaces and addresses of the cluster file.
-pub fn check_interfaces(nodes: &ClusterNodes, cluster: &ClusterConfig) -> Result<(), ControlError> {
-    for info in super::distribute::probe(nodes).into_iter().flatten() {
-        let wrong = cluster.node(&info.hostname).map(|node| check_addresses(node, &info));
+pub fn check_interfaces(nodes: &ClusterNodes, infos: &[NodeInfo], cluster: &ClusterConfig) -> Result<(), ControlError> {
+    for info in infos.iter().filter(|info| nodes.member(&info.hostname).is_some()) {
+        let wrong = cluster.node(&info.hostname).map(|node| check_addresses(node, info));
         if let Some(first) = wrong.into_iter().flatten().next() {
             return Err(ControlError::NetworkChanged(first));
         }

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Absent, ClusterNodes, ControlError, Progress, distribute, formation, halt, running_on};
+use super::{
+    Absent, ClusterNodes, ControlError, Operation, Progress, Running, Survey, formation, halt, permit, running_on,
+};
 use crate::engine::{Detached, Engine, EngineError, EngineNode, EngineState, Mode, attributes};
 use crate::model::{ClusterConfig, PackageConfig};
 use crate::node::Member;
@@ -11,30 +13,6 @@ use dsau_base::sys::Paths;
 
 /// How long the cluster may take to finish what it is doing.
 const SETTLE: Duration = Duration::from_secs(60);
-
-/// Checks that these packages are up and that no node has a version that would take a detached package for a halted one.
-fn check_detachable(engine: &Engine<'_>, packages: &[String], state: &EngineState) -> Result<(), ControlError> {
-    let refuse = |package: &String, why: &str| {
-        let (package, why) = (package.clone(), why.to_string());
-        Err(ControlError::NotDetachable { package, why })
-    };
-    let modes = engine.flags()?.modes;
-    let mut online = state.nodes.iter().filter(|node| node.online);
-    let old = online.find(|node| state.attribute(&node.name, attributes::FEATURES).is_none());
-    for package in packages {
-        if let Some(node) = old {
-            return refuse(package, &format!("node {} has an older version of dsau", node.name));
-        }
-        if matches!(modes.get(package), Some(Mode::Maintenance { .. })) {
-            return refuse(package, "it is in maintenance mode");
-        }
-        let mut active = state.instances(package).filter(|instance| !instance.nodes.is_empty());
-        if active.any(|one| one.failed || one.role != "Started") || state.starting_in_background(package).count() > 0 {
-            return refuse(package, "it is starting or halting, or has failed");
-        }
-    }
-    Ok(())
-}
 
 /// Call it after the CIB update that detaches the packages, which returns only once the membership is settled. Nodes that have
 /// missed the update rely on the watchdog of this node, which a halt would disarm. In a cluster of two, they have a quorum too.
@@ -78,33 +56,21 @@ pub fn detach_node(
 ) -> Result<Option<halt::LostRedundancy>, ControlError> {
     let (engine, node) = (Engine::new(member), member.name.as_str());
     let state = engine.state()?;
-    let here = state.packages_on(Some(node));
     if state.quorate {
         formation::require_accounted(&engine, &state, &Absent::Awaited, &Paths::from_env())?;
     }
-    check_detachable(&engine, &here, &state)?;
-    // To Pacemaker, a detached package is down.
-    for other in packages.iter().filter(|other| !here.contains(&other.name)) {
-        let need = other
-            .dependencies
-            .iter()
-            .find(|need| need.up && here.contains(&need.package));
-        if let Some(need) = need.filter(|_| !running_on(&state, &other.name).is_empty()) {
-            return Err(ControlError::NotDetachable {
-                package: need.package.to_string(),
-                why: format!("package {} on another node depends on it", other.name),
-            });
-        }
-    }
+    let running = Running::of(&engine)?;
+    permit(Operation::DetachNode { node, packages }, &running.clone().into())?;
+    let Running { state, flags, .. } = running;
+    let here = state.packages_on(Some(node));
     engine.node_attribute(attributes::REJOINED, node, None)?;
-    let before = engine.flags()?.modes;
     for package in &here {
         say(&format!("Detaching package {package}."));
         mark_detached(&engine, package, node)?;
     }
     if let Err(error) = require_quorum(&engine, &state, node, &here) {
         here.iter()
-            .try_for_each(|package| engine.set_mode(package, before.get(package)))?;
+            .try_for_each(|package| engine.set_mode(package, flags.modes.get(package)))?;
         return Err(error);
     }
     say(&format!("Halting node {node}."));
@@ -114,17 +80,20 @@ pub fn detach_node(
 }
 
 /// Halts the cluster and leaves its packages running. The next start finds them where they are.
-pub fn detach_cluster(nodes: &ClusterNodes, cluster: &ClusterConfig, say: Progress<'_>) -> Result<(), ControlError> {
-    if let Some((member, state)) = nodes.running() {
-        let engine = Engine::new(member);
-        let packages = state.packages_on(None);
-        check_detachable(&engine, &packages, &state)?;
-        // The packages of a cluster that has not formed yet are still detached.
-        let is_formed = engine.is_formed()?;
+pub fn detach_cluster(
+    nodes: &ClusterNodes,
+    survey: &Survey,
+    cluster: &ClusterConfig,
+    say: Progress<'_>,
+) -> Result<(), ControlError> {
+    permit(Operation::DetachCluster, survey)?;
+    if let Some((member, Running { state, is_formed, .. })) = survey.member(nodes).zip(survey.running.as_ref()) {
+        let (engine, packages) = (Engine::new(member), state.packages_on(None));
         say("Detaching all packages.");
         // The next start resets this, because it begins with the applied configuration.
         engine.set_cluster_maintenance(true)?;
-        if is_formed && let Err(error) = require_quorum(&engine, &state, &member.name, &packages) {
+        // The packages of a cluster that has not formed yet are still detached.
+        if *is_formed && let Err(error) = require_quorum(&engine, state, &member.name, &packages) {
             engine.set_cluster_maintenance(false)?;
             return Err(error);
         }
@@ -194,18 +163,6 @@ pub(super) fn finish_join(engine: &Engine<'_>, state: &EngineState, node: &str) 
     Ok(())
 }
 
-/// The nodes on which each package runs, as they say now. While there is no quorate cluster, all of these are detached, also on a node
-/// that has started and waits for the others.
-pub fn find_detached(nodes: &ClusterNodes) -> Detached {
-    let mut found = Detached::new();
-    for (member, info) in nodes.members.iter().zip(distribute::probe(nodes)) {
-        for package in info.iter().flat_map(|info| &info.packages) {
-            found.entry(package.clone()).or_default().push(member.name.clone());
-        }
-    }
-    found
-}
-
 /// Tells a cluster that is forming of the packages on nodes that have not joined it. It begins with the applied configuration, and
 /// would start them a second time.
 pub(super) fn restore(engine: &Engine<'_>, state: &EngineState, detached: &Detached) -> Result<(), EngineError> {
@@ -219,34 +176,7 @@ pub(super) fn restore(engine: &Engine<'_>, state: &EngineState, detached: &Detac
     Ok(())
 }
 
-/// Fails if a node runs a package that the cluster does not have. Another package may have been given its disks.
-pub(super) fn refuse_unknown(state: &EngineState, info: &NodeInfo) -> Result<(), ControlError> {
-    let mut packages = detached_packages(info).iter();
-    match packages.find(|package| state.instances(package).count() == 0) {
-        Some(package) => Err(ControlError::UnknownPackage {
-            package: package.clone(),
-            node: info.hostname.clone(),
-        }),
-        None => Ok(()),
-    }
-}
-
 /// The packages that run on a node although it is halted.
 pub fn detached_packages(info: &NodeInfo) -> &[String] {
     if info.pacemaker { &[] } else { &info.packages }
-}
-
-/// Fails if a connected node runs a detached package for which `affected` is true.
-pub fn refuse_detached(nodes: &ClusterNodes, affected: impl Fn(&str) -> bool) -> Result<(), ControlError> {
-    for info in distribute::probe(nodes).into_iter().flatten() {
-        let names = detached_packages(&info).iter().map(String::as_str);
-        let packages: Vec<&str> = names.filter(|name| affected(name)).collect();
-        if !packages.is_empty() {
-            return Err(ControlError::Detached {
-                packages: packages.join(", "),
-                node: info.hostname.clone(),
-            });
-        }
-    }
-    Ok(())
 }

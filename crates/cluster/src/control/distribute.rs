@@ -1,7 +1,7 @@
 //! One configuration on all nodes: every node that is up gets it, or none does.
 
 use super::change::is_vouched_for;
-use super::{ClusterNodes, ControlError};
+use super::{ClusterNodes, ControlError, Survey};
 use crate::applied::Applied;
 use crate::configuration::Configuration;
 use crate::node::protocol::{ConfigFile, ConfigKind, NodeInfo, Reply, Request};
@@ -107,17 +107,17 @@ impl Standing {
 }
 
 /// Fails unless these members are certain that a blank node belongs to them. With their files, it would vote for their list of nodes.
-pub fn vouch_for(members: &ClusterNodes, infos: &[NodeInfo], blank: &str) -> Result<(), ControlError> {
-    let Some((newest, _)) = newest(infos) else {
+pub fn vouch_for(members: &Survey, blank: &str) -> Result<(), ControlError> {
+    let Some((newest, _)) = newest(&members.nodes) else {
         return Ok(());
     };
     let cluster = Configuration::read(&newest)
         .map_err(ControlError::Configuration)?
         .cluster;
     let listed = members
-        .members
+        .nodes
         .iter()
-        .filter(|member| cluster.node(&member.name).is_some());
+        .filter(|info| cluster.node(&info.hostname).is_some());
     if !is_vouched_for(members, listed.count(), cluster.nodes.len()) {
         return Err(ControlError::NoWitnesses(blank.into()));
     }

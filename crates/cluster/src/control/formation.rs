@@ -92,7 +92,7 @@ fn ask(
         Some(info) if may_start_packages(&info, paths) => Ok(is_voter && info.packages.is_empty()),
         Some(info) => {
             current::fetch_from_halted(paths, name, &info)?;
-            detach::refuse_unknown(state, &info)?;
+            super::permit::refuse_unknown(state, &info)?;
             for package in &info.packages {
                 detach::mark_detached(engine, package, name)?;
             }

@@ -2,11 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use super::change::is_vouched_for;
 use super::packages::halt_failed_on;
-use super::{ClusterNodes, ControlError, Progress};
-use crate::engine::{Engine, EngineError, EngineState, Mode};
+use super::{ClusterNodes, ControlError, Operation, Presence, Progress, Running, Survey, permit, presence};
+use crate::engine::{Engine, EngineError, EngineState};
+use crate::model::{ClusterConfig, Node};
 use crate::node::Member;
 use crate::node::protocol::Request;
+use dsau_base::sys::Paths;
 
 /// How long a halt of packages may take before the node is left as it is: the longest time-out that a script can have.
 const HALT: Duration = Duration::from_secs(4294);
@@ -57,38 +60,28 @@ pub(super) fn not_halted(state: &EngineState, package: String, node: String) -> 
     }
 }
 
-/// Halts the packages of a node, which then start elsewhere if they may; without a node, all packages. Without `force`, there must
-/// be none. `place` names the node or the cluster in messages.
-pub fn halt_packages(
+/// Halts the packages of a node, which then start elsewhere if they may. Without `force`, there must be none.
+pub fn empty_node(
     engine: &Engine<'_>,
-    node: Option<&str>,
-    place: String,
+    node: &str,
     force: bool,
     say: Progress<'_>,
 ) -> Result<EngineState, ControlError> {
-    let packages = engine.state()?.packages_on(node);
-    if !packages.is_empty() && !force {
-        let packages = packages.join(", ");
-        return Err(ControlError::PackagesRun { place, packages });
-    }
-    let modes = engine.flags()?.modes;
-    let mut unmanaged = Vec::new();
-    for (package, mode) in &modes {
-        match mode {
-            // Another instance of a multi-node package is detached.
-            Mode::Detached(nodes)
-                if packages.contains(package) && node.is_some_and(|node| nodes.iter().all(|other| other != node)) =>
-            {
-                unmanaged.push(package.as_str());
-            }
-            Mode::Detached(nodes) if node.is_none() || packages.contains(package) => {
-                let (packages, node) = (package.clone(), nodes.join(" "));
-                return Err(ControlError::Detached { packages, node });
-            }
-            Mode::Maintenance { .. } if packages.contains(package) => unmanaged.push(package.as_str()),
-            _ => {}
-        }
-    }
+    let running = Running::of(engine)?;
+    permit(Operation::HaltNode { node, force }, &running.clone().into())?;
+    halt_packages(engine, &running, Some(node), say)
+}
+
+/// Halts the packages of a node; without one, all packages. The halt must have been permitted.
+pub fn halt_packages(
+    engine: &Engine<'_>,
+    running: &Running,
+    node: Option<&str>,
+    say: Progress<'_>,
+) -> Result<EngineState, ControlError> {
+    let packages = running.state.packages_on(node);
+    let unmanaged = running.flags.modes.keys().filter(|package| packages.contains(package));
+    let unmanaged = Vec::from_iter(unmanaged.map(String::as_str));
     if let Some(node) = node {
         say(&format!("Halting node {node}."));
     }
@@ -116,7 +109,7 @@ pub fn halt_packages(
 /// Returns a warning if the next failure would do more than move packages.
 pub fn halt_node(member: &Member, force: bool, say: Progress<'_>) -> Result<Option<LostRedundancy>, ControlError> {
     let node = member.name.as_str();
-    let state = halt_packages(&Engine::new(member), Some(node), format!("node {node}"), force, say)?;
+    let state = empty_node(&Engine::new(member), node, force, say)?;
     leave(member, &state)
 }
 
@@ -158,21 +151,37 @@ fn lost_redundancy(state: &EngineState, halted: &str, server: bool) -> Option<Lo
 }
 
 /// Halts the cluster on all connected nodes. Without `force` no package may run.
-pub fn halt_cluster(nodes: &ClusterNodes, force: bool, say: Progress<'_>) -> Result<(), ControlError> {
-    // Nodes that wait for a quorum do not know of detached packages.
-    super::refuse_detached(nodes, |_| true)?;
-    if let Some((member, _)) = nodes.running() {
-        halt_packages(
-            &Engine::new(member),
-            None,
-            format!("cluster {}", nodes.name),
-            force,
-            say,
-        )?;
+pub fn halt_cluster(nodes: &ClusterNodes, survey: &Survey, force: bool, say: Progress<'_>) -> Result<(), ControlError> {
+    let name = &nodes.name;
+    permit(Operation::HaltCluster { name, force }, survey)?;
+    if let Some((member, running)) = survey.member(nodes).zip(survey.running.as_ref()) {
+        halt_packages(&Engine::new(member), running, None, say)?;
     }
     say("Halting the cluster on all nodes.");
     nodes.tell_all(&Request::StopPacemaker)?;
     Ok(nodes.tell_all(&Request::StopCorosync)?)
+}
+
+/// After the halt of the connected nodes: fails if others may still be running the cluster. `survey` is from before the halt.
+pub fn confirm_halted(survey: &Survey, cluster: &ClusterConfig, paths: &Paths) -> Result<(), ControlError> {
+    // Until the cluster has formed and fenced them, the nodes that do not answer may be a cluster of their own.
+    let is_whole = survey.running.as_ref().is_some_and(|Running { state, is_formed, .. }| {
+        state.quorate && *is_formed && state.nodes.iter().all(|node| !node.unclean)
+    });
+    let is_silent = |node: &&Node| !is_whole && survey.node(&node.name).is_none();
+    let mut silent = presence(&Vec::from_iter(cluster.nodes.iter().filter(is_silent)), paths);
+    silent.retain(|_, presence| *presence != Presence::Down);
+    if !silent.is_empty() {
+        return Err(ControlError::PartlyHalted(
+            Vec::from_iter(silent.into_keys()).join(", "),
+        ));
+    }
+    if !is_vouched_for(survey, survey.nodes.len(), cluster.nodes.len()) {
+        return Err(ControlError::PartlyHalted(
+            "a node that was added while they were down".into(),
+        ));
+    }
+    Ok(())
 }
 
 #[cfg(test)]

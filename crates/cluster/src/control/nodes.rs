@@ -47,20 +47,11 @@ impl ClusterNodes {
         self.ask_all(request).into_iter().try_for_each(|reply| reply.map(drop))
     }
 
-    /// Fails if a node that `is_needed` runs in the cluster and is not connected.
-    pub fn require_online(
-        &self,
-        state: &EngineState,
-        is_needed: impl Fn(&str) -> bool,
-    ) -> Result<(), super::ControlError> {
-        let mut online = state.nodes.iter().filter(|node| node.online && is_needed(&node.name));
-        match online.find(|node| self.members.iter().all(|member| member.name != node.name)) {
-            Some(node) => Err(super::ControlError::Unreachable(node.name.clone())),
-            None => Ok(()),
-        }
+    pub fn member(&self, name: &str) -> Option<&Member> {
+        self.members.iter().find(|member| member.name == name)
     }
 
-    /// A node on which Pacemaker answers, and what it says.
+    /// A node on which Pacemaker answers, and what it says. This is for waiting and for showing; decisions use a [`super::Survey`].
     pub fn running(&self) -> Option<(&Member, EngineState)> {
         let states = std::thread::scope(|scope| {
             let asked: Vec<_> = self

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use super::ControlError;
 use super::halt::{await_halt, not_halted};
 use super::obstacle::ClusterView;
+use super::{ControlError, Operation, PackageAction, Running, permit};
 use crate::engine::{Engine, EngineState, Simulation, attributes};
 use crate::model::{ClusterConfig, PackageConfig, PackageType};
 use dsau_base::sys::{Paths, wait};
@@ -71,6 +71,22 @@ impl Packages<'_> {
         }
     }
 
+    /// Decides an action on the state that `running` has.
+    pub(super) fn permit(
+        &self,
+        running: &Running,
+        package: &PackageConfig,
+        action: PackageAction<'_>,
+    ) -> Result<(), ControlError> {
+        let operation = Operation::Package {
+            cluster: self.config,
+            packages: self.packages,
+            package,
+            action,
+        };
+        permit(operation, &running.clone().into())
+    }
+
     /// The online nodes on which a package may run but has no instance. If there is none, all online nodes on which it may run.
     pub fn halted_nodes(&self, package: &PackageConfig) -> Result<Vec<String>, ControlError> {
         let state = self.engine.state()?;
@@ -85,50 +101,20 @@ impl Packages<'_> {
 
     /// Starts a halted package on a node; of one that runs on several nodes, the instance there. Its switching stays as it was.
     pub fn run(&self, package: &PackageConfig, node: &str) -> Result<(), ControlError> {
-        let name = package.name.as_str();
-        match self.maintenance_mode(package)? {
-            None => self.run_managed(package, node),
-            Some((only, _)) if only != node => Err(ControlError::InMaintenance {
-                package: name.to_string(),
-                node: only,
-            }),
-            // Managing a running package, even briefly, would let Pacemaker act on what the maintenance has broken.
-            Some(_) if !running_on(&self.engine.state()?, name).is_empty() => Err(ControlError::PackageRuns {
-                package: name.to_string(),
-                node: node.to_string(),
-            }),
-            Some(_) => self.engine.while_managed(&[name], || self.run_managed(package, node)),
-        }
+        let running = Running::with_state(&self.engine, state_when_joined(&self.engine, node)?)?;
+        self.permit(&running, package, PackageAction::Run(node))?;
+        let unmanaged = running.maintenance_mode(&package.name)?.map(|_| package.name.as_str());
+        self.engine
+            .while_managed(unmanaged.as_slice(), || self.run_managed(package, node, &running))
     }
 
-    fn run_managed(&self, package: &PackageConfig, node: &str) -> Result<(), ControlError> {
-        let (engine, name) = (&self.engine, package.name.as_str());
-        let state = state_when_joined(engine, node)?;
-        if let Some(node) = halt_failed_on(&state, name) {
-            let package = name.to_string();
-            return Err(ControlError::HaltFailed { package, node });
-        }
+    fn run_managed(&self, package: &PackageConfig, node: &str, running: &Running) -> Result<(), ControlError> {
+        let (engine, state, name) = (&self.engine, &running.state, package.name.as_str());
         let several = package.kind != PackageType::Failover;
-        let owners = running_on(&state, name);
-        if let Some(owner) = owners.iter().find(|owner| !several || *owner == node) {
-            return Err(ControlError::PackageRuns {
-                package: name.to_string(),
-                node: owner.clone(),
-            });
-        }
         // If a single instance was halted, the package is disabled on that node.
         if several {
             engine.set_node_switching(name, node, true)?;
         }
-        let state = if several { engine.state()? } else { state };
-        if let Some(why) = self.view(&state).obstacle(package, node) {
-            return Err(ControlError::NotEligible {
-                package: name.to_string(),
-                node: node.to_string(),
-                why,
-            });
-        }
-        let disabled = engine.switching_disabled()?.contains(name);
         // Only this node has a permit, so that no other one is chosen.
         engine.set_switching(name, false)?;
         // A command that was interrupted has left its permit.
@@ -143,7 +129,7 @@ impl Packages<'_> {
         }
         let started = self.start(package, node);
         let withdrawn = engine.permit_start(name, node, false);
-        if !disabled {
+        if !running.flags.disabled.contains(name) {
             engine.set_switching(name, true)?;
         }
         started?;
@@ -195,15 +181,7 @@ impl Packages<'_> {
 
     /// Refuses the reset of a node that runs packages.
     pub fn check_reset(&self, node: &str) -> Result<(), ControlError> {
-        let packages = self.engine.state()?.packages_on(Some(node));
-        if packages.is_empty() {
-            Ok(())
-        } else {
-            Err(ControlError::PackagesRun {
-                place: format!("node {node}"),
-                packages: packages.join(", "),
-            })
-        }
+        permit(Operation::ResetNode(node), &Running::of(&self.engine)?.into())
     }
 
     /// Has the cluster cut the power of a node and give it back.
@@ -282,21 +260,8 @@ impl Packages<'_> {
     /// there; of a package that runs on several nodes, only those instances.
     pub fn halt(&self, package: &PackageConfig, nodes: &[String]) -> Result<(), ControlError> {
         let (engine, name) = (&self.engine, package.name.as_str());
-        let maintenance = self.maintenance_mode(package)?;
-        let state = engine.state()?;
-        let owners = running_on(&state, name);
-        if let Some(node) = super::unrecorded(&state).find(|_| owners.is_empty())
-            && !(state.quorate && engine.is_formed()?)
-        {
-            return Err(ControlError::Unaccounted(node.name.clone()));
-        }
-        let missing = nodes.iter().find(|node| !owners.contains(node));
-        if owners.is_empty() || missing.is_some() {
-            return Err(ControlError::PackageHalted {
-                package: name.to_string(),
-                node: missing.cloned(),
-            });
-        }
+        let running = Running::of(engine)?;
+        self.permit(&running, package, PackageAction::Halt(nodes))?;
         let some = package.kind != PackageType::Failover && !nodes.is_empty();
         if some {
             nodes.iter().try_for_each(|node| engine.release(name, node))?;
@@ -304,7 +269,7 @@ impl Packages<'_> {
             engine.set_switching(name, false)?;
             engine.set_halted(name, true)?;
         }
-        let unmanaged: &[&str] = if maintenance.is_some() { &[name] } else { &[] };
+        let unmanaged = running.maintenance_mode(name)?.map(|_| name);
         let owner = |state: &EngineState| {
             running_on(state, name)
                 .into_iter()
@@ -312,7 +277,7 @@ impl Packages<'_> {
         };
         let left = |state: &EngineState| Vec::from_iter(owner(state).map(|_| name.to_string()));
         let limit = patience(package.halt_timeout);
-        let state = engine.while_managed(unmanaged, || await_halt(engine, left, limit, &|_| {}))?;
+        let state = engine.while_managed(unmanaged.as_slice(), || await_halt(engine, left, limit, &|_| {}))?;
         owner(&state).map_or(Ok(()), |node| Err(not_halted(&state, name.to_string(), node)))
     }
 
@@ -320,17 +285,11 @@ impl Packages<'_> {
     /// start of a package that is down, or the halt of a blocked one.
     pub fn switch(&self, package: &PackageConfig, nodes: &[String], enabled: bool) -> Result<(), ControlError> {
         let (engine, name) = (&self.engine, package.name.as_str());
-        if let Some((node, _)) = self.maintenance_mode(package)?.filter(|_| enabled && nodes.is_empty()) {
-            let package = name.to_string();
-            return Err(ControlError::InMaintenance { package, node });
-        }
-        let state = engine.state()?;
+        let running = Running::of(engine)?;
+        self.permit(&running, package, PackageAction::Switch { nodes, enabled })?;
+        let state = running.state;
         let named = |node: &String| nodes.is_empty() || nodes.contains(node);
         let stuck = enabled && halt_failed_on(&state, name).is_some_and(|node| named(&node));
-        let has_left = |node: &&String| !enabled && state.node(node).is_none_or(|node| !node.online);
-        if let Some(node) = nodes.iter().find(has_left) {
-            return Err(ControlError::NotJoined(node.clone()));
-        }
         for node in nodes {
             engine.set_node_switching(name, node, enabled)?;
         }

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use super::apply;
 use super::change::Change;
 use super::check::{check_fencing, check_needs, check_nodes, check_reach, check_scripts};
-use super::{ClusterNodes, ControlError, Progress, disks, distribute};
+use super::{ClusterNodes, ControlError, Operation, Progress, Survey, disks, distribute, permit};
 use crate::applied::Applied;
 use crate::configuration::{Configuration, FileNames};
 use crate::files::{self, Checked, Problem};
@@ -147,6 +147,8 @@ impl Texts {
 pub struct Proposal {
     /// The nodes that can be reached.
     pub nodes: ClusterNodes,
+    /// Their state when the change was checked.
+    pub survey: Survey,
     /// The change.
     pub change: Change,
     /// Members that are down. They get the configuration when they start.
@@ -253,8 +255,9 @@ impl Proposal {
         if let Some((pos, error)) = wrong.into_iter().next() {
             return Err(ProposalError::Node { pos: Some(pos), error });
         }
-        change.check_running(&nodes)?;
-        for node in change.outdated(&nodes, &moved) {
+        let survey = Survey::accounted(&nodes, paths)?;
+        permit(Operation::Propose(&change), &survey)?;
+        for node in change.outdated(&survey, &moved) {
             warn(&format!(
                 "{node} keeps the old list of nodes, and could start a second cluster or fence a removed node: boot it only beside a running node that it knows"
             ));
@@ -267,15 +270,14 @@ impl Proposal {
             lacking = disks::check_change(&nodes, &change, is_concerned, warn)?;
             lacking.extend(modular::validate(&nodes, &change, is_concerned)?);
             lacking.iter().for_each(|sentence| warn(sentence));
-            if change.after.1.packages.iter().any(PackageConfig::is_modular)
-                && let Some((_, state)) = nodes.running()
-            {
-                modular::check_online(&change, &state, warn)?;
+            if let Some(state) = survey.state() {
+                modular::check_online(&change, state, warn)?;
             }
         }
         nodes.name = change.after.1.cluster.name.to_string();
         Ok(Proposal {
             nodes,
+            survey,
             change,
             absent,
             lacking,
@@ -302,17 +304,15 @@ impl Proposal {
     pub fn apply(mut self, say: Progress<'_>) -> Result<Vec<String>, ProposalError> {
         for _ in 0..TRIES {
             distribute::lock(&self.nodes)?;
-            let infos: Result<Vec<NodeInfo>, _> = distribute::probe(&self.nodes).into_iter().collect();
+            let mut survey = Survey::of(&self.nodes)?;
             let before = self.change.before.as_ref().map(|(applied, _)| applied);
-            let infos = infos?;
-            let now = newest(&infos, &self.nodes.name).map(|(applied, _)| applied);
+            let now = newest(&survey.nodes, &self.nodes.name).map(|(applied, _)| applied);
             if now.as_ref() == before {
-                // This comes first: its hint says more of what --down confirms.
-                let gone = [&self.texts.down[..], &self.moved].concat();
-                self.change.check_outdated(&self.nodes, &gone)?;
-                self.change.check_halted(&self.nodes, &gone, &self.paths)?;
-                self.change.check_witnesses(&self.nodes, &infos, &self.texts.down)?;
-                apply::apply(&self.nodes, &self.change, say)?;
+                let (change, down, moved) = (&self.change, &self.texts.down[..], &self.moved[..]);
+                let in_doubt = change.in_doubt(&survey, &[down, moved].concat(), &self.paths);
+                survey.ask_about(&in_doubt, &self.paths);
+                permit(Operation::Apply { change, down, moved }, &survey)?;
+                apply::apply(&self.nodes, &survey, change, say)?;
                 return self.finish(say);
             }
             if let Some(what) = self.texts.conflict(before, now.as_ref()) {

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::absent::{Absent, Presence, decide, presence, runs_another_cluster};
-use super::{ClusterNodes, ControlError, Progress, current, detach, formation, node_list};
+use super::{ClusterNodes, ControlError, Operation, Progress, Survey, current, detach, formation, node_list, permit};
 use crate::configuration::Configuration;
 use crate::engine::{Detached, Engine, EngineError, EngineState, NodeEvent, Simulation, attributes};
 use crate::model::Node;
@@ -238,6 +238,7 @@ fn form(
 /// Starts Corosync and Pacemaker on the connected nodes and waits until they are a cluster.
 pub fn run_cluster(
     nodes: &ClusterNodes,
+    survey: &Survey,
     absent: &Absent,
     timeout: Duration,
     say: Progress<'_>,
@@ -245,7 +246,7 @@ pub fn run_cluster(
     let wanted: Vec<&str> = nodes.members.iter().map(|member| member.name.as_str()).collect();
     say(&format!("Starting the cluster on {}.", wanted.join(", ")));
     nodes.members.iter().try_for_each(drop_old_quorum)?;
-    nodes.tell_all(&start_request(&detach::find_detached(nodes)))?;
+    nodes.tell_all(&start_request(&survey.present_packages()))?;
     form(
         nodes,
         &wanted,
@@ -279,23 +280,19 @@ pub(super) fn wait_for(nodes: &ClusterNodes, wanted: &[&str], timeout: Duration)
 /// that are to start `next` do so now, because it may need them.
 pub fn run_node(
     nodes: &ClusterNodes,
+    survey: &Survey,
     member: &Member,
     next: &[&str],
     begun: Instant,
     timeout: Duration,
     say: Progress<'_>,
 ) -> Result<(), ControlError> {
-    let running = nodes.running().filter(|(_, state)| state.quorate);
-    if let Some((_, state)) = &running
-        && let Reply::Node(info) = member.ask(&Request::Probe)?
-    {
-        detach::refuse_unknown(state, &info)?;
-    }
-    let runs = running.is_some();
+    permit(Operation::StartNode(&member.name), survey)?;
+    let runs = survey.is_quorate();
     let detached = if runs {
         Detached::new()
     } else {
-        detach::find_detached(nodes)
+        survey.present_packages()
     };
     say(&format!("Starting node {}.", member.name));
     let is_starting = |other: &Member| other.name == member.name || (!runs && next.contains(&other.name.as_str()));

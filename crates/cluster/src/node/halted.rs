@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
+use std::num::NonZeroU64;
 use std::path::PathBuf;
 
 use crate::engine::{EngineState, attributes};
@@ -13,8 +14,8 @@ use dsau_base::sys::{Paths, clock};
 /// The names of nodes, and when that was known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HaltedNodes {
-    /// Seconds since 1970; 0: this node never was in a running cluster.
-    as_of: u64,
+    /// Seconds since 1970. None, which is written as 0: this node never was in a running cluster.
+    as_of: Option<NonZeroU64>,
     nodes: BTreeSet<String>,
 }
 
@@ -28,14 +29,14 @@ impl HaltedNodes {
         let mut words = text.split_whitespace();
         let as_of = words.next().and_then(|word| word.parse().ok());
         HaltedNodes {
-            as_of: as_of.unwrap_or_default(),
+            as_of,
             nodes: words.map(String::from).collect(),
         }
     }
 
-    /// Whether a node was halted, or the cluster has never run.
-    pub fn has(&self, node: &str) -> bool {
-        self.as_of == 0 || self.nodes.contains(node)
+    /// Whether a node was in the cluster when this one last was.
+    pub fn was_running(&self, node: &str) -> bool {
+        self.as_of.is_some() && !self.nodes.contains(node)
     }
 
     /// Takes a node off the list.
@@ -62,7 +63,7 @@ impl HaltedNodes {
             .iter()
             .filter(|node| !node.unclean && (all || !(node.online || node.expected_up)));
         HaltedNodes {
-            as_of: clock::seconds().max(1).unsigned_abs(),
+            as_of: NonZeroU64::new(clock::seconds().max(1).unsigned_abs()),
             nodes: halted.map(|node| node.name.clone()).collect(),
         }
     }
@@ -92,13 +93,13 @@ impl HaltedNodes {
             .iter()
             .filter(|node| !node.online)
             .map(|node| node.name.clone());
-        Some(absent.filter(|name| latest.has(name)).collect())
+        Some(absent.filter(|name| !latest.was_running(name)).collect())
     }
 }
 
 impl std::fmt::Display for HaltedNodes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}", self.as_of)?;
+        write!(f, "{}", self.as_of.map_or(0, NonZeroU64::get))?;
         self.nodes.iter().try_for_each(|node| write!(f, " {node}"))
     }
 }

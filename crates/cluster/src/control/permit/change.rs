@@ -1,0 +1,139 @@
+//! When the configuration may be changed.
+
+use std::net::IpAddr;
+
+use super::{refuse_detached, require_connected};
+use crate::configuration::Configuration;
+use crate::control::change::{Change, is_vouched_for, may_miss_a_change};
+use crate::control::{ControlError, Presence, Running, Survey, running_on};
+use crate::engine::{EngineState, Mode};
+use crate::files::heartbeat_links;
+use crate::model::{ClusterConfig, PackageConfig};
+
+pub(super) fn propose(survey: &Survey, change: &Change) -> Result<(), ControlError> {
+    let (Some((_, before)), after) = (&change.before, &change.after.1) else {
+        return Ok(());
+    };
+    let is_changed = |package: &str| before.package(package) != after.package(package);
+    let is_whole = !change.removed().is_empty() || before.cluster.name != after.cluster.name;
+    refuse_detached(survey, |package, _| is_whole || is_changed(package))?;
+    let Some(Running { state, flags, .. }) = &survey.running else {
+        return Ok(());
+    };
+    // The cluster also knows of detached packages on nodes that do not answer.
+    for (package, mode) in &flags.modes {
+        let Mode::Detached(nodes) = mode else { continue };
+        let is_affected = |node: &&String| is_changed(package) || change.removed().contains(&node.as_str());
+        if let Some(node) = nodes.iter().find(is_affected).cloned() {
+            let packages = package.clone();
+            return Err(ControlError::Detached { packages, node });
+        }
+    }
+    // Pacemaker does not know what a node runs until it has probed it.
+    let is_deleted = |name: &String| after.package(name).is_none() && before.package(name).is_some();
+    if let Some(name) = survey.present_packages().into_keys().find(is_deleted) {
+        return Err(must_halt_package(&name));
+    }
+    // The node would reload the package from its old file.
+    let changed = after.packages.iter().filter(|package| is_changed(&package.name));
+    let owners = Vec::from_iter(changed.flat_map(|package| running_on(state, &package.name)));
+    require_connected(survey, |node| owners.iter().any(|owner| owner == node))?;
+    while_running(state, change, before)
+}
+
+pub(super) fn apply(survey: &Survey, change: &Change, down: &[String], moved: &[String]) -> Result<(), ControlError> {
+    let Some((_, before)) = &change.before else {
+        return Ok(());
+    };
+    let listed = Change::names(before);
+    // This comes first: its hint says more of what --down confirms.
+    let outdated = change.outdated(survey, &[down, moved].concat());
+    if !outdated.is_empty() && !may_miss_a_change(outdated.len(), listed.len()) {
+        return Err(ControlError::MayFormCluster(outdated.join(", ")));
+    }
+    if let Some((node, _)) = survey.silent.iter().find(|(_, presence)| **presence != Presence::Down) {
+        return Err(ControlError::MayBeRunning(node.clone()));
+    }
+    // Otherwise the higher generation could replace a list of nodes that the connected ones have missed.
+    let is_witness = |name: &&&str| match survey.node(name) {
+        Some(info) => info.applied.is_some() && info.auth_key.as_ref() == Some(&change.auth_key),
+        None => down.iter().any(|one| one == **name),
+    };
+    if !is_vouched_for(survey, listed.iter().filter(is_witness).count(), listed.len()) {
+        return Err(ControlError::MayBeOutdated);
+    }
+    propose(survey, change)
+}
+
+fn must_halt_package(name: &str) -> ControlError {
+    ControlError::MustBeHalted {
+        what: format!("package {name}"),
+        halt: format!("cmhaltpkg {name}"),
+    }
+}
+
+/// What a running cluster does not allow.
+fn while_running(state: &EngineState, change: &Change, before: &Configuration) -> Result<(), ControlError> {
+    if state.dc.is_some() && !state.quorate {
+        return Err(ControlError::NoQuorum);
+    }
+    let after = &change.after.1;
+    let fixed = if before.cluster.name == after.cluster.name {
+        let address = changed_heartbeat(&before.cluster, &after.cluster);
+        address.map(|address| format!("the heartbeat address {address} of the cluster"))
+    } else {
+        Some(format!("the name of the cluster {}", before.cluster.name))
+    };
+    if let Some(what) = fixed {
+        let halt = "cmhaltcl".into();
+        return Err(ControlError::MustBeHalted { what, halt });
+    }
+    for node in change.removed().into_iter().filter_map(|name| state.node(name)) {
+        if node.unclean {
+            return Err(ControlError::NotFenced(node.name.clone()));
+        }
+        if node.online {
+            return Err(ControlError::MustBeHalted {
+                what: format!("node {}", node.name),
+                halt: format!("cmhaltnode {}", node.name),
+            });
+        }
+    }
+    let runs = |package: &&PackageConfig| !running_on(state, &package.name).is_empty();
+    for old in before.packages.iter().filter(runs) {
+        if after.package(&old.name).is_none_or(|new| restarts(old, new, state)) {
+            return Err(must_halt_package(&old.name));
+        }
+    }
+    Ok(())
+}
+
+/// An address that a node would no longer have on the same link. A running Corosync can add and remove links, but not renumber them.
+fn changed_heartbeat(before: &ClusterConfig, after: &ClusterConfig) -> Option<IpAddr> {
+    let (old_links, new_links) = (heartbeat_links(before).ok()?, heartbeat_links(after).ok()?);
+    old_links.iter().zip(&new_links).find_map(|(old_link, new_link)| {
+        before.nodes.iter().zip(old_link).find_map(|(node, old)| {
+            let position = after.nodes.iter().position(|other| other.name == node.name)?;
+            (new_link.get(position)? != old).then_some(*old)
+        })
+    })
+}
+
+/// Whether Pacemaker would restart a running package for this change, because its agent gets other parameters.
+fn restarts(old: &PackageConfig, new: &PackageConfig, state: &EngineState) -> bool {
+    let reloads = !state.unreloadable.contains(old.name.as_str());
+    // The agent of a modular package reloads its timeouts and subnets.
+    if old.is_modular() && new.is_modular() && reloads {
+        return old.kind != new.kind || old.log != new.log;
+    }
+    if !reloads && old.services != new.services {
+        return true;
+    }
+    old.run_script != new.run_script
+        || old.halt_script != new.halt_script
+        || old.run_timeout != new.run_timeout
+        || old.halt_timeout != new.halt_timeout
+        || old.log != new.log
+        || old.subnets != new.subnets
+        || old.kind != new.kind
+}

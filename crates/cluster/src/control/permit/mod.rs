@@ -1,0 +1,120 @@
+//! Whether an operation is allowed in the state that a [`Survey`] has found. Nothing here asks a node or changes anything.
+
+mod change;
+mod nodes;
+mod packages;
+#[cfg(test)]
+mod tests;
+
+use super::change::Change;
+use super::{ControlError, Running, Survey, detached_packages};
+use crate::engine::EngineError;
+use crate::model::{ClusterConfig, PackageConfig};
+
+pub(super) use nodes::refuse_unknown;
+
+/// What a command is about to do.
+#[derive(Clone, Copy)]
+pub enum Operation<'a> {
+    /// Start the cluster on these nodes.
+    StartCluster(&'a [&'a str]),
+    StartNode(&'a str),
+    HaltNode {
+        node: &'a str,
+        force: bool,
+    },
+    DetachNode {
+        node: &'a str,
+        packages: &'a [PackageConfig],
+    },
+    /// Cut the power of a node that runs no packages.
+    ResetNode(&'a str),
+    HaltCluster {
+        name: &'a str,
+        force: bool,
+    },
+    DetachCluster,
+    DeleteCluster(&'a str),
+    /// Offer a change of the configuration; the nodes are not locked yet.
+    Propose(&'a Change),
+    /// Put it in force.
+    Apply {
+        change: &'a Change,
+        /// The silent nodes that the administrator has declared off.
+        down: &'a [String],
+        /// The nodes to be removed that are in another cluster by now.
+        moved: &'a [String],
+    },
+    Package {
+        cluster: &'a ClusterConfig,
+        packages: &'a [PackageConfig],
+        package: &'a PackageConfig,
+        action: PackageAction<'a>,
+    },
+}
+
+/// What a command is about to do with one package.
+#[derive(Clone, Copy)]
+pub enum PackageAction<'a> {
+    /// On this node.
+    Run(&'a str),
+    /// On these nodes; without any, wherever it runs.
+    Halt(&'a [String]),
+    /// On these nodes; without any, in the whole cluster.
+    Switch {
+        nodes: &'a [String],
+        enabled: bool,
+    },
+    /// On this node.
+    BeginMaintenance(&'a str),
+    EndMaintenance,
+}
+
+pub fn permit(operation: Operation<'_>, survey: &Survey) -> Result<(), ControlError> {
+    match operation {
+        Operation::StartCluster(chosen) => nodes::start_cluster(survey, chosen),
+        Operation::StartNode(node) => nodes::start_node(survey, node),
+        Operation::HaltNode { node, force } => nodes::halt(running(survey)?, Some(node), format!("node {node}"), force),
+        Operation::DetachNode { node, packages } => nodes::detach_node(running(survey)?, node, packages),
+        Operation::ResetNode(node) => nodes::require_empty(running(survey)?, Some(node), format!("node {node}")),
+        Operation::HaltCluster { name, force } => nodes::halt_cluster(survey, name, force),
+        Operation::DetachCluster => nodes::detach_cluster(survey),
+        Operation::DeleteCluster(name) => nodes::delete_cluster(survey, name),
+        Operation::Propose(proposed) => change::propose(survey, proposed),
+        Operation::Apply { change, down, moved } => change::apply(survey, change, down, moved),
+        Operation::Package {
+            cluster,
+            packages,
+            package,
+            action,
+        } => packages::permit(running(survey)?, (cluster, packages), package, action),
+    }
+}
+
+fn running(survey: &Survey) -> Result<&Running, EngineError> {
+    survey.running.as_ref().ok_or(EngineError::NotRunning)
+}
+
+/// Fails if a node that `is_needed` runs in the cluster and is not connected.
+fn require_connected(survey: &Survey, is_needed: impl Fn(&str) -> bool) -> Result<(), ControlError> {
+    let mut nodes = survey.state().into_iter().flat_map(|state| &state.nodes);
+    match nodes.find(|node| node.online && is_needed(&node.name) && survey.node(&node.name).is_none()) {
+        Some(node) => Err(ControlError::Unreachable(node.name.clone())),
+        None => Ok(()),
+    }
+}
+
+/// Fails if a connected node runs a detached package for which `is_affected` is true, given the package and the node.
+fn refuse_detached(survey: &Survey, is_affected: impl Fn(&str, &str) -> bool) -> Result<(), ControlError> {
+    for info in &survey.nodes {
+        let names = detached_packages(info).iter().map(String::as_str);
+        let packages = Vec::from_iter(names.filter(|name| is_affected(name, &info.hostname)));
+        if !packages.is_empty() {
+            return Err(ControlError::Detached {
+                packages: packages.join(", "),
+                node: info.hostname.clone(),
+            });
+        }
+    }
+    Ok(())
+}

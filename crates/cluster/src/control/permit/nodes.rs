@@ -1,0 +1,129 @@
+//! When nodes and the whole cluster may be started, halted, detached and deleted.
+
+use super::{refuse_detached, require_connected};
+use crate::control::{ControlError, Running, Survey, detached_packages, running_on};
+use crate::engine::{EngineState, Mode, attributes};
+use crate::model::PackageConfig;
+use crate::node::protocol::NodeInfo;
+
+pub(super) fn start_cluster(survey: &Survey, chosen: &[&str]) -> Result<(), ControlError> {
+    // Nodes that wait for others after a power failure are no running cluster.
+    if let Some(state) = survey.state().filter(|state| state.quorate) {
+        let online = state.nodes.iter().filter(|node| node.online);
+        return Err(ControlError::AlreadyRunning(
+            online.map(|node| node.name.clone()).collect(),
+        ));
+    }
+    // The cluster would start them a second time.
+    refuse_detached(survey, |_, node| !chosen.contains(&node))
+}
+
+pub(super) fn start_node(survey: &Survey, node: &str) -> Result<(), ControlError> {
+    match survey.state().filter(|state| state.quorate).zip(survey.node(node)) {
+        Some((state, info)) => refuse_unknown(state, info),
+        None => Ok(()),
+    }
+}
+
+/// Fails if a node runs a package that the cluster does not have. Another package may have been given its disks.
+pub(in crate::control) fn refuse_unknown(state: &EngineState, info: &NodeInfo) -> Result<(), ControlError> {
+    let mut packages = detached_packages(info).iter();
+    match packages.find(|package| state.instances(package).count() == 0) {
+        Some(package) => Err(ControlError::UnknownPackage {
+            package: package.clone(),
+            node: info.hostname.clone(),
+        }),
+        None => Ok(()),
+    }
+}
+
+/// Fails if packages run on a node; without one, on any node. `place` names the node or the cluster.
+pub(super) fn require_empty(running: &Running, node: Option<&str>, place: String) -> Result<(), ControlError> {
+    let packages = running.state.packages_on(node).join(", ");
+    if packages.is_empty() {
+        Ok(())
+    } else {
+        Err(ControlError::PackagesRun { place, packages })
+    }
+}
+
+/// The halt of the packages on a node; without one, of all packages.
+pub(super) fn halt(running: &Running, node: Option<&str>, place: String, force: bool) -> Result<(), ControlError> {
+    if !force {
+        require_empty(running, node, place)?;
+    }
+    let packages = running.state.packages_on(node);
+    for (package, mode) in &running.flags.modes {
+        let Mode::Detached(nodes) = mode else { continue };
+        // Other instances of a multi-node package may be detached.
+        if node.is_none_or(|node| packages.contains(package) && nodes.iter().any(|other| other == node)) {
+            let (packages, node) = (package.clone(), nodes.join(" "));
+            return Err(ControlError::Detached { packages, node });
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn halt_cluster(survey: &Survey, name: &str, force: bool) -> Result<(), ControlError> {
+    require_connected(survey, |_| true)?;
+    // Nodes that wait for a quorum do not know of detached packages.
+    refuse_detached(survey, |_, _| true)?;
+    let halt = |running| halt(running, None, format!("cluster {name}"), force);
+    survey.running.as_ref().map_or(Ok(()), halt)
+}
+
+/// Checks that these packages are up and that no node has a version that would take a detached package for a halted one.
+fn require_detachable(Running { state, flags, .. }: &Running, packages: &[String]) -> Result<(), ControlError> {
+    let mut online = state.nodes.iter().filter(|node| node.online);
+    let old = online.find(|node| state.attribute(&node.name, attributes::FEATURES).is_none());
+    for package in packages {
+        let mut active = state.instances(package).filter(|instance| !instance.nodes.is_empty());
+        let why = if let Some(node) = old {
+            format!("node {} has an older version of dsau", node.name)
+        } else if matches!(flags.modes.get(package), Some(Mode::Maintenance { .. })) {
+            "it is in maintenance mode".to_string()
+        } else if active.any(|one| one.failed || one.role != "Started")
+            || state.starting_in_background(package).count() > 0
+        {
+            "it is starting or halting, or has failed".to_string()
+        } else {
+            continue;
+        };
+        let package = package.clone();
+        return Err(ControlError::NotDetachable { package, why });
+    }
+    Ok(())
+}
+
+pub(super) fn detach_node(running: &Running, node: &str, packages: &[PackageConfig]) -> Result<(), ControlError> {
+    let here = running.state.packages_on(Some(node));
+    require_detachable(running, &here)?;
+    // To Pacemaker, a detached package is down.
+    for other in packages.iter().filter(|other| !here.contains(&other.name)) {
+        let mut needs = other.dependencies.iter();
+        let need = needs.find(|need| need.up && here.contains(&need.package));
+        if let Some(need) = need.filter(|_| !running_on(&running.state, &other.name).is_empty()) {
+            return Err(ControlError::NotDetachable {
+                package: need.package.to_string(),
+                why: format!("package {} on another node depends on it", other.name),
+            });
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn detach_cluster(survey: &Survey) -> Result<(), ControlError> {
+    require_connected(survey, |_| true)?;
+    let check = |running: &Running| require_detachable(running, &running.state.packages_on(None));
+    survey.running.as_ref().map_or(Ok(()), check)
+}
+
+pub(super) fn delete_cluster(survey: &Survey, name: &str) -> Result<(), ControlError> {
+    if survey.running.is_some() {
+        return Err(ControlError::MustBeHalted {
+            what: format!("the cluster {name}"),
+            halt: "cmhaltcl".into(),
+        });
+    }
+    refuse_detached(survey, |_, _| true)
+}

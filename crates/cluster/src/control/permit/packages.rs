@@ -1,0 +1,85 @@
+//! When a package may be run, halted, switched and taken into maintenance mode.
+
+use super::PackageAction;
+use crate::control::packages::halt_failed_on;
+use crate::control::{ClusterView, ControlError, Running, running_on, unrecorded};
+use crate::engine::attributes;
+use crate::model::{ClusterConfig, PackageConfig, PackageType};
+
+pub(super) fn permit(
+    running: &Running,
+    (cluster, packages): (&ClusterConfig, &[PackageConfig]),
+    package: &PackageConfig,
+    action: PackageAction<'_>,
+) -> Result<(), ControlError> {
+    let (state, name) = (&running.state, package.name.to_string());
+    let (maintenance, owners) = (running.maintenance_mode(&name)?, running_on(state, &name));
+    let in_maintenance = |node: &str| ControlError::InMaintenance {
+        package: name.clone(),
+        node: node.to_string(),
+    };
+    let runs_on = |node: &str| ControlError::PackageRuns {
+        package: name.clone(),
+        node: node.to_string(),
+    };
+    let not_eligible = |node: &str, why: String| ControlError::NotEligible {
+        package: name.clone(),
+        node: node.to_string(),
+        why,
+    };
+    let is_failover = package.kind == PackageType::Failover;
+    let refusal = match action {
+        PackageAction::Run(node) => match (maintenance, halt_failed_on(state, &name)) {
+            (Some((only, _)), _) if only != node => Some(in_maintenance(only)),
+            // Managing a running package, even briefly, would let Pacemaker act on what the maintenance has broken.
+            (Some(_), _) if !owners.is_empty() => Some(runs_on(node)),
+            (_, Some(node)) => Some(ControlError::HaltFailed { package: name, node }),
+            _ => {
+                let mut state = state.clone();
+                // The start of an instance enables it on its node.
+                if !is_failover {
+                    state.attributes.remove(&(node.into(), attributes::disabled(&name)));
+                }
+                let view = ClusterView {
+                    cluster,
+                    packages,
+                    state: &state,
+                };
+                match owners.iter().find(|owner| is_failover || *owner == node) {
+                    Some(owner) => Some(runs_on(owner)),
+                    None => view.obstacle(package, node).map(|why| not_eligible(node, why)),
+                }
+            }
+        },
+        PackageAction::Halt(nodes) => {
+            let is_in_doubt = owners.is_empty() && !(state.quorate && running.is_formed);
+            let missing = nodes.iter().find(|node| !owners.contains(node)).cloned();
+            match unrecorded(state).find(|_| is_in_doubt) {
+                Some(node) => Some(ControlError::Unaccounted(node.name.clone())),
+                None => (owners.is_empty() || missing.is_some()).then_some(ControlError::PackageHalted {
+                    package: name,
+                    node: missing,
+                }),
+            }
+        }
+        PackageAction::Switch { nodes, enabled: true } => {
+            let maintenance = maintenance.filter(|_| nodes.is_empty());
+            maintenance.map(|(node, _)| in_maintenance(node))
+        }
+        PackageAction::Switch { nodes, enabled: false } => {
+            let has_left = |node: &&String| state.node(node).is_none_or(|node| !node.online);
+            nodes.iter().find(has_left).cloned().map(ControlError::NotJoined)
+        }
+        PackageAction::BeginMaintenance(_) if !is_failover => Some(ControlError::NotFailover(name)),
+        PackageAction::BeginMaintenance(node) => match owners.last() {
+            Some(owner) if owner != node => Some(runs_on(owner)),
+            _ => (!package.nodes_in(cluster).contains(&node))
+                .then(|| not_eligible(node, "the node is not listed in the package file".into())),
+        },
+        PackageAction::EndMaintenance => {
+            let is_partial = maintenance.is_some_and(|(_, is_partial)| is_partial);
+            (is_partial && !owners.is_empty()).then_some(ControlError::PartlyStarted(name))
+        }
+    };
+    refusal.map_or(Ok(()), Err)
+}
