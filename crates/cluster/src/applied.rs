@@ -28,6 +28,22 @@ pub struct Applied {
     pub cluster: String,
     /// The texts of the package files by package name.
     pub packages: BTreeMap<String, String>,
+    /// For TLS with the quorum server. Versions up to 0.4.0 drop it with their next change, and connect without TLS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<Certificate>,
+}
+
+/// What the nodes need for TLS with the quorum server. The files are in base64.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Certificate {
+    /// QS_HOST
+    pub server: String,
+    /// CLUSTER_NAME, which the certificate names.
+    pub cluster: String,
+    /// The certificate of the server's authority.
+    pub authority: String,
+    /// The key and the certificate of the cluster, as PKCS #12 without a password.
+    pub bundle: String,
 }
 
 /// Why the file cannot be used.
@@ -67,6 +83,7 @@ impl Default for Applied {
             node_ids: BTreeMap::new(),
             cluster: String::new(),
             packages: BTreeMap::new(),
+            certificate: None,
         }
     }
 }

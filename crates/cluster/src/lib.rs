@@ -15,6 +15,7 @@ pub mod model;
 pub mod node;
 pub mod package;
 pub mod plan;
+pub mod readiness;
 pub mod status;
 mod unit;
 

@@ -20,9 +20,9 @@ pub static TOOL: Tool = Tool {
 
 #[derive(clap::Args)]
 struct Options {
-    /// The name of the cluster
-    #[arg(short = 'c', value_name = "CLUSTER", default_value = "cluster1")]
-    name: String,
+    /// The name of the cluster [cluster1; with -q, NODE_cluster]
+    #[arg(short = 'c', value_name = "CLUSTER")]
+    name: Option<String>,
     /// A node of the cluster
     #[arg(short = 'n', value_name = "NODE", required = true)]
     nodes: Vec<String>,
@@ -58,7 +58,8 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     }
     let file = paths.at("/etc/cmcluster/cluster.ascii");
     let path = file.to_string_lossy().into_owned();
-    let mut query = vec![format!("-C{path}"), format!("-c{}", options.name)];
+    let mut query = vec![format!("-C{path}")];
+    query.extend(options.name.iter().map(|name| format!("-c{name}")));
     query.extend(options.server.iter().map(|host| format!("-q{host}")));
     query.extend(options.lun.iter().map(|device| format!("-L{device}")));
     query.extend(options.nodes.iter().map(|node| format!("-n{node}")));

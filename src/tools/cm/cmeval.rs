@@ -39,13 +39,13 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let site = Site::open(None)?;
     options.fail.iter().try_for_each(|node| site.check_node(node))?;
     let member = site.running_member()?;
+    let view = super::view::View::of(&site, true)?;
     let mut changes: Vec<Change> = options.fail.into_iter().map(Change::NodeFails).collect();
     if let Some(path) = &options.file {
         let failed = |error| Fail::new(Exit::Failed, error);
         let bytes = read_file(path).map_err(failed)?;
         let text = read_lines(&bytes).map_err(|error| failed(FileError::new(path, error.line(), &error)))?;
-        let view = super::view::View::of(&site, true)?;
-        let current = status::lines(&view.status, &Selection::default(), &view.details);
+        let current = status::lines(&view.status, &Selection::default(), &view.details, &view.troubles);
         let parsed = scenario::parse(&String::from_utf8_lossy(&text), &current);
         let parsed = parsed.map_err(|error| failed(FileError::new(path, error.line, &error)))?;
         for line in &parsed.ignored {
@@ -61,10 +61,16 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             .iter()
             .for_each(|change| stderr_line(&format!("{}: assuming that {change}", TOOL.name)));
     }
-    let votes = dsau_cluster::engine::Engine::new(&member).votes();
-    let votes = votes.map_err(|error| super::fail(error.into()))?;
-    Prediction::of(&site, &member, |simulation, packages| {
+    let votes = view
+        .votes
+        .ok_or_else(|| Fail::new(Exit::Failed, "cannot read the votes of the cluster"))?;
+    let prediction = Prediction::of(&site, &member, |simulation, packages| {
         errors([scenario::evaluate(simulation, packages, &votes, &changes)])
-    })?
-    .print(&TOOL)
+    })?;
+    let failing = changes.iter().filter_map(|change| match change {
+        Change::NodeFails(node) => Some(node.as_str()),
+        _ => None,
+    });
+    prediction.warn_of(&TOOL, &view.troubles, &Vec::from_iter(failing));
+    prediction.print(&TOOL)
 }

@@ -1,13 +1,17 @@
 //! `cmhaltnode`: halts nodes; their packages move.
 
+use std::time::Duration;
+
 use clap::Args;
 
 use super::Site;
 use super::preview::{Prediction, Preview, errors, protect_caller};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_cluster::control::{ControlError, detach_node, empty_node, halt_node};
+use dsau_cluster::control::{ControlError, Running, Survey, detach_node, empty_node, halt_node};
 use dsau_cluster::engine::EngineError;
+use dsau_cluster::node::Member;
+use dsau_cluster::node::protocol::Request;
 
 pub static TOOL: Tool = Tool {
     name: "cmhaltnode",
@@ -18,6 +22,9 @@ pub static TOOL: Tool = Tool {
     main,
 };
 
+/// How long the command waits for the start of the packages on other nodes.
+const START: Duration = Duration::from_secs(120);
+
 #[derive(clap::Args)]
 struct Options {
     /// Halt running packages, too; they start on other nodes that may run them
@@ -26,6 +33,9 @@ struct Options {
     /// Detach the packages: they keep running without the cluster
     #[arg(short, conflicts_with_all = ["force", "test"])]
     detach: bool,
+    /// Keep the nodes out of the cluster until cmrunnode, also when they boot
+    #[arg(long)]
+    stay_out: bool,
     #[command(flatten)]
     preview: Preview,
     /// Print progress messages
@@ -59,25 +69,97 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         })
     };
     if options.preview.test {
-        return predict()?.print(&TOOL);
+        return predict()?.warn_of_risks(&TOOL, &site)?.print(&TOOL);
     }
     if !options.detach {
         protect_caller(&site.paths, || predict().map(Prediction::into_steps))?;
     }
-    let say = super::progress_printer(&TOOL, options.verbose);
+    let before = Survey::of(&nodes)?;
+    // At a shutdown nobody reads the messages, and the machine must not wait for them.
+    let is_attended = !super::recording::is_system_event();
     for member in &nodes.members {
-        super::record(&TOOL, args, &[&member.name], [member]);
-        let warning = if options.detach {
-            detach_node(member, &site.packages, &say)?
-        } else {
-            halt_node(member, options.force, &say)?
-        };
-        // A failure on a later node does not undo this halt.
-        super::conclude(true);
-        super::print(&format!("cmhaltnode: Node {} successfully halted.", member.name));
-        if let Some(warning) = warning {
-            stderr_line(&format!("{}: warning: {warning}", TOOL.name));
+        let is_halted = before.node(&member.name).is_some_and(|info| !info.pacemaker);
+        if options.stay_out {
+            member
+                .ask(&Request::StayOut { stays_out: true })
+                .map_err(ControlError::from)?;
+        }
+        if !(options.stay_out && is_halted) {
+            let was_out = before.node(&member.name).is_some_and(|info| info.stays_out);
+            halt(&site, member, &options, args).inspect_err(|_| {
+                if options.stay_out && !was_out {
+                    let _ = member.ask(&Request::StayOut { stays_out: false });
+                }
+            })?;
+        }
+        let name = &member.name;
+        if options.stay_out {
+            stderr_line(&format!(
+                "{}: node {name} stays out until 'cmrunnode {name}'",
+                TOOL.name
+            ));
+        } else if is_attended {
+            stderr_line(&format!(
+                "{}: a boot of {name} ends this halt; --stay-out prevents that",
+                TOOL.name
+            ));
         }
     }
-    Ok(Exit::Done)
+    match before.running.filter(|_| is_attended && !options.detach) {
+        Some(before) => report_packages(&site, &chosen, &before),
+        None => Ok(Exit::Done),
+    }
+}
+
+fn halt(site: &Site, member: &Member, options: &Options, args: &super::Args) -> Result<(), ControlError> {
+    let say = super::progress_printer(&TOOL, options.verbose);
+    super::record(&TOOL, args, &[&member.name], [member]);
+    let warning = if options.detach {
+        detach_node(member, &site.packages, &say)?
+    } else {
+        halt_node(member, options.force, &say)?
+    };
+    // A failure on a later node does not undo this halt.
+    super::conclude(true);
+    super::print(&format!("cmhaltnode: Node {} successfully halted.", member.name));
+    warning
+        .iter()
+        .for_each(|warning| super::warner(&TOOL)(&warning.to_string()));
+    Ok(())
+}
+
+/// Tells what has become of the packages that ran on the halted nodes. Fails if one has failed on the other nodes.
+fn report_packages(site: &Site, halted: &[&str], before: &Running) -> Result<Exit, Fail> {
+    let names = Vec::from_iter(halted.iter().flat_map(|node| before.state.packages_on(Some(node))));
+    let packages = Vec::from_iter(site.packages.iter().filter(|package| names.contains(&package.name)));
+    if packages.is_empty() {
+        return Ok(Exit::Done);
+    }
+    let Ok((member, _)) = site.find_running() else {
+        let is_last = before
+            .state
+            .nodes
+            .iter()
+            .all(|node| !node.online || halted.contains(&node.name.as_str()));
+        for name in packages.iter().map(|package| &package.name) {
+            super::warner(&TOOL)(&if is_last {
+                format!("package {name} is down: no node is running")
+            } else {
+                format!("cannot tell where package {name} runs: no running node answers over ssh")
+            });
+        }
+        return Ok(Exit::Done);
+    };
+    super::progress_printer(&TOOL, false)("Waiting for the packages to start on other nodes.");
+    let failed = super::outcomes::report(&TOOL, &site.running_packages(&member), (&packages, before), START);
+    match failed.first() {
+        None => Ok(Exit::Done),
+        Some(package) => {
+            let what = format!(
+                "the halt is complete, but package {} does not run on another node",
+                package.name
+            );
+            Err(Fail::new(Exit::Failed, what).hint(format!("to bring it back: 'cmrunnode {}'", halted.join(" "))))
+        }
+    }
 }

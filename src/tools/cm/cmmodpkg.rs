@@ -1,12 +1,14 @@
 //! `cmmodpkg`: enables and disables the switching of packages.
 
+use std::time::Duration;
+
 use clap::Args;
 
 use super::Site;
 use super::preview::{Prediction, Preview, errors, protect_caller};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_cluster::control::{ControlError, Packages, running_on};
+use dsau_cluster::control::{ControlError, Packages, Running, running_on};
 use dsau_cluster::model::PackageConfig;
 use dsau_cluster::node::MemberError;
 use dsau_cluster::node::protocol::{Reply, Request};
@@ -20,6 +22,9 @@ pub static TOOL: Tool = Tool {
     options: Options::augment_args,
     main,
 };
+
+/// How long `-e` waits for the start of a package.
+const START: Duration = Duration::from_secs(15);
 
 #[derive(clap::Args)]
 struct Options {
@@ -173,7 +178,8 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if options.preview.test {
         return predict()?.print(&TOOL);
     }
-    if !running.engine.state().map_err(ControlError::from)?.quorate {
+    let before = Running::of(&running.engine).map_err(ControlError::from)?;
+    if !before.state.quorate {
         super::warner(&TOOL)(
             "this part of the cluster has no quorum: the change is lost if other nodes are running the cluster",
         );
@@ -183,7 +189,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         protect_caller(&site.paths, || predict().map(Prediction::into_steps))?;
         super::record(&TOOL, args, &options.packages, [&member]);
     }
-    for package in packages {
+    for package in &packages {
         let change = match &options.service {
             Some(service) => {
                 reset_restarts(&site, &running, package, service, &options.nodes).map(|()| "restart counter reset")?
@@ -194,6 +200,9 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             let nodes: String = options.nodes.iter().map(|node| format!(" on {node}")).collect();
             stderr_line(&format!("{}: package {}: {change}{nodes}", TOOL.name, package.name));
         }
+    }
+    if options.action.enable {
+        super::outcomes::report(&TOOL, &running, (&packages, &before), START);
     }
     super::print("cmmodpkg: Completed successfully on all packages specified");
     Ok(Exit::Done)

@@ -28,7 +28,7 @@ pub static TOOL: Tool = Tool {
 
 #[derive(clap::Args)]
 struct Options {
-    /// The name of the cluster [cluster1]; for an existing one, the file starts from the applied configuration
+    /// The name of the cluster [cluster1; with -q, NODE_cluster]; for an existing one, the file starts from the applied configuration
     #[arg(short = 'c', value_name = "CLUSTER")]
     name: Option<String>,
     /// The file to create; the default is standard output
@@ -196,7 +196,12 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if let Some(error) = failed.into_iter().next() {
         return Err(super::fail(error.into()));
     }
-    let name = options.name.as_deref().unwrap_or("cluster1");
+    // A quorum server tells its clusters apart by their names, which may have 39 characters.
+    let default = match names.first().filter(|_| !options.server.is_empty()) {
+        Some(first) => format!("{first:.31}_cluster"),
+        None => "cluster1".to_string(),
+    };
+    let name = options.name.as_deref().unwrap_or(&default);
     let nodes = ClusterNodes {
         name: name.to_string(),
         members,
@@ -229,7 +234,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if let Some(fail) = failed {
         return Err(fail);
     }
-    let family = options.family.flatten();
+    let (family, unfiltered) = (options.family.flatten(), infos.clone());
     for interface in infos.iter_mut().flat_map(|info| &mut info.interfaces) {
         interface
             .addresses
@@ -239,7 +244,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         Some(known) => discovery::changed_cluster(known, &infos),
         None => discovery::new_cluster(name, &infos),
     };
-    options.networks.check(&nodes, &infos, &cluster)?;
+    options.networks.check(&nodes, &unfiltered, &cluster)?;
     if family == Some(Family::Ipv6) {
         cluster.address_family = AddressFamily::Ipv6;
     }

@@ -142,6 +142,7 @@ fn events(site: &Site) -> Result<Vec<Event>, Fail> {
         Err(_) => recorder.fetch(&site.node_names()),
     }
     let events = History::new(&site.paths).read();
+    let events = events.map(|events| events.into_iter().map(Event::restored).collect());
     events.map_err(|error| Fail::new(Exit::Failed, "cannot read the history").because(error))
 }
 
@@ -152,6 +153,7 @@ fn state(site: &Site, options: &Options, selection: &Selection, events: &[&Event
         status,
         details,
         troubles,
+        ..
     } = match options.source {
         Some(_) => View::of_configuration(site),
         None => View::of(site, detailed)?,
@@ -167,12 +169,12 @@ fn state(site: &Site, options: &Options, selection: &Selection, events: &[&Event
         return Ok(status::metrics(&status, selection, &details, &troubles, events));
     }
     // Not in the table, which scripts read.
-    for trouble in troubles {
+    for trouble in &troubles {
         stderr_line(&format!("{}: warning: {}", TOOL.name, trouble.what));
         stderr_line(&format!("  hint: {}", trouble.hint));
     }
     Ok(if lines {
-        status::lines(&status, selection, &details)
+        status::lines(&status, selection, &details, &troubles)
     } else {
         status::table(&status, selection, detailed.then_some(&details))
     })

@@ -21,6 +21,7 @@ pub mod cmscancl;
 pub mod cmversion;
 pub mod cmviewcl;
 mod members;
+mod outcomes;
 pub mod package;
 mod preview;
 mod probes;
@@ -48,6 +49,7 @@ use dsau_cluster::files::unfenced_nodes;
 use dsau_cluster::model::{ClusterConfig, Node, PackageConfig};
 use dsau_cluster::node::protocol::{Reply, Request};
 use dsau_cluster::node::{Member, MemberError, connect, missing, root_ssh, this_node};
+use dsau_cluster::readiness::{Readiness, Reports};
 pub(super) use recording::conclude;
 use recording::record;
 
@@ -140,6 +142,16 @@ impl Site {
             engine: Engine::new(runner),
             config: &self.cluster,
             packages: &self.packages,
+        }
+    }
+
+    pub(super) fn readiness<'a>(&'a self, state: &'a EngineState, reports: &'a Reports) -> Readiness<'a> {
+        Readiness {
+            cluster: &self.cluster,
+            packages: &self.packages,
+            generation: self.applied.generation,
+            state,
+            reports,
         }
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Site;
+use super::view::View;
 use crate::tools::Tool;
 use dsau_base::diag::{Exit, Fail};
 use dsau_base::sys::Paths;
@@ -11,6 +12,7 @@ use dsau_cluster::engine::{Detached, Engine, Simulation, Step, StepKind};
 use dsau_cluster::model::PackageType;
 use dsau_cluster::node::{Member, this_node};
 use dsau_cluster::package;
+use dsau_cluster::status::Trouble;
 
 // A doc comment would replace the one of the tool.
 #[derive(clap::Args)]
@@ -62,6 +64,27 @@ impl Prediction {
         };
         self.steps.retain(|step| !stays(step));
         self
+    }
+
+    /// Warns of the starts on nodes that are not ready for them; the simulation takes every start for a success.
+    pub fn warn_of_risks(self, tool: &'static Tool, site: &Site) -> Result<Prediction, Fail> {
+        self.warn_of(tool, &View::of(site, false)?.troubles, &[]);
+        Ok(self)
+    }
+
+    /// The same with known warnings, and with those about the nodes that are assumed to fail.
+    pub fn warn_of(&self, tool: &'static Tool, troubles: &[Trouble], failing: &[&str]) {
+        let is_relevant = |trouble: &&Trouble| match (&trouble.node, &trouble.package) {
+            (Some(node), Some(package)) => {
+                let mut starts = self.steps.iter().filter(|step| step.kind == StepKind::Starting);
+                starts.any(|step| step.node == *node && step.package == *package)
+            }
+            (node, _) => node.as_deref().is_some_and(|node| failing.contains(&node)),
+        };
+        troubles
+            .iter()
+            .filter(is_relevant)
+            .for_each(|trouble| super::warner(tool)(&trouble.what));
     }
 
     /// The actions on packages, in order.

@@ -10,6 +10,11 @@ use dsau_cluster::node::{Member, this_node};
 
 /// Set by the start script cmcluster to what the system is doing.
 const SYSTEM_EVENT: &str = "DSAU_SYSTEM_EVENT";
+
+/// Whether the start script runs the command, and not an administrator.
+pub(super) fn is_system_event() -> bool {
+    std::env::var_os(SYSTEM_EVENT).is_some_and(|event| !event.is_empty())
+}
 /// How many events of each halting node the others get: more than its halt records.
 const LATEST_EVENTS: usize = 500;
 

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use super::Site;
 use dsau_base::diag::Fail;
-use dsau_cluster::control::{self, ClusterNodes, ControlError, distribute};
-use dsau_cluster::engine::{Engine, EngineNode, EngineState, EngineTool, Runner};
+use dsau_cluster::control::{self, ClusterNodes, ControlError, Outcome, Running, distribute};
+use dsau_cluster::engine::{Engine, EngineNode, EngineState, Votes};
+use dsau_cluster::model::PackageConfig;
 use dsau_cluster::node::Member;
 use dsau_cluster::node::protocol::{Reply, Request};
+use dsau_cluster::readiness::{self, Reports};
 use dsau_cluster::status::{self, ClusterStatus, Configured, Details, NodeReport, Trouble};
 
 /// What cmviewcl(8) shows.
@@ -16,6 +18,8 @@ pub(super) struct View {
     /// Empty unless it was asked for.
     pub details: Details,
     pub troubles: Vec<Trouble>,
+    /// With details: the votes that would be cast after the next failure.
+    pub votes: Option<Votes>,
 }
 
 fn configured(site: &Site) -> Configured<'_> {
@@ -34,56 +38,100 @@ impl View {
             status: status::unknown(&configured(site)),
             details: status::details(&site.cluster, &site.packages, None, &BTreeMap::new()),
             troubles: Vec::new(),
+            votes: None,
         }
     }
 
     /// The state now. Details take a login on each node.
     pub fn of(site: &Site, detailed: bool) -> Result<View, Fail> {
-        let (mut view, state) = match site.find_running() {
-            Ok((member, state)) => (View::running(site, &member, &state, detailed)?, Some(state)),
-            Err(nodes) => (View::halted(site, &nodes), None),
-        };
-        if detailed {
-            view.details = Details {
-                quorum: view.details.quorum,
-                tolerated_failures: view.details.tolerated_failures,
-                ..status::details(&site.cluster, &site.packages, state.as_ref(), &reports(site))
-            };
+        match site.find_running() {
+            Ok((member, state)) => Ok(View::running(site, &member, state, detailed)?),
+            Err(nodes) => {
+                let mut view = View::halted(site, &nodes);
+                if detailed {
+                    view.details = status::details(&site.cluster, &site.packages, None, &reports(site, &nodes));
+                }
+                Ok(view)
+            }
         }
-        Ok(view)
     }
 
-    fn running(site: &Site, member: &Member, state: &EngineState, detailed: bool) -> Result<View, ControlError> {
+    fn running(site: &Site, member: &Member, state: EngineState, detailed: bool) -> Result<View, ControlError> {
         let engine = Engine::new(member);
-        let flags = engine.flags()?;
+        let running = Running::with_state(&engine, state)?;
+        let Running {
+            state,
+            flags,
+            is_formed,
+        } = &running;
         let packages: Vec<&str> = site.packages.iter().map(|package| package.name.as_str()).collect();
         let mut troubles = status::troubles(state, &packages);
-        troubles.extend(control::waiting(state).map(|(what, hint)| Trouble { what, hint }));
-        troubles.extend(status::unmanaged(state, &flags, &packages));
+        troubles.extend(control::waiting(state).map(|(what, hint)| Trouble::new(what, hint)));
+        troubles.extend(status::unmanaged(state, flags, &packages));
         let mut status = status::running(&configured(site), state, &flags.disabled);
         status.apply_modes(&flags.modes);
         let is_unasked = |node: &&EngineNode| node.standby || !node.pending;
         let unasked: Vec<&EngineNode> = control::unrecorded(state).filter(is_unasked).collect();
-        if !unasked.is_empty() && !engine.is_formed()? {
+        if !unasked.is_empty() && !is_formed {
             status.mark_down_as_unknown();
             unasked.iter().for_each(|node| status.mark_unasked(&node.name));
             troubles.extend(unasked.iter().filter(|node| !node.unclean).map(|node| {
                 let error = ControlError::Unaccounted(node.name.clone());
-                let (what, hint) = (error.to_string(), error.hint().unwrap_or_default());
-                Trouble { what, hint }
+                Trouble::new(error.to_string(), error.hint().unwrap_or_default())
             }));
         }
-        let votes = detailed.then(|| engine.votes().ok()).flatten();
-        let details = Details {
-            quorum: votes.as_ref().map(status::Quorum::from),
-            tolerated_failures: votes.map(|votes| votes.tolerated_failures(state)),
-            ..Details::default()
-        };
-        Ok(View {
+        let mut view = View {
             status,
-            details,
+            details: Details::default(),
             troubles,
-        })
+            votes: None,
+        };
+        // Without a quorum, the warnings above say all, and the nodes publish nothing new.
+        let mut published = Reports::new();
+        if state.quorate {
+            view.troubles.extend(stranded(site, member, &running));
+            published = readiness::published(&engine);
+        }
+        if detailed {
+            view.add_details(site, &engine, state, &mut published);
+        }
+        if state.quorate {
+            view.troubles.extend(site.readiness(state, &published).troubles());
+        }
+        Ok(view)
+    }
+
+    /// Asks the nodes, which also brings the `published` reports up to date.
+    fn add_details(&mut self, site: &Site, engine: &Engine<'_>, state: &EngineState, published: &mut Reports) {
+        let (nodes, _) = site.connect(&site.node_names());
+        let said = reports(site, &nodes);
+        for (node, said) in &said {
+            published.entry(node.clone()).or_default().connections = said.connections.clone();
+        }
+        // A query of a fence device could be in the way of the fencing.
+        if state.quorate && state.nodes.iter().all(|node| !node.unclean) {
+            self.troubles.extend(check_now(site, &nodes, state, published));
+        }
+        let readiness = site.readiness(state, published);
+        let counted = |votes: Votes| {
+            if readiness.has_server_vote() {
+                votes
+            } else {
+                votes.without_server()
+            }
+        };
+        self.votes = engine.votes().ok().map(counted);
+        self.details = Details {
+            quorum: self.votes.as_ref().map(status::Quorum::from),
+            tolerated_failures: self.votes.as_ref().map(|votes| votes.tolerated_failures(state)),
+            ..status::details(&site.cluster, &site.packages, Some(state), &said)
+        };
+        for package in &site.packages {
+            let detail = self.details.packages.get_mut(&*package.name);
+            for node in detail.into_iter().flat_map(|detail| &mut detail.nodes) {
+                node.is_ready = readiness.is_ready(package, &node.name);
+            }
+        }
     }
 
     fn halted(site: &Site, nodes: &ClusterNodes) -> View {
@@ -104,8 +152,51 @@ impl View {
             status,
             details: Details::default(),
             troubles,
+            votes: None,
         }
     }
+}
+
+/// The packages that should run, and that no node may start. A failure has a warning of its own.
+fn stranded(site: &Site, member: &Member, running: &Running) -> Vec<Trouble> {
+    let packages = site.running_packages(member);
+    let trouble = |package: &PackageConfig| match control::outcome(&packages, running, package) {
+        Outcome::Blocked(why) if !running.flags.modes.contains_key(&*package.name) => {
+            let hint = "it starts as soon as one of its nodes may run it";
+            Some(Trouble::new(format!("package {} is down: {why}", package.name), hint).of_package(&package.name))
+        }
+        _ => None,
+    };
+    site.packages.iter().filter_map(trouble).collect()
+}
+
+/// Has the nodes check themselves whose reports are out of date, as in the first seconds after a change. Returns a warning for each
+/// that cannot; a version without such checks gets none.
+fn check_now(site: &Site, nodes: &ClusterNodes, state: &EngineState, published: &mut Reports) -> Vec<Trouble> {
+    let unchecked = Vec::from_iter(
+        site.readiness(state, published)
+            .unchecked()
+            .into_iter()
+            .map(String::from),
+    );
+    let is_due =
+        |name: &String| unchecked.contains(name) && published.get(name).is_none_or(|report| !report.is_overdue);
+    let check = |member: &Member| {
+        is_due(&member.name)
+            .then(|| member.ask(&Request::Readiness { packages: None }))
+            .transpose()
+    };
+    let mut troubles = Vec::new();
+    for (member, reply) in nodes.members.iter().zip(nodes.for_each(check)) {
+        match reply {
+            Ok(Some(Reply::Readiness(check))) => published.entry(member.name.clone()).or_default().check = Some(*check),
+            Err(error) if !error.is_unknown_request() => {
+                troubles.push(Trouble::new(error.to_string(), "run 'cmcheckconf'").of_node(&member.name));
+            }
+            _ => {}
+        }
+    }
+    troubles
 }
 
 /// For a cluster that runs on none of the nodes that have answered.
@@ -114,31 +205,29 @@ fn silent_nodes(site: &Site, answered: &[String]) -> Vec<Trouble> {
         .node_names()
         .into_iter()
         .filter(|name| answered.iter().all(|other| other != name));
-    let trouble = |name| Trouble {
-        what: format!("node {name} does not answer, and may be running packages"),
-        hint: format!("if it is switched on, run 'cmviewcl' on {name}"),
+    let trouble = |name| {
+        let what = format!("node {name} does not answer, and may be running packages");
+        Trouble::new(what, format!("if it is switched on, run 'cmviewcl' on {name}"))
     };
     silent.map(trouble).collect()
 }
 
 /// What each node that answers says of itself.
-fn reports(site: &Site) -> BTreeMap<String, NodeReport> {
-    let (nodes, _) = site.connect(&site.node_names());
+fn reports(site: &Site, nodes: &ClusterNodes) -> BTreeMap<String, NodeReport> {
     let reports = nodes.for_each(|member| {
-        let interfaces = match member.ask(&Request::Probe)? {
-            Reply::Node(info) => info.interfaces,
-            _ => Vec::new(),
+        let info = match member.ask(&Request::Probe)? {
+            Reply::Node(info) => *info,
+            _ => Default::default(),
         };
         let services = match member.ask(&Request::Services) {
             Ok(Reply::Services { packages }) => packages,
             _ => BTreeMap::new(),
         };
-        let device = site.cluster.quorum_server.as_ref();
-        let device = device.and_then(|_| member.run(EngineTool::CorosyncQdeviceTool, &["-s"], "").ok());
         let report = NodeReport {
-            interfaces,
+            interfaces: info.interfaces,
             services,
-            quorum_device: device.map(|output| output.stdout),
+            connections: Engine::new(member).connections(site.cluster.quorum_server.is_some()),
+            stays_out: info.stays_out,
         };
         Ok((member.name.clone(), report))
     });

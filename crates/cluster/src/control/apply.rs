@@ -6,7 +6,7 @@ use super::change::{Change, patch};
 use super::check::{CSYNC, is_csync};
 use super::distribute::{distribute, keep, member_files, probe};
 use super::start::wait_for;
-use super::{ClusterNodes, ControlError, Progress, Survey, running_on};
+use super::{ClusterNodes, ControlError, Progress, Survey, quorum_server, running_on};
 use crate::applied::Applied;
 use crate::configuration::Configuration;
 use crate::engine::{Engine, EngineError, EngineState};
@@ -51,11 +51,15 @@ pub fn apply(nodes: &ClusterNodes, survey: &Survey, change: &Change, say: Progre
             before == plan::corosync_conf(&configuration.cluster, &change.after.0)
         };
         let reloads = !added.is_empty() || !change.before.as_ref().is_some_and(same);
+        let has_new_server = quorum_server::is_changed(change);
         let reload = || if reloads { engine.reload_corosync() } else { Ok(()) };
         let change_running = || {
             reload()?;
             if reloads {
                 await_timeouts(nodes)?;
+            }
+            if has_new_server {
+                quorum_server::await_vote(nodes, state, &change.after, say)?;
             }
             // Pacemaker fences a configured node that it has never seen: new nodes join first.
             join(nodes, &added, say)?;
@@ -69,6 +73,9 @@ pub fn apply(nodes: &ClusterNodes, survey: &Survey, change: &Change, say: Progre
                 let _ = member.ask(&Request::StopCorosync);
             }
             let _ = reload();
+            if has_new_server {
+                quorum_server::reconnect(nodes);
+            }
             tell_csync(nodes, state, configuration, MemberEvent::Deleted, &added, say);
             return Err(error);
         }

@@ -19,7 +19,7 @@ fn applied(paths: &Paths) -> Option<Applied> {
     Applied::read(&ConfigKind::Applied.path(paths)).ok()?
 }
 
-fn own_generation(paths: &Paths) -> Option<u64> {
+pub(super) fn own_generation(paths: &Paths) -> Option<u64> {
     applied(paths).map(|applied| applied.generation)
 }
 

@@ -201,9 +201,18 @@ pub enum ControlError {
     /// The connection to the quorum server cannot be started or stopped.
     #[error("quorum server: {0}")]
     QuorumDevice(String),
+    #[error("the quorum server {server} does not vote for node {node}; the change was undone")]
+    NoVote { server: String, node: String },
+    #[error("the quorum server {server} already serves another cluster with the name {cluster}")]
+    NameTaken { server: String, cluster: String },
+    /// Packages change independently, so both could have it for a moment, or neither in the end.
+    #[error("cannot move {what} from package {from} to package {to} in one change while both are running")]
+    Handover { what: String, from: String, to: String },
     /// What this node knows of the others cannot be kept for the next start.
     #[error("cannot save the list of halted nodes: {0}")]
     Memory(std::io::Error),
+    #[error("cannot check the readiness of this node: {0}")]
+    Readiness(std::io::Error),
     /// The nodes did not become a cluster in time.
     #[error("the cluster did not form within {seconds} s: {why}")]
     NotFormed {
@@ -244,6 +253,12 @@ impl ControlError {
             ControlError::HaltFailed { package, node } => Some(format!(
                 "see its log on {node}; once fixed, run 'cmmodpkg -e -n {node} {package}'"
             )),
+            ControlError::NoVote { server, .. } => Some(format!(
+                "see the log of corosync-qnetd on {server}; clusters that share a server need different names, \
+                 and a server that requires TLS needs 'csshsetup {server}' first"
+            )),
+            ControlError::NameTaken { .. } => Some("choose another CLUSTER_NAME".to_string()),
+            ControlError::Handover { from, to, .. } => Some(format!("apply the file of {from} first, then that of {to}")),
             ControlError::HaltPending { .. } => Some("see 'cmviewcl' for what the cluster is waiting for".to_string()),
             ControlError::Detached { node, .. } => Some(format!(
                 "reattach first: 'cmrunnode {node}', or 'cmruncl' if the cluster is halted"

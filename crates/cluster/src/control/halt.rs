@@ -9,12 +9,14 @@ use crate::engine::{Engine, EngineError, EngineState};
 use crate::model::{ClusterConfig, Node};
 use crate::node::Member;
 use crate::node::protocol::Request;
-use dsau_base::sys::Paths;
+use dsau_base::sys::{Paths, wait};
 
 /// How long a halt of packages may take before the node is left as it is: the longest time-out that a script can have.
 const HALT: Duration = Duration::from_secs(4294);
 /// How long Pacemaker may do nothing about a halt.
 const IDLE: Duration = Duration::from_secs(30);
+/// How long a change of the membership may take.
+const MEMBERSHIP: Duration = Duration::from_secs(30);
 /// How often a message names what is being waited for.
 const REPORT: Duration = Duration::from_secs(10);
 
@@ -118,11 +120,21 @@ pub(super) fn leave(member: &Member, state: &EngineState) -> Result<Option<LostR
     let (engine, node) = (Engine::new(member), member.name.as_str());
     engine.set_left(node, true)?;
     member.ask(&Request::StopPacemaker)?;
-    // If this fails, the halted node still counts, and the cluster may lose quorum with the next node that fails.
-    if let Err(error) = engine.adjust_votes(state, Some(node)) {
-        log::warn!("cannot adjust the quorum votes: {error}");
+    // Extra votes must not leave with the node. They cannot be changed while another node joins or leaves.
+    let id = state.node(node).map_or(0, |node| node.id);
+    let adjust = || {
+        engine.adjust_votes(state, Some(node))?;
+        engine.votes().map(|votes| !votes.quorate || !votes.is_raised(id))
+    };
+    match wait::poll(MEMBERSHIP, Duration::from_millis(300), adjust, |done| {
+        !matches!(done, Ok(false))
+    }) {
+        Ok(true) => {}
+        Ok(false) => log::warn!("node {node} still has extra votes: the others lose the quorum if it is switched off"),
+        // The halted node still counts, and the cluster may lose quorum with the next node that fails.
+        Err(error) => log::warn!("cannot adjust the quorum votes: {error}"),
     }
-    let server = engine.votes().is_ok_and(|votes| votes.has_server);
+    let server = engine.server_connection().is_some_and(|server| server.is_voting);
     Ok(lost_redundancy(state, node, server))
 }
 

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use super::apply;
 use super::change::Change;
 use super::check::{check_fencing, check_needs, check_nodes, check_reach, check_scripts};
-use super::{ClusterNodes, ControlError, Operation, Progress, Survey, disks, distribute, permit};
+use super::{ClusterNodes, ControlError, Operation, Progress, Survey, disks, distribute, permit, quorum_server};
 use crate::applied::Applied;
 use crate::configuration::{Configuration, FileNames};
 use crate::files::{self, Checked, Problem};
@@ -114,6 +114,7 @@ impl Texts {
             applied.packages.insert(name.clone(), text.clone());
         }
         let configuration = Configuration::read_named(&applied, &names).map_err(ProposalError::Files)?;
+        quorum_server::drop_foreign_certificate(&mut applied, &configuration);
         applied.number_nodes(configuration.cluster.nodes.iter().map(|node| node.name.as_str()));
         let packages: Vec<_> = configuration.packages.iter().collect();
         let problems = files::check_packages(&configuration.cluster, &packages);
@@ -269,6 +270,12 @@ impl Proposal {
         if !texts.is_undo {
             lacking = disks::check_change(&nodes, &change, is_concerned, warn)?;
             lacking.extend(modular::validate(&nodes, &change, is_concerned)?);
+            for sentence in modular::check_readiness(&nodes, (&change, survey.state()), texts.is_empty(), is_concerned)?
+            {
+                if !lacking.contains(&sentence) {
+                    lacking.push(sentence);
+                }
+            }
             lacking.iter().for_each(|sentence| warn(sentence));
             if let Some(state) = survey.state() {
                 modular::check_online(&change, state, warn)?;
@@ -312,7 +319,10 @@ impl Proposal {
                 let in_doubt = change.in_doubt(&survey, &[down, moved].concat(), &self.paths);
                 survey.ask_about(&in_doubt, &self.paths);
                 permit(Operation::Apply { change, down, moved }, &survey)?;
-                apply::apply(&self.nodes, &survey, change, say)?;
+                if self.texts.cluster.is_some() {
+                    quorum_server::prepare(&self.nodes, &survey, &mut self.change)?;
+                }
+                apply::apply(&self.nodes, &survey, &self.change, say)?;
                 return self.finish(say);
             }
             if let Some(what) = self.texts.conflict(before, now.as_ref()) {

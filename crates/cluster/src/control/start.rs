@@ -82,13 +82,16 @@ fn begin(
             engine.confirm_off(&node.name)?;
         }
     }
+    // Pacemaker learns of a quorum later than Corosync, and a second attempt would undo the first.
+    if engine.votes()?.quorate {
+        return Ok(());
+    }
     for member in &nodes.members {
         // Where Corosync does not run there is nothing to do.
         let _ = Engine::new(member).stop_waiting_for_all();
     }
-    let votes = engine.votes()?;
-    if !votes.quorate && *absent != Absent::Awaited {
-        engine.expect_votes(votes.total)?;
+    if *absent != Absent::Awaited {
+        engine.force_quorum()?;
     }
     Ok(())
 }

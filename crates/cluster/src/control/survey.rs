@@ -25,7 +25,7 @@ impl Running {
         Running::with_state(engine, engine.state()?)
     }
 
-    pub(super) fn with_state(engine: &Engine<'_>, state: EngineState) -> Result<Running, EngineError> {
+    pub fn with_state(engine: &Engine<'_>, state: EngineState) -> Result<Running, EngineError> {
         let (flags, is_formed) = match engine.flags().and_then(|flags| Ok((flags, engine.is_formed()?))) {
             // Without Corosync, pacemakerd goes on and crm_mon succeeds.
             Err(_) if state.nodes.is_empty() => Default::default(),

@@ -6,10 +6,11 @@ use crate::engine::{Engine, LocalRunner, attributes};
 use crate::history::Recorder;
 use crate::node::{HaltedNodes, follow_quorum_server, this_node};
 use crate::package::guard_units;
+use crate::readiness::{self, Readiness};
 use dsau_base::sys::Paths;
 
 /// Counts the votes of the nodes that may be running, remembers which are halted, and keeps the connection to the quorum server,
-/// the applied files, the guards of units and the history up to date.
+/// the applied files, the guards of units, the report on readiness and the history up to date.
 pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
     let engine = Engine::new(&LocalRunner);
     let state = engine.state()?;
@@ -52,7 +53,18 @@ pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
         if state.attribute(&here, attributes::UNGUARDED) != failure.as_deref() {
             engine.node_attribute(attributes::UNGUARDED, &here, failure.as_deref())?;
         }
-        Recorder::new(paths, &configuration, &here).maintain(&state);
+        let recorder = Recorder::new(paths, &configuration, &here);
+        recorder.maintain(&state);
+        let generation = super::current::own_generation(paths).unwrap_or_default();
+        let Configuration { cluster, packages } = &configuration;
+        let reports = readiness::keep(paths, (cluster, generation), &state, &here).map_err(ControlError::Readiness)?;
+        recorder.note_readiness(&Readiness {
+            cluster,
+            packages,
+            generation,
+            state: &state,
+            reports: &reports,
+        });
     }
     connected
         .map_err(ControlError::QuorumDevice)

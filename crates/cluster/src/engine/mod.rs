@@ -4,6 +4,7 @@
 //! works on this node, on another member ([`crate::node`]) or on recorded output.
 
 pub mod attributes;
+mod connections;
 mod modes;
 mod monitor;
 mod private;
@@ -12,6 +13,7 @@ mod runner;
 mod simulation;
 mod votes;
 
+pub use connections::{Connections, ServerConnection};
 pub use modes::{Detached, MODE, Mode, PackageFlags};
 pub use monitor::{EngineNode, EngineState, Failure, Fencing, Resource, package_of, parse};
 pub use runner::{EngineError, EngineTool, LocalRunner, Runner, ToolOutput, run_program, tool_time_limit};
@@ -305,12 +307,6 @@ impl<'a> Engine<'a> {
         let list = self.tool(EngineTool::CrmNode, &["--list"], "")?;
         // Number, name and state.
         Ok(list.lines().any(|line| line.split_whitespace().nth(1) == Some(node)))
-    }
-
-    /// Lets a part of the cluster have quorum before all members have been seen.
-    pub fn stop_waiting_for_all(&self) -> Result<(), EngineError> {
-        let args = ["-s", "quorum.cancel_wait_for_all", "u8", "1"];
-        self.tool(EngineTool::CorosyncCmapctl, &args, "").map(drop)
     }
 }
 

@@ -7,6 +7,8 @@ use super::{Engine, EngineError, EngineState, EngineTool};
 
 /// More changes than the largest cluster needs.
 const MAX_CHANGES: usize = 64;
+const EXPECTED_VOTES: &str = "quorum.expected_votes";
+const CANCEL_WAIT: [&str; 4] = ["-s", "quorum.cancel_wait_for_all", "u8", "1"];
 
 /// The output of `corosync-quorumtool -s`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,6 +23,8 @@ pub struct Votes {
     pub quorum: u32,
     /// A quorum server is configured.
     pub has_server: bool,
+    /// What it adds to the total. A node that loses the server keeps its last vote until the membership changes.
+    pub of_server: u32,
     /// One of two nodes is enough; fencing decides (`two_node`).
     pub two_node: bool,
     /// Members of Corosync by id, with their votes. A halted node is one until Corosync ends there.
@@ -50,6 +54,7 @@ impl Votes {
                 let id: u32 = words.next()?.parse().ok()?;
                 Some((id, words.next()?.parse().ok()?))
             });
+        let (server, members): (Vec<(u32, u32)>, _) = members.partition(|(id, _)| *id == 0);
         Some(Votes {
             quorate: value("Quorate:")? == "Yes",
             expected: number("Expected votes:")?,
@@ -59,8 +64,31 @@ impl Votes {
                 .lines()
                 .any(|line| line.starts_with("Flags:") && line.contains("2Node")),
             has_server: text.lines().any(|line| line.contains(" Qdevice")),
-            members: members.filter(|(id, _)| *id != 0).collect(),
+            of_server: server.first().map_or(0, |(_, votes)| *votes),
+            members,
         })
+    }
+
+    /// The votes that remain after the next change of the membership if the quorum server cannot be reached.
+    pub fn without_server(self) -> Votes {
+        Votes {
+            total: self.total.saturating_sub(self.of_server),
+            of_server: 0,
+            ..self
+        }
+    }
+
+    /// Whether a member has the extra votes of the last running node.
+    pub fn is_raised(&self, id: u32) -> bool {
+        let least = self
+            .members
+            .iter()
+            .map(|(_, votes)| *votes)
+            .filter(|votes| *votes > 0)
+            .min();
+        self.members
+            .iter()
+            .any(|(member, votes)| *member == id && Some(*votes) > least)
     }
 
     /// Whether the rest has quorum when these members fail at once.
@@ -84,10 +112,12 @@ impl Votes {
     fn next_change(&self, state: &EngineState, leaving: Option<&str>) -> Option<VoteChange> {
         // While Corosync waits for the quorum server after a split, the total is already that of this side, but the list of members
         // and the quorum are the old ones. A node that is cut off would make itself a majority.
-        let is_changing = self.members.iter().map(|(_, votes)| votes).sum::<u32>() > self.total;
-        if !self.quorate || self.two_node || is_changing {
+        let of_members = self.members.iter().map(|(_, votes)| votes).sum::<u32>();
+        if !self.quorate || self.two_node || of_members > self.total {
             return None;
         }
+        // Corosync expects the vote of the quorum server whether or not it is cast.
+        let possible = self.total.max(of_members + u32::from(self.has_server));
         let unit = self
             .members
             .iter()
@@ -95,11 +125,12 @@ impl Votes {
             .filter(|votes| *votes > 0)
             .min()?;
         let present = |id: u32| self.members.iter().any(|(member, _)| *member == id);
-        // After a short loss of connection a member is not online at first. It was not shut down: it keeps running.
+        // A member is not online at first after its boot, or after a short loss of connection. A halted one is in standby.
         let runs = |id: u32| {
             let node = state.nodes.iter().find(|node| node.id == id);
             node.is_some_and(|node| {
-                (node.online || node.unclean || node.expected_up) && leaving != Some(node.name.as_str())
+                let is_joining = node.pending && !node.standby;
+                (node.online || node.unclean || node.expected_up || is_joining) && leaving != Some(node.name.as_str())
             })
         };
         // It may still run somewhere: until it is fenced it counts, also before Pacemaker has noticed the loss.
@@ -109,13 +140,13 @@ impl Votes {
             .filter(|node| !present(node.id) && leaving != Some(node.name.as_str()))
             .filter(|node| node.unclean || node.online)
             .count() as u32;
-        let expected = self.total + lost * unit;
+        let expected = possible + lost * unit;
         if self.expected > expected {
             return Some(VoteChange::Expected(expected));
         }
         let running: Vec<u32> = self.members.iter().map(|(id, _)| *id).filter(|id| runs(*id)).collect();
         for (id, votes) in &self.members {
-            let others = self.total - votes;
+            let others = possible - votes;
             if running == [*id] && self.members.len() > 1 {
                 // The others are halted and may be switched off at any time: the last one has a majority without them.
                 if *votes <= others {
@@ -174,8 +205,11 @@ impl Engine<'_> {
     /// Takes nodes out of the count that are halted or fenced. A node that returns counts again by itself. `leaving`: a node that has
     /// just been halted, and runs in `state`.
     pub fn adjust_votes(&self, state: &EngineState, leaving: Option<&str>) -> Result<(), EngineError> {
+        let mut last = None;
         for _ in 0..MAX_CHANGES {
-            let Some(change) = self.votes()?.next_change(state, leaving) else {
+            let change = self.votes()?.next_change(state, leaving);
+            // A change that has had no effect is left to the next call.
+            let Some(change) = change.filter(|change| last.replace(*change) != Some(*change)) else {
                 break;
             };
             match change {
@@ -190,8 +224,28 @@ impl Engine<'_> {
         Ok(())
     }
 
+    /// Lets this node have a quorum before it has seen all members. Corosync reads its settings again for that, which restores the
+    /// votes of its file.
+    pub fn stop_waiting_for_all(&self) -> Result<(), EngineError> {
+        // It fails unless `force_quorum` has set the key.
+        let _ = self.tool(EngineTool::CorosyncCmapctl, &["-d", EXPECTED_VOTES], "");
+        self.tool(EngineTool::CorosyncCmapctl, &CANCEL_WAIT, "").map(drop)
+    }
+
+    /// Gives the present members a quorum, however few they are. Corosync waits for all nodes again whenever it has no quorum, and
+    /// the end of that wait discards what corosync-quorumtool(8) has set. So the setting itself is changed, until the next reload.
+    pub fn force_quorum(&self) -> Result<(), EngineError> {
+        let votes = self.votes()?;
+        if !votes.quorate {
+            let total = votes.total.to_string();
+            self.tool(EngineTool::CorosyncCmapctl, &["-s", EXPECTED_VOTES, "u32", &total], "")?;
+            self.tool(EngineTool::CorosyncCmapctl, &CANCEL_WAIT, "")?;
+        }
+        Ok(())
+    }
+
     /// Sets how many votes the whole cluster has.
-    pub fn expect_votes(&self, votes: u32) -> Result<(), EngineError> {
+    fn expect_votes(&self, votes: u32) -> Result<(), EngineError> {
         let args = ["-e", &votes.to_string()];
         self.tool(EngineTool::CorosyncQuorumtool, &args, "").map(drop)
     }
@@ -207,10 +261,7 @@ impl Engine<'_> {
         }
         let reloaded = self.tool(EngineTool::CorosyncCfgtool, &["-R"], "").map(drop);
         if few {
-            let votes = self.votes()?;
-            if !votes.quorate {
-                self.expect_votes(votes.total)?;
-            }
+            self.force_quorum()?;
             self.set_quorum_policy("stop")?;
         }
         reloaded
@@ -267,6 +318,7 @@ mod tests {
             let mut cluster = Cluster {
                 votes: Votes {
                     quorate: true,
+                    has_server: device > 0,
                     expected: nodes * unit + device,
                     members: (1..=nodes).map(|id| (id, unit)).collect(),
                     ..Votes::default()
@@ -284,7 +336,9 @@ mod tests {
         fn count(&mut self, may_fall: bool) {
             let votes = &mut self.votes;
             votes.total = votes.members.iter().map(|(_, votes)| votes).sum::<u32>() + self.device;
-            votes.expected = votes.expected.max(votes.total);
+            votes.expected = votes
+                .expected
+                .max(votes.total - self.device + u32::from(votes.has_server));
             let quorum = votes.expected / 2 + 1;
             votes.quorum = if may_fall { quorum } else { quorum.max(votes.quorum) };
             votes.quorate = votes.total >= votes.quorum;
@@ -388,6 +442,40 @@ mod tests {
         cluster.device = 0;
         cluster.count(false);
         assert!(!cluster.votes.quorate, "{:?}", cluster.votes);
+    }
+
+    #[test]
+    fn vote_of_a_lost_server_does_not_count() {
+        let cluster = Cluster::new(2, 2, 1);
+        let votes = Votes {
+            of_server: 1,
+            ..cluster.votes
+        };
+        assert_eq!(votes.tolerated_failures(&cluster.state), 1);
+        assert_eq!(votes.without_server().tolerated_failures(&cluster.state), 0);
+    }
+
+    #[test]
+    fn last_node_outvotes_a_server_that_does_not_vote() {
+        let mut cluster = Cluster::new(2, 2, 1);
+        cluster.device = 0;
+        cluster.count(false);
+        cluster.halt(2);
+        cluster.power_off(2);
+        assert!(cluster.votes.quorate, "{:?}", cluster.votes);
+    }
+
+    #[test]
+    fn rolling_reboot_gives_no_node_extra_votes() {
+        let mut cluster = Cluster::new(3, 2, 1);
+        // n1 is back in Corosync, and its Pacemaker is still starting.
+        (cluster.state.nodes[0].online, cluster.state.nodes[0].pending) = (false, true);
+        cluster.halt(2);
+        assert!(!cluster.votes.is_raised(3), "{:?}", cluster.votes);
+        cluster.power_off(2);
+        cluster.boot(2, 2);
+        cluster.power_off(3);
+        assert!(cluster.votes.quorate, "{:?}", cluster.votes);
     }
 
     #[test]

@@ -35,6 +35,7 @@ pub use check::{check_packages, unfenced_nodes};
 pub use cluster::read_cluster;
 pub use environment::{module_environment, package_environment, shell_quote};
 pub use generate::modular_script;
+pub(crate) use modular::exclusive;
 pub use modules::{BASE_MODULES, MODULES, Module, expand};
 pub use networks::{check_networks, heartbeat_links};
 pub use package::read_package;

@@ -72,6 +72,7 @@ pub(super) fn take(
         "OPERATION_SEQUENCE" => add(&mut modules.sequence, entry, entry.path()?)?,
         "EXTERNAL_PRE_SCRIPT" => add(&mut modules.pre_scripts, entry, entry.path()?)?,
         "EXTERNAL_SCRIPT" => add(&mut modules.scripts, entry, entry.path()?)?,
+        "VALIDATE_CMD" => modules.validator = Some(entry.required_string()?),
         "VGCHANGE_CMD" => modules.storage.vgchange = entry.required_string()?,
         "DEACTIVATION_RETRY_COUNT" => modules.storage.deactivation_retries = count()?,
         "FS_MOUNT_RETRY_COUNT" => modules.storage.mount_retries = count()?,
@@ -299,7 +300,7 @@ pub(super) fn check(config: &PackageConfig, modules: &Modules, notes: &mut Notes
 }
 
 /// What only one package of a cluster can have.
-fn exclusive(package: &PackageConfig) -> Vec<(String, &Pos)> {
+pub(crate) fn exclusive(package: &PackageConfig) -> Vec<(String, &Pos)> {
     let Some(modules) = &package.modules else {
         return Vec::new();
     };

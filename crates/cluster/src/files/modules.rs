@@ -172,6 +172,10 @@ pub(super) static PARAMETERS: &[Keyword] = &[
         "A unit that runs as a service of the package. Nothing else can start it.",
     ),
     used(
+        "VALIDATE_CMD",
+        "A command line that exits with 0 if this node could run the package. It runs on all nodes, and must start nothing.",
+    ),
+    used(
         "GENERIC_RESOURCE_NAME",
         "A condition that a monitor reports with cmsetresource.",
     ),

@@ -405,6 +405,9 @@ fn write_modules(out: &mut Writer, modules: &Modules) {
     }
     paths(out, "EXTERNAL_PRE_SCRIPT", &modules.pre_scripts);
     paths(out, "EXTERNAL_SCRIPT", &modules.scripts);
+    if let Some(line) = &modules.validator {
+        out.line(0, "VALIDATE_CMD", quoted(line));
+    }
     let variables = modules
         .variables
         .iter()

@@ -30,7 +30,17 @@ pub enum EventKind {
     NodeHalted,
     /// A node has left the cluster without halting.
     NodeFailed,
+    /// A service of a package has ended, and is started again on the same node.
+    Restarted,
+    /// A failover to or from a node is at risk.
+    NotReady,
+    /// It no longer is.
+    Ready,
 }
+
+/// Earlier versions refuse a history with these kinds. So such an event is stored as a command that no program has run: its cause
+/// begins with the name of the kind, and its targets are the node and the package.
+const NOTICES: [EventKind; 3] = [EventKind::Restarted, EventKind::NotReady, EventKind::Ready];
 
 impl EventKind {
     /// The word in tables and JSON.
@@ -46,6 +56,9 @@ impl EventKind {
             EventKind::NodeJoined => "node_joined",
             EventKind::NodeHalted => "node_halted",
             EventKind::NodeFailed => "node_failed",
+            EventKind::Restarted => "restarted",
+            EventKind::NotReady => "not_ready",
+            EventKind::Ready => "ready",
         }
     }
 }
@@ -152,6 +165,37 @@ impl Event {
         }
     }
 
+    /// The form in which it is stored and sent.
+    pub(super) fn stored(self) -> Event {
+        if !NOTICES.contains(&self.kind) {
+            return self;
+        }
+        Event {
+            kind: EventKind::Command,
+            cause: format!("{}: {}", self.kind.name(), self.cause),
+            targets: self.to.iter().chain(&self.package).cloned().collect(),
+            package: None,
+            to: None,
+            ..self
+        }
+    }
+
+    /// The event that an entry of the history stands for.
+    pub fn restored(self) -> Event {
+        let notice = self.cause.split_once(": ").filter(|_| self.kind == EventKind::Command);
+        let notice =
+            notice.and_then(|(name, cause)| Some((NOTICES.into_iter().find(|kind| kind.name() == name)?, cause)));
+        let Some((kind, cause)) = notice else { return self };
+        Event {
+            kind,
+            cause: cause.to_string(),
+            to: self.targets.first().cloned(),
+            package: self.targets.get(1).cloned(),
+            targets: Vec::new(),
+            ..self
+        }
+    }
+
     /// The program of a command, or of the command that has caused the event.
     pub(super) fn program(&self) -> Option<Program> {
         let mut words = self.cause.split(' ');
@@ -219,6 +263,9 @@ impl fmt::Display for Event {
             EventKind::NodeJoined => write!(f, "node {to} joined"),
             EventKind::NodeHalted => write!(f, "node {from} halted"),
             EventKind::NodeFailed => write!(f, "node {from} failed"),
+            EventKind::Restarted => write!(f, "package {package} restarted a service on {to}"),
+            EventKind::NotReady => write!(f, "node {to} is not ready"),
+            EventKind::Ready => write!(f, "node {to} is ready"),
         }?;
         write!(f, ": {}", self.cause)?;
         self.user.iter().try_for_each(|user| write!(f, " (by {user})"))

@@ -1,4 +1,4 @@
-//! Why a node has joined or left the cluster.
+//! Why a node has joined or left the cluster, and when its readiness has changed.
 
 use super::cause::Facts;
 use super::claim::Claim;
@@ -7,6 +7,7 @@ use super::{Event, EventKind};
 use crate::control::running_on;
 use crate::engine::EngineNode;
 use crate::model::PackageType;
+use crate::readiness::Readiness;
 
 /// Pacemaker has lost a member. A node that it has not seen since the cluster formed is unclean too, but is not expected.
 fn is_lost(node: &EngineNode) -> bool {
@@ -111,4 +112,38 @@ impl Facts<'_> {
         }
         changes
     }
+}
+
+/// An event for each running node that has become unready or ready. Nothing is said while a node that checks itself has yet to do so.
+pub(super) fn readiness_changes(readiness: &Readiness<'_>, events: &[Event]) -> Vec<Event> {
+    if readiness
+        .unchecked()
+        .iter()
+        .any(|node| readiness.reports.get(*node).is_some_and(|report| !report.is_overdue))
+    {
+        return Vec::new();
+    }
+    let troubles = readiness.troubles();
+    let change = |node: &EngineNode| {
+        let name = Some(node.name.as_str());
+        let is_about =
+            |event: &&Event| matches!(event.kind, EventKind::NotReady | EventKind::Ready) && event.node() == name;
+        let was_ready = events
+            .iter()
+            .rfind(is_about)
+            .is_none_or(|last| last.kind == EventKind::Ready);
+        let (kind, cause) = match troubles.iter().find(|trouble| trouble.node.as_deref() == name) {
+            Some(trouble) if was_ready => (EventKind::NotReady, trouble.what.as_str()),
+            None if !was_ready && readiness.reports.contains_key(&node.name) => (EventKind::Ready, "all checks passed"),
+            _ => return None,
+        };
+        Some(Event::new(kind, None, None, name, Cause::automatic(cause)))
+    };
+    readiness
+        .state
+        .nodes
+        .iter()
+        .filter(|node| node.online)
+        .filter_map(change)
+        .collect()
 }

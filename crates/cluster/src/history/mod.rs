@@ -10,7 +10,7 @@
 //! | `recorder` | recording events and exchanging them with the other nodes |
 //! | `commands`, `claim` | the begin and the end of commands, and which events they can have caused |
 //! | `cause` | why a package started or halted; pure |
-//! | `membership` | why a node joined or left; pure |
+//! | `membership` | why a node joined or left, and changes of its readiness; pure |
 //! | `trap` | SNMP notifications |
 //! | `view` | the table of `cmviewcl --history` |
 
@@ -28,6 +28,7 @@ mod view;
 
 pub use claim::Command;
 pub use event::{Event, EventKind};
+pub(crate) use recorder::escape_non_ascii;
 pub use recorder::{Observation, Recorder};
 pub use store::History;
 pub use view::{entries, table};

@@ -8,12 +8,15 @@ use std::collections::BTreeMap;
 use super::cause::Facts;
 use super::claim::Claim;
 use super::commands::has_value;
+use super::event::Cause;
+use super::membership::readiness_changes;
 use super::{Event, EventKind, History, store, trap};
 use crate::configuration::Configuration;
 use crate::control::ClusterNodes;
 use crate::engine::{Engine, EngineState, LocalRunner};
 use crate::node::protocol::{Reply, Request};
 use crate::node::{connect, root_ssh};
+use crate::readiness::Readiness;
 use dsau_base::sys::{Paths, clock};
 
 /// The private attribute with the latest event of a node.
@@ -139,6 +142,22 @@ impl<'a> Recorder<'a> {
         }
     }
 
+    /// Records that a service of a package is started again on this node.
+    pub fn restarted(&self, package: &str, why: &str) {
+        let (kind, node) = (EventKind::Restarted, Some(self.node));
+        self.record(Event::new(kind, Some(package), None, node, Cause::automatic(why)));
+    }
+
+    /// On the DC: records the nodes whose readiness differs from their latest such event.
+    pub fn note_readiness(&self, readiness: &Readiness<'_>) {
+        if readiness.state.dc.as_deref() == Some(self.node) {
+            let events = Vec::from_iter(self.events().into_iter().map(Event::restored));
+            for event in readiness_changes(readiness, &events) {
+                self.record(event);
+            }
+        }
+    }
+
     /// Brings the history of this node up to date with the running nodes. Returns those whose published event cannot be read; their
     /// history is fetched once for each new value.
     pub fn synchronize(&self) -> Vec<String> {
@@ -205,7 +224,7 @@ impl<'a> Recorder<'a> {
             cause: dsau_base::log::clean(&event.cause).chars().take(MAX_CAUSE).collect(),
             ..event
         };
-        let entry = warn(self.history.append(event.clone()));
+        let entry = warn(self.history.append(event.clone().stored()));
         if entry.is_some() {
             self.publish();
         }
@@ -229,7 +248,7 @@ impl<'a> Recorder<'a> {
 }
 
 /// Some versions of Pacemaker damage other characters than ASCII.
-pub(super) fn escape_non_ascii(json: &str) -> String {
+pub(crate) fn escape_non_ascii(json: &str) -> String {
     let mut escaped = String::new();
     for unit in json.encode_utf16() {
         match u8::try_from(unit) {

@@ -408,3 +408,12 @@ fn file_survives_a_torn_line_and_stays_bounded() {
     let events = history.read().unwrap();
     assert_eq!((events.len(), events.last()), (store::KEPT + 1, Some(&last)));
 }
+
+#[test]
+fn new_kinds_of_events_are_stored_as_commands() {
+    let cause = event::Cause::automatic("service db exited: status 1");
+    let event = Event::new(EventKind::Restarted, Some("db"), None, Some("n1"), cause);
+    let stored = event.clone().stored();
+    assert!(stored.kind == EventKind::Command && stored.program().is_none() && stored.node().is_none());
+    assert_eq!(stored.restored(), event);
+}

@@ -29,6 +29,9 @@ fn notification(kind: EventKind) -> Option<u8> {
         EventKind::NodeJoined => 7,
         EventKind::NodeHalted => 8,
         EventKind::NodeFailed => 9,
+        EventKind::Restarted => 10,
+        EventKind::NotReady => 11,
+        EventKind::Ready => 12,
     })
 }
 

@@ -30,6 +30,8 @@ pub struct Modules {
     pub scripts: Vec<Spanned<PathBuf>>,
     /// generic_resource_name and what follows it.
     pub resources: Vec<Spanned<GenericResource>>,
+    /// validate_cmd
+    pub validator: Option<String>,
     /// `PEV_NAME` and its value.
     pub variables: Vec<(String, String)>,
     /// The parameters of toolkits, by their names as written.
@@ -394,6 +396,11 @@ impl PackageConfig {
     pub fn has_health_check(&self) -> bool {
         let mut commands = self.services.iter().map(|service| &service.command);
         commands.any(|command| matches!(command, Some(ServiceCommand::Health(_))))
+    }
+
+    /// The command that says whether a node could run it.
+    pub fn validator(&self) -> Option<&str> {
+        self.modules.as_ref()?.validator.as_deref()
     }
 
     /// Its generic resources.

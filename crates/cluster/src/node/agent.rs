@@ -16,20 +16,22 @@ use nix::sys::socket::SockaddrStorage;
 use super::config::Change;
 use super::member::{Member, root_ssh, this_node};
 use super::protocol::{ConfigKind, InterfaceInfo, MAX_LINE, MemberEvent, NodeInfo, Reply, Request, VERSION};
-use super::{boot_units, daemons, fencing, lock_device, roles};
+use super::{boot_units, certificate, daemons, fencing, lock_device, roles};
 use crate::applied::Applied;
 use crate::configuration::Configuration;
 use crate::engine::{DISCONNECTED, Detached, LocalRunner, Runner, ToolOutput};
 use crate::history::{History, Recorder};
 use crate::node::protocol::HALTED_MEANWHILE;
 use crate::unit::guard;
-use crate::{package, plan};
-use dsau_base::sys::{Paths, clock, lock};
+use crate::{package, plan, readiness};
+use dsau_base::sys::{Paths, clock, lock, replace};
 
 /// How long a command waits for another one that changes the configuration of this node.
 const LOCK: Duration = Duration::from_secs(30);
 /// Its content changes with each halt of the node.
 const LAST_HALT: &str = "/run/dsau/last-halt";
+/// While it exists, the start script leaves the node down.
+const STAY_OUT: &str = "/var/adm/cmcluster/stay-out";
 
 fn last_halt(paths: &Paths) -> Option<String> {
     fs::read_to_string(paths.at(LAST_HALT)).ok()
@@ -144,6 +146,18 @@ impl NodeAgent {
                 .map_err(|error| error.to_string()),
             Request::CheckReach { hosts, addresses } => check_reach(hosts, addresses),
             Request::Package { action } => package::answer(&self.paths, action).map_err(|error| error.to_string()),
+            Request::Readiness { packages } => {
+                let files = |texts: &Vec<String>| readiness::check_files(&self.paths, texts);
+                match packages.as_ref().map_or_else(|| readiness::check(&self.paths), files) {
+                    Ok(check) => return Reply::Readiness(Box::new(check)),
+                    Err(error) => Err(format!("cannot check its readiness: {error}")),
+                }
+            }
+            Request::FollowQuorumServer if self.configured() && daemons::runs("corosync") => {
+                super::follow_quorum_server(&self.paths)
+            }
+            Request::FollowQuorumServer => Ok(()),
+            Request::StayOut { stays_out } => self.stay_out(*stays_out),
             Request::Lock => self.lock(),
             Request::Stage { files } => self.check_free().and_then(|()| self.change.stage(&self.paths, files)),
             Request::Commit { provisional } => self.commit(*provisional),
@@ -241,8 +255,23 @@ impl NodeAgent {
                 nodes.push(here.clone());
             }
         }
+        self.stay_out(false)?;
         let cib = plan::cib_with_detached(&configuration.cluster, &configuration.packages, &applied, &detached);
         daemons::start(&self.paths, &configuration.cluster.nodes, &cib)
+    }
+
+    fn stay_out(&self, stays_out: bool) -> Result<(), String> {
+        let mark = self.paths.at(STAY_OUT);
+        let done = if stays_out {
+            // The file must outlast a power cut, so it is synced.
+            let directory = mark.parent().map_or(Ok(()), fs::create_dir_all);
+            directory.and_then(|()| replace(&mark, b"", 0o644))
+        } else if mark.exists() {
+            fs::remove_file(&mark)
+        } else {
+            Ok(())
+        };
+        done.map_err(|error| format!("cannot change {}: {error}", mark.display()))
     }
 
     fn halt(&mut self) -> Result<(), String> {
@@ -269,6 +298,8 @@ impl NodeAgent {
         daemons::stop_corosync()?;
         self.change = Change::default();
         Change::erase(&self.paths)?;
+        certificate::install(&self.paths, None)?;
+        self.stay_out(false)?;
         roles::apply(&self.paths, None, "");
         History::new(&self.paths).retire();
         // Pacemaker's own copies have the passwords of fence devices.
@@ -320,6 +351,7 @@ impl NodeAgent {
             pacemaker: daemons::runs("pacemakerd"),
             packages: package::present(&self.paths),
             has_longer_timeout: daemons::runs("corosync") && super::loaded_conf::has_longer_timeout(&self.paths),
+            stays_out: self.paths.at(STAY_OUT).exists(),
         }
     }
 }

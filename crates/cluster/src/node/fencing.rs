@@ -1,12 +1,14 @@
 //! Asks a fence device for the state of a node, as Pacemaker would call it.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use super::lock_device;
 use crate::engine::run_program;
-use crate::model::Node;
-use crate::plan::{is_watchdog, names_plug, needs_unfencing};
+use crate::model::{ClusterConfig, FenceDevice, Node};
+use crate::plan::{is_watchdog, names_plug, needs_unfencing, watchdog_timeouts};
 use dsau_base::sys::Paths;
 
 /// How long a management board may take.
@@ -79,6 +81,45 @@ pub(super) fn check(
     }
 }
 
+fn parameters_of(device: &FenceDevice) -> Vec<(String, String)> {
+    let parameters = device.parameters.iter();
+    parameters
+        .map(|(name, value)| (name.to_string(), value.clone()))
+        .collect()
+}
+
+/// Asks all devices of a running node. The first failure is the result.
+pub(crate) fn check_devices(paths: &Paths, node: &Node) -> Result<(), String> {
+    node.fencing
+        .iter()
+        .filter(|device| !is_watchdog(device))
+        .try_for_each(|device| {
+            let program = paths.at("/usr/sbin").join(&*device.agent);
+            check(&program, &parameters_of(device), &node.name, true).map_err(|error| error.to_string())
+        })
+}
+
+/// What this node lacks to fence the others, or to reset itself.
+pub(crate) fn check_fence_tools(paths: &Paths, cluster: &ClusterConfig, node: &str) -> Vec<String> {
+    let devices = cluster.nodes.iter().flat_map(|node| &node.fencing);
+    let agents = BTreeSet::from_iter(
+        devices
+            .filter(|device| !is_watchdog(device))
+            .map(|device| device.agent.as_str()),
+    );
+    let missing = agents
+        .into_iter()
+        .filter(|agent| !paths.at("/usr/sbin").join(agent).exists());
+    let lun = cluster.node(node).and_then(|node| node.lock_lun.as_ref());
+    let lock = lun.and_then(|lun| lock_device::check(paths, &lun.to_string_lossy()).err());
+    let timeouts = watchdog_timeouts(cluster).ok().flatten();
+    let watchdog = timeouts.and_then(|timeouts| lock_device::check_watchdog(paths, &timeouts).err());
+    let missing = missing.map(|agent| format!("the fence agent {agent} is not installed"));
+    missing
+        .chain(lock.into_iter().chain(watchdog).map(|error| error.to_string()))
+        .collect()
+}
+
 /// What the fence devices of a node say about it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Power {
@@ -94,11 +135,11 @@ pub(crate) enum Power {
 pub(crate) fn power_state(paths: &Paths, node: &Node) -> Power {
     let mut state = None;
     for device in node.fencing.iter().filter(|device| !is_watchdog(device)) {
-        let parameters = device.parameters.iter();
-        let parameters: Vec<_> = parameters
-            .map(|(name, value)| (name.to_string(), value.clone()))
-            .collect();
-        let answer = query(&paths.at("/usr/sbin").join(&*device.agent), &parameters, &node.name);
+        let answer = query(
+            &paths.at("/usr/sbin").join(&*device.agent),
+            &parameters_of(device),
+            &node.name,
+        );
         state = match (answer, state) {
             (Ok(Power::On), _) => return Power::On,
             (_, Some(Power::Off)) => Some(Power::Off),

@@ -10,8 +10,10 @@ use dsau_base::sys::{Paths, child};
 
 /// Votes are left out, because they change at run time.
 fn is_compared(key: &str) -> bool {
-    matches!(key, "cluster_name" | "token" | "host" | "timeout" | "sync_timeout")
-        || key.starts_with("ring") && key.ends_with("_addr")
+    matches!(
+        key,
+        "cluster_name" | "token" | "host" | "tls" | "timeout" | "sync_timeout"
+    ) || key.starts_with("ring") && key.ends_with("_addr")
 }
 
 /// `conf` is corosync.conf(5), and `cmap` the output of corosync-cmapctl(8).

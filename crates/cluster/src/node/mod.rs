@@ -5,6 +5,7 @@
 
 mod agent;
 mod boot_units;
+mod certificate;
 mod config;
 mod connection;
 mod daemons;
@@ -21,7 +22,7 @@ mod roles;
 pub use agent::NodeAgent;
 pub use boot_units::unguard;
 pub use daemons::missing;
-pub(crate) use fencing::{Power, power_state};
+pub(crate) use fencing::{Power, check_devices, check_fence_tools, power_state};
 pub use halted::HaltedNodes;
 pub use member::{Member, MemberError, connect, root_ssh, this_node};
 pub(crate) use quorum_device::follow_quorum_server;

@@ -10,6 +10,7 @@ use crate::engine::{Detached, EngineTool, ToolOutput, tool_time_limit};
 use crate::history::{Command, Event};
 use crate::package::disks::{Source, Storage, Use};
 use crate::package::{NodeRequest, ServiceState};
+use crate::readiness::Check;
 
 /// Grows when an older agent would misunderstand a request.
 pub const VERSION: u32 = 1;
@@ -73,6 +74,15 @@ pub enum Request {
         #[serde(default)]
         addresses: BTreeMap<String, Vec<IpAddr>>,
     },
+    /// Check whether this node could run packages.
+    Readiness {
+        /// The texts of their files. None: check all that is applied, and publish the result.
+        packages: Option<Vec<String>>,
+    },
+    /// Connect to the quorum server as the files in force say.
+    FollowQuorumServer,
+    /// Keep this node from joining at boot until the next [`Request::Start`], or end that.
+    StayOut { stays_out: bool },
     /// Lock the configuration of this node until the session ends.
     Lock,
     /// Run a tool of Corosync or Pacemaker.
@@ -164,7 +174,7 @@ impl Request {
             Request::Dispatch { .. } => 900,
             // The first commit stops the sample cluster of the distribution, and either may reload systemd several times.
             Request::Commit { .. } | Request::RollBack => 300,
-            Request::Package { .. } => 300,
+            Request::Package { .. } | Request::Readiness { .. } | Request::FollowQuorumServer => 300,
             _ => 60,
         })
     }
@@ -226,6 +236,8 @@ pub enum Reply {
         /// The packages that are up here.
         packages: Vec<String>,
     },
+    /// To [`Request::Readiness`].
+    Readiness(Box<Check>),
     /// To [`Request::History`].
     History {
         /// Oldest first.
@@ -272,6 +284,9 @@ pub struct NodeInfo {
     /// Its Corosync waits longer for a lost node than its file says.
     #[serde(default)]
     pub has_longer_timeout: bool,
+    /// It does not join at boot: `cmhaltnode --stay-out`.
+    #[serde(default)]
+    pub stays_out: bool,
 }
 
 impl NodeInfo {

@@ -1,14 +1,14 @@
 //! The connection of this node to the quorum server: corosync-qdevice(8).
 
 use std::fs;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use super::daemons::{STOP, run, runs, systemd, wait_until};
-use super::loaded_conf;
 use super::protocol::ConfigKind;
-use crate::engine::{Engine, LocalRunner, Votes};
-use dsau_base::sys::{Paths, child};
+use super::{certificate, loaded_conf};
+use crate::applied::Applied;
+use crate::engine::{Engine, LocalRunner, ServerConnection, Votes};
+use dsau_base::sys::{Paths, lock};
 
 /// The name of its process, of which the kernel keeps 15 characters.
 pub(super) const DAEMON: &str = "corosync-qdevic";
@@ -26,21 +26,18 @@ fn quorum_server(conf: &str) -> Option<String> {
 
 /// Starts, restarts or ends the connection to the quorum server, as corosync.conf says. Corosync must run.
 pub(crate) fn follow_quorum_server(paths: &Paths) -> Result<(), String> {
+    // A command and the periodic check may both find something to do.
+    let lock = super::lock_file::open(paths, "qdevice.lock")?;
+    lock::exclusive(&lock).map_err(|error| format!("cannot lock the quorum device: {error}"))?;
     let conf = fs::read_to_string(ConfigKind::Corosync.path(paths)).unwrap_or_default();
-    let server = quorum_server(&conf);
+    let (server, requires_tls) = (quorum_server(&conf), conf.contains("tls: required"));
+    let applied = Applied::read(&ConfigKind::Applied.path(paths)).map_err(|error| error.to_string())?;
+    let has_new_certificate = certificate::install(paths, applied.and_then(|applied| applied.certificate).as_ref())?;
     if runs(DAEMON) {
-        let said = child::output(Command::new("corosync-qdevice-tool").arg("-s"), child::QUERY_TIMEOUT);
-        let said = said.map_or_else(
-            |_| String::new(),
-            |said| String::from_utf8_lossy(&said.stdout).into_owned(),
-        );
-        let connected = said.lines().find_map(|line| line.strip_prefix("QNetd host:"));
-        let connected = connected
-            .and_then(|host| host.trim().rsplit_once(':'))
-            .map(|(host, _)| host);
-        // While corosync-qdevice is starting, it does not report the host.
+        let is_wanted = |now: ServerConnection| Some(&now.host) == server.as_ref() && now.requires_tls == requires_tls;
         if server.is_some()
-            && (connected.is_none() || connected == server.as_deref())
+            && Engine::new(&LocalRunner).server_connection().is_none_or(is_wanted)
+            && !has_new_certificate
             && !has_old_timeouts(paths, &conf)
         {
             return Ok(());
@@ -57,6 +54,8 @@ pub(crate) fn follow_quorum_server(paths: &Paths) -> Result<(), String> {
     // Without the record, new timeouts wait for the next start.
     let _ = fs::write(paths.at(STARTED_WITH), timeouts(&conf));
     if systemd() {
+        // A server that refuses the node can have used up the start limit. Without a failure, this fails itself.
+        let _ = run("systemctl", &["reset-failed", "corosync-qdevice.service"]);
         return run("systemctl", &["start", "corosync-qdevice.service"]);
     }
     let directory = "/run/corosync-qdevice";

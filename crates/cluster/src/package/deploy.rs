@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::address::{self, AddressError};
-use super::{ServiceStatus, settings};
+use super::settings;
 use crate::configuration::Configuration;
 use crate::control::{ChangeRequest, ControlError, Packages, Progress, Proposal, ProposalError, running_on};
 use crate::engine::{Engine, attributes};
@@ -18,8 +18,7 @@ use crate::model::{
     ClusterConfig, Dependency, DependencyLocation, FileSystem, HealthCheck, IpSubnet, Modules, PackageConfig,
     PackageNodes, Service, ServiceCommand, Subnet,
 };
-use crate::node::protocol::{Reply, Request};
-use crate::node::{Member, connect, root_ssh, this_node};
+use crate::node::Member;
 use dsau_base::sys::Paths;
 
 /// From SIGTERM to SIGKILL.
@@ -40,6 +39,8 @@ pub struct Specification {
     pub commands: Vec<String>,
     /// service_health_cmd
     pub health: Option<HealthCheck>,
+    /// validate_cmd
+    pub validator: Option<String>,
     /// Packages that must be up on the same node.
     pub needs: Vec<String>,
     /// service_restart
@@ -194,7 +195,10 @@ impl Specification {
             up: true,
             location: DependencyLocation::SameNode,
         }));
-        let mut modules = Modules::default();
+        let mut modules = Modules {
+            validator: self.validator.clone(),
+            ..Modules::default()
+        };
         for ip in &self.addresses {
             let network = address::network_with(*ip).map_err(AddressError::from)?;
             let network = network.ok_or(DeployError::NoSubnet(*ip))?;
@@ -411,7 +415,7 @@ fn start(
     check()?;
     let state = running.engine.state().map_err(ControlError::from)?;
     let warning = state.attribute(&node, &attributes::warning(&package.name));
-    let unstable = unstable_service(running.config, &package.name, &node);
+    let unstable = running.unstable_service(&package.name, &node);
     let failure = state
         .failure_reason(&package.name, &node)
         .or(warning)
@@ -426,22 +430,6 @@ fn start(
     }
     running.switch(package, &[], true)?;
     Ok(node)
-}
-
-/// A service that is down, or has been restarted.
-fn unstable_service(cluster: &ClusterConfig, package: &str, node: &str) -> Option<String> {
-    let (members, _) = connect(
-        [(node, cluster.node(node)?.ips())],
-        &this_node(),
-        &root_ssh(),
-        &Paths::from_env(),
-    );
-    let Ok(Reply::Services { mut packages }) = members.first()?.ask(&Request::Services) else {
-        return None;
-    };
-    let mut services = packages.remove(package)?.into_iter();
-    let service = services.find(|service| service.restarts > 0 || service.status != ServiceStatus::Up)?;
-    Some(format!("service {} terminated soon after starting", service.name))
 }
 
 fn remove(

@@ -31,7 +31,7 @@ pub const KEEPER: &str = "keep";
 const COMMAND: &str = "DSAU_SERVICE_COMMAND";
 
 /// The agent's program in another role.
-pub(super) fn program(role: &str) -> Command {
+pub(crate) fn program(role: &str) -> Command {
     let mut command = Command::new("/proc/self/exe");
     command.arg0(super::PROGRAM).arg(role).current_dir("/");
     command

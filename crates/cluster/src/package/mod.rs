@@ -9,6 +9,7 @@ pub mod deploy;
 pub mod disks;
 mod evidence;
 mod holdings;
+mod inspect;
 pub mod keeper;
 mod layout;
 mod limits;
@@ -39,6 +40,7 @@ use std::time::Duration;
 
 pub use agent::{Agent, Refusal, Status};
 pub use holdings::{Holdings, holdings};
+pub use inspect::{Inspection, inspect};
 pub use layout::is_shared_mount;
 pub use parameters::{ParameterError, Parameters, metadata};
 pub use protocol::{ServiceState, ServiceStatus};

@@ -10,7 +10,7 @@ use super::protocol::Request;
 use super::running::{Running, Selection};
 use super::state::{SELECTION, StateDir};
 use super::validate::{self, ValidationError};
-use super::{ServiceError, send, settings, storage};
+use super::{ServiceError, inspect, send, settings, storage};
 use crate::files;
 use crate::model::PackageConfig;
 use crate::node::this_node;
@@ -27,6 +27,8 @@ pub enum NodeRequest {
     Version,
     /// Do nothing. Versions without health checks do not understand it.
     HealthChecks,
+    /// Do nothing. Versions without validate_cmd and without TLS for the quorum server do not understand it.
+    Features,
     /// Check that the state of a unit shows whether its application is running.
     Watchable {
         /// The text of the package file.
@@ -53,7 +55,7 @@ pub enum NodeRequest {
         /// The name of this node in the cluster.
         node: String,
     },
-    /// Check that its devices and the programs of its services exist.
+    /// Check that its devices and programs exist. Only versions up to 0.4.0 send it.
     Inspect {
         /// The text of its file.
         file: String,
@@ -96,6 +98,9 @@ pub enum RequestError {
     /// The recorded reason why it could not be changed.
     #[error("{0}")]
     ChangeFailed(String),
+    /// What this node lacks.
+    #[error("{0}")]
+    NotReady(String),
     /// A file system cannot be used.
     #[error("{0}")]
     Storage(String),
@@ -116,7 +121,7 @@ pub fn answer(paths: &Paths, request: &NodeRequest) -> Result<(), RequestError> 
     let running = |config: &PackageConfig| Running::load(&StateDir::new(paths, &config.name));
     let read = |file: &String| files::read_package("", file.as_bytes()).map_err(|_| RequestError::Unreadable);
     match request {
-        NodeRequest::Version | NodeRequest::HealthChecks => {}
+        NodeRequest::Version | NodeRequest::HealthChecks | NodeRequest::Features => {}
         NodeRequest::Watchable { file, unit } => validate::check_watchable(paths, &read(file)?.config, unit)?,
         NodeRequest::Storage { package } => {
             let state = StateDir::new(paths, &applied(package)?.name);
@@ -127,7 +132,12 @@ pub fn answer(paths: &Paths, request: &NodeRequest) -> Result<(), RequestError> 
             send(paths, package, &request, Some(super::START_TIMEOUT))?;
         }
         NodeRequest::Validate { file, node } => validate::validate(paths, &read(file)?.config, node)?,
-        NodeRequest::Inspect { file, node } => validate::inspect(paths, &read(file)?.config, node)?,
+        NodeRequest::Inspect { file, node } => {
+            let problems = inspect(paths, &read(file)?.config, node, &[].into()).problems;
+            if !problems.is_empty() {
+                return Err(RequestError::NotReady(problems.join("; ")));
+            }
+        }
         NodeRequest::AwaitChange { package } => {
             let config = applied(package)?;
             let wanted = files::module_environment(&config);

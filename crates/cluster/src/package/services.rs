@@ -49,6 +49,8 @@ pub(super) struct Services {
 pub(super) trait Package: Send + Sync {
     /// What to do about a service that has ended by itself.
     fn judge(&self, service: &str, was_killed: bool) -> Verdict;
+    /// A service is about to be started again. It must not block.
+    fn restarted(&self, why: String);
     /// A service has failed for good while the package is up.
     fn fail(&self, why: &str);
 }
@@ -268,6 +270,10 @@ impl Services {
             service.restarts += 1;
             let count = service.restarts;
             self.log.line(&format!("Service {name} {how}; restart {count}"));
+            // A service that ends every second must not displace the rest of the history.
+            if count <= 3 || count.is_power_of_two() {
+                self.package.restarted(format!("service {name} {how}; restart {count}"));
+            }
         }
         let halted = |table: &mut Table| table.services.get(name).is_some_and(|service| !service.halting);
         let (mut table, _) = self

@@ -25,6 +25,8 @@ use super::services::{Package, Restart, ServiceCommand, Services, Verdict};
 use super::state::{Phase, StateDir};
 use super::watch::{Observed, WatchedService};
 use super::{report, storage};
+use crate::configuration::Configuration;
+use crate::history::Recorder;
 use dsau_base::sys::Paths;
 use dsau_base::sys::session::{self, ProcessId};
 
@@ -127,6 +129,15 @@ impl Package for Supervised {
         };
         let how = observed.failure;
         Verdict { how, restart }
+    }
+
+    fn restarted(&self, why: String) {
+        let (paths, Parameters { package, node, .. }) = (self.paths.clone(), self.parameters.clone());
+        std::thread::spawn(move || {
+            if let Some(configuration) = Configuration::load(&paths) {
+                Recorder::new(&paths, &configuration, &node).restarted(&package, &why);
+            }
+        });
     }
 
     fn fail(&self, why: &str) {

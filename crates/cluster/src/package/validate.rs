@@ -13,7 +13,7 @@ use super::parameters::Parameters;
 use super::running::{ENVIRONMENT, Running};
 use super::script::{self, ScriptEnd, Verb};
 use super::state::StateDir;
-use super::{mounts, tool, units};
+use super::units;
 use crate::configuration::Configuration;
 use crate::files;
 use crate::model::{PackageConfig, Part, ServiceCommand};
@@ -63,19 +63,13 @@ pub enum ValidationError {
     /// systemd cannot be asked.
     #[error(transparent)]
     Systemctl(#[from] SystemctlError),
-    /// The node has a file system of its own there.
-    #[error("/etc/fstab lists the mount point {0}, which only the package may use; remove that line")]
-    MountPoint(String),
-    /// There is no such device.
-    #[error("the device {0} does not exist")]
-    Device(String),
     /// The state directory cannot be used.
     #[error("cannot run the scripts of the package: {0}")]
     State(#[from] io::Error),
 }
 
 /// Whether a path is on a file system of the package, and so visible only where it runs.
-fn is_on_own_storage(config: &PackageConfig, path: &Path) -> bool {
+pub(super) fn is_on_own_storage(config: &PackageConfig, path: &Path) -> bool {
     let mut file_systems = config.modules.iter().flat_map(|modules| &modules.file_systems);
     file_systems.any(|fs| path.starts_with(&fs.directory))
 }
@@ -108,46 +102,6 @@ pub(super) fn validate(paths: &Paths, config: &PackageConfig, node: &str) -> Res
         }
     }
     Ok(())
-}
-
-/// What may still be provided before the start: devices, and the programs of services.
-pub(super) fn inspect(paths: &Paths, config: &PackageConfig, node: &str) -> Result<(), ValidationError> {
-    let parts = config.parts(Some(node));
-    let activated = parts
-        .iter()
-        .any(|part| matches!(part, Part::VolumeGroup(_)) || part.module() == "sg/external_pre");
-    let automatic = mounts::automatic(&fs::read_to_string(paths.at("/etc/fstab")).unwrap_or_default());
-    for part in &parts {
-        match part {
-            Part::FileSystem(fs) if fs.is_disk() && automatic.contains(&fs.directory) => {
-                return Err(ValidationError::MountPoint(fs.directory.clone()));
-            }
-            Part::FileSystem(fs) if fs.is_disk() && !activated && !device_exists(&fs.name) => {
-                return Err(ValidationError::Device(fs.name.clone()));
-            }
-            Part::Service {
-                command: ServiceCommand::Line(line),
-                ..
-            } => {
-                let line = files::expand(line, &config.name);
-                let program = line.split_whitespace().next().unwrap_or_default();
-                let is_plain = program.starts_with('/') && !program.contains(|c| "$\"'\\;&|<>*?".contains(c));
-                if is_plain && !is_on_own_storage(config, program.as_ref()) {
-                    script::check(program.as_ref()).map_err(ValidationError::Program)?;
-                }
-            }
-            _ => {}
-        }
-    }
-    Ok(())
-}
-
-fn device_exists(name: &str) -> bool {
-    if name.starts_with('/') {
-        Path::new(name).exists()
-    } else {
-        tool::run(&["findfs", name]).is_ok()
-    }
 }
 
 /// `is_ours`: the package runs the unit on this node.

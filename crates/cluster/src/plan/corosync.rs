@@ -65,7 +65,7 @@ pub fn corosync_conf_adding(cluster: &ClusterConfig, applied: &Applied, new: &[&
         .iter()
         .filter(|node| !new.contains(&node.name.as_str()))
         .count();
-    conf.section("quorum", |conf| quorum(conf, cluster, voters, &times));
+    conf.section("quorum", |conf| quorum(conf, cluster, applied, voters, &times));
     conf.section("logging", |conf| {
         conf.item("to_syslog", "yes");
         conf.item("to_stderr", "no");
@@ -73,7 +73,7 @@ pub fn corosync_conf_adding(cluster: &ClusterConfig, applied: &Applied, new: &[&
     format!("{CONF_HEADER}; cmapplyconf replaces it.\n{}", conf.text)
 }
 
-fn quorum(conf: &mut Conf, cluster: &ClusterConfig, voters: usize, times: &Times) {
+fn quorum(conf: &mut Conf, cluster: &ClusterConfig, applied: &Applied, voters: usize, times: &Times) {
     conf.item("provider", "corosync_votequorum");
     // Two nodes without a server both go on when they lose each other, and fencing decides. This implies wait_for_all.
     if voters == 2 && cluster.quorum_server.is_none() {
@@ -94,7 +94,14 @@ fn quorum(conf: &mut Conf, cluster: &ClusterConfig, voters: usize, times: &Times
                 // The other algorithm, ffsplit, refuses nodes with two votes.
                 conf.item("algorithm", "lms");
                 conf.item("tie_breaker", "lowest");
-                conf.item("tls", "off");
+                conf.item(
+                    "tls",
+                    if applied.certificate.is_some() {
+                        "required"
+                    } else {
+                        "off"
+                    },
+                );
             });
         });
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::control::running_on;
-use crate::engine::{EngineState, Votes, attributes};
+use crate::engine::{Connections, EngineState, Votes, attributes};
 use crate::model::{
     ClusterConfig, Dependency, DependencyLocation, FailbackPolicy, FailoverPolicy, GenericResource, Node,
     PackageConfig, PackageType, Subnet,
@@ -19,8 +19,10 @@ pub struct NodeReport {
     pub interfaces: Vec<InterfaceInfo>,
     /// The services of the packages that it runs.
     pub services: BTreeMap<String, Vec<ServiceState>>,
-    /// The answer of `corosync-qdevice-tool -s`, when there is a quorum server.
-    pub quorum_device: Option<String>,
+    /// Its links, and its connection with the quorum server.
+    pub connections: Connections,
+    /// It does not join at boot.
+    pub stays_out: bool,
 }
 
 /// The votes of the running cluster.
@@ -67,6 +69,10 @@ pub struct NodeDetail {
     pub interfaces: Vec<InterfaceStatus>,
     /// The quorum server as this node sees it: name, status and state.
     pub quorum_server: Option<(String, &'static str, &'static str)>,
+    /// Whether the connection with that server uses TLS.
+    pub has_tls: Option<bool>,
+    /// It does not join at boot.
+    pub stays_out: bool,
     /// FENCE_AGENT or the lock device: its name and whether it works.
     pub fencing: Vec<(String, &'static str)>,
 }
@@ -150,6 +156,8 @@ pub struct PackageNode {
     pub current: bool,
     /// Whether the package may start there (`cmmodpkg -n`).
     pub switching: bool,
+    /// Whether the node has passed its check for the package; none if it has made none.
+    pub is_ready: Option<bool>,
 }
 
 /// Puts together what the files, Pacemaker and the nodes say. `state`: none when the cluster runs nowhere.
@@ -225,24 +233,19 @@ fn node_detail(
         }
     });
     let quorum_server = cluster.quorum_server.as_ref().map(|server| {
-        let said = report.and_then(|report| report.quorum_device.as_deref());
-        let (status, state) = quorum_server_state(said);
+        let (status, state) = match report.map(|report| &report.connections) {
+            Some(connections) if connections.has_vote_of(&server.host) => ("up", "running"),
+            Some(Connections { server: Some(_), .. }) => ("down", "unknown"),
+            _ => ("unknown", "unknown"),
+        };
         (server.host.to_string(), status, state)
     });
     NodeDetail {
         interfaces: interfaces.collect(),
         quorum_server,
+        has_tls: report.and_then(|report| Some(report.connections.server.as_ref()?.requires_tls)),
+        stays_out: report.is_some_and(|report| report.stays_out),
         fencing,
-    }
-}
-
-/// From the line `State:` of corosync-qdevice-tool(8).
-fn quorum_server_state(said: Option<&str>) -> (&'static str, &'static str) {
-    let state = said.and_then(|said| said.lines().find_map(|line| line.trim().strip_prefix("State:")));
-    match state.map(str::trim) {
-        Some("Connected") => ("up", "running"),
-        Some(_) => ("down", "unknown"),
-        None => ("unknown", "unknown"),
     }
 }
 
@@ -263,6 +266,7 @@ fn package_detail(
         name: node.to_string(),
         up: up(node),
         current: owners.iter().any(|owner| owner == node),
+        is_ready: None,
         switching: state.is_none_or(|state| {
             state.attribute(node, &attributes::disabled(name)).is_none() && state.fail_count(node, name) == 0
         }),

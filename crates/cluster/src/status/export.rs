@@ -5,6 +5,7 @@ use std::fmt::{Display, Write};
 
 use serde_json::{Value, json};
 
+use super::summary::{Summary, word};
 use super::{ClusterStatus, Details, NodeStatus, PackageStatus, Selection, Trouble};
 use crate::history::{Event, EventKind};
 
@@ -49,18 +50,24 @@ pub fn json(
     troubles: &[Trouble],
     events: &[&Event],
 ) -> Value {
-    let node = |node: &NodeStatus| json!({"name": node.name, "status": node.status, "state": node.state});
+    let summary = Summary {
+        cluster,
+        details,
+        troubles,
+    };
+    let node = |node: &NodeStatus| json!({"name": node.name, "status": node.status, "state": node.state, "summary": word(summary.is_node_ok(node))});
     let package = |package: &PackageStatus| {
         let detail = details.packages.get(&package.name);
         let services = detail.iter().flat_map(|detail| &detail.services);
         let services = services.map(|one| json!({"name": one.name, "status": one.status, "restarts": one.restarts}));
         let eligible = detail.iter().flat_map(|detail| &detail.nodes);
-        let eligible = eligible.map(|one| json!({"node": one.name, "enabled": one.switching}));
+        let eligible = eligible.map(|one| json!({"node": one.name, "enabled": one.switching, "ready": one.is_ready}));
         json!({
             "name": package.name,
             "type": detail.map(|detail| detail.kind),
             "status": package.status,
             "state": package.state,
+            "summary": word(summary.is_package_ok(package)),
             "autorun": package.auto_run,
             "nodes": package.nodes,
             "services": services.collect::<Value>(),
@@ -70,6 +77,7 @@ pub fn json(
     json!({
         "name": cluster.name,
         "status": cluster.status,
+        "summary": word(summary.is_ok()),
         "quorate": details.quorum.is_some_and(|quorum| quorum.quorate),
         "tolerated_failures": details.tolerated_failures,
         "nodes": nodes(cluster, selection).into_iter().map(node).collect::<Value>(),
@@ -128,6 +136,13 @@ pub fn metrics(
     out.sample(&[], details.tolerated_failures.unwrap_or_default());
     out.family("warnings", "The number of cmviewcl warnings.");
     out.sample(&[], troubles.len());
+    let summary = Summary {
+        cluster,
+        details,
+        troubles,
+    };
+    out.family("ok", "Whether everything runs, and could fail over.");
+    out.sample(&[], u8::from(summary.is_ok()));
     out.family("node_up", "Whether the node is running in the cluster.");
     for node in nodes(cluster, selection) {
         out.sample(&[("node", &node.name)], u8::from(node.state == "running"));
@@ -135,6 +150,22 @@ pub fn metrics(
     out.family("package_up", "Whether the package is up.");
     for package in &packages {
         out.sample(&[("package", &package.name)], u8::from(package.status == "up"));
+    }
+    out.family(
+        "package_ready",
+        "Whether the node has passed its check for the package.",
+    );
+    for package in &packages {
+        for node in details
+            .packages
+            .get(&package.name)
+            .iter()
+            .flat_map(|detail| &detail.nodes)
+        {
+            if let Some(is_ready) = node.is_ready {
+                out.sample(&[("package", &package.name), ("node", &node.name)], u8::from(is_ready));
+            }
+        }
     }
     out.family("package_autorun", "Whether the package starts and moves automatically.");
     for package in &packages {

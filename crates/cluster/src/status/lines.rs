@@ -3,7 +3,8 @@
 use std::fmt::{Display, Write};
 
 use super::detail::{Details, NodeDetail, PackageDetail};
-use super::{ClusterStatus, NodeStatus, PackageStatus, Selection};
+use super::summary::{Summary, word};
+use super::{ClusterStatus, NodeStatus, PackageStatus, Selection, Trouble};
 
 /// Lines with a common prefix.
 struct Lines {
@@ -33,7 +34,12 @@ impl Lines {
 }
 
 /// All lines.
-pub fn lines(cluster: &ClusterStatus, selection: &Selection, details: &Details) -> String {
+pub fn lines(cluster: &ClusterStatus, selection: &Selection, details: &Details, troubles: &[Trouble]) -> String {
+    let summary = Summary {
+        cluster,
+        details,
+        troubles,
+    };
     let mut out = Lines {
         text: String::new(),
         prefix: String::new(),
@@ -44,14 +50,9 @@ pub fn lines(cluster: &ClusterStatus, selection: &Selection, details: &Details) 
     let one_node = selection.nodes.len() == 1;
     let whole = selection.nodes.is_empty() && selection.packages.is_empty() && !selection.packages_only;
     if whole {
-        let nodes = cluster
-            .nodes
-            .iter()
-            .all(|node| node_is_ok(node, details.nodes.get(&node.name)));
-        let healthy = nodes && packages.iter().all(|package| package_is_ok(package, details));
         out.say("name", &cluster.name);
         out.say("status", cluster.status);
-        out.say("summary", summary(cluster.status == "up" && healthy));
+        out.say("summary", word(summary.is_ok()));
         if let Some(quorum) = details.quorum {
             out.say("quorate", if quorum.quorate { "yes" } else { "no" });
             out.say("votes", quorum.votes);
@@ -68,7 +69,7 @@ pub fn lines(cluster: &ClusterStatus, selection: &Selection, details: &Details) 
     if !selection.packages_only && selection.packages.is_empty() {
         for node in cluster.nodes.iter().filter(|node| selection.node(node, &[])) {
             let detail = details.nodes.get(&node.name);
-            let fill = |out: &mut Lines| node_lines(out, node, detail);
+            let fill = |out: &mut Lines| node_lines(out, node, detail, summary);
             if one_node {
                 out.selected(&node.name, fill)
             } else {
@@ -80,7 +81,7 @@ pub fn lines(cluster: &ClusterStatus, selection: &Selection, details: &Details) 
         if !selection.nodes.is_empty() && !package.nodes.iter().any(|node| selection.nodes.contains(node)) {
             continue;
         }
-        let fill = |out: &mut Lines| package_lines(out, package, details);
+        let fill = |out: &mut Lines| package_lines(out, package, summary);
         if one_package {
             out.selected(&package.name, fill)
         } else {
@@ -90,32 +91,21 @@ pub fn lines(cluster: &ClusterStatus, selection: &Selection, details: &Details) 
     out.text
 }
 
-fn summary(ok: bool) -> &'static str {
-    if ok { "ok" } else { "degraded" }
+fn yes(yes: bool) -> &'static str {
+    if yes { "yes" } else { "no" }
 }
 
-/// It runs, with all its networks.
-fn node_is_ok(node: &NodeStatus, detail: Option<&NodeDetail>) -> bool {
-    let interfaces = detail.map(|detail| detail.interfaces.as_slice()).unwrap_or_default();
-    node.state == "running" && interfaces.iter().all(|interface| interface.status == "up")
-}
-
-/// It runs, and every node of its list could run it.
-fn package_is_ok(package: &PackageStatus, details: &Details) -> bool {
-    let detail = details.packages.get(&package.name);
-    let nodes = detail.map(|detail| detail.nodes.as_slice()).unwrap_or_default();
-    package.state == "running" && package.auto_run && nodes.iter().all(|node| node.up && node.switching)
-}
-
-fn node_lines(out: &mut Lines, node: &NodeStatus, detail: Option<&NodeDetail>) {
+fn node_lines(out: &mut Lines, node: &NodeStatus, detail: Option<&NodeDetail>, summary: Summary<'_>) {
     out.say("status", node.status);
     out.say("state", node.state);
-    out.say("summary", summary(node_is_ok(node, detail)));
+    out.say("summary", word(summary.is_node_ok(node)));
     let Some(detail) = detail else { return };
+    out.say("stays_out", yes(detail.stays_out));
     if let Some((name, status, state)) = &detail.quorum_server {
         out.within("quorum_server", name, |out| {
             out.say("status", status);
             out.say("state", state);
+            out.say("tls", detail.has_tls.map_or("unknown", yes));
         });
     }
     for (device, status) in &detail.fencing {
@@ -133,15 +123,15 @@ fn node_lines(out: &mut Lines, node: &NodeStatus, detail: Option<&NodeDetail>) {
     }
 }
 
-fn package_lines(out: &mut Lines, package: &PackageStatus, details: &Details) {
-    let Some(detail): Option<&PackageDetail> = details.packages.get(&package.name) else {
+fn package_lines(out: &mut Lines, package: &PackageStatus, summary: Summary<'_>) {
+    let Some(detail): Option<&PackageDetail> = summary.details.packages.get(&package.name) else {
         return;
     };
     let enabled = |enabled: bool| if enabled { "enabled" } else { "disabled" };
     out.say("type", detail.kind);
     out.say("status", package.status);
     out.say("state", package.state);
-    out.say("summary", summary(package_is_ok(package, details)));
+    out.say("summary", word(summary.is_package_ok(package)));
     out.say("autorun", enabled(package.auto_run));
     if let Some(owner) = package.nodes.first() {
         out.say("owner", owner);
@@ -151,7 +141,6 @@ fn package_lines(out: &mut Lines, package: &PackageStatus, details: &Details) {
     out.say("run_script", &detail.run_script);
     out.say("halt_script", &detail.halt_script);
     out.say("script_log_file", &detail.log);
-    let yes = |yes: bool| if yes { "yes" } else { "no" };
     out.say("style", detail.style);
     out.say("last_halt_failed", yes(package.state == "halt_aborted"));
     out.say("online_modification_failed", yes(detail.modification_failed));
@@ -160,6 +149,7 @@ fn package_lines(out: &mut Lines, package: &PackageStatus, details: &Details) {
             out.say("status", if node.current { package.status } else { "down" });
             out.say("switching", enabled(node.switching));
             out.say("order", index + 1);
+            out.say("ready", node.is_ready.map_or("unknown", yes));
             let subnets = detail.subnets.iter().map(|subnet| ("subnet", subnet));
             let resources = detail.resources.iter().map(|resource| ("generic_resource", resource));
             for (kind, (name, status)) in subnets.chain(resources) {

@@ -4,6 +4,7 @@ mod detail;
 mod export;
 mod lines;
 mod scan;
+mod summary;
 mod table;
 mod troubles;
 

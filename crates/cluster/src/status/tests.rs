@@ -263,7 +263,7 @@ fn detailed(state: &str) -> (ClusterStatus, Details) {
     let report = NodeReport {
         interfaces: vec![interface("eth0", true), interface("eth1", false)],
         services: [("B".to_string(), vec![service])].into(),
-        quorum_device: None,
+        ..NodeReport::default()
     };
     let reports = [("h1".to_string(), report)].into();
     let details = details(&cluster, std::slice::from_ref(&package), Some(&state), &reports);
@@ -334,7 +334,7 @@ example........up...........
 #[test]
 fn selected_object_has_no_prefix() {
     let (cluster, details) = detailed(include_str!("../engine/recorded/failed.xml"));
-    let all = lines(&cluster, &Selection::default(), &details);
+    let all = lines(&cluster, &Selection::default(), &details, &[]);
     assert!(
         all.starts_with("name=example\nstatus=up\nsummary=degraded\nnode:h1|name=h1\n"),
         "{all}"
@@ -344,7 +344,7 @@ fn selected_object_has_no_prefix() {
         packages: vec!["B".into()],
         ..Selection::default()
     };
-    let one = lines(&cluster, &only, &details);
+    let one = lines(&cluster, &only, &details, &[]);
     assert!(one.starts_with("name=B\ntype=failover\nstatus=up\n"), "{one}");
     for line in one.lines() {
         assert!(all.contains(&format!("\npackage:B|{line}\n")), "{line}");

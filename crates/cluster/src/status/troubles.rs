@@ -12,12 +12,30 @@ pub struct Trouble {
     pub what: String,
     /// The command that helps.
     pub hint: String,
+    /// The node whose summary it degrades, beside that of the cluster.
+    pub node: Option<String>,
+    /// The same for a package.
+    pub package: Option<String>,
 }
 
-fn trouble(what: impl Into<String>, hint: impl Into<String>) -> Trouble {
-    Trouble {
-        what: what.into(),
-        hint: hint.into(),
+impl Trouble {
+    pub fn new(what: impl Into<String>, hint: impl Into<String>) -> Trouble {
+        Trouble {
+            what: what.into(),
+            hint: hint.into(),
+            node: None,
+            package: None,
+        }
+    }
+
+    pub fn of_node(self, node: &str) -> Trouble {
+        let node = Some(node.to_string());
+        Trouble { node, ..self }
+    }
+
+    pub fn of_package(self, package: &str) -> Trouble {
+        let package = Some(package.to_string());
+        Trouble { package, ..self }
     }
 }
 
@@ -31,7 +49,7 @@ pub fn troubles(state: &EngineState, packages: &[&str]) -> Vec<Trouble> {
         .filter(|node| node.online && node.standby && !node.shutdown);
     troubles.extend(standby.map(|node| {
         let name = &node.name;
-        trouble(
+        Trouble::new(
             format!("node {name} is in standby: it runs no packages"),
             format!("to let it run packages again: 'crm_standby --delete --node {name}'"),
         )
@@ -43,7 +61,7 @@ pub fn troubles(state: &EngineState, packages: &[&str]) -> Vec<Trouble> {
         .filter(|node| node.pending && !node.standby && !node.shutdown);
     troubles.extend(joining.map(|node| {
         let name = &node.name;
-        trouble(
+        Trouble::new(
             format!("node {name} has not joined yet: no package will start until it does"),
             format!("if this persists: 'cmrunnode {name}'"),
         )
@@ -53,22 +71,31 @@ pub fn troubles(state: &EngineState, packages: &[&str]) -> Vec<Trouble> {
             .attribute(&node.name, attributes::UNGUARDED)
             .filter(|why| !why.is_empty())?;
         let what = format!("units can start outside of their packages on {}: {why}", node.name);
-        Some(trouble(what, "fix the cause; the node tries again every few seconds"))
+        Some(Trouble::new(
+            what,
+            "fix the cause; the node tries again every few seconds",
+        ))
     }));
-    troubles.extend(packages.iter().flat_map(|package| failures(state, package)));
+    for package in packages {
+        troubles.extend(
+            failures(state, package)
+                .into_iter()
+                .map(|trouble| trouble.of_package(package)),
+        );
+    }
     troubles
 }
 
 fn whole_cluster(state: &EngineState) -> Vec<Trouble> {
     let mut troubles = Vec::new();
     if state.maintenance {
-        troubles.push(trouble(
+        troubles.push(Trouble::new(
             "the cluster is in maintenance mode: no package is started, moved or monitored",
             "end it: 'crm_attribute --name maintenance-mode --delete'",
         ));
     }
     if state.stops_everything {
-        troubles.push(trouble(
+        troubles.push(Trouble::new(
             "all packages are kept down: stop-all-resources is set in Pacemaker",
             "unless cmhaltcl is running, end it: 'crm_attribute --name stop-all-resources --update false'",
         ));
@@ -76,7 +103,7 @@ fn whole_cluster(state: &EngineState) -> Vec<Trouble> {
     let nodes = state.nodes.iter().filter(|node| node.maintenance);
     troubles.extend(nodes.map(|node| {
         let name = &node.name;
-        trouble(
+        Trouble::new(
             format!("node {name} is in maintenance mode: its packages are neither moved nor monitored"),
             format!("end it: 'crm_attribute --node {name} --name maintenance --delete'"),
         )
@@ -92,13 +119,13 @@ fn failures(state: &EngineState, package: &str) -> Vec<Trouble> {
         let node = &node.name;
         let warning = state.attribute(node, &attributes::warning(package));
         if let Some(warning) = warning.filter(|warning| !warning.is_empty()) {
-            troubles.push(trouble(
+            troubles.push(Trouble::new(
                 format!("package {package} on {node}: {warning}"),
                 "see 'systemd_unit' in cmpkgmodules(5)",
             ));
         }
         if let Some(reason) = state.attribute(node, &attributes::failed_modification(package)) {
-            troubles.push(trouble(
+            troubles.push(Trouble::new(
                 format!("the change to the running package {package} failed on {node}: {reason}"),
                 format!("fix the cause, then halt and run the package: 'cmhaltpkg {package}'"),
             ));
@@ -107,11 +134,11 @@ fn failures(state: &EngineState, package: &str) -> Vec<Trouble> {
             continue;
         };
         troubles.push(match failure.task.as_str() {
-            "stop" if blocked => trouble(
+            "stop" if blocked => Trouble::new(
                 format!("package {package} could not be halted on {node}, and cannot run elsewhere until this is fixed: {reason}"),
                 format!("once fixed, run 'cmmodpkg -e -n {node} {package}'"),
             ),
-            _ => trouble(
+            _ => Trouble::new(
                 format!("package {package} failed on {node}: {reason}"),
                 format!("once fixed, run 'cmmodpkg -e -n {node} {package}'"),
             ),
@@ -138,12 +165,13 @@ pub fn unmanaged(state: &EngineState, flags: &PackageFlags, packages: &[&str]) -
         !explained && !flags.modes.contains_key(**package) && instances.any(|one| !one.managed && !one.blocked)
     };
     let warning = |package: &&str| {
-        trouble(
+        Trouble::new(
             format!("package {package} is not managed by Pacemaker: it will not fail over"),
             format!(
                 "delete its is-managed or maintenance meta attribute: 'crm_resource --resource {package} --meta --delete-parameter NAME'"
             ),
         )
+        .of_package(package)
     };
     packages.iter().filter(unmanaged).map(warning).collect()
 }
@@ -166,14 +194,14 @@ fn fencing(state: &EngineState) -> Vec<Trouble> {
                 },
             };
             let fate = if node.expected_up || state.quorate { "failed" } else { "has not joined" };
-            Trouble {
-                what: format!(
+            Trouble::new(
+                format!(
                     "node {name} {fate} and is not fenced: {why}; until it is, its packages cannot start elsewhere"
                 ),
-                hint: format!(
+                format!(
                     "if you are certain that {name} is powered off, confirm it from a running node: 'stonith_admin --confirm {name}'"
                 ),
-            }
+            )
         })
         .collect();
     let mut devices: Vec<&str> = Vec::new();
@@ -183,12 +211,14 @@ fn fencing(state: &EngineState) -> Vec<Trouble> {
         }
     }
     devices.retain(|device| !has_recovered(state, device));
-    troubles.extend(devices.into_iter().map(|device| Trouble {
-        what: match device[DEVICE.len()..].rsplit_once('-') {
-            Some((node, level)) => format!("the fence device of node {node} (FENCE_AGENT {level}) does not work"),
-            None => "fencing through the lock device does not work".to_string(),
-        },
-        hint: format!("the reason is in /var/log/pacemaker/pacemaker.log; once fixed, run 'crm_resource --cleanup --resource {device}'"),
+    troubles.extend(devices.into_iter().map(|device| {
+        let hint = format!("the reason is in /var/log/pacemaker/pacemaker.log; once fixed, run 'crm_resource --cleanup --resource {device}'");
+        match device[DEVICE.len()..].rsplit_once('-') {
+            Some((node, level)) => {
+                Trouble::new(format!("the fence device of node {node} (FENCE_AGENT {level}) does not work"), hint).of_node(node)
+            }
+            None => Trouble::new("fencing through the lock device does not work", hint),
+        }
     }));
     troubles
 }

@@ -1,6 +1,7 @@
 //! systemd units as the cluster sees them, through systemctl(1).
 
 pub(crate) mod guard;
+mod needs;
 mod stop;
 
 use std::collections::BTreeMap;
@@ -8,6 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::engine::run_program;
+pub(crate) use needs::Needs;
 pub(crate) use stop::stop;
 
 /// The unit that joins the cluster at boot, and halts the node before the machine goes down.

@@ -50,6 +50,9 @@ struct Options {
     /// For how long that command may fail, also after the start
     #[arg(long, value_name = "SECONDS", requires = "health", default_value_t = HealthCheck::TIMEOUT.as_secs())]
     health_timeout: u64,
+    /// A command line that exits with 0 if a node could run the package; each node runs it periodically
+    #[arg(long, value_name = "LINE")]
+    validate: Option<String>,
     /// A package that must be up on the same node; may be repeated
     #[arg(long = "depends-on", value_name = "PACKAGE")]
     needs: Vec<String>,
@@ -103,6 +106,7 @@ fn main(args: &cm::Args) -> Result<Exit, Fail> {
             command,
             timeout: Duration::from_secs(options.health_timeout),
         }),
+        validator: options.validate,
         needs: options.needs,
         restarts: options.restarts,
         addresses: options.addresses,

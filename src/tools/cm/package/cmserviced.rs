@@ -9,10 +9,10 @@ use clap::builder::PossibleValuesParser;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, Out, stderr_line};
 use dsau_base::sys::Paths;
-use dsau_cluster::control;
 use dsau_cluster::package::{
     Agent, Parameters, Refusal, Status, WatchError, WatchedService, keeper, metadata, supervisor,
 };
+use dsau_cluster::{control, readiness};
 
 pub static TOOL: Tool = Tool {
     name: "cmserviced",
@@ -29,7 +29,7 @@ const VOTES: &str = "votes";
 /// What is done before dsau is removed.
 const UNGUARD: &str = "unguard";
 const SHARES_MOUNT: &str = "shares-mount";
-const ACTIONS: [&str; 16] = [
+const ACTIONS: [&str; 17] = [
     "start",
     "stop",
     "monitor",
@@ -41,6 +41,7 @@ const ACTIONS: [&str; 16] = [
     supervisor::SUPERVISOR,
     keeper::KEEPER,
     VOTES,
+    readiness::CHECK,
     UNGUARD,
     "start-service",
     "stop-service",
@@ -95,6 +96,11 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if action == UNGUARD {
         let removed = dsau_cluster::node::unguard(&paths);
         removed.map_err(|error| Fail::new(Exit::Failed, "cannot remove the drop-ins of units").because(error))?;
+        return Ok(Exit::Done);
+    }
+    if action == readiness::CHECK {
+        let checked = readiness::check(&paths);
+        checked.map_err(|error| Fail::new(Exit::Failed, "cannot check the readiness of this node").because(error))?;
         return Ok(Exit::Done);
     }
     if action == VOTES {

@@ -7,7 +7,7 @@ use crate::configuration::Configuration;
 use crate::control::change::{Change, is_vouched_for, may_miss_a_change};
 use crate::control::{ControlError, Presence, Running, Survey, running_on};
 use crate::engine::{EngineState, Mode};
-use crate::files::heartbeat_links;
+use crate::files::{exclusive, heartbeat_links};
 use crate::model::{ClusterConfig, PackageConfig};
 
 pub(super) fn propose(survey: &Survey, change: &Change) -> Result<(), ControlError> {
@@ -103,6 +103,16 @@ fn while_running(state: &EngineState, change: &Change, before: &Configuration) -
     for old in before.packages.iter().filter(runs) {
         if after.package(&old.name).is_none_or(|new| restarts(old, new, state)) {
             return Err(must_halt_package(&old.name));
+        }
+        for new in after.packages.iter().filter(|new| new.name != old.name).filter(runs) {
+            let (had, gets) = (exclusive(old), exclusive(new));
+            if let Some((what, _)) = had
+                .into_iter()
+                .find(|(what, _)| gets.iter().any(|(other, _)| other == what))
+            {
+                let (from, to) = (old.name.to_string(), new.name.to_string());
+                return Err(ControlError::Handover { what, from, to });
+            }
         }
     }
     Ok(())

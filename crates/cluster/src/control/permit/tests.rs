@@ -243,3 +243,12 @@ fn package_runs_once_and_only_where_it_may() {
         assert_eq!(of_web(action, &survey), "package web is in maintenance mode on node n1");
     }
 }
+
+#[test]
+fn address_does_not_pass_between_running_packages() {
+    let (mut survey, web) = (healthy(), WEB.replace(".10", ".11"));
+    let moved = change(&NODES, &[&web, &format!("{DB}ip_address 192.0.2.10\n")]);
+    assert!(of_apply(&moved, &[], &survey).contains("the address 192.0.2.10 from package web to package db"));
+    edit(&mut survey).state.resources[1].nodes.clear();
+    assert_eq!(of_apply(&moved, &[], &survey), "");
+}

@@ -1,5 +1,7 @@
 //! What a change of the configuration has to check and wait for if it concerns modular packages.
 
+use std::collections::BTreeMap;
+
 use super::ProposalError;
 use crate::configuration::Configuration;
 use crate::control::change::Change;
@@ -7,9 +9,10 @@ use crate::control::{ClusterNodes, ControlError, Progress, running_on};
 use crate::engine::EngineState;
 use crate::files;
 use crate::model::{PackageConfig, Part, ServiceCommand};
-use crate::node::protocol::Request;
+use crate::node::protocol::{Reply, Request};
 use crate::node::{Member, MemberError};
 use crate::package::NodeRequest;
+use crate::readiness::{Check, package_problems};
 
 fn ask(member: &Member, action: NodeRequest) -> Result<(), MemberError> {
     member.ask(&Request::Package { action }).map(drop)
@@ -24,7 +27,16 @@ pub(super) fn check_versions(nodes: &ClusterNodes, change: &Change, absent: &[St
         Some(format!("the health check of package {}", package.name))
     };
     check_feature(nodes, change, absent, &NodeRequest::Version, modular)?;
-    check_feature(nodes, change, absent, &NodeRequest::HealthChecks, health_check)
+    check_feature(nodes, change, absent, &NodeRequest::HealthChecks, health_check)?;
+    let validator = |it: &Configuration| {
+        let package = it.packages.iter().find(|package| package.validator().is_some())?;
+        Some(format!("the validate_cmd of package {}", package.name))
+    };
+    check_feature(nodes, change, absent, &NodeRequest::Features, validator)?;
+    let tls = |_: &Configuration| {
+        Some("TLS with the quorum server".to_string()).filter(|_| change.after.0.certificate.is_some())
+    };
+    check_feature(nodes, change, absent, &NodeRequest::Features, tls)
 }
 
 /// `usage`: what in a configuration needs the feature. `request`: one that only versions with the feature understand.
@@ -57,7 +69,7 @@ fn check_feature(
     Ok(())
 }
 
-/// Has each node validate those of the modular packages that it may run. Returns what they lack, but may get before a start.
+/// Has each node validate those of the modular packages that it may run. Returns the warnings.
 pub(super) fn validate(
     nodes: &ClusterNodes,
     change: &Change,
@@ -72,27 +84,66 @@ pub(super) fn validate(
                 continue;
             }
             let file = applied.packages.get(&*package.name).cloned().unwrap_or_default();
-            let request = NodeRequest::Validate {
-                file: file.clone(),
-                node: node.clone(),
-            };
+            let request = NodeRequest::Validate { file, node };
             let watchable = check_watchable(member, package, change, &mut lacking);
             if let Err(error) = watchable.and_then(|()| ask(member, request)) {
                 let pos = Some(package.name.pos.clone());
                 return Ok(Err(ProposalError::Node { pos, error }));
             }
-            let inspected = ask(member, NodeRequest::Inspect { file, node });
-            lacking.extend(
-                inspected
-                    .err()
-                    .map(|error| format!("package {}: {error}", package.name)),
-            );
         }
         Ok(Ok(lacking))
     };
     let mut lacking = Vec::new();
     for checked in nodes.for_each(check) {
         lacking.extend(checked??);
+    }
+    Ok(lacking)
+}
+
+/// Has each node check whether it could run the packages, and compares the answers. Returns what the nodes lack, but may get before a
+/// start. `is_applied`: nothing changes, so the nodes check and publish all that they do periodically.
+pub(super) fn check_readiness(
+    nodes: &ClusterNodes,
+    (change, state): (&Change, Option<&EngineState>),
+    is_applied: bool,
+    is_concerned: impl Fn(&PackageConfig, &str) -> bool + Sync,
+) -> Result<Vec<String>, MemberError> {
+    let (applied, after) = &change.after;
+    let file = |package: &PackageConfig| applied.packages.get(&*package.name).cloned().unwrap_or_default();
+    let check = |member: &Member| {
+        let node = member.name.clone();
+        let own = after
+            .packages
+            .iter()
+            .filter(|package| package.nodes_in(&after.cluster).contains(&&*node));
+        // A node is compared with the others, also if it alone is concerned.
+        let own = own.filter(|package| nodes.members.iter().any(|one| is_concerned(package, &one.name)));
+        let packages = (!is_applied).then(|| own.clone().map(file).collect());
+        match member.ask(&Request::Readiness { packages }) {
+            Ok(Reply::Readiness(check)) => Ok((node, *check)),
+            Err(error) if !error.is_unknown_request() => Err(error),
+            // Earlier versions know of one problem at most.
+            _ => {
+                let mut check = Check::default();
+                for package in own.filter(|package| package.is_modular()) {
+                    let (file, node) = (file(package), node.clone());
+                    if let Err(MemberError::Refused { why, .. }) = ask(member, NodeRequest::Inspect { file, node }) {
+                        let found = check.packages.entry(package.name.to_string()).or_default();
+                        found.problems.push(why);
+                    }
+                }
+                Ok((node, check))
+            }
+        }
+    };
+    let checks: BTreeMap<String, Check> = nodes.for_each(check).into_iter().collect::<Result<_, _>>()?;
+    let checks = BTreeMap::from_iter(checks.iter().map(|(node, check)| (node.as_str(), check)));
+    let mut lacking = Vec::new();
+    for package in &after.packages {
+        let owners = state.map(|state| running_on(state, &package.name)).unwrap_or_default();
+        let problems = package_problems(&after.cluster, package, &owners, &checks).into_iter();
+        let problems = problems.filter(|(node, _)| is_concerned(package, node));
+        lacking.extend(problems.map(|(node, why)| format!("package {}: node {node}: {why}", package.name)));
     }
     Ok(lacking)
 }

@@ -83,7 +83,7 @@ impl StorageNames {
     }
 
     /// The values of `VG`, `LV` and `FS_TYPE` in a script and the files that it includes. The script is read, never run.
-    pub(super) fn of_script(package: &str, script: &Path) -> StorageNames {
+    pub(in crate::package) fn of_script(package: &str, script: &Path) -> StorageNames {
         let reader = Reader::of(package, script);
         let mut found = StorageNames {
             exclusive: exclusive(reader.file_systems().iter()),

@@ -1,0 +1,99 @@
+//! The connections of one node: its heartbeat links, and that with the quorum server.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Engine, EngineTool};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Connections {
+    /// The ID of another node and the number of a link to it that is down, although another one is up.
+    pub lost_links: BTreeSet<(u32, usize)>,
+    /// None if corosync-qdevice(8) does not answer.
+    pub server: Option<ServerConnection>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServerConnection {
+    pub host: String,
+    /// The server has accepted this node, and its vote is cast.
+    pub is_voting: bool,
+    pub requires_tls: bool,
+}
+
+impl Connections {
+    /// Whether the server of this name votes.
+    pub fn has_vote_of(&self, host: &str) -> bool {
+        let server = self.server.as_ref();
+        server.is_some_and(|server| server.is_voting && server.host == host)
+    }
+}
+
+impl ServerConnection {
+    /// From the output of `corosync-qdevice-tool -sv`. While the daemon is starting, that has no host.
+    fn parse(text: &str) -> Option<ServerConnection> {
+        let value = |key: &str| Some(text.lines().find_map(|line| line.strip_prefix(key))?.trim());
+        Some(ServerConnection {
+            host: value("QNetd host:")?.rsplit_once(':')?.0.to_string(),
+            is_voting: value("State:") == Some("Connected") && value("Poll timer running:") == Some("Yes (cast vote)"),
+            requires_tls: value("TLS:") == Some("Required"),
+        })
+    }
+}
+
+/// From the output of `corosync-cfgtool -n`.
+fn lost_links(text: &str) -> BTreeSet<(u32, usize)> {
+    let (mut lost, mut reachable) = (BTreeSet::new(), None);
+    for line in text.lines() {
+        match Vec::from_iter(line.split_whitespace())[..] {
+            ["nodeid:", id, state, ..] => reachable = id.parse().ok().filter(|_| state == "reachable"),
+            ["LINK:", link, ref flags @ ..] if !flags.contains(&"connected") => {
+                lost.extend(reachable.zip(link.parse().ok()));
+            }
+            _ => {}
+        }
+    }
+    lost
+}
+
+impl Engine<'_> {
+    pub fn server_connection(&self) -> Option<ServerConnection> {
+        ServerConnection::parse(&self.tool(EngineTool::CorosyncQdeviceTool, &["-sv"], "").ok()?)
+    }
+
+    /// Corosync 3.0 does not tell of its links.
+    pub fn connections(&self, has_server: bool) -> Connections {
+        Connections {
+            lost_links: lost_links(&self.tool(EngineTool::CorosyncCfgtool, &["-n"], "").unwrap_or_default()),
+            server: has_server.then(|| self.server_connection()).flatten(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn link_is_lost_only_while_its_node_answers() {
+        let text = "Local node ID 1, transport knet\nnodeid: 2 reachable\n   LINK: 0 udp (a->b) enabled connected mtu: 1397\n   \
+                    LINK: 1 udp (c->d) enabled mtu: 1397\n\nnodeid: 3 unreachable\n   LINK: 0 udp (a->e) enabled\n";
+        assert_eq!(lost_links(text), [(2, 1)].into());
+    }
+
+    #[test]
+    fn vote_without_a_connection_is_stale() {
+        let votes = |state: &str, host: &str| {
+            let text = format!("QNetd host:\t\tqs:5403\nPoll timer running:\tYes (cast vote)\nState:\t\t\t{state}\n");
+            let connections = Connections {
+                server: ServerConnection::parse(&text),
+                ..Connections::default()
+            };
+            connections.has_vote_of(host)
+        };
+        assert!(votes("Connected", "qs") && !votes("Connecting", "qs") && !votes("Connected", "new"));
+    }
+}

@@ -1,0 +1,358 @@
+//! Whether this node could run a package. Nothing is started, mounted or written.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::Duration;
+
+use nix::unistd::{Group, User};
+use serde::{Deserialize, Serialize};
+
+use super::disks::{self, Name, Source, StorageNames};
+use super::validate::is_on_own_storage;
+use super::{address, holdings, mounts, script, tool};
+use crate::files;
+use crate::model::{FileSystem, PackageConfig, PackageType, Part, ServiceCommand};
+use crate::unit::{Needs, SystemctlError, Unit};
+use dsau_base::sys::Paths;
+
+const VALIDATE_TIMEOUT: Duration = Duration::from_secs(30);
+/// A file system of home directories has many more owners.
+const MAX_OWNERS: usize = 8;
+/// The depth to which symbolic links are followed.
+const MAX_LINKS: usize = 8;
+/// The longest problem in characters.
+const MAX_PROBLEM: usize = 200;
+
+/// What one node has found for one package.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Inspection {
+    /// What keeps the package from running here, a sentence for each.
+    pub problems: Vec<String>,
+    /// What must be equal on all nodes, such as `the ID of user postgres`.
+    pub values: BTreeMap<String, String>,
+    /// Where the package runs: the accounts that own its data, such as `user postgres`.
+    pub owners: BTreeSet<String>,
+}
+
+/// `accounts`: those that own its data, as the node that runs it has found.
+pub fn inspect(paths: &Paths, config: &PackageConfig, node: &str, accounts: &BTreeSet<String>) -> Inspection {
+    let mut inspector = Inspector {
+        paths,
+        config,
+        parts: config.parts(Some(node)),
+        accounts: accounts.clone(),
+        found: Inspection::default(),
+    };
+    let has_storage = inspector.storage();
+    inspector.programs();
+    inspector.validator();
+    // Without shared files, the numbers of the accounts do not matter.
+    if has_storage && config.kind == PackageType::Failover {
+        inspector.identities();
+    }
+    inspector.found
+}
+
+struct Inspector<'a> {
+    paths: &'a Paths,
+    config: &'a PackageConfig,
+    parts: Vec<Part>,
+    accounts: BTreeSet<String>,
+    found: Inspection,
+}
+
+impl Inspector<'_> {
+    fn problem(&mut self, text: impl ToString) {
+        let text = String::from_iter(dsau_base::log::clean(&text.to_string()).chars().take(MAX_PROBLEM));
+        if !self.found.problems.contains(&text) {
+            self.found.problems.push(text);
+        }
+    }
+
+    /// Returns whether the package has any storage.
+    fn storage(&mut self) -> bool {
+        let config = self.config;
+        let names = match Source::of(config) {
+            Source::Names(names) => names,
+            Source::Script { package, path } => StorageNames::of_script(&package, &path),
+        };
+        let is_activated = names.names.iter().any(|name| matches!(name, Name::Group(_)))
+            || self.parts.iter().any(|part| part.module() == "sg/external_pre");
+        let automatic = mounts::automatic(&fs::read_to_string(self.paths.at("/etc/fstab")).unwrap_or_default());
+        let file_systems = Vec::from_iter(config.modules.iter().flat_map(|modules| &modules.file_systems));
+        for fs in file_systems
+            .iter()
+            .filter(|fs| fs.is_disk() && automatic.contains(&fs.directory))
+        {
+            let point = &fs.directory;
+            self.problem(format!(
+                "/etc/fstab lists the mount point {point}, which only the package may use; remove that line"
+            ));
+        }
+        for name in &names.names {
+            if matches!(name, Name::Device(device) if !is_activated && is_missing_disk(device)) {
+                self.problem(format!("{name} does not exist"));
+            }
+        }
+        let has_storage = !names.names.is_empty() || !file_systems.is_empty();
+        for storage in disks::resolve(self.paths, &[Source::Names(names)]) {
+            storage.missing.into_iter().for_each(|what| self.problem(what));
+            for (name, volume) in storage
+                .volumes
+                .into_iter()
+                .filter(|_| config.kind == PackageType::Failover)
+            {
+                let uuid = volume.identity.content.filter(|uuid| !uuid.is_empty());
+                self.found
+                    .values
+                    .extend(uuid.map(|uuid| (format!("the UUID on {name}"), uuid)));
+            }
+        }
+        has_storage
+    }
+
+    fn programs(&mut self) {
+        let config = self.config;
+        if !config.is_modular() {
+            self.program(&config.run_script);
+            self.program(&config.halt_script);
+        }
+        for part in self.parts.clone() {
+            match part {
+                Part::Script { path, .. } => self.program(&path),
+                Part::Address { subnet, .. } => {
+                    if let Err(error) = address::interface_of(&subnet) {
+                        self.problem(error);
+                    }
+                }
+                Part::Service { name, command, .. } => match command {
+                    ServiceCommand::Line(line) => self.command_line(&line),
+                    ServiceCommand::Health(check) => self.command_line(&check.command),
+                    ServiceCommand::Unit => self.unit(&name).unwrap_or_else(|error| self.problem(error)),
+                },
+                Part::VolumeGroup(_) | Part::FileSystem(_) => {}
+            }
+        }
+    }
+
+    /// Whether a path may exist only where the package runs.
+    fn comes_with_start(&self, path: &Path, links: usize) -> bool {
+        let leads_there = |link: &Path| {
+            let target = link.parent().unwrap_or(link).join(link.read_link().ok()?);
+            Some(self.comes_with_start(&target.join(path.strip_prefix(link).ok()?), links + 1))
+        };
+        // A script or another package may mount the directory.
+        let has_helpers =
+            self.parts.iter().any(|part| matches!(part, Part::Script { .. })) || !self.config.dependencies.is_empty();
+        let is_script = self
+            .parts
+            .iter()
+            .any(|part| matches!(part, Part::Script { path: own, .. } if own == path));
+        is_on_own_storage(self.config, path)
+            || has_helpers && !is_script && path.parent().is_some_and(is_bare)
+            || links < MAX_LINKS && path.ancestors().find_map(leads_there).unwrap_or(false)
+    }
+
+    fn program(&mut self, program: &Path) {
+        if program.is_absolute() {
+            if let Some(why) = script::check(program)
+                .err()
+                .filter(|_| !self.comes_with_start(program, 0))
+            {
+                self.problem(why);
+            }
+        } else if let Some(name) = program.to_str().filter(|name| !name.contains('/'))
+            && tool::run(&["/bin/sh", "-c", r#"command -v "$1""#, "sh", name]).is_err()
+        {
+            self.problem(format!("the program {name} is not installed"));
+        }
+    }
+
+    /// Checks the program with which a line for the shell begins, if the shell takes that word as it is.
+    fn command_line(&mut self, line: &str) {
+        let line = files::expand(line, &self.config.name);
+        let word = line.split_whitespace().find(|word| *word != "exec").unwrap_or_default();
+        let is_plain = |c: char| c.is_alphanumeric() || "/._+-@".contains(c);
+        if word.starts_with(|c: char| c != '-') && word.chars().all(is_plain) {
+            self.program(word.as_ref());
+        }
+    }
+
+    fn unit(&mut self, name: &str) -> Result<(), SystemctlError> {
+        let unit = Unit::show(name)?;
+        if !unit.is_loaded() {
+            self.problem(format!("the unit {name} is not installed, or is masked"));
+            return Ok(());
+        }
+        for unit in unit.members()?.iter().chain([&unit]) {
+            let (needs, id) = (Needs::of(unit.id())?, unit.id());
+            needs.programs.iter().for_each(|program| self.program(program.as_ref()));
+            for file in needs.files.iter().map(Path::new) {
+                if !file.exists() && !self.comes_with_start(file, 0) {
+                    self.problem(format!("the unit {id} needs {}, which does not exist", file.display()));
+                }
+            }
+            let accounts = [("user", needs.user), ("group", needs.group)].into_iter();
+            let named =
+                accounts.filter_map(|(kind, name)| Some((kind, name.filter(|name| name.parse::<u32>().is_err())?)));
+            for account in named.map(|(kind, name)| format!("{kind} {name}")) {
+                if numbers(&account).is_empty() {
+                    self.problem(format!("the {account} of the unit {id} does not exist"));
+                } else {
+                    self.accounts.insert(account);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn validator(&mut self) {
+        let Some(line) = self.config.validator() else { return };
+        let line = files::expand(line, &self.config.name);
+        if let Err(why) = tool::run_within(VALIDATE_TIMEOUT, &["/bin/sh", "-c", &line]) {
+            self.problem(format!("validate_cmd failed: {why}"));
+        }
+    }
+
+    fn identities(&mut self) {
+        let points = holdings(self.paths, &self.config.name).mount_points;
+        self.found.owners = points
+            .iter()
+            .flat_map(|point| owners_of(point))
+            .take(MAX_OWNERS)
+            .collect();
+        for account in &self.accounts | &self.found.owners {
+            let numbers = numbers(&account);
+            if numbers.is_empty() {
+                self.problem(format!("the {account}, which owns its data, does not exist"));
+            }
+            self.found.values.extend(numbers);
+        }
+    }
+}
+
+/// Whether a directory is missing or empty, as one on a file system that is not mounted.
+fn is_bare(directory: &Path) -> bool {
+    !directory.read_dir().is_ok_and(|mut entries| entries.next().is_some())
+}
+
+fn is_missing_disk(name: &str) -> bool {
+    let disk = FileSystem {
+        name: name.to_string(),
+        ..FileSystem::default()
+    };
+    let exists = || {
+        if name.starts_with('/') {
+            Path::new(name).exists()
+        } else {
+            tool::run(&["findfs", name]).is_ok()
+        }
+    };
+    disk.is_disk() && !exists()
+}
+
+/// The IDs of an account, each with its description. Empty if it does not exist.
+fn numbers(account: &str) -> Vec<(String, String)> {
+    let described = |what: &str, id: u32| (format!("the {what} of {account}"), id.to_string());
+    let numbers = match account.split_once(' ') {
+        Some(("user", name)) => User::from_name(name).ok().flatten().map(|user| {
+            vec![
+                described("ID", user.uid.as_raw()),
+                described("group ID", user.gid.as_raw()),
+            ]
+        }),
+        Some((_, name)) => Group::from_name(name)
+            .ok()
+            .flatten()
+            .map(|group| vec![described("ID", group.gid.as_raw())]),
+        None => None,
+    };
+    numbers.unwrap_or_default()
+}
+
+/// The accounts other than root that own a mount point, or else the directories in it.
+fn owners_of(point: &Path) -> BTreeSet<String> {
+    let accounts = |meta: fs::Metadata| {
+        let user = (meta.uid() != 0)
+            .then(|| User::from_uid(meta.uid().into()).ok()?)
+            .flatten();
+        let group = (meta.gid() != 0)
+            .then(|| Group::from_gid(meta.gid().into()).ok()?)
+            .flatten();
+        let user = user.map(|user| format!("user {}", user.name));
+        user.into_iter()
+            .chain(group.map(|group| format!("group {}", group.name)))
+    };
+    let own = BTreeSet::from_iter(point.metadata().into_iter().flat_map(accounts));
+    if !own.is_empty() {
+        return own;
+    }
+    let entries = point.read_dir().into_iter().flatten().flatten().take(1000);
+    let directories = entries.filter_map(|entry| entry.metadata().ok().filter(fs::Metadata::is_dir));
+    directories.flat_map(accounts).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn problems(lines: &str) -> Vec<String> {
+        let root = tempfile::tempdir().unwrap();
+        let top = root.path().to_str().unwrap();
+        std::os::unix::fs::symlink(format!("{top}/data/bin"), root.path().join("link")).unwrap();
+        let text = format!("package_name p\nnode_name *\n{}", lines.replace("TOP", top));
+        let config = files::read_package("p", text.as_bytes()).unwrap().config;
+        inspect(
+            &Paths::under(root.path()),
+            &config,
+            "n1",
+            &["user nosuch".into()].into(),
+        )
+        .problems
+    }
+
+    #[test]
+    fn missing_programs_are_found_however_they_are_named() {
+        let service = |keyword: &str, line: &str| problems(&format!("service_name s\n{keyword} \"{line}\"\n"));
+        for line in ["/no/such -x", "exec /no/such", "no-such-program --ping"] {
+            for keyword in ["service_cmd", "service_health_cmd"] {
+                assert_eq!(service(keyword, line).len(), 1, "{keyword} {line}");
+            }
+        }
+        for line in [
+            "sleep 1",
+            "cd /x && ./run",
+            "A=1 /no/such",
+            "$HOME/run",
+            "while :; do :; done",
+        ] {
+            assert_eq!(service("service_cmd", line), [""; 0], "{line}");
+        }
+    }
+
+    #[test]
+    fn program_on_the_storage_of_the_package_may_be_missing() {
+        for program in ["TOP/data/bin/run", "TOP/link/run"] {
+            let lines = format!("fs_name tmpfs\nfs_directory TOP/data\nservice_name s\nservice_cmd {program}\n");
+            assert_eq!(
+                problems(&lines),
+                ["the user nosuch, which owns its data, does not exist"]
+            );
+        }
+    }
+
+    #[test]
+    fn all_problems_are_listed() {
+        let found = problems("fs_name /dev/nosuch\nfs_directory /srv/a\nvalidate_cmd \"echo bad line 3; false\"\n");
+        assert_eq!(
+            found[..2],
+            [
+                "the device /dev/nosuch does not exist",
+                "validate_cmd failed: bad line 3"
+            ]
+        );
+    }
+}

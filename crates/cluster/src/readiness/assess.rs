@@ -1,0 +1,209 @@
+//! What follows from the reports of the running nodes. Nothing here does I/O.
+
+use std::collections::BTreeMap;
+
+use super::report::neighbour;
+use super::{Check, Reports};
+use crate::control::{ClusterView, running_on};
+use crate::engine::EngineState;
+use crate::files::heartbeat_links;
+use crate::model::{ClusterConfig, PackageConfig, PackageType};
+use crate::status::Trouble;
+
+const RECHECK: &str = "fix the cause; 'cmcheckconf' checks again at once";
+
+/// Why nodes could not run a package: each node with a sentence. Of values that differ, that of a node in `owners` is right, or else
+/// that of the first node.
+pub fn package_problems<'a>(
+    cluster: &'a ClusterConfig,
+    package: &'a PackageConfig,
+    owners: &[String],
+    checks: &BTreeMap<&str, &Check>,
+) -> Vec<(&'a str, String)> {
+    let nodes = package.nodes_in(cluster).into_iter();
+    let mut found =
+        Vec::from_iter(nodes.filter_map(|node| Some((node, checks.get(node)?.packages.get(&*package.name)?))));
+    found.sort_by_key(|(node, _)| !owners.iter().any(|owner| owner == node));
+    let mut problems = Vec::new();
+    for (node, inspection) in &found {
+        problems.extend(inspection.problems.iter().map(|problem| (*node, problem.clone())));
+        let differences = inspection.values.iter().filter_map(|(what, value)| {
+            let (first, right) = found
+                .iter()
+                .find_map(|(other, its)| Some((other, its.values.get(what)?)))?;
+            (value != right).then(|| (*node, format!("{what} is {value}, but {right} on {first}")))
+        });
+        problems.extend(differences);
+    }
+    problems
+}
+
+/// The reports together with the configuration and the state of the cluster.
+pub struct Readiness<'a> {
+    pub cluster: &'a ClusterConfig,
+    pub packages: &'a [PackageConfig],
+    /// That of the configuration.
+    pub generation: u64,
+    pub state: &'a EngineState,
+    pub reports: &'a Reports,
+}
+
+impl Readiness<'_> {
+    fn is_online(&self, node: &str) -> bool {
+        self.state.node(node).is_some_and(|node| node.online)
+    }
+
+    fn online(&self) -> impl Iterator<Item = &str> {
+        let names = self.cluster.nodes.iter().map(|node| node.name.as_str());
+        names.filter(|name| self.is_online(name))
+    }
+
+    /// The latest check of each running node.
+    fn checks(&self) -> BTreeMap<&str, &Check> {
+        let check = |node| Some((node, self.reports.get(node)?.check.as_ref()?));
+        self.online().filter_map(check).collect()
+    }
+
+    /// The running nodes that have not checked this configuration, or the fence devices of their present neighbour.
+    pub fn unchecked(&self) -> Vec<&str> {
+        let checks = self.checks();
+        let is_current = |node: &str, Check { scope, .. }: &Check| {
+            scope.generation >= self.generation && scope.neighbour == neighbour(self.cluster, self.state, node)
+        };
+        let is_unchecked = |node: &&str| !checks.get(node).is_some_and(|check| is_current(node, check));
+        self.online().filter(is_unchecked).collect()
+    }
+
+    /// Whether a node could run a package. None if it has not said so.
+    pub fn is_ready(&self, package: &PackageConfig, node: &str) -> Option<bool> {
+        self.checks().get(node)?.packages.get(&*package.name)?;
+        Some(self.package_problems(package).iter().all(|(other, _)| *other != node))
+    }
+
+    /// Whether every running node that has said anything has the vote of the quorum server.
+    pub fn has_server_vote(&self) -> bool {
+        self.without_vote().is_empty()
+    }
+
+    fn without_vote(&self) -> Vec<&str> {
+        let server = self.cluster.quorum_server.as_ref();
+        let lacks_vote = |node: &&str| {
+            let both = server.zip(self.reports.get(*node));
+            both.is_some_and(|(server, report)| !report.connections.has_vote_of(&server.host))
+        };
+        self.online().filter(lacks_vote).collect()
+    }
+
+    fn view(&self) -> ClusterView<'_> {
+        ClusterView {
+            cluster: self.cluster,
+            packages: self.packages,
+            state: self.state,
+        }
+    }
+
+    fn package_problems<'p>(&'p self, package: &'p PackageConfig) -> Vec<(&'p str, String)> {
+        let owners = running_on(self.state, &package.name);
+        let mut problems = package_problems(self.cluster, package, &owners, &self.checks());
+        let nodes = package.nodes_in(self.cluster).into_iter();
+        let standbys =
+            Vec::from_iter(nodes.filter(|node| self.is_online(node) && !owners.iter().any(|owner| owner == node)));
+        let view = self.view();
+        problems.extend(
+            standbys
+                .iter()
+                .filter_map(|node| Some((*node, view.lost_resource(package, node)?))),
+        );
+        // One node with room is enough, and a priority makes room.
+        if package.kind == PackageType::Failover && package.priority.is_none() && !owners.is_empty() {
+            let full = standbys
+                .iter()
+                .map(|node| Some((*node, view.exhausted(package, node)?)));
+            problems.extend(full.collect::<Option<Vec<_>>>().into_iter().flatten());
+        }
+        problems
+    }
+
+    /// All that could keep a package from surviving the next failure. Each has its node.
+    pub fn troubles(&self) -> Vec<Trouble> {
+        let mut troubles = Vec::new();
+        for package in self.packages {
+            troubles.extend(self.package_problems(package).into_iter().map(|(node, why)| {
+                let what = format!("node {node} is not ready to run package {}: {why}", package.name);
+                Trouble::new(what, RECHECK).of_node(node).of_package(&package.name)
+            }));
+        }
+        for (node, check) in self.checks() {
+            let own = check.problems.iter();
+            troubles.extend(
+                own.map(|why| Trouble::new(format!("fencing is at risk on {node}: {why}"), RECHECK).of_node(node)),
+            );
+            let neighbour = check.scope.neighbour.as_ref().filter(|name| self.is_online(name));
+            if let Some((neighbour, why)) = neighbour.zip(check.fencing.as_ref()) {
+                troubles.push(
+                    Trouble::new(format!("{node} could not fence {neighbour}: {why}"), RECHECK).of_node(neighbour),
+                );
+            }
+        }
+        for node in self
+            .online()
+            .filter(|node| self.reports.get(*node).is_some_and(|report| report.is_overdue))
+        {
+            let what = format!("the readiness check on {node} does not end");
+            troubles.push(Trouble::new(what, "look for a hanging disk or file system there").of_node(node));
+        }
+        troubles.extend(self.cluster.quorum_server.iter().flat_map(|server| {
+            let host = &server.host;
+            self.without_vote().into_iter().map(move |node| {
+                let hint =
+                    format!("check corosync-qnetd on {host}; if it was reinstalled, apply the cluster file again");
+                Trouble::new(format!("the quorum server {host} does not vote for {node}"), hint).of_node(node)
+            })
+        }));
+        troubles.extend(self.lost_links());
+        troubles
+    }
+
+    /// A node that has lost a link to all others is named once; otherwise each pair of nodes is.
+    fn lost_links(&self) -> Vec<Trouble> {
+        let online = Vec::from_iter(self.online());
+        let mut troubles = Vec::new();
+        for (link, addresses) in heartbeat_links(self.cluster).unwrap_or_default().iter().enumerate() {
+            let misses = |one: &str, other: &str| {
+                let both = self.reports.get(one).zip(self.state.node(other));
+                both.is_some_and(|(report, other)| report.connections.lost_links.contains(&(other.id, link)))
+            };
+            let mut pairs: Vec<(&str, &str)> = Vec::new();
+            for (index, one) in online.iter().enumerate() {
+                let later = online[index + 1..]
+                    .iter()
+                    .filter(|other| misses(one, other) || misses(other, one));
+                pairs.extend(later.map(|other| (*one, *other)));
+            }
+            let partners = |pairs: &[(&str, &str)], node: &str| {
+                let partner = |(one, other): &(&str, &str)| match node {
+                    _ if *one == node => Some(other.to_string()),
+                    _ => (*other == node).then(|| one.to_string()),
+                };
+                Vec::from_iter(pairs.iter().filter_map(partner))
+            };
+            while let Some(node) = online
+                .iter()
+                .max_by_key(|node| partners(&pairs, node).len())
+                .filter(|_| !pairs.is_empty())
+            {
+                let position = self.cluster.nodes.iter().position(|other| *other.name == **node);
+                let address = position.map(|at| addresses[at].to_string()).unwrap_or_default();
+                let what = format!(
+                    "the heartbeat address {address} of {node} does not reach {}",
+                    partners(&pairs, node).join(", ")
+                );
+                troubles.push(
+                    Trouble::new(what, "check that network; the heartbeat uses the other ones meanwhile").of_node(node),
+                );
+                pairs.retain(|(one, other)| one != node && other != node);
+            }
+        }
+        troubles
+    }
+}
