@@ -104,7 +104,7 @@ pub use phases::{Ending, Setup};
 pub use report::Sink;
 pub use run::{Query, Run};
 pub use servers::Servers;
-pub use services::{dismiss_rejections, owe_reloads};
+pub use services::{cluster, dismiss_rejections, owe_reloads};
 pub use sources::{OpenOptions, Sources};
 pub use triggers::dismiss_commands;
 

@@ -28,6 +28,8 @@ pub enum What {
     },
     /// Work that is still due, such as a reload.
     Owed(String),
+    /// A change of a service on a standby is not final, for this reason.
+    AwaitsOwner(String),
 }
 
 /// A change that was made, or that a dry run would make.

@@ -74,6 +74,11 @@ impl Effects<'_> {
         self.found(object, || What::Owed(what.to_string()));
     }
 
+    /// Reports a change on a standby that the node which runs the package has not tried.
+    pub fn awaits_owner(&mut self, object: impl Display, why: String) {
+        self.found(object, || What::AwaitsOwner(why));
+    }
+
     fn found(&mut self, object: impl Display, what: impl FnOnce() -> What) {
         if !self.report.listens() {
             return;
@@ -88,7 +93,7 @@ impl Effects<'_> {
             What::Failure { output, .. } => output
                 .iter_mut()
                 .for_each(|line| *line = redaction.text(std::mem::take(line))),
-            What::Owed(_) => {}
+            What::Owed(_) | What::AwaitsOwner(_) => {}
         }
         let finding = Finding {
             in_update_phase: self.in_update_phase,

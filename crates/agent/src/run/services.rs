@@ -16,6 +16,14 @@ impl Effects<'_> {
         if self.dry {
             return services::forecast(spec, manager.as_mut(), change, files);
         }
+        let claims = &mut self.state.services.claims;
+        if change.is_some() && !claims.contains_key(spec.key()) {
+            claims.extend(services::cluster::claim(manager.as_mut(), paths).map(|lock| (spec.key().into(), lock)));
+        }
+        let spec = &Spec {
+            is_claimed: claims.contains_key(spec.key()),
+            ..spec.clone()
+        };
         let result = services::activate(spec, manager.as_mut(), change, files, &mut |status| {
             self.before_steps(spec, status, paths)
         });

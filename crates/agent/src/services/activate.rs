@@ -1,6 +1,7 @@
 //! Brings a service to its state and has it load its configuration: validate, start or reload, health check. Every effect and
 //! every wait goes through a [`Manager`], so a dry run and the tests execute the same code.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use super::failure::{Failure, restarted};
@@ -23,6 +24,8 @@ pub struct Activated {
     pub is_healthy: bool,
     /// The service is running now, but has ended by itself since the last run.
     pub warning: Option<String>,
+    /// It belongs to a cluster package that does not run on this node: the permit that it lacks.
+    pub standby: Option<PathBuf>,
 }
 
 /// `begin` is called with the status before the first step.
@@ -44,6 +47,7 @@ pub fn activate(
     let failure = activation.run().err();
     Activated {
         failure,
+        standby: activation.manager.permit().filter(|permit| !permit.exists()),
         ..activation.result
     }
 }

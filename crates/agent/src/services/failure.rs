@@ -29,6 +29,8 @@ pub enum Failure {
     Dependents(Failed),
     /// The service with this key has reverted a file that both watch.
     Aborted(String),
+    /// The node that runs its cluster package has rejected the change; with a sentence that says so.
+    Owner(String),
 }
 
 impl Failure {
@@ -47,7 +49,7 @@ impl Failure {
 
     /// Whether the files were refused before the service got them.
     pub fn precedes_load(&self) -> bool {
-        matches!(self, Failure::Validate(_) | Failure::Aborted(_))
+        matches!(self, Failure::Validate(_) | Failure::Aborted(_) | Failure::Owner(_))
     }
 
     /// Whether a reload is still owed after this failure.
@@ -67,6 +69,7 @@ impl Failure {
             Failure::Down(_) => "it has ended while it was checked".into(),
             Failure::Restarts(count, _) => format!("it does not stay running ({})", restarted(*count)),
             Failure::Aborted(other) => format!("it shares a changed file with {other}, which has rejected the change"),
+            Failure::Owner(sentence) => sentence.clone(),
             Failure::Part(failure) => failure.cause(),
             Failure::Dependents(failed) => format!("units that need it do not start again ({})", failed.exit),
             Failure::Skipped(step, _) => format!("cannot {} it: a condition of the unit is not met", step.verb()),
@@ -88,7 +91,7 @@ impl Failure {
 
     pub fn output(&self) -> &[String] {
         match self {
-            Failure::NotInstalled | Failure::Blocked(..) | Failure::Aborted(_) => &[],
+            Failure::NotInstalled | Failure::Blocked(..) | Failure::Aborted(_) | Failure::Owner(_) => &[],
             Failure::Died(_, log) | Failure::Down(log) | Failure::Restarts(_, log) | Failure::Skipped(_, log) => log,
             Failure::Part(failure) => failure.output(),
             Failure::Status(failed)

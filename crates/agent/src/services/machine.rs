@@ -5,6 +5,7 @@
 //! Idle -> Inspecting -> Loading -> Idle        the change is accepted
 //!             |            |-----> Loaded      it is accepted together with the services that share its files
 //!             |            |-----> Postponed   it is tried again after the other services
+//!             |            |-----> Consulting  a standby follows the node that runs the package, or waits for it
 //!             |        Assessing
 //!             '------> Reverting -> Recovering -> Idle
 //! ```
@@ -17,6 +18,7 @@ use std::path::PathBuf;
 
 use super::activate::Activated;
 use super::checks::Passed;
+use super::cluster::Verdict;
 use super::failure::Failure;
 use super::plan::{Change, Files};
 use crate::undo::EarlyLoad;
@@ -66,6 +68,8 @@ pub struct Facts {
     pub aborted_by: Option<String>,
     /// `optional=true`
     pub is_optional: bool,
+    /// The administrator has sent the changes to this host, by a push or a revision.
+    pub is_assigned: bool,
 }
 
 /// An earlier change that was reverted.
@@ -118,6 +122,7 @@ pub enum State {
     Postponed(BTreeSet<PathBuf>, Failure),
     /// Its journal stays until [`Event::Commit`]. No checks have passed after a failure for which the files are not to blame.
     Loaded(Load, Option<Passed>),
+    Consulting(Turn, Facts, Activated),
     Assessing(Facts, Failure),
     Reverting(Recovery),
     Recovering(Recovery, Reverted),
@@ -137,6 +142,7 @@ pub enum Event {
     Withdrawn(Load),
     Inspected(Facts),
     Activated(Activated),
+    Consulted(Verdict),
     Assessed(Assessment),
     Reverted(Reverted),
 }
@@ -148,10 +154,14 @@ pub enum Action {
     Inspect,
     /// Answered by [`Event::Activated`].
     Activate(Load, Files),
+    /// Asks the node that has this permit. Answered by [`Event::Consulted`].
+    Consult(PathBuf),
     /// Answered by [`Event::Assessed`].
     Assess,
     /// Answered by [`Event::Reverted`].
     Revert,
+    /// The same for files that nobody has rejected.
+    PutBack,
     /// Records the changes as rejected. An error is ignored: the files must be reverted on a full disk too.
     Reject(Failure),
     /// Adds to the rejection what the rules intended, so that the next run holds these changes. An error is ignored.
@@ -192,6 +202,8 @@ pub enum Report {
     Rejection,
     FailureWithPreviousFiles(Failure),
     OwedReload,
+    /// With the reason, and whether the files are put back meanwhile.
+    AwaitsOwner(String, bool),
     LeftToCaller(Option<Failure>),
 }
 
@@ -216,6 +228,11 @@ pub fn step(state: State, event: Event) -> Next {
         (State::Inspecting(turn, postponed), Event::Inspected(facts)) => inspected(turn, postponed, facts),
         (State::Loading(Turn::ForCaller { .. }, facts), Event::Activated(result)) => loaded_for_caller(&facts, result),
         (State::Loading(turn, facts), Event::Activated(result)) => loaded(turn, facts, result),
+        (State::Consulting(turn, facts, result), Event::Consulted(verdict)) => match verdict {
+            Verdict::Accepted => loaded(turn, facts, result),
+            Verdict::Rejected(sentence) => failed(facts, Failure::Owner(sentence)),
+            Verdict::Untried(why) => await_owner(&facts, result, why),
+        },
         (State::Loaded(_, passed), Event::Commit) => (State::Idle, accept(passed)),
         (State::Assessing(facts, failure), Event::Assessed(assessment)) => assessed(&facts, failure, assessment),
         (State::Reverting(recovery), Event::Reverted(reverted)) => (
@@ -354,7 +371,35 @@ fn loaded_for_caller(facts: &Facts, result: Activated) -> Next {
     (State::Idle, actions)
 }
 
-fn loaded(turn: Turn, facts: Facts, result: Activated) -> Next {
+/// A change that only the schedule has brought is left to a later run. Any other stays in the journal, because the administrator
+/// may want it on the standby first.
+fn await_owner(facts: &Facts, result: Activated, why: String) -> Next {
+    let puts_back = !facts.is_assigned && !facts.is_shared && facts.interrupted.is_none();
+    let mut actions = vec![
+        Action::Write(Write::Reset(Load::default())),
+        facts.success(result),
+        Action::Report(Report::AwaitsOwner(why, puts_back)),
+    ];
+    if !puts_back {
+        return (State::Idle, actions);
+    }
+    actions.push(Action::PutBack);
+    let recovery = Recovery {
+        load: facts.whole_load(),
+        unresolved: None,
+        was_failing: false,
+    };
+    (State::Reverting(recovery), actions)
+}
+
+fn loaded(turn: Turn, facts: Facts, mut result: Activated) -> Next {
+    if let Some(permit) = result
+        .standby
+        .take()
+        .filter(|_| result.failure.is_none() && facts.change.is_some())
+    {
+        return (State::Consulting(turn, facts, result), vec![Action::Consult(permit)]);
+    }
     let (load, may_wait) = (facts.whole_load(), turn == Turn::Early && facts.change.is_some());
     let (passed, report) = match result.failure {
         // It may have loaded files that another service reverts.

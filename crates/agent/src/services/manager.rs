@@ -144,6 +144,11 @@ pub trait Manager {
         None
     }
 
+    /// If it belongs to a cluster package, by the last [`Manager::status`]: the file that exists while the package runs it here.
+    fn permit(&self) -> Option<PathBuf> {
+        None
+    }
+
     /// The programs and files that its stop is known to use, by the last [`Manager::status`].
     fn stop_files(&self) -> Vec<PathBuf> {
         Vec::new()

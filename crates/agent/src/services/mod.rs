@@ -14,6 +14,7 @@
 //! | `neighbours` | the other units that these steps change, for a withdrawal: [`Neighbours`] |
 //! | `verify` | whether it stays running and healthy: [`check_health`] |
 //! | `checks` | the checks that judge the old files after a revert: [`AcceptedChecks`] |
+//! | `cluster` | the units of cluster packages: what the owner has tried, for its standbys |
 //! | `watch` | the journal of watched files, the owed reload, the rejection: [`Watches`] |
 //! | `all_states` | the states of all services: for `--dismiss`, `--undo`, methods, and their removal |
 //! | `other_rules` | the rules that a policy and its methods have for the same service: [`OtherRules`] |
@@ -22,6 +23,7 @@
 mod activate;
 mod all_states;
 mod checks;
+pub mod cluster;
 pub mod commit;
 mod failure;
 mod family;

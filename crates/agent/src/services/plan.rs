@@ -45,7 +45,10 @@ pub fn plan(spec: &Spec, status: Status, change: Option<Change>) -> Vec<Step> {
     };
     // The cluster decides where the unit of a package runs.
     if status.is_clustered {
-        return load.filter(|_| status.is_up && !status.stopped).into_iter().collect();
+        return load
+            .filter(|_| status.is_up && !status.stopped || spec.is_claimed)
+            .into_iter()
+            .collect();
     }
     let now = match (spec.running, status.is_up, status.stopped) {
         (false, _, true) => None,

@@ -205,7 +205,7 @@ fn file_state(perms: Perms, digest: &[u8; 32]) -> String {
 }
 
 /// Type, permissions and content of what has a path now.
-fn state_of(path: &Path) -> String {
+pub(super) fn state_of(path: &Path) -> String {
     let Ok(meta) = path.symlink_metadata() else {
         return MISSING.into();
     };

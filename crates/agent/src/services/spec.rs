@@ -49,6 +49,9 @@ pub struct Spec {
     /// The unit file of a later service of this round may be removed too. That one reads the unit files again.
     #[serde(skip)]
     pub leaves_daemon_reload: bool,
+    /// Its cluster package ran it when this run began to change it, and leaves it to the run.
+    #[serde(skip)]
+    pub is_claimed: bool,
     /// The run is about to remove its files.
     #[serde(skip)]
     pub is_being_removed: bool,

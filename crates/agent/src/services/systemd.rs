@@ -218,6 +218,10 @@ impl Manager for Systemd {
         })
     }
 
+    fn permit(&self) -> Option<PathBuf> {
+        self.family.main.permit().or_else(|| self.family.leader().permit())
+    }
+
     fn obstacle(&self, step: Step) -> Option<Obstacle> {
         let (main, leader) = (&self.family.main, self.family.leader());
         // An idle service behind a socket is not touched.

@@ -259,6 +259,16 @@ impl Unit {
         self.text("DropInPaths").contains(dsau_base::sys::PACKAGE_DROP_IN)
     }
 
+    /// The file by which its cluster package lets it run on this node.
+    pub fn permit(&self) -> Option<PathBuf> {
+        let mut drop_ins = self.text("DropInPaths").split(' ');
+        super::cluster::permit_in(
+            drop_ins
+                .find(|path| path.ends_with(dsau_base::sys::PACKAGE_DROP_IN))?
+                .as_ref(),
+        )
+    }
+
     /// Whether its last start did nothing, because a `Condition...=` was false.
     pub fn is_skipped(&self) -> bool {
         self.state() == State::Inactive && self.time("Condition").is_some() && !self.flag("ConditionResult")

@@ -20,6 +20,7 @@ use super::spec::Spec;
 use crate::method_call::AgentId;
 use crate::undo::{Journal, Scope, Undo};
 use dsau_base::sys::Paths;
+use dsau_base::sys::lock::LockGuard;
 use dsau_transfer::state::Store;
 
 pub(super) const DIR: &str = "services";
@@ -110,6 +111,8 @@ pub struct Watches {
     pub early_stops: BTreeMap<String, Activated>,
     /// In a dry run: the keys of the services that a withdrawal would start, perhaps with a unit file that it restores.
     pub restored: BTreeSet<String>,
+    /// By key: the locks that keep cluster packages from reacting to the steps of a service.
+    pub claims: BTreeMap<String, LockGuard>,
     /// By path.
     pub(super) stated: BTreeMap<String, Stated>,
 }

@@ -140,6 +140,7 @@ impl<'a> Restorer<'a> {
             match action {
                 Action::Activate(load, files) => {
                     let mut manager = services::manager_of(spec, paths);
+                    let _claim = services::cluster::claim(manager.as_mut(), paths);
                     let result = services::activate(spec, manager.as_mut(), load.change, files, &mut begin);
                     out.add_steps(result.steps.iter().map(|step| (spec.name.clone(), *step)));
                     return Some(Event::Activated(result));

@@ -42,3 +42,5 @@ pub use replace::{replace, replace_link};
 
 /// The name of the systemd drop-in by which a cluster package claims a unit. It sorts after those of the administrator.
 pub const PACKAGE_DROP_IN: &str = "zz-dsau-package.conf";
+/// systemd's place for drop-ins that programs write. A tool that manages /etc/systemd/system does not remove them there.
+pub const UNIT_DROP_INS: &str = "/etc/systemd/system.control";

@@ -19,7 +19,7 @@ use super::protocol::{ConfigKind, InterfaceInfo, MAX_LINE, MemberEvent, NodeInfo
 use super::{boot_units, certificate, daemons, fencing, lock_device, roles};
 use crate::applied::Applied;
 use crate::configuration::Configuration;
-use crate::engine::{DISCONNECTED, Detached, LocalRunner, Runner, ToolOutput};
+use crate::engine::{DISCONNECTED, Detached, LocalRunner, Runner, ToolOutput, run_program};
 use crate::history::{History, Recorder};
 use crate::node::protocol::HALTED_MEANWHILE;
 use crate::unit::guard;
@@ -151,6 +151,14 @@ impl NodeAgent {
                 match packages.as_ref().map_or_else(|| readiness::check(&self.paths), files) {
                     Ok(check) => return Reply::Readiness(Box::new(check)),
                     Err(error) => Err(format!("cannot check its readiness: {error}")),
+                }
+            }
+            Request::AnswerStandby { question } => {
+                let program = self.paths.opt().join("sbin").join(package::PROGRAM);
+                match run_program(&program, &["answer-standby"], question, Duration::from_secs(45)) {
+                    Ok(Some(output)) => return Reply::Tool(output),
+                    Ok(None) => Err("its agent's state could not be read in time".into()),
+                    Err(error) => Err(format!("cannot run {}: {error}", program.display())),
                 }
             }
             Request::FollowQuorumServer if self.configured() && daemons::runs("corosync") => {

@@ -79,6 +79,8 @@ pub enum Request {
         /// The texts of their files. None: check all that is applied, and publish the result.
         packages: Option<Vec<String>>,
     },
+    /// Pass the question of a standby's cfagent(8) to `cmserviced answer-standby`. Answered by [`Reply::Tool`].
+    AnswerStandby { question: String },
     /// Connect to the quorum server as the files in force say.
     FollowQuorumServer,
     /// Keep this node from joining at boot until the next [`Request::Start`], or end that.

@@ -54,6 +54,12 @@ pub(super) fn is_permitted(state: &StateDir, name: &str) -> bool {
     permit_of(state, name).exists()
 }
 
+/// Whether cfagent(8) is trying a change on one of the units. It locks the permit meanwhile, and restores the unit if that fails.
+pub(super) fn is_claimed(state: &StateDir) -> bool {
+    let mut permits = fs::read_dir(state.file(PERMITS)).into_iter().flatten().flatten();
+    permits.any(|permit| fs::File::open(permit.path()).and_then(lock::is_held).unwrap_or(false))
+}
+
 /// The packages of this node that have units or disks, each with those parts.
 fn of_node<'a>(configuration: &'a Configuration, node: &str) -> Vec<(&'a PackageConfig, Vec<Part>)> {
     let packages = configuration.packages.iter();

@@ -1,7 +1,8 @@
 //! The services of a modular package that have no process of their own: systemd units and health checks.
 //!
 //! Such a service is started by a step of the control script. A watcher then stands for it under the supervisor, and exits when it
-//! has failed. In maintenance mode the watcher only notes the failure, so that the administrator can repair it by hand.
+//! has failed. In maintenance mode the watcher only notes the failure, so that the administrator can repair it by hand. The same holds
+//! while cfagent(8) tries a change on a unit of the package.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -169,10 +170,13 @@ impl WatchedService {
         loop {
             // It is read before the look: a service that was repaired just before the mode ended is up.
             let was_suspended = observed.in_maintenance && is_in_maintenance(&self.package);
+            let is_claimed = || units::is_claimed(&self.state);
+            let was_claimed = is_claimed();
             observed.failure = match &self.health {
-                Some(check) => self.await_health(check, || is_in_maintenance(&self.package)),
+                Some(check) => self.await_health(check, || is_claimed() || is_in_maintenance(&self.package)),
                 None => self.look(&mut observed, &mut restarts).unwrap_or_default(),
             };
+            observed.failure.take_if(|_| was_claimed || is_claimed());
             let is_excused = observed.failure.is_some() && (was_suspended || is_in_maintenance(&self.package));
             observed.in_maintenance = observed.failure.is_some() && (observed.in_maintenance || is_excused);
             observed.save(&self.state, &self.name);

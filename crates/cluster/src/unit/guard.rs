@@ -7,10 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::{NODE_UNIT, Unit, systemctl};
-use dsau_base::sys::{Paths, replace};
-
-/// systemd's place for drop-ins that programs write. A tool that manages /etc/systemd/system does not remove them there.
-const UNIT_DIRECTORY: &str = "/etc/systemd/system.control";
+use dsau_base::sys::{Paths, UNIT_DROP_INS, replace};
 
 /// The units of one owner, and the name of their drop-ins.
 #[derive(Clone, Copy, Debug)]
@@ -27,12 +24,12 @@ impl Owner {
             Owner::Package => dsau_base::sys::PACKAGE_DROP_IN,
             Owner::Node => "zz-dsau-node.conf",
         };
-        paths.at(UNIT_DIRECTORY).join(format!("{unit}.d")).join(name)
+        paths.at(UNIT_DROP_INS).join(format!("{unit}.d")).join(name)
     }
 
     /// The units that have a drop-in.
     pub fn guarded(self, paths: &Paths) -> Vec<String> {
-        let entries = fs::read_dir(paths.at(UNIT_DIRECTORY)).into_iter().flatten().flatten();
+        let entries = fs::read_dir(paths.at(UNIT_DROP_INS)).into_iter().flatten().flatten();
         let units = entries.filter_map(|entry| Some(entry.file_name().to_str()?.strip_suffix(".d")?.to_string()));
         let mut units: Vec<String> = units.filter(|unit| self.drop_in(paths, unit).exists()).collect();
         units.sort();

@@ -66,6 +66,12 @@ pub struct RunReport {
     /// Work that is still due, such as a reload.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub owed: Vec<PromiseNote>,
+    /// The host is a cluster node, and has the unit of a package that does not run on it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_standby: bool,
+    /// Why it cannot tell yet whether to keep a change of such a unit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub awaits_owner: Option<String>,
     /// The revision that the run was served; none without staging.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<ReportedRevision>,
@@ -218,6 +224,7 @@ impl RunReport {
             .generations
             .iter_mut()
             .for_each(super::GenerationsReport::shorten);
+        report.awaits_owner.iter_mut().for_each(shorten);
         let leftovers = std::mem::take(&mut report.leftovers);
         report.set_leftovers(leftovers);
         Some(report)

@@ -122,6 +122,7 @@ impl Evidence<'_> {
             return (HostState::Failing, "a rollback could not revert a file".into());
         }
         let behind = match self.wanted {
+            _ if report.awaits_owner.is_some() => report.awaits_owner.as_deref().map(dsau_base::log::clean),
             _ if report.unapplied => Some("DryRun in its policy keeps it from making changes".into()),
             Wanted::Revision(wanted) => match self.lacks_revision(wanted, report) {
                 Ok(why) => why,

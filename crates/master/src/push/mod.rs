@@ -7,12 +7,14 @@
 //! | `staged` | preparing a push with staging |
 //! | `live` | the same without staging, where hosts read the working tree |
 //! | `rollback` | restoring the working tree, and preparing a rollback |
+//! | `standbys` | the second call of cluster nodes that wait for the owner of a package |
 
 mod deployed;
 mod live;
 mod rollback;
 mod source;
 mod staged;
+mod standbys;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
@@ -20,7 +22,7 @@ use std::path::Path;
 
 use bstr::BString;
 
-use crate::calls::Run;
+use crate::calls::{CallResult, Run};
 use crate::pushes::{Contents, DRAFT, Push, TreeState};
 use crate::rollout::{Batches, Event, Rollout, RolloutError, Stopped};
 use crate::staging::{NewHosts, Plan, Review, RollbackError, Staging, StagingError, StoppedChange};
@@ -246,6 +248,43 @@ impl<'a> Prepared<'a> {
         batches: Option<&Batches<'_>>,
         observe: &mut dyn FnMut(Event<'_>),
     ) -> Result<Option<Stopped>, RolloutError> {
+        let mut standbys = standbys::Standbys::default();
+        let ended = self.call_once(run, batches, &mut |event| match event {
+            Event::Call(progress) => standbys
+                .withhold(progress)
+                .into_iter()
+                .for_each(|progress| observe(Event::Call(progress))),
+            Event::Stopping(_) | Event::Relapsed(..) => {
+                standbys.release(&mut |progress| observe(Event::Call(progress)));
+                observe(event);
+            }
+            event => observe(event),
+        });
+        let observe = &mut |progress| observe(Event::Call(progress));
+        if matches!(ended, Ok(None)) {
+            standbys.call_again(run, &self.caller(run), observe);
+        } else {
+            standbys.release(observe);
+        }
+        ended
+    }
+
+    /// Runs the agent of a host with its revision.
+    fn caller<'r>(&self, run: &'r Run<'_>) -> impl Fn(usize) -> CallResult + Sync + 'r {
+        let revisions: Vec<_> = run.hosts.iter().map(|host| self.revision_of(&host.name)).collect();
+        let is_pushed = self.number.is_some();
+        move |host: usize| match (run.call(host, revisions[host].as_ref()), &revisions[host]) {
+            (result, Some(revision)) if is_pushed => result.expecting(run.hosts[host], revision),
+            (result, _) => result,
+        }
+    }
+
+    fn call_once(
+        &mut self,
+        run: &Run<'_>,
+        batches: Option<&Batches<'_>>,
+        observe: &mut dyn FnMut(Event<'_>),
+    ) -> Result<Option<Stopped>, RolloutError> {
         if let (Some(batches), Some(plan), Some(staging)) = (batches, &self.plan, &mut self.staging) {
             let (is_strict, mut withheld) = (self.is_strict, HashSet::<usize>::new());
             let ended = Rollout {
@@ -280,14 +319,8 @@ impl<'a> Prepared<'a> {
             }
             return Ok(ended);
         }
-        let revisions: Vec<_> = run.hosts.iter().map(|host| self.revision_of(&host.name)).collect();
-        let is_pushed = self.number.is_some();
-        let work = |host: usize| match (run.call(host, revisions[host].as_ref()), &revisions[host]) {
-            (result, Some(revision)) if is_pushed => result.expecting(run.hosts[host], revision),
-            (result, _) => result,
-        };
         let all: Vec<usize> = (0..run.hosts.len()).collect();
-        run.each(&all, &work, &mut |progress| observe(Event::Call(progress)));
+        run.each(&all, &self.caller(run), &mut |progress| observe(Event::Call(progress)));
         Ok(None)
     }
 

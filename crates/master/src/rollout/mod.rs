@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::calls::{CallResult, FailureKind, Progress, Run};
+use crate::fleet::NewestReports;
 use crate::staging::changes::Changes;
 use crate::staging::{Plan, Staging, StagingError};
 use canaries::Canaries;
@@ -99,7 +100,12 @@ impl Rollout<'_> {
         let all = Vec::from_iter(0..self.run.hosts.len());
         let limit = if self.is_strict { 1 } else { sizes.size(0, clients) };
         let mut canaries = Canaries::new(Changes::new(&own, self.plan), self.names(&all), limit);
-        let mut proofs = Proofs::new(self, &own);
+        // Without the reports no failure is excused.
+        let newest = NewestReports::read(&own).unwrap_or_default();
+        // A standby cannot try the change of a package's unit.
+        rest.sort_by_cached_key(|host| newest.of(self.name(*host)).is_some_and(|report| report.is_standby));
+        let mut proofs = Proofs::new(self, &own, &newest);
+        drop(newest);
         let (mut touched, mut index) = (Vec::new(), 0);
         while !(rest.is_empty() && master.is_none()) {
             let count = index + sizes.count(index, rest.len(), clients) + master.iter().len();

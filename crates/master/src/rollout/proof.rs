@@ -48,9 +48,7 @@ impl Good {
 }
 
 impl<'a> Proofs<'a> {
-    pub fn new(rollout: &'a Rollout<'a>, master: &Master) -> Self {
-        // Without the reports no failure is excused.
-        let newest = NewestReports::read(master).unwrap_or_default();
+    pub fn new(rollout: &'a Rollout<'a>, master: &Master, newest: &NewestReports) -> Self {
         let failing = rollout.run.hosts.iter().enumerate().filter_map(|(number, host)| {
             let report = newest.of(&host.name)?;
             let wanted = rollout.plan.revision_of(&host.name);

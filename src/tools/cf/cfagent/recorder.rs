@@ -111,6 +111,7 @@ impl Recorder {
         report.status = ending.status;
         report.dry = options.dry_run;
         report.unapplied &= !report.dry;
+        report.is_standby = dsau_agent::cluster::is_standby(&self.paths);
         report.not_concerned = ending.not_concerned;
         report.generations = Some(super::pending::report_of(ending));
         report.set_leftovers(ending.leftovers.iter().map(|leftover| Leftover {

@@ -7,6 +7,7 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 
 use crate::tools::{InstallDir, Tool};
+use dsau_agent::cluster::{ANSWER_STANDBY, ASK_OWNER};
 use dsau_base::diag::{Exit, Fail, Out, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_cluster::package::{
@@ -29,7 +30,7 @@ const VOTES: &str = "votes";
 /// What is done before dsau is removed.
 const UNGUARD: &str = "unguard";
 const SHARES_MOUNT: &str = "shares-mount";
-const ACTIONS: [&str; 17] = [
+const ACTIONS: [&str; 19] = [
     "start",
     "stop",
     "monitor",
@@ -47,6 +48,8 @@ const ACTIONS: [&str; 17] = [
     "stop-service",
     "watch",
     SHARES_MOUNT,
+    ASK_OWNER,
+    ANSWER_STANDBY,
 ];
 
 #[derive(clap::Args)]
@@ -54,8 +57,8 @@ struct Options {
     /// An action of the OCF resource agent API; its parameters come from the environment
     #[arg(value_parser = PossibleValuesParser::new(ACTIONS))]
     action: String,
-    /// The unit or health check for start-service, stop-service and watch; the mount point for shares-mount
-    #[arg(required_if_eq_any([("action", "start-service"), ("action", "stop-service"), ("action", "watch"), ("action", SHARES_MOUNT)]))]
+    /// The unit or health check for start-service, stop-service and watch; the mount point for shares-mount; the package for ask-owner
+    #[arg(required_if_eq_any([("action", "start-service"), ("action", "stop-service"), ("action", "watch"), ("action", SHARES_MOUNT), ("action", ASK_OWNER)]))]
     service: Option<String>,
 }
 
@@ -90,8 +93,14 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         let is_shared = dsau_cluster::package::is_shared_mount(&paths, &package, directory);
         return Ok(if is_shared { Exit::Done } else { Exit::Failed });
     }
+    if let Some(package) = service.as_ref().filter(|_| action == ASK_OWNER) {
+        return super::standby::ask_owner(package);
+    }
     if let Some(name) = service {
         return watched_service(action, &name, &paths);
+    }
+    if action == ANSWER_STANDBY {
+        return super::standby::answer(&paths);
     }
     if action == UNGUARD {
         let removed = dsau_cluster::node::unguard(&paths);

@@ -11,6 +11,7 @@ pub mod cmrunserv;
 pub mod cmserviced;
 pub mod cmsetresource;
 mod control_script;
+mod standby;
 
 use crate::tools::Tool;
 

@@ -45,6 +45,18 @@ pub(super) fn say(run: &mut Run<'_>, spec: &Spec, watch: &Watch, report: Report)
             }
         }
         Report::OwedReload => effects.owes(name, "reload is pending"),
+        Report::AwaitsOwner(why, puts_back) => {
+            // After a push, cfrun calls this host again.
+            let (level, fate) = if puts_back {
+                (Level::Silent, "is left to a later run")
+            } else {
+                (Level::Inform, "is provisional")
+            };
+            effects
+                .report
+                .say(level, format_args!("Service {name}: its change {fate}: {why}"));
+            effects.awaits_owner(name, why);
+        }
         Report::LeftToCaller(failure) => {
             let text = format!("Service {name}: its changes are left to the caller");
             match failure {

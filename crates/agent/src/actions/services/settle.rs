@@ -9,8 +9,8 @@ use std::path::PathBuf;
 
 use super::{digest_of_causes, other_rules, report};
 use crate::services::machine::{self, Action, Event, Load, State, Turn, Write};
-use crate::services::{self, AcceptedChecks, Activated, Failure, Files, Observed, Spec, Watch};
-use crate::{Outcome, Run};
+use crate::services::{self, AcceptedChecks, Activated, Failure, Files, Observed, Spec, Watch, cluster};
+use crate::{Level, Outcome, Run};
 
 /// How far the promise of a service has come.
 pub enum Settled {
@@ -67,6 +67,9 @@ pub(super) fn drive(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut 
         promise.attempt(answer).flatten()
     });
     let Promise { outcome, error, .. } = promise;
+    if !matches!(state, State::Postponed(..)) {
+        run.effects.state.services.claims.remove(spec.key());
+    }
     if !run.effects.dry {
         watch.state = state;
     }
@@ -106,7 +109,19 @@ impl Promise<'_, '_> {
             Action::Report(what) => self.outcome = report::say(self.run, self.spec, self.watch, what).or(self.outcome),
             _ if self.run.effects.dry => {}
             Action::Assess => return Ok(Some(Event::Assessed(self.assess()))),
-            Action::Revert => return Ok(Some(Event::Reverted(self.revert()?))),
+            Action::Revert => return Ok(Some(Event::Reverted(self.revert(Level::Error)?))),
+            Action::PutBack => return Ok(Some(Event::Reverted(self.revert(Level::Inform)?))),
+            Action::Consult(permit) => {
+                let (paths, revision) = (self.run.query.paths, self.run.effects.state.trial.revision());
+                let verdict = cluster::consult(
+                    paths,
+                    (self.spec.key(), &permit),
+                    &self.changed,
+                    revision,
+                    self.watch.since,
+                );
+                return Ok(Some(Event::Consulted(verdict)));
+            }
             Action::Reject(failure) => self.reject(failure),
             Action::NoteIntents => self.note_intents(),
             Action::StopIfNew => self.stop_if_new(),

@@ -243,7 +243,8 @@ impl Host {
                     ..Assessment::default()
                 }));
             }
-            Action::Revert => {
+            Action::Consult(_) => unreachable!("no service belongs to a cluster"),
+            Action::Revert | Action::PutBack => {
                 for (name, old) in service.journal.clone() {
                     self.put(name, old, Some(index));
                 }

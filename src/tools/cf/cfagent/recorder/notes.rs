@@ -92,6 +92,9 @@ impl Notes {
                 });
             }
             What::Failure { cause, output } => self.open_failures.push(note(cause, output)),
+            What::AwaitsOwner(why) => {
+                self.report.awaits_owner = Some(format!("the change of service {} is not final: {why}", finding.object))
+            }
             What::Owed(what) => self.report.add_owed(PromiseNote {
                 rule: String::new(),
                 ..note(what, &[])

@@ -39,6 +39,7 @@ impl Promise<'_, '_> {
             is_shared: others.any(|other| paths.iter().any(|path| other.journal.scope().contains(path))),
             aborted_by,
             is_optional: spec.optional,
+            is_assigned: self.run.is_pushed() || self.run.effects.state.trial.revision().is_some(),
             paths,
         };
         self.to_load = &(&facts.paths | &watch.journal.touched()) | &earlier;

@@ -11,7 +11,7 @@ use crate::event::ChangeKind;
 use crate::services::machine::{Assessment, Reverted};
 use crate::services::{self, Failure, PromiseId, Step, Watch};
 use crate::undo::ObjectState;
-use crate::{Query, owed_commands};
+use crate::{Level, Query, owed_commands};
 
 /// Changed paths that a message names.
 const NAMED_PATHS: usize = 3;
@@ -143,7 +143,7 @@ impl Promise<'_, '_> {
         (self.spec.running && !(self.spec.optional && is_missing())).then_some(key)
     }
 
-    pub(super) fn revert(&mut self) -> io::Result<Reverted> {
+    pub(super) fn revert(&mut self, level: Level) -> io::Result<Reverted> {
         let name = &self.spec.name;
         let spared = users::managed_files(self.run, &self.watch.journal);
         let undo = self.run.effects.undo();
@@ -153,9 +153,10 @@ impl Promise<'_, '_> {
         let reverted = reverted?;
         let effects = &mut self.run.effects;
         if !reverted.restored.is_empty() {
-            effects
-                .report
-                .error(format_args!("Service {name}: reverted {}", list(&reverted.restored)));
+            effects.report.say(
+                level,
+                format_args!("Service {name}: reverted {}", list(&reverted.restored)),
+            );
         }
         for path in &reverted.restored {
             effects.changed(path.display(), ChangeKind::Reverted, "");

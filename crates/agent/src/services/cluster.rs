@@ -1,0 +1,276 @@
+//! The units of cluster packages. The agent keeps the package from reacting while it tries a change, and a standby asks the node that
+//! runs the package what has become of a change there.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::history::{History, monotonic_now};
+use super::manager::Manager;
+use super::rejection::{key_of_path, state_of};
+use super::watch::Watch;
+use crate::undo::Scope;
+use dsau_base::sys::lock::{self, LockGuard};
+use dsau_base::sys::{PACKAGE_DROP_IN, Paths, UNIT_DROP_INS, child};
+use dsau_transfer::fsx::Revision;
+use dsau_transfer::state::{AgentLock, Store};
+
+/// The actions of cmserviced(8) on the standby and on the owner.
+pub const ASK_OWNER: &str = "ask-owner";
+pub const ANSWER_STANDBY: &str = "answer-standby";
+/// Beside the histories. No key of a service has this character.
+const LAST_RUN: &str = "#last-run";
+const WAITING: &str = "#waiting";
+const ASK_TIMEOUT: Duration = Duration::from_secs(60);
+const MAX_ANSWER: usize = 64 << 10;
+
+/// The file whose existence lets the unit of a drop-in run on this node.
+pub(super) fn permit_in(drop_in: &Path) -> Option<PathBuf> {
+    let text = fs::read_to_string(drop_in).ok()?;
+    let path = text
+        .lines()
+        .find_map(|line| line.strip_prefix("ConditionPathExists="))?;
+    Some(path.replace("%%", "%").into())
+}
+
+/// The permits of the services that belong to packages.
+fn permits(paths: &Paths) -> impl Iterator<Item = PathBuf> {
+    let entries = fs::read_dir(paths.at(UNIT_DROP_INS)).into_iter().flatten().flatten();
+    let services = entries.filter(|entry| entry.file_name().to_string_lossy().ends_with(".service.d"));
+    services.filter_map(|entry| permit_in(&entry.path().join(PACKAGE_DROP_IN)))
+}
+
+/// Whether this host has the unit of a package that does not run on it.
+pub fn is_standby(paths: &Paths) -> bool {
+    permits(paths).any(|permit| !permit.exists())
+}
+
+/// Locks the permit of a unit that its package runs here. Until the lock ends, the package takes no failure for one.
+pub fn claim(manager: &mut dyn Manager, paths: &Paths) -> Option<LockGuard> {
+    permits(paths).next()?;
+    manager.status().ok().filter(|status| status.is_up)?;
+    let permit = File::open(manager.permit()?).ok()?;
+    // The package itself holds it for a moment.
+    let is_locked = lock::exclusive_within(&permit, Duration::from_secs(2)).ok()?;
+    is_locked.then_some(LockGuard(permit))
+}
+
+/// What a standby asks about its changed files.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Question {
+    /// The key of the service.
+    service: String,
+    /// Each changed path, and what it has become.
+    files: BTreeMap<PathBuf, String>,
+    /// With staging: the number and the ID of its revision.
+    revision: Option<(u64, String)>,
+    /// The time since the beginning of the first run that made these changes.
+    waited: Duration,
+}
+
+/// What the owner has done with a change. The texts are for the user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Verdict {
+    /// Also if no node runs the package, or if the owner has no agent that could say.
+    Accepted,
+    Rejected(String),
+    Untried(String),
+}
+
+/// The last complete run of a node since its boot.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct LastRun {
+    revision: Option<(u64, String)>,
+    /// On the monotonic clock.
+    ended: Duration,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Waiting {
+    files: BTreeMap<PathBuf, String>,
+    /// On the monotonic clock.
+    since: Duration,
+}
+
+fn store<T: Default + Serialize + for<'a> Deserialize<'a>>(paths: &Paths, name: &str, value: T) -> io::Result<()> {
+    Store::open(&History::dir(paths))?
+        .update(name, |old: &mut T| *old = value)
+        .map(drop)
+}
+
+fn identity(revision: &Revision) -> (u64, String) {
+    (revision.number, revision.id.clone())
+}
+
+/// Records a complete run. Without the record, standbys accept only files that equal those of this node.
+pub fn note_run(paths: &Paths, revision: Option<&Revision>) {
+    if permits(paths).next().is_some() {
+        let (revision, ended) = (revision.map(identity), monotonic_now());
+        let _ = store(paths, LAST_RUN, LastRun { revision, ended });
+    }
+}
+
+/// Asks the node that runs the package of `permit`. `began`: when this run began, on the monotonic clock.
+pub fn consult(
+    paths: &Paths,
+    (service, permit): (&str, &Path),
+    changed: &BTreeSet<PathBuf>,
+    revision: Option<&Revision>,
+    began: Duration,
+) -> Verdict {
+    let files = BTreeMap::from_iter(
+        changed
+            .iter()
+            .map(|path| (path.to_string_lossy().as_ref().into(), state_of(path))),
+    );
+    let name = format!("{service}{WAITING}");
+    let record = History::dir(paths).join(&name);
+    let earlier = Store::peek::<Waiting>(&record).ok().flatten();
+    let since = earlier
+        .filter(|earlier| earlier.files == files)
+        .map_or(began, |earlier| earlier.since);
+    let question = Question {
+        service: service.into(),
+        files,
+        revision: revision.map(identity),
+        waited: monotonic_now().saturating_sub(since),
+    };
+    let verdict = ask(paths, permit, &question)
+        .unwrap_or_else(|error| Verdict::Untried(format!("cannot ask the node that runs its package: {error}")));
+    let files = question.files;
+    // Without the record, the wait begins again with the next run.
+    let _ = match verdict {
+        Verdict::Untried(_) => store(paths, &name, Waiting { files, since }),
+        _ => fs::remove_file(record),
+    };
+    verdict
+}
+
+fn ask(paths: &Paths, permit: &Path, question: &Question) -> io::Result<Verdict> {
+    // A permit is PACKAGE/units/UNIT.
+    let package = permit.iter().nth_back(2).unwrap_or_default();
+    let mut command = Command::new(paths.opt().join("sbin/cmserviced"));
+    let asking = child::piped(command.args([ASK_OWNER, "--"]).arg(package)).spawn()?;
+    let output = child::communicate(asking, &serde_json::to_vec(question)?, ASK_TIMEOUT, MAX_ANSWER)?;
+    serde_json::from_slice(&output.stdout).map_err(|_| {
+        let error = String::from_utf8_lossy(&output.stderr);
+        io::Error::other(error.lines().next().unwrap_or("it did not answer").to_string())
+    })
+}
+
+/// What the owner knows.
+#[derive(Debug, Default)]
+struct Evidence {
+    /// Its agent is running, or was interrupted in the middle of a change.
+    is_busy: bool,
+    /// It has made a complete run with the policy of the standby, or a later one.
+    has_run: bool,
+    has_same_files: bool,
+    /// Why it has rejected some of these paths, and whether they were equal to those of the standby.
+    rejection: Option<(String, bool)>,
+}
+
+impl Evidence {
+    fn verdict(self, node: &str) -> Verdict {
+        match self.rejection {
+            _ if self.is_busy => {
+                Verdict::Untried(format!("the agent of {node}, which runs its package, has not finished"))
+            }
+            _ if self.has_same_files => Verdict::Accepted,
+            Some((cause, is_same)) if is_same || self.has_run => Verdict::Rejected(format!(
+                "{node}, which runs its package, has rejected the change: {cause}"
+            )),
+            _ if self.has_run => Verdict::Accepted,
+            _ => Verdict::Untried(format!("{node}, which runs its package, has not tried the change yet")),
+        }
+    }
+}
+
+impl LastRun {
+    fn covers(&self, question: &Question, now: Duration) -> bool {
+        match (&self.revision, &question.revision) {
+            (Some((number, id)), Some((wanted, wanted_id))) => id == wanted_id || number > wanted,
+            _ => self.ended + question.waited >= now,
+        }
+    }
+}
+
+/// Answers a standby on `node`, which runs the package.
+pub fn answer_standby(paths: &Paths, node: &str, question: &Question) -> Verdict {
+    let (state, key) = (paths.state(), &question.service);
+    if !state.exists() || super::key_of_name(key) != Some(key) {
+        return Verdict::Accepted;
+    }
+    // An agent that starts after this look has its journal before it changes a file.
+    let is_running = AgentLock::holder(&state).is_ok_and(|holder| holder.is_some());
+    let has_same_files = question.files.iter().all(|(path, theirs)| state_of(path) == *theirs);
+    let watch = Watch::open(&state, key, Scope::Below(Vec::new()));
+    let last = Store::peek::<LastRun>(&History::dir(paths).join(LAST_RUN))
+        .ok()
+        .flatten();
+    let rejection = watch.record.rejection.as_ref().and_then(|rejection| {
+        let both = |(path, theirs): (&PathBuf, &String)| Some(rejection.files.get(&key_of_path(path))? == theirs);
+        let equal = Vec::from_iter(question.files.iter().filter_map(both));
+        (!equal.is_empty()).then(|| (rejection.failure.cause(), !equal.contains(&false)))
+    });
+    let evidence = Evidence {
+        is_busy: !watch.journal.is_empty() || is_running && !has_same_files,
+        has_run: last.is_some_and(|last| last.covers(question, monotonic_now())),
+        has_same_files,
+        rejection,
+    };
+    evidence.verdict(node)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn owner_accepts_only_what_it_has_tried() {
+        // It is busy, has run, has the same files, and has rejected equal or other ones.
+        for (is_busy, has_run, has_same_files, rejected, expected) in [
+            (true, true, true, None, "Untried"),
+            (false, false, true, Some(false), "Accepted"),
+            (false, true, false, None, "Accepted"),
+            (false, false, false, None, "Untried"),
+            (false, false, false, Some(true), "Rejected"),
+            (false, true, false, Some(false), "Rejected"),
+            (false, false, false, Some(false), "Untried"),
+        ] {
+            let rejection = rejected.map(|is_same| ("restart failed".into(), is_same));
+            let evidence = Evidence {
+                is_busy,
+                has_run,
+                has_same_files,
+                rejection,
+            };
+            let case = format!("{evidence:?}");
+            assert!(format!("{:?}", evidence.verdict("n1")).starts_with(expected), "{case}");
+        }
+    }
+
+    #[test]
+    fn run_counts_by_its_revision_or_else_by_its_time() {
+        let covers = |own: Option<(u64, &str)>, waited: u64| {
+            let last = LastRun {
+                revision: own.map(|(number, id)| (number, id.into())),
+                ended: Duration::from_secs(50),
+            };
+            let question = Question {
+                revision: own.map(|_| (5, "e".into())),
+                waited: Duration::from_secs(waited),
+                ..Question::default()
+            };
+            last.covers(&question, Duration::from_secs(60))
+        };
+        assert!(covers(Some((4, "e")), 0) && covers(Some((6, "f")), 0) && !covers(Some((4, "d")), 99));
+        assert!(covers(None, 11) && !covers(None, 9));
+    }
+}

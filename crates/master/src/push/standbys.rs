@@ -1,0 +1,68 @@
+//! A standby keeps a change of a package's unit only once the node that runs the package has tried it. So a host that had to wait
+//! is called again after the others.
+
+use std::collections::BTreeMap;
+
+use crate::calls::{CallResult, Progress, Run};
+
+/// The first results of the hosts that wait.
+#[derive(Default)]
+pub(super) struct Standbys(BTreeMap<usize, CallResult>);
+
+fn reason(result: &CallResult) -> Option<&String> {
+    result
+        .report
+        .as_ref()?
+        .awaits_owner
+        .as_ref()
+        .filter(|_| result.failure.is_none())
+}
+
+impl Standbys {
+    /// Returns the progress, unless it is the result of a host that waits.
+    pub fn withhold(&mut self, progress: Progress<CallResult>) -> Option<Progress<CallResult>> {
+        match progress {
+            Progress::Ended(host, result) if reason(&result).is_some() => self.0.insert(host, result).and(None),
+            progress => Some(progress),
+        }
+    }
+
+    /// Hands over the results as they are.
+    pub fn release(&mut self, observe: &mut dyn FnMut(Progress<CallResult>)) {
+        std::mem::take(&mut self.0)
+            .into_iter()
+            .for_each(|(host, result)| observe(Progress::Ended(host, result)));
+    }
+
+    /// Hands over the results of both calls as one.
+    pub fn call_again(
+        self,
+        run: &Run<'_>,
+        call: &(dyn Fn(usize) -> CallResult + Sync),
+        observe: &mut dyn FnMut(Progress<CallResult>),
+    ) {
+        // One at a time: a node may be the owner of one package, and a standby for another.
+        for (host, first) in self.0 {
+            let second = call(host);
+            if let Some(why) = reason(&second) {
+                (run.note)(run.hosts[host], &dsau_base::log::clean(why));
+            }
+            observe(Progress::Ended(host, joined(first, second)));
+        }
+    }
+}
+
+/// The second run stands for both if it has failed or changed something. The master has got both reports from the host.
+fn joined(mut first: CallResult, mut second: CallResult) -> CallResult {
+    first.lines.append(&mut second.lines);
+    if second.failure.is_some() || second.run().has_failed() || second.run().has_changed() {
+        return CallResult {
+            lines: first.lines,
+            ..second
+        };
+    }
+    if let Some(report) = &mut first.report {
+        report.awaits_owner = reason(&second).cloned();
+    }
+    first
+}

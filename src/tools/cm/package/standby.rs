@@ -1,0 +1,52 @@
+//! Carries the question of a standby's cfagent(8) to the node that runs the package. Question and answer are JSON.
+
+use std::io::Read;
+
+use crate::tools::cm::Site;
+use dsau_agent::cluster::{Verdict, answer_standby};
+use dsau_base::diag::{Exit, Fail};
+use dsau_base::sys::Paths;
+use dsau_cluster::control::running_on;
+use dsau_cluster::node::protocol::{Reply, Request};
+use dsau_cluster::node::this_node;
+
+/// In bytes.
+const MAX_QUESTION: u64 = 4 << 20;
+
+fn read_question() -> Result<String, Fail> {
+    let mut question = String::new();
+    let read = std::io::stdin().take(MAX_QUESTION).read_to_string(&mut question);
+    read.map_err(|error| Fail::new(Exit::Failed, "cannot read the question").because(error))?;
+    Ok(question)
+}
+
+fn print(verdict: &Verdict) -> Result<Exit, Fail> {
+    let text = serde_json::to_string(verdict).map_err(|error| Fail::new(Exit::Failed, error))?;
+    crate::tools::cm::print(&text);
+    Ok(Exit::Done)
+}
+
+pub(super) fn ask_owner(package: &str) -> Result<Exit, Fail> {
+    let (question, site) = (read_question()?, Site::open(None)?);
+    let owners = site.find_running().map(|(_, state)| running_on(&state, package));
+    let Some(owner) = owners.unwrap_or_default().into_iter().find(|owner| *owner != site.here) else {
+        return print(&Verdict::Accepted);
+    };
+    let failed = |why: &dyn std::fmt::Display| Fail::new(Exit::Failed, why.to_string());
+    let (nodes, _) = site.connect(&[&owner]);
+    let member = nodes
+        .members
+        .first()
+        .ok_or_else(|| failed(&format_args!("node {owner} does not answer over ssh")))?;
+    print(&match member.ask(&Request::AnswerStandby { question }) {
+        Ok(Reply::Tool(output)) => serde_json::from_str(&output.stdout).map_err(|_| failed(&output.stderr))?,
+        Err(error) if !error.is_unknown_request() => return Err(failed(&error)),
+        _ => Verdict::Accepted,
+    })
+}
+
+pub(super) fn answer(paths: &Paths) -> Result<Exit, Fail> {
+    let question = serde_json::from_str(&read_question()?);
+    let question = question.map_err(|error| Fail::new(Exit::Failed, "cannot read the question").because(error))?;
+    print(&answer_standby(paths, &this_node(), &question))
+}
