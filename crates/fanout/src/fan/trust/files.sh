@@ -10,6 +10,7 @@
 #   line NAME FILE TEXT           a line for a known_hosts file that the user has configured
 #   kex ALGORITHM[,...]           the order of key exchanges; a single one is put first; default: remove the order
 #   stay NAME                     do not prune this member
+#   former NAME                   undo the host keys of this member, and its lines in authorized_keys
 #   all, keys                     undo the whole group, or its lines in authorized_keys
 #
 # Whatever is added outside .ssh/dsau is first recorded in .ssh/dsau/added:
@@ -279,6 +280,7 @@ remove() {
         FILENAME == ARGV[1] {
             if ($1 == "key") blob[$4] = 1
             if ($1 == "host") drop[$2] = 1
+            if ($1 == "former") drop[$2] = former[$2] = 1
             if ($1 == "stay") stay[$2] = 1
             if ($1 == "all") all = keys = 1
             if ($1 == "keys") keys = 1
@@ -286,7 +288,7 @@ remove() {
         }
         $1 == "line" {
             if (prune != "") go = $2 == g && !($3 in stay)
-            else if ($4 == a) go = (keys && $2 == g) || ($3 == "-" && $6 in blob)
+            else if ($4 == a) go = ((keys || $3 in former) && $2 == g) || ($3 == "-" && $6 in blob)
             else go = $3 in drop || (all && $2 == g)
             if (go) { f = $4; sub(/^line [^ ]* [^ ]* [^ ]* /, ""); print f, $0 >gone; next }
         }
@@ -307,7 +309,7 @@ remove() {
     if [ -e $conf ]; then
         names | awk -v prune="$1" '
             FILENAME == ARGV[1] {
-                if ($1 == "host") drop[$2] = 1
+                if ($1 == "host" || $1 == "former") drop[$2] = 1
                 if ($1 == "stay") stay[$2] = 1
                 if ($1 == "all") all = 1
                 next

@@ -1,10 +1,11 @@
 //! `--round-robin`: trust between all hosts.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use super::{Setup, SetupOutcome};
 use crate::fan::trust;
-use crate::fan::trust::files::Verb;
+use crate::fan::trust::files::{HomeReport, Verb};
 use dsau_base::text::counted;
 
 /// The members that one does not reach, each with the reason; or why that is unknown.
@@ -60,7 +61,7 @@ impl Setup<'_> {
         if let Some(kex) = &self.options.key_exchange {
             text.push_str(&format!("kex {kex}\n"));
         }
-        let given = self.trust.there(&self.hosts_at(&whole), Verb::Add, "", &text)?;
+        let given = self.distribute(&whole, &text)?;
         let mut reached = Vec::new();
         for (&index, given) in whole.iter().zip(given) {
             match given {
@@ -69,7 +70,9 @@ impl Setup<'_> {
                         self.warn(index, &told.notes.join("; "))?;
                     }
                     for name in told.changed {
-                        let why = format!("rejects the host key of {name}: a different one is pinned there");
+                        let why = format!(
+                            "rejects the host key of {name}: a different one is pinned there; if {name} was reinstalled, use --new-host-key"
+                        );
                         self.failure(index, &why)?;
                     }
                     reached.push(index);
@@ -97,6 +100,20 @@ impl Setup<'_> {
             }
         }
         self.matrix(&reached, &bad)
+    }
+
+    /// Gives the keys to the members. With `--new-host-key`, they first forget the keys that a reinstalled member had.
+    fn distribute(&self, members: &[usize], keys: &str) -> io::Result<Vec<Result<HomeReport, String>>> {
+        let hosts = self.hosts_at(members);
+        let given = self.trust.there(&hosts, Verb::Add, "", keys)?;
+        let changed = BTreeSet::from_iter(given.iter().flatten().flat_map(|told| &told.changed));
+        if changed.is_empty() || !self.options.replace_keys {
+            return Ok(given);
+        }
+        let former = String::from_iter(changed.iter().map(|name| format!("former {name}\n")));
+        // A member that keeps an old key says so again.
+        self.trust.there(&hosts, Verb::Undo, "", &former)?;
+        self.trust.there(&hosts, Verb::Add, "", keys)
     }
 
     /// Tests every connection. A member whose Ed25519 key is refused, as by a host in FIPS mode, gets a key of another type.
@@ -155,7 +172,7 @@ impl Setup<'_> {
         let good: Vec<usize> = (0..self.hosts.len())
             .filter(|&index| self.results[index].as_ref().is_some_and(SetupOutcome::is_good))
             .collect();
-        let mut gone = std::collections::BTreeSet::new();
+        let mut gone = BTreeSet::new();
         for (&index, told) in good
             .iter()
             .zip(self.trust.there(&self.hosts_at(&good), Verb::Prune, "", &text)?)
