@@ -21,14 +21,16 @@ pub struct ServerConnection {
     pub host: String,
     /// The server has accepted this node, and its vote is cast.
     pub is_voting: bool,
+    /// It is connected, and decides anew because the membership has changed.
+    pub is_deciding: bool,
     pub requires_tls: bool,
 }
 
 impl Connections {
-    /// Whether the server of this name votes.
+    /// Whether the server of this name votes, or is about to.
     pub fn has_vote_of(&self, host: &str) -> bool {
         let server = self.server.as_ref();
-        server.is_some_and(|server| server.is_voting && server.host == host)
+        server.is_some_and(|server| (server.is_voting || server.is_deciding) && server.host == host)
     }
 }
 
@@ -36,9 +38,11 @@ impl ServerConnection {
     /// From the output of `corosync-qdevice-tool -sv`. While the daemon is starting, that has no host.
     fn parse(text: &str) -> Option<ServerConnection> {
         let value = |key: &str| Some(text.lines().find_map(|line| line.strip_prefix(key))?.trim());
+        let timer = value("Poll timer running:").filter(|_| value("State:") == Some("Connected"));
         Some(ServerConnection {
             host: value("QNetd host:")?.rsplit_once(':')?.0.to_string(),
-            is_voting: value("State:") == Some("Connected") && value("Poll timer running:") == Some("Yes (cast vote)"),
+            is_voting: timer == Some("Yes (cast vote)"),
+            is_deciding: timer == Some("No"),
             requires_tls: value("TLS:") == Some("Required"),
         })
     }
