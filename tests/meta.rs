@@ -275,8 +275,8 @@ fn in_synopsis(text: &str) -> BTreeSet<String> {
 }
 
 /// Options that only other tools pass, and then those that still lack a test.
-const NOT_TYPED_IN_TESTS: &str = "cfagent:--method cfagent:--if-class cfagent:--verify cfexecd:--scheduled cfservd:--launcher \
-    cmdeploycl:-q cmdeploycl:-L cmdeploypkg:--unfenced";
+const NOT_TYPED_IN_TESTS: &str =
+    "cfagent:--method cfagent:--if-class cfagent:--verify cfexecd:--scheduled cfservd:--launcher";
 
 /// A text search finds forgotten options, but does not prove that a test checks their effect.
 #[test]

@@ -1,4 +1,4 @@
-//! Quorum: two nodes with a quorum server, and a node that has lost it.
+//! Quorum and readiness: two nodes with a quorum server, and a node that has lost it.
 
 use support::wait_for;
 
@@ -31,6 +31,48 @@ fn server_votes_for_the_node_that_is_left() {
     lab.ok("n2", "seq 4 | xargs -P 4 -I N cmrunnode");
     assert_eq!(ended(crash).code, 0, "Corosync was not killed");
     lab.wait("n2", ALL_VOTES);
+}
+
+#[test]
+fn faults_show_before_the_failover() {
+    let Some(lab) = Lab::of(&["n1:member", "n2:member", "qs:quorum"]) else {
+        return;
+    };
+    lab.install_askpass("n1");
+    lab.ok(
+        "n1",
+        "set -e; export SSH_ASKPASS=/root/ask SSH_ASKPASS_REQUIRE=force
+        csshsetup --yes-host-keys -r n[1-2]; csshsetup --yes-host-keys qs
+        cexec -w n[1-2] 'echo READINESS_INTERVAL=2 >>/etc/rc.config.d/cmcluster; install /bin/sleep /root/serve; touch /root/valid'
+        if cmdeploycl -t -L /dev/nosuch -n n1 -n n2; then exit 1; fi
+        cmdeploycl -q qs -n n1 -n n2
+        cmdeploypkg web --unfenced --restarts 0 --command '/root/serve 7777' --validate 'ls /root/valid'",
+    );
+    lab.wait("qs", "corosync-qnetd-tool -lv | grep -c 'TLS active:.*Yes' | grep -x 2");
+    lab.wait("n1", "cmviewcl -f line | grep -x summary=ok");
+
+    lab.ok("n2", "rm /root/serve /root/valid");
+    for warning in ["/root/serve", "validate_cmd failed"] {
+        lab.wait(
+            "n1",
+            &format!("cmviewcl 2>&1 | grep 'n2 is not ready to run package web: {warning}'"),
+        );
+    }
+    lab.ok("n1", "cmviewcl --metrics | grep '^dsau_cluster_ok.* 0$'");
+    lab.wait("n1", "cmviewcl --history | grep ' not_ready .* n2 '");
+    let ran = lab.sh("n1", "cmhaltnode -f --stay-out");
+    assert!(
+        ran.code == 1 && ran.err.contains("package web has failed"),
+        "{}",
+        ran.all()
+    );
+    lab.ok("n1", "/sbin/init.d/cmcluster start; ! pidof pacemakerd");
+
+    lab.kill("qs");
+    lab.ok("n1", "cmrunnode");
+    lab.wait("n1", "pgrep -fx '/root/serve 7777'");
+    lab.wait("n1", "cmviewcl 2>&1 | grep 'quorum server qs does not vote for n1'");
+    lab.ok("n1", "cmviewcl -f line | grep -x tolerated_failures=0");
 }
 
 /// A clean halt disarms the watchdog, on which the others may rely.

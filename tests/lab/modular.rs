@@ -158,3 +158,34 @@ fn guide_leads_to_services_that_survive_a_power_cut() {
         "cmhaltnode -f && grep 'external.sh: stopping app: user_halt' /var/adm/cmcluster/log/app.log",
     );
 }
+
+#[test]
+#[ignore = "takes minutes; run with --ignored"]
+fn guide_adds_a_quorum_server_and_replaces_a_node() {
+    let Some(lab) = Lab::of(&["n1:machine", "n2:machine", "n3:machine", "qs:quorum"]) else {
+        return;
+    };
+    lab.install_askpass("n1");
+    type_in(&lab, "The cluster");
+    lab.ok("n1", "cmdeploypkg web -n n3 -n n1 --command 'sleep 7777'");
+    type_in(&lab, "A quorum server");
+    lab.ok("qs", "corosync-qnetd-tool -lv | grep -c 'TLS active:.*Yes' | grep -x 3");
+    type_in(&lab, "Whether it could fail over");
+
+    let key = lab.ok("n3", "cut -d' ' -f2 /root/.ssh/id_ed25519.pub");
+    lab.kill("n3");
+    lab.wait("n1", "pgrep -fx 'sleep 7777'");
+    lab.tool("wipe n3");
+    lab.boot("n3");
+    type_in(&lab, "Replacing a dead node");
+    lab.ok(
+        "n2",
+        &format!(
+            "ssh -o BatchMode=yes n3 true && ! grep -F {} /root/.ssh/authorized_keys",
+            key.trim()
+        ),
+    );
+    lab.wait("n2", "cmviewcl -f line | grep -x summary=ok");
+    lab.ok("n1", "cmhaltnode -f");
+    lab.ok("n3", "pgrep -fx 'sleep 7777'");
+}

@@ -135,6 +135,25 @@ package_node() {
 # shows HOST NAME PATTERN: cmviewcl on HOST has a line for this node or package that continues with the pattern.
 shows() { on "$1" cmviewcl 2>/dev/null | grep -E "^ +$2 +$3" >/dev/null; }
 
+# store HOST...: installs the unit 'store'. It has its own user, data in /srv/store and settings in /etc/store, and cannot reload.
+store() {
+    local host
+    for host; do
+        must "$host" 'bash -e' <<'FILES'
+useradd -r -u 801 store
+mkdir /srv/store /etc/store
+echo size=1 >/etc/store/conf
+printf '%s\n' '#!/bin/sh -e' 'grep -qx "size=[0-9]*" /etc/store/conf' '[ "${1-}" != -t ] || exit 0' \
+    'echo "$(hostname) $(cat /etc/store/conf)" >>/srv/store/starts' 'systemd-notify --ready' 'exec sleep 777100' >/usr/local/bin/store
+printf '%s\n' '#!/bin/sh' 'exec pgrep -fx "sleep 777100"' >/usr/local/bin/store-ping
+chmod 755 /usr/local/bin/store*
+printf '%s\n' '[Service]' Type=notify NotifyAccess=all User=store ExecStart=/usr/local/bin/store >/etc/systemd/system/store.service
+systemctl daemon-reload
+FILES
+    done
+    must "$1" 'mount /dev/shared0 /mnt && chown store /mnt && chmod 700 /mnt && umount /mnt'
+}
+
 # Sites
 
 # golden MASTER PATH: standard input becomes that file below master_files.
