@@ -237,8 +237,13 @@ impl Engine<'_> {
     pub fn force_quorum(&self) -> Result<(), EngineError> {
         let votes = self.votes()?;
         if !votes.quorate {
-            let total = votes.total.to_string();
-            self.tool(EngineTool::CorosyncCmapctl, &["-s", EXPECTED_VOTES, "u32", &total], "")?;
+            // With fewer than three, Corosync refuses the quorum server until it is restarted. A node has two votes then.
+            let expected = votes.total.max(if votes.has_server { 3 } else { 1 }).to_string();
+            self.tool(
+                EngineTool::CorosyncCmapctl,
+                &["-s", EXPECTED_VOTES, "u32", &expected],
+                "",
+            )?;
             self.tool(EngineTool::CorosyncCmapctl, &CANCEL_WAIT, "")?;
         }
         Ok(())
