@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::lock_device;
 use crate::engine::run_program;
@@ -13,6 +13,10 @@ use dsau_base::sys::Paths;
 
 /// How long a management board may take.
 const LIMIT: Duration = Duration::from_secs(40);
+/// The same in a periodic check, whose result must not be late.
+const PERIODIC_LIMIT: Duration = Duration::from_secs(20);
+/// A management board may refuse a login while it serves another one.
+const SECOND_TRY: Duration = Duration::from_secs(2);
 /// The exit status of a fence agent if the node is off.
 const OFF: i32 = 2;
 
@@ -20,8 +24,12 @@ const OFF: i32 = 2;
 pub(super) enum FenceError {
     #[error("cannot run {}: {}", program.display(), dsau_base::diag::plain(&source.to_string()))]
     Run { program: PathBuf, source: io::Error },
-    #[error("the fence device of {node} ({agent}) did not respond within {} s", LIMIT.as_secs())]
-    Timeout { node: String, agent: String },
+    #[error("the fence device of {node} ({agent}) did not respond within {} s", limit.as_secs())]
+    Timeout {
+        node: String,
+        agent: String,
+        limit: Duration,
+    },
     #[error("the fence device of {node} is not working: {reason}")]
     Failed { node: String, reason: String },
     #[error(
@@ -75,7 +83,11 @@ pub(super) fn check(
     node: &str,
     running: bool,
 ) -> Result<(), FenceError> {
-    match query(program, parameters, node)? {
+    judge(query(program, parameters, node, LIMIT)?, node, running)
+}
+
+fn judge(power: Power, node: &str, running: bool) -> Result<(), FenceError> {
+    match power {
         Power::Off if running => Err(FenceError::OffWhileRunning(node.to_string())),
         _ => Ok(()),
     }
@@ -95,7 +107,18 @@ pub(crate) fn check_devices(paths: &Paths, node: &Node) -> Result<(), String> {
         .filter(|device| !is_watchdog(device))
         .try_for_each(|device| {
             let program = paths.at("/usr/sbin").join(&*device.agent);
-            check(&program, &parameters_of(device), &node.name, true).map_err(|error| error.to_string())
+            let (begun, parameters) = (Instant::now(), parameters_of(device));
+            let ask = |limit| query(&program, &parameters, &node.name, limit);
+            let power = ask(PERIODIC_LIMIT).or_else(|error| {
+                if begun.elapsed() > PERIODIC_LIMIT / 4 {
+                    return Err(error);
+                }
+                std::thread::sleep(SECOND_TRY);
+                ask(PERIODIC_LIMIT.saturating_sub(begun.elapsed()))
+            });
+            power
+                .and_then(|power| judge(power, &node.name, true))
+                .map_err(|error| error.to_string())
         })
 }
 
@@ -139,6 +162,7 @@ pub(crate) fn power_state(paths: &Paths, node: &Node) -> Power {
             &paths.at("/usr/sbin").join(&*device.agent),
             &parameters_of(device),
             &node.name,
+            LIMIT,
         );
         state = match (answer, state) {
             (Ok(Power::On), _) => return Power::On,
@@ -150,16 +174,17 @@ pub(crate) fn power_state(paths: &Paths, node: &Node) -> Power {
     state.unwrap_or(Power::Unknown)
 }
 
-fn query(program: &Path, parameters: &[(String, String)], node: &str) -> Result<Power, FenceError> {
+fn query(program: &Path, parameters: &[(String, String)], node: &str, limit: Duration) -> Result<Power, FenceError> {
     let agent = program.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let run = |args: &[&str], stdin: &str| {
-        let output = run_program(program, args, stdin, LIMIT).map_err(|source| FenceError::Run {
+        let output = run_program(program, args, stdin, limit).map_err(|source| FenceError::Run {
             program: program.to_path_buf(),
             source,
         })?;
         output.ok_or_else(|| FenceError::Timeout {
             node: node.to_string(),
             agent: agent.clone(),
+            limit,
         })
     };
     let metadata = run(&["-o", "metadata"], "")?.stdout;

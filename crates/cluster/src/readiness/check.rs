@@ -33,8 +33,6 @@ const INTERVAL: u64 = 60;
 const OVERDUE: u64 = 180;
 /// How long a command waits for a check that is running already.
 const PATIENCE: Duration = Duration::from_secs(45);
-/// A management board may refuse a login while it serves another one.
-const SECOND_TRY: Duration = Duration::from_secs(2);
 
 /// The times are seconds on the monotonic clock.
 #[derive(Default, Serialize, Deserialize)]
@@ -142,14 +140,9 @@ pub fn check(paths: &Paths) -> io::Result<Check> {
         .iter()
         .filter(|package| package.nodes_in(&cluster).contains(&&*node));
     let neighbour = scope.neighbour.as_ref().and_then(|name| cluster.node(name));
-    let query = |neighbour| {
-        check_devices(paths, neighbour).err()?;
-        std::thread::sleep(SECOND_TRY);
-        check_devices(paths, neighbour).err()
-    };
     let check = Check {
         problems: check_fence_tools(paths, &cluster, &node),
-        fencing: neighbour.and_then(query),
+        fencing: neighbour.and_then(|neighbour| check_devices(paths, neighbour).err()),
         ..check_packages(paths, own, scope, &node)
     };
     update(
