@@ -1,6 +1,7 @@
 //! What a control script and its log say about the file systems and addresses of the package.
 //!
-//! The kernel does not record who mounted a file system, and other packages may start at the same time.
+//! The kernel does not record who mounted a file system, and other packages may start at the same time. The log is the only record that
+//! the scripts of Serviceguard and of earlier versions keep.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -138,6 +139,22 @@ mod tests {
         fs::write(dir.path().join("vars"), "FS[0]=\"/srv/a/\"; X=1\n").unwrap();
         fs::write(dir.path().join("other"), "FS[0]=/srv/b\n").unwrap();
         assert_eq!(Vec::from_iter(named_by(&script)), ["/srv/a", "10.0.0.9"]);
+    }
+
+    /// Released scripts keep these lines, so they are a format and must not be reworded.
+    #[test]
+    fn lines_of_the_template_are_understood() {
+        let template = include_str!("../../../../share/templates/serviceguard/csync.script.template");
+        let messages = template
+            .lines()
+            .filter_map(|line| line.trim().strip_prefix("log \"")?.strip_suffix('"'));
+        let logged = Logged::parse(&String::from_iter(
+            messages.map(|text| format!("- - Node \"a\": {text}\n")),
+        ));
+        assert_eq!(logged.volume_groups, ["drbd:$1", "$vg"]);
+        for points in [logged.mount_points, logged.adopted, logged.busy] {
+            assert_eq!(Vec::from_iter(points), ["${FS[i]}"]);
+        }
     }
 
     #[test]
