@@ -10,7 +10,7 @@
 #   line NAME FILE TEXT           a line for a known_hosts file that the user has configured
 #   kex ALGORITHM[,...]           the order of key exchanges; a single one is put first; default: remove the order
 #   stay NAME                     do not prune this member
-#   former NAME                   undo the host keys of this member, and its lines in authorized_keys
+#   former NAME                   undo the lines of this member in authorized_keys
 #   all, keys                     undo the whole group, or its lines in authorized_keys
 #
 # Whatever is added outside .ssh/dsau is first recorded in .ssh/dsau/added:
@@ -280,7 +280,7 @@ remove() {
         FILENAME == ARGV[1] {
             if ($1 == "key") blob[$4] = 1
             if ($1 == "host") drop[$2] = 1
-            if ($1 == "former") drop[$2] = former[$2] = 1
+            if ($1 == "former") former[$2] = 1
             if ($1 == "stay") stay[$2] = 1
             if ($1 == "all") all = keys = 1
             if ($1 == "keys") keys = 1
@@ -309,7 +309,7 @@ remove() {
     if [ -e $conf ]; then
         names | awk -v prune="$1" '
             FILENAME == ARGV[1] {
-                if ($1 == "host" || $1 == "former") drop[$2] = 1
+                if ($1 == "host") drop[$2] = 1
                 if ($1 == "stay") stay[$2] = 1
                 if ($1 == "all") all = 1
                 next

@@ -87,6 +87,8 @@ impl Setup<'_> {
     pub(super) fn write_keys(&mut self, taken: Vec<(usize, Vec<PublicKey>)>) -> io::Result<Vec<usize>> {
         if self.options.replace_keys {
             self.unpin(taken.iter().map(|(index, _)| *index))?;
+            self.replaced
+                .extend(taken.iter().map(|(index, _)| self.hosts[*index].name.clone()));
         }
         // A host that is already in a group file stays there.
         let mut texts: BTreeMap<String, String> = BTreeMap::new();

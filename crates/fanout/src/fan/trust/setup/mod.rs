@@ -101,6 +101,8 @@ pub struct Setup<'a> {
     options: SetupOptions,
     dialog: &'a mut dyn SetupDialog,
     failed: bool,
+    /// The hosts that have got a new key with `--new-host-key`.
+    replaced: std::collections::BTreeSet<String>,
     cancelled: bool,
 }
 
@@ -120,6 +122,7 @@ impl<'a> Setup<'a> {
             options,
             dialog,
             failed: false,
+            replaced: [].into(),
             cancelled: false,
         })
     }

@@ -106,14 +106,31 @@ impl Setup<'_> {
     fn distribute(&self, members: &[usize], keys: &str) -> io::Result<Vec<Result<HomeReport, String>>> {
         let hosts = self.hosts_at(members);
         let given = self.trust.there(&hosts, Verb::Add, "", keys)?;
-        let changed = BTreeSet::from_iter(given.iter().flatten().flat_map(|told| &told.changed));
-        if changed.is_empty() || !self.options.replace_keys {
+        let (mut outdated, mut changed) = (Vec::new(), BTreeSet::new());
+        for (host, told) in hosts.iter().zip(&given) {
+            if let Some(told) = told.as_ref().ok().filter(|told| !told.changed.is_empty()) {
+                outdated.push(host.clone());
+                changed.extend(told.changed.iter().cloned());
+            }
+        }
+        let reinstalled = &changed | &self.replaced;
+        if reinstalled.is_empty() || !self.options.replace_keys {
             return Ok(given);
         }
-        let former = String::from_iter(changed.iter().map(|name| format!("former {name}\n")));
-        // A member that keeps an old key says so again.
-        self.trust.there(&hosts, Verb::Undo, "", &former)?;
-        self.trust.there(&hosts, Verb::Add, "", keys)
+        let lines = |word: &str, names: &BTreeSet<String>| {
+            String::from_iter(names.iter().map(|name| format!("{word} {name}\n")))
+        };
+        // A member that keeps an old host key says so again.
+        self.trust.there(&outdated, Verb::Undo, "", &lines("host", &changed))?;
+        let undone = self
+            .trust
+            .there(&hosts, Verb::Undo, "", &lines("former", &reinstalled))?;
+        let given = self.trust.there(&hosts, Verb::Add, "", keys)?;
+        Ok(undone
+            .into_iter()
+            .zip(given)
+            .map(|(undone, given)| undone.and(given))
+            .collect())
     }
 
     /// Tests every connection. A member whose Ed25519 key is refused, as by a host in FIPS mode, gets a key of another type.
