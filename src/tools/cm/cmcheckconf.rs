@@ -97,7 +97,14 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             .for_each(|object| stderr_line(&format!("{}: checked {object}", TOOL.name)));
     }
     super::warn_unfenced(&TOOL, &proposal);
-    if !applied {
+    if applied {
+        // The packages have had their warnings.
+        let troubles = super::view::View::of(&Site::open(None)?, true)?.troubles;
+        let of_nodes = troubles
+            .iter()
+            .filter(|trouble| trouble.node.is_some() && trouble.package.is_none());
+        of_nodes.for_each(|trouble| super::warner(&TOOL)(&trouble.what));
+    } else {
         super::preview::announce(&TOOL, &proposal, &paths);
     }
     super::print("cmcheckconf: Verification completed with no errors found.");

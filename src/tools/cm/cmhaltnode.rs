@@ -152,14 +152,10 @@ fn report_packages(site: &Site, halted: &[&str], before: &Running) -> Result<Exi
     };
     super::progress_printer(&TOOL, false)("Waiting for the packages to start on other nodes.");
     let failed = super::outcomes::report(&TOOL, &site.running_packages(&member), (&packages, before), START);
-    match failed.first() {
-        None => Ok(Exit::Done),
-        Some(package) => {
-            let what = format!(
-                "the halt is complete, but package {} does not run on another node",
-                package.name
-            );
-            Err(Fail::new(Exit::Failed, what).hint(format!("to bring it back: 'cmrunnode {}'", halted.join(" "))))
-        }
+    if failed.is_empty() {
+        return Ok(Exit::Done);
     }
+    let names = Vec::from_iter(failed.iter().map(|package| package.name.as_str())).join(", ");
+    let what = format!("the halt is complete, but no other node runs {names}");
+    Err(Fail::new(Exit::Failed, what).hint(format!("to undo the halt: 'cmrunnode {}'", halted.join(" "))))
 }

@@ -66,9 +66,20 @@ impl Prediction {
         self
     }
 
-    /// Warns of the starts on nodes that are not ready for them; the simulation takes every start for a success.
+    /// Warns of the packages that would stay down, and of the starts on nodes that are not ready for them. The simulation takes every
+    /// start for a success.
     pub fn warn_of_risks(self, tool: &'static Tool, site: &Site) -> Result<Prediction, Fail> {
         self.warn_of(tool, &View::of(site, false)?.troubles, &[]);
+        let failover = site
+            .packages
+            .iter()
+            .filter(|package| package.kind == PackageType::Failover);
+        for name in failover.map(|package| package.name.as_str()) {
+            let last = self.steps.iter().rfind(|step| step.package == name);
+            if last.is_some_and(|step| step.kind != StepKind::Starting) {
+                super::warner(tool)(&format!("package {name} would not start on another node"));
+            }
+        }
         Ok(self)
     }
 

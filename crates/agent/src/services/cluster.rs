@@ -2,8 +2,10 @@
 //! runs the package what has become of a change there.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -16,7 +18,7 @@ use super::rejection::{key_of_path, state_of};
 use super::watch::Watch;
 use crate::undo::Scope;
 use dsau_base::sys::lock::{self, LockGuard};
-use dsau_base::sys::{PACKAGE_DROP_IN, Paths, UNIT_DROP_INS, child};
+use dsau_base::sys::{PACKAGE_DROP_IN, PROVISIONAL, Paths, UNIT_DROP_INS, child, replace};
 use dsau_transfer::fsx::Revision;
 use dsau_transfer::state::{AgentLock, Store};
 
@@ -152,9 +154,25 @@ pub fn consult(
     verdict
 }
 
+/// A permit is `PACKAGE/units/UNIT`.
+fn package_of(permit: &Path) -> &OsStr {
+    permit.iter().nth_back(2).unwrap_or_default()
+}
+
+/// Has the readiness check of this node warn until [`unmark`]. Without the mark, only the master knows of the change.
+pub fn mark(watch: &Watch, permit: &Path) {
+    let mark = watch.journal.dir().join(PROVISIONAL);
+    if !mark.exists() {
+        let _ = replace(&mark, package_of(permit).as_bytes(), 0o600);
+    }
+}
+
+pub fn unmark(watch: &Watch) {
+    let _ = fs::remove_file(watch.journal.dir().join(PROVISIONAL));
+}
+
 fn ask(paths: &Paths, permit: &Path, question: &Question) -> io::Result<Verdict> {
-    // A permit is PACKAGE/units/UNIT.
-    let package = permit.iter().nth_back(2).unwrap_or_default();
+    let package = package_of(permit);
     let mut command = Command::new(paths.opt().join("sbin/cmserviced"));
     let asking = child::piped(command.args([ASK_OWNER, "--"]).arg(package)).spawn()?;
     let output = child::communicate(asking, &serde_json::to_vec(question)?, ASK_TIMEOUT, MAX_ANSWER)?;

@@ -42,5 +42,7 @@ pub use replace::{replace, replace_link};
 
 /// The name of the systemd drop-in by which a cluster package claims a unit. It sorts after those of the administrator.
 pub const PACKAGE_DROP_IN: &str = "zz-dsau-package.conf";
+/// The file in the agent's state of a service that marks a change which the owner of its package has not tried. It names the package.
+pub const PROVISIONAL: &str = "provisional";
 /// systemd's place for drop-ins that programs write. A tool that manages /etc/systemd/system does not remove them there.
 pub const UNIT_DROP_INS: &str = "/etc/systemd/system.control";

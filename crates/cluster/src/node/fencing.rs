@@ -101,7 +101,7 @@ fn parameters_of(device: &FenceDevice) -> Vec<(String, String)> {
 }
 
 /// Asks all devices of a running node. The first failure is the result.
-pub(crate) fn check_devices(paths: &Paths, node: &Node) -> Result<(), String> {
+pub(crate) fn check_devices(paths: &Paths, cluster: &ClusterConfig, node: &Node) -> Result<(), String> {
     node.fencing
         .iter()
         .filter(|device| !is_watchdog(device))
@@ -116,6 +116,10 @@ pub(crate) fn check_devices(paths: &Paths, node: &Node) -> Result<(), String> {
                 std::thread::sleep(SECOND_TRY);
                 ask(PERIODIC_LIMIT.saturating_sub(begun.elapsed()))
             });
+            // The node may have just lost its power. The result does not count once the cluster has noticed that.
+            if matches!(power, Ok(Power::Off)) {
+                std::thread::sleep(PERIODIC_LIMIT.min(cluster.failure_timeout() + SECOND_TRY * 2));
+            }
             power
                 .and_then(|power| judge(power, &node.name, true))
                 .map_err(|error| error.to_string())

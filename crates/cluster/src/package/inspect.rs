@@ -15,15 +15,16 @@ use super::{address, holdings, mounts, script, tool};
 use crate::files;
 use crate::model::{FileSystem, PackageConfig, PackageType, Part, ServiceCommand};
 use crate::unit::{Needs, SystemctlError, Unit};
-use dsau_base::sys::Paths;
+use dsau_base::sys::{PROVISIONAL, Paths};
 
 const VALIDATE_TIMEOUT: Duration = Duration::from_secs(30);
+const PUSH_TIME: Duration = Duration::from_secs(20);
 /// A file system of home directories has many more owners.
 const MAX_OWNERS: usize = 8;
 /// The depth to which symbolic links are followed.
 const MAX_LINKS: usize = 8;
 /// The longest problem in characters.
-const MAX_PROBLEM: usize = 200;
+const MAX_PROBLEM: usize = 400;
 
 /// What one node has found for one package.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +50,7 @@ pub fn inspect(paths: &Paths, config: &PackageConfig, node: &str, accounts: &BTr
     let has_storage = inspector.storage();
     inspector.programs();
     inspector.validator();
+    inspector.provisional_files();
     // Without shared files, the numbers of the accounts do not matter.
     if has_storage && config.kind == PackageType::Failover {
         inspector.identities();
@@ -187,10 +189,24 @@ impl Inspector<'_> {
             self.problem(format!("the unit {name} is not installed, or is masked"));
             return Ok(());
         }
+        let main = unit.id();
         for unit in unit.members()?.iter().chain([&unit]) {
             let (needs, id) = (Needs::of(unit.id())?, unit.id());
             needs.programs.iter().for_each(|program| self.program(program.as_ref()));
-            for file in needs.files.iter().map(Path::new) {
+            // A wrapper need not start all of its members.
+            let checked = if id == main {
+                needs.checked_paths(id)
+            } else {
+                Vec::new()
+            };
+            for other in &needs.units {
+                if !Unit::show(other)?.is_loaded() {
+                    self.problem(format!(
+                        "the unit {id} requires {other}, which is not installed, or is masked"
+                    ));
+                }
+            }
+            for file in needs.files.iter().chain(&checked).map(Path::new) {
                 if !file.exists() && !self.comes_with_start(file, 0) {
                     self.problem(format!("the unit {id} needs {}, which does not exist", file.display()));
                 }
@@ -213,7 +229,28 @@ impl Inspector<'_> {
         let Some(line) = self.config.validator() else { return };
         let line = files::expand(line, &self.config.name);
         if let Err(why) = tool::run_within(VALIDATE_TIMEOUT, &["/bin/sh", "-c", &line]) {
-            self.problem(format!("validate_cmd failed: {why}"));
+            self.problem(format!("validate_cmd failed: {}", why.last_lines()));
+        }
+    }
+
+    /// See cfagent.conf(5). During a push, every standby has such files for a moment.
+    fn provisional_files(&mut self) {
+        let services = fs::read_dir(self.paths.state().join("services"))
+            .into_iter()
+            .flatten()
+            .flatten();
+        for service in services {
+            let mark = service.path().join(PROVISIONAL);
+            let age = mark
+                .metadata()
+                .ok()
+                .and_then(|meta| meta.modified().ok()?.elapsed().ok());
+            if age > Some(PUSH_TIME) && fs::read_to_string(mark).is_ok_and(|package| package == *self.config.name) {
+                let name = service.file_name().to_string_lossy().into_owned();
+                self.problem(format!(
+                    "it has a change of {name} that the owner has not tried; push to all nodes"
+                ));
+            }
         }
     }
 
@@ -346,12 +383,13 @@ mod tests {
 
     #[test]
     fn all_problems_are_listed() {
-        let found = problems("fs_name /dev/nosuch\nfs_directory /srv/a\nvalidate_cmd \"echo bad line 3; false\"\n");
+        let found =
+            problems("fs_name /dev/nosuch\nfs_directory /srv/a\nvalidate_cmd \"echo fine; echo bad line 3; false\"\n");
         assert_eq!(
             found[..2],
             [
                 "the device /dev/nosuch does not exist",
-                "validate_cmd failed: bad line 3"
+                "validate_cmd failed: fine; bad line 3"
             ]
         );
     }

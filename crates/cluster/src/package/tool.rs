@@ -11,8 +11,15 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A program that failed: the first line of its output, or how it ended.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct ToolError(String);
+#[error("{}", .0[0])]
+pub struct ToolError(Vec<String>);
+
+impl ToolError {
+    /// The end of its output, for a program that may report successes first.
+    pub(super) fn last_lines(&self) -> String {
+        self.0[self.0.len().saturating_sub(3)..].join("; ")
+    }
+}
 
 /// Runs a program from `PATH` and returns its output.
 pub(super) fn run(args: &[&str]) -> Result<String, ToolError> {
@@ -28,11 +35,9 @@ pub(super) fn run_within(timeout: Duration, args: &[&str]) -> Result<String, Too
     let outcome = process::run(&command, &mut |line| lines.push(line.to_str_lossy().into_owned()));
     Err(ToolError(match outcome {
         Ok(outcome) if outcome.success() => return Ok(lines.join("\n")),
-        Ok(outcome) if outcome.timed_out => "timed out".to_string(),
-        Ok(outcome) => match lines.first() {
-            Some(line) => line.trim().to_string(),
-            None => format!("exit status {}", outcome.status),
-        },
-        Err(error) => dsau_base::diag::plain(&error.to_string()),
+        Ok(outcome) if outcome.timed_out => vec!["timed out".to_string()],
+        Ok(outcome) if lines.is_empty() => vec![format!("exit status {}", outcome.status)],
+        Ok(_) => lines.iter().map(|line| line.trim().to_string()).collect(),
+        Err(error) => vec![dsau_base::diag::plain(&error.to_string())],
     }))
 }

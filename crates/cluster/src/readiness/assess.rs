@@ -156,7 +156,7 @@ impl Readiness<'_> {
             let host = &server.host;
             self.without_vote().into_iter().map(move |node| {
                 let hint =
-                    format!("check corosync-qnetd on {host}; if it was reinstalled, apply the cluster file again");
+                    format!("check corosync-qdevice on {node} and corosync-qnetd on {host}; after a reinstallation of {host}, apply the cluster file again");
                 Trouble::new(format!("the quorum server {host} does not vote for {node}"), hint).of_node(node)
             })
         }));

@@ -142,7 +142,7 @@ pub fn check(paths: &Paths) -> io::Result<Check> {
     let neighbour = scope.neighbour.as_ref().and_then(|name| cluster.node(name));
     let check = Check {
         problems: check_fence_tools(paths, &cluster, &node),
-        fencing: neighbour.and_then(|neighbour| check_devices(paths, neighbour).err()),
+        fencing: neighbour.and_then(|neighbour| check_devices(paths, &cluster, neighbour).err()),
         ..check_packages(paths, own, scope, &node)
     };
     update(

@@ -65,6 +65,7 @@ impl Site {
             report.connections.server = Some(ServerConnection {
                 host: "qs".into(),
                 is_voting: true,
+                is_deciding: false,
                 requires_tls: false,
             });
             site.reports.insert(node.into(), report);

@@ -4,14 +4,28 @@ use std::path::Path;
 
 use super::{SystemctlError, systemctl};
 
-const PROPERTIES: &str =
-    "--property=FragmentPath,ExecStart,ExecStartPre,EnvironmentFiles,User,Group,DynamicUser,RootDirectory,RootImage";
+const PROPERTIES: &str = "--property=FragmentPath,DropInPaths,ExecStart,ExecStartPre,EnvironmentFiles,User,Group,DynamicUser,RootDirectory,\
+    RootImage,WorkingDirectory,ReadWritePaths,ReadOnlyPaths,StateDirectory,CacheDirectory,LogsDirectory,ConfigurationDirectory,Requires,\
+    Requisite,BindsTo";
+/// The directories that systemd creates for a unit, and where.
+const MANAGED: [(&str, &str); 4] = [
+    ("StateDirectory", "/var/lib"),
+    ("CacheDirectory", "/var/cache"),
+    ("LogsDirectory", "/var/log"),
+    ("ConfigurationDirectory", "/etc"),
+];
+/// What follows `Assert` or `Condition` in the checks that need a path to exist.
+const PATH_CHECKS: [&str; 4] = ["PathExists", "PathIsDirectory", "FileNotEmpty", "FileIsExecutable"];
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Needs {
     pub programs: Vec<String>,
-    /// Its unit file, and its environment files.
+    /// Its unit file, environment files and directories.
     pub files: Vec<String>,
+    /// The services and sockets that it requires.
+    pub units: Vec<String>,
+    /// Its unit file and drop-ins.
+    sources: Vec<String>,
     pub user: Option<String>,
     pub group: Option<String>,
 }
@@ -19,6 +33,15 @@ pub(crate) struct Needs {
 impl Needs {
     pub fn of(unit: &str) -> Result<Needs, SystemctlError> {
         systemctl(&["show", PROPERTIES, "--", unit]).map(|text| Needs::parse(&text))
+    }
+
+    /// The paths without which systemd refuses or skips its start. `systemctl show` does not print these checks.
+    pub fn checked_paths(&self, unit: &str) -> Vec<String> {
+        let texts = self
+            .sources
+            .iter()
+            .filter_map(|path| std::fs::read_to_string(path).ok());
+        checked_paths(&Vec::from_iter(texts).join("\n"), unit)
     }
 
     /// A property has a line for each of its commands or files.
@@ -36,6 +59,24 @@ impl Needs {
         // An earlier command of the unit, or another unit, may write such a file.
         let is_lasting = |path: &&str| values("ExecStartPre").next().is_none() && !Path::new(path).starts_with("/run");
         let environment = values("EnvironmentFiles").filter_map(|file| file.strip_suffix(" (ignore_errors=no)"));
+        let words = |name| values(name).flat_map(|value| value.split(' '));
+        let is_created = |path: &Path| {
+            let mut managed = MANAGED
+                .iter()
+                .flat_map(|(name, top)| words(name).map(|below| Path::new(top).join(below)));
+            let is_prepared = values("ExecStartPre").any(|command| command.contains(&*path.to_string_lossy()));
+            is_prepared
+                || path.starts_with("/run")
+                || path.starts_with("/var/run")
+                || managed.any(|own| own.starts_with(path))
+        };
+        // An optional one begins with a sign.
+        let directories = values("WorkingDirectory")
+            .chain(words("ReadWritePaths"))
+            .chain(words("ReadOnlyPaths"));
+        let directories =
+            directories.filter(|path| !has_own_root && path.starts_with('/') && !is_created(Path::new(path)));
+        let units = ["Requires", "Requisite", "BindsTo"].into_iter().flat_map(words);
         let account = |name| {
             values(name)
                 .next()
@@ -45,6 +86,15 @@ impl Needs {
             programs: programs.filter_map(program).collect(),
             files: values("FragmentPath")
                 .chain(environment.filter(is_lasting))
+                .chain(directories)
+                .map(String::from)
+                .collect(),
+            units: units
+                .filter(|unit| matches!(unit.rsplit('.').next(), Some("service" | "socket")))
+                .map(String::from)
+                .collect(),
+            sources: values("FragmentPath")
+                .chain(words("DropInPaths"))
                 .map(String::from)
                 .collect(),
             user: account("User").map(String::from),
@@ -53,9 +103,50 @@ impl Needs {
     }
 }
 
+fn checked_paths(text: &str, unit: &str) -> Vec<String> {
+    let instance = unit
+        .split_once('@')
+        .and_then(|(_, rest)| Some(rest.rsplit_once('.')?.0))
+        .unwrap_or_default();
+    let mut paths = Vec::new();
+    for kind in ["Assert", "Condition"] {
+        let checks = text
+            .lines()
+            .filter_map(|line| line.trim().strip_prefix(kind)?.split_once('='));
+        let checks = Vec::from_iter(checks.map(|(check, value)| (check.trim(), value.trim())));
+        // An empty value removes all earlier checks of its kind.
+        let in_force = checks.rsplit(|(_, value)| value.is_empty()).next().unwrap_or_default();
+        let values = in_force.iter().filter(|(check, _)| PATH_CHECKS.contains(check));
+        paths.extend(values.map(|(_, value)| value.replace("%i", instance).replace("%I", &instance.replace('-', "/"))));
+    }
+    paths.retain(|path| path.starts_with('/') && !path.starts_with("/run/") && !path.contains(['%', '\\']));
+    paths
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn checks_of_paths_are_expanded() {
+        let text = "AssertPathExists=/etc/pg/%I/conf\nConditionPathExists=/old\nConditionHost=\nConditionPathExists=!/stop\n\
+                    ConditionPathExists=|/either\nConditionFileNotEmpty = /etc/%i\nConditionPathExists=/run/permit\nAssertPathExists=/a/%H";
+        assert_eq!(
+            checked_paths(text, "pg@15-main.service"),
+            ["/etc/pg/15/main/conf", "/etc/15-main"]
+        );
+    }
+
+    #[test]
+    fn directories_that_systemd_creates_are_not_needed() {
+        let needs = Needs::parse(
+            "WorkingDirectory=/var/lib/db\nStateDirectory=db\nReadWritePaths=/srv/a -/srv/b /run/db\nRequires=a.service -.mount\n",
+        );
+        assert_eq!(
+            (needs.files, needs.units),
+            (vec!["/srv/a".into()], vec!["a.service".into()])
+        );
+    }
 
     #[test]
     fn optional_commands_and_files_are_not_needed() {

@@ -258,6 +258,7 @@ impl<'a> Prepared<'a> {
                 standbys.release(&mut |progress| observe(Event::Call(progress)));
                 observe(event);
             }
+            Event::Untested(hosts) if hosts.iter().any(|host| standbys.waits(*host)) => observe(Event::Standbys(hosts)),
             event => observe(event),
         });
         let observe = &mut |progress| observe(Event::Call(progress));

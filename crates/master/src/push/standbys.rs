@@ -27,6 +27,10 @@ impl Standbys {
         }
     }
 
+    pub fn waits(&self, host: usize) -> bool {
+        self.0.contains_key(&host)
+    }
+
     /// Hands over the results as they are.
     pub fn release(&mut self, observe: &mut dyn FnMut(Progress<CallResult>)) {
         std::mem::take(&mut self.0)

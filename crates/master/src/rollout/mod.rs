@@ -38,8 +38,10 @@ pub enum Event<'a> {
     OldHosts(&'a [usize]),
     /// A batch begins: its number from 1, the number of batches, its hosts.
     Batch(usize, usize, &'a [usize]),
-    /// The revision has changed nothing on these hosts, so the first batch goes on with others.
+    /// The revision has changed nothing on these hosts, or they are standbys. So the first batch goes on with others.
     Untested(&'a [usize]),
+    /// The same if one of them waits for the owner of a package.
+    Standbys(&'a [usize]),
     Call(Progress<CallResult>),
     /// These skipped hosts would get this change, which no host has tested. On a strict site they keep their revisions.
     Unproved {

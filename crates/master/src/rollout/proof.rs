@@ -38,7 +38,9 @@ impl Good {
         let report = result.report.as_ref();
         let generations = report.and_then(|report| report.generations.as_ref());
         let has_changed = || report.is_none_or(RunReport::has_changed);
-        let has_effect = generations.map_or_else(has_changed, |generations| generations.has_effect);
+        let has_effect = generations.map_or_else(has_changed, |generations| generations.has_effect)
+            // A standby has only stored the files.
+            && report.is_none_or(|report| report.awaits_owner.is_none());
         Good {
             has_effect,
             has_tested: canaries.note_good(host, result, has_effect),

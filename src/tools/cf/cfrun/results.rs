@@ -153,6 +153,13 @@ impl<'a> Results<'a> {
                     "cfrun: the revision changes nothing on {hosts}, so the first batch goes on"
                 ));
             }
+            Event::Standbys(hosts) => {
+                self.flush();
+                let hosts = names(self.hosts, hosts);
+                stderr_line(&format!(
+                    "cfrun: a standby cannot try the revision ({hosts}), so the first batch goes on"
+                ));
+            }
             Event::Unproved {
                 hosts,
                 change,

@@ -120,6 +120,9 @@ impl Promise<'_, '_> {
                     revision,
                     self.watch.since,
                 );
+                if matches!(verdict, cluster::Verdict::Untried(_)) {
+                    cluster::mark(self.watch, &permit);
+                }
                 return Ok(Some(Event::Consulted(verdict)));
             }
             Action::Reject(failure) => self.reject(failure),
@@ -143,7 +146,10 @@ impl Promise<'_, '_> {
                 record.is_reload_enough = load.change.is_some() && self.spec.restart && !load.restart;
                 record.rejection.take_if(|_| matches!(write, Write::Reset(_)));
             }),
-            Write::ClearJournal => self.watch.journal.clear(),
+            Write::ClearJournal => {
+                cluster::unmark(self.watch);
+                self.watch.journal.clear()
+            }
             Write::Checks(passed) => {
                 if let Some(Observed { spec, .. }) = &self.watch.observed
                     && let Err(error) = AcceptedChecks::record(self.watch.journal.dir(), spec, passed)

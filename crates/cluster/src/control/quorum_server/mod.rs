@@ -83,11 +83,16 @@ pub(super) fn prepare(nodes: &ClusterNodes, survey: &Survey, change: &mut Change
     let mut listed = after.cluster.nodes.iter();
     let incapable =
         listed.find(|node| applied.certificate.is_none() && !nodes.member(&node.name).is_some_and(is_capable));
+    let has_vote = |member: &Member| Engine::new(member).server_connection().is_some_and(|now| now.is_voting);
     let value = |key: &str| Some(output.lines().find_map(|line| line.strip_prefix(key))?.to_string());
     match (failure, incapable, value("authority ").zip(value("bundle "))) {
         (Some(why), ..) if is_new => log::warn!(
-            "the quorum server {server} is used without TLS, because no certificate could be obtained over ssh: {why}\n  \
-             hint: run 'csshsetup {server}', and apply the cluster file again"
+            "the quorum server {server} is used without TLS, because no certificate could be obtained over ssh: {why}; \
+             run 'csshsetup {server}', and apply the cluster file again"
+        ),
+        (Some(why), ..) if applied.certificate.is_some() && !nodes.members.iter().any(has_vote) => log::warn!(
+            "cannot check the certificate of the quorum server {server} over ssh: {why}; \
+             if it was reinstalled, run 'csshsetup --new-host-key {server}', and apply the cluster file again"
         ),
         (None, Some(node), _) => log::warn!(
             "the quorum server {server} is used without TLS, because node {} is down or has an older version of dsau",
