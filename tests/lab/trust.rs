@@ -158,6 +158,24 @@ fn old_known_hosts_pins_are_kept() {
 }
 
 #[test]
+fn member_with_a_new_host_key_keeps_its_own_login() {
+    let Some(lab) = lab(2) else { return };
+    let setup = format!("{ASK} csshsetup --yes-host-keys -r master client1");
+    lab.ok("master", &setup);
+    lab.ok(
+        "client1",
+        "cd /etc/ssh && rm ssh_host_*key* && ssh-keygen -q -t ed25519 -N '' -f ssh_host_ed25519_key",
+    );
+    lab.reload_sshd("client1");
+    lab.install_askpass("client1");
+    lab.ok("client1", &format!("{setup} --new-host-key"));
+    lab.ok(
+        "client1",
+        "ssh -o BatchMode=yes master ssh -o BatchMode=yes client1 true",
+    );
+}
+
+#[test]
 fn one_password_question_for_all_hosts() {
     let Some(lab) = lab(4) else { return };
     // client3 has another password.

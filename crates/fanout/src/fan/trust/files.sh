@@ -10,7 +10,7 @@
 #   line NAME FILE TEXT           a line for a known_hosts file that the user has configured
 #   kex ALGORITHM[,...]           the order of key exchanges; a single one is put first; default: remove the order
 #   stay NAME                     do not prune this member
-#   former NAME                   undo the lines of this member in authorized_keys
+#   former NAME BLOB              undo the lines of this member in authorized_keys, except that with its present key
 #   all, keys                     undo the whole group, or its lines in authorized_keys
 #
 # Whatever is added outside .ssh/dsau is first recorded in .ssh/dsau/added:
@@ -280,7 +280,7 @@ remove() {
         FILENAME == ARGV[1] {
             if ($1 == "key") blob[$4] = 1
             if ($1 == "host") drop[$2] = 1
-            if ($1 == "former") former[$2] = 1
+            if ($1 == "former") former[$2] = $3
             if ($1 == "stay") stay[$2] = 1
             if ($1 == "all") all = keys = 1
             if ($1 == "keys") keys = 1
@@ -288,7 +288,7 @@ remove() {
         }
         $1 == "line" {
             if (prune != "") go = $2 == g && !($3 in stay)
-            else if ($4 == a) go = ((keys || $3 in former) && $2 == g) || ($3 == "-" && $6 in blob)
+            else if ($4 == a) go = ((keys || ($3 in former && $6 != former[$3])) && $2 == g) || ($3 == "-" && $6 in blob)
             else go = $3 in drop || (all && $2 == g)
             if (go) { f = $4; sub(/^line [^ ]* [^ ]* [^ ]* /, ""); print f, $0 >gone; next }
         }

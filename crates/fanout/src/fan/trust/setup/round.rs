@@ -117,14 +117,16 @@ impl Setup<'_> {
         if reinstalled.is_empty() || !self.options.replace_keys {
             return Ok(given);
         }
-        let lines = |word: &str, names: &BTreeSet<String>| {
-            String::from_iter(names.iter().map(|name| format!("{word} {name}\n")))
-        };
+        let pins = String::from_iter(changed.iter().map(|name| format!("host {name}\n")));
+        let former = keys
+            .lines()
+            .filter_map(|line| match Vec::from_iter(line.split(' '))[..] {
+                ["key", name, _, blob, ..] if reinstalled.contains(name) => Some(format!("former {name} {blob}\n")),
+                _ => None,
+            });
         // A member that keeps an old host key says so again.
-        self.trust.there(&outdated, Verb::Undo, "", &lines("host", &changed))?;
-        let undone = self
-            .trust
-            .there(&hosts, Verb::Undo, "", &lines("former", &reinstalled))?;
+        self.trust.there(&outdated, Verb::Undo, "", &pins)?;
+        let undone = self.trust.there(&hosts, Verb::Undo, "", &String::from_iter(former))?;
         let given = self.trust.there(&hosts, Verb::Add, "", keys)?;
         Ok(undone
             .into_iter()
