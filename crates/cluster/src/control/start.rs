@@ -328,6 +328,12 @@ pub fn run_node(
     detach::await_probes(member)?;
     // Otherwise cmviewcl would show the node as failed when it is halted the next time.
     let _ = engine.forget_fencing(&member.name);
+    if state.nodes.iter().all(|node| node.online) {
+        nodes
+            .members
+            .iter()
+            .for_each(|member| Engine::new(member).end_forced_quorum());
+    }
     if let Err(error) = engine.adjust_votes(&state, None) {
         log::warn!("cannot adjust the quorum votes: {error}");
     }

@@ -2,7 +2,7 @@
 
 use super::{Absent, ControlError, detach, formation};
 use crate::configuration::Configuration;
-use crate::engine::{Engine, LocalRunner, attributes};
+use crate::engine::{Engine, EngineState, LocalRunner, attributes};
 use crate::history::Recorder;
 use crate::node::{HaltedNodes, follow_quorum_server, this_node};
 use crate::package::guard_units;
@@ -18,7 +18,32 @@ pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
         return Ok(());
     }
     let whole = engine.stops_everything()?;
-    let mut halted = HaltedNodes::now(&state, whole);
+    let maintained = maintain(paths, &engine, &state, whole);
+    // Whatever else fails, the last report must not go on saying that all is well.
+    let reported = if whole { Ok(()) } else { report_readiness(paths, &state) };
+    maintained.and(reported)
+}
+
+fn report_readiness(paths: &Paths, state: &EngineState) -> Result<(), ControlError> {
+    let (Some(configuration), here) = (Configuration::load(paths), this_node()) else {
+        return Ok(());
+    };
+    let generation = super::current::own_generation(paths).unwrap_or_default();
+    let Configuration { cluster, packages } = &configuration;
+    let reports = readiness::keep(paths, (cluster, generation), state, &here).map_err(ControlError::Readiness)?;
+    Recorder::new(paths, &configuration, &here).note_readiness(&Readiness {
+        cluster,
+        packages,
+        generation,
+        state,
+        reports: &reports,
+    });
+    Ok(())
+}
+
+/// `whole`: the whole cluster is being halted.
+fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, whole: bool) -> Result<(), ControlError> {
+    let mut halted = HaltedNodes::now(state, whole);
     if state.resources.iter().any(|resource| !resource.managed) {
         // A node with detached packages must be fenced before the cluster starts without it.
         engine
@@ -27,47 +52,37 @@ pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
             .into_iter()
             .for_each(|node| halted.remove(node));
     }
-    halted.write(paths).map_err(ControlError::Memory)?;
+    let remembered = halted.write(paths).map_err(ControlError::Memory);
     if whole {
-        return Ok(());
+        return remembered;
     }
-    engine.adjust_votes(&state, None)?;
+    engine.adjust_votes(state, None)?;
     let connected = follow_quorum_server(paths);
     let here = this_node();
     if state.attribute(&here, attributes::FEATURES).is_none() {
-        let unknown = formation::account(&engine, &state, &Absent::Awaited, paths);
+        let unknown = formation::account(engine, state, &Absent::Awaited, paths);
         if let Err(ControlError::Unaccounted(_)) = unknown {
-            super::current::keep_current(paths, &state)?;
+            super::current::keep_current(paths, state)?;
         }
         if !unknown?.is_empty() {
             return connected.map_err(ControlError::QuorumDevice);
         }
-        detach::note_join(&engine, &here)?;
+        detach::note_join(engine, &here)?;
         engine.node_attribute(attributes::FEATURES, &here, Some("1"))?;
     }
-    let reattached = detach::finish_join(&engine, &state, &here);
-    let current = super::current::keep_current(paths, &state);
+    let reattached = detach::finish_join(engine, state, &here);
+    let current = super::current::keep_current(paths, state);
     if let Some(configuration) = Configuration::load(paths) {
         let guarded = guard_units(paths, Some(&configuration), &here, false);
         let failure = guarded.err().map(|error| error.to_string());
         if state.attribute(&here, attributes::UNGUARDED) != failure.as_deref() {
             engine.node_attribute(attributes::UNGUARDED, &here, failure.as_deref())?;
         }
-        let recorder = Recorder::new(paths, &configuration, &here);
-        recorder.maintain(&state);
-        let generation = super::current::own_generation(paths).unwrap_or_default();
-        let Configuration { cluster, packages } = &configuration;
-        let reports = readiness::keep(paths, (cluster, generation), &state, &here).map_err(ControlError::Readiness)?;
-        recorder.note_readiness(&Readiness {
-            cluster,
-            packages,
-            generation,
-            state: &state,
-            reports: &reports,
-        });
+        Recorder::new(paths, &configuration, &here).maintain(state);
     }
     connected
         .map_err(ControlError::QuorumDevice)
         .and(current)
         .and(reattached)
+        .and(remembered)
 }

@@ -227,9 +227,13 @@ impl Engine<'_> {
     /// Lets this node have a quorum before it has seen all members. Corosync reads its settings again for that, which restores the
     /// votes of its file.
     pub fn stop_waiting_for_all(&self) -> Result<(), EngineError> {
-        // It fails unless `force_quorum` has set the key.
-        let _ = self.tool(EngineTool::CorosyncCmapctl, &["-d", EXPECTED_VOTES], "");
+        self.end_forced_quorum();
         self.tool(EngineTool::CorosyncCmapctl, &CANCEL_WAIT, "").map(drop)
+    }
+
+    /// Undoes [`Engine::force_quorum`]. Without that, the key does not exist, and the tool fails.
+    pub fn end_forced_quorum(&self) {
+        let _ = self.tool(EngineTool::CorosyncCmapctl, &["-d", EXPECTED_VOTES], "");
     }
 
     /// Gives the present members a quorum, however few they are. Corosync waits for all nodes again whenever it has no quorum, and

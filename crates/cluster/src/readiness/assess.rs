@@ -150,7 +150,7 @@ impl Readiness<'_> {
             .filter(|node| self.reports.get(*node).is_some_and(|report| report.is_overdue))
         {
             let what = format!("the readiness check on {node} does not end");
-            troubles.push(Trouble::new(what, "look for a hanging disk or file system there").of_node(node));
+            troubles.push(Trouble::new(what, "look for a hanging disk there, or a full /run").of_node(node));
         }
         troubles.extend(self.cluster.quorum_server.iter().flat_map(|server| {
             let host = &server.host;

@@ -74,12 +74,11 @@ fn update(
     let mut stored: Stored = serde_json::from_slice(&before).unwrap_or_default();
     change(&mut stored);
     let after = serde_json::to_vec(&stored)?;
-    if after != before {
-        replace(&paths.at(RESULT), &after, 0o600)?;
-    }
+    // Without the file, no later result would be published either.
+    let is_lost = after != before && replace(&paths.at(RESULT), &after, 0o600).is_err();
     let report = Report {
         connections,
-        is_overdue: stored.due_since.is_some_and(|since| now() > since + OVERDUE),
+        is_overdue: is_lost || stored.due_since.is_some_and(|since| now() > since + OVERDUE),
         check: stored.check,
     };
     if known != Some(&report) {
