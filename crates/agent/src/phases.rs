@@ -206,9 +206,6 @@ impl<'a> AgentRun<'a> {
             undo::tell(&mut parts.report, &why);
         }
         let keeps = !(busy || parts.options.method.is_some() || parts.options.dry_run || parts.options.looks_only());
-        if keeps && is_whole {
-            crate::cluster::note_run(parts.paths, parts.state.trial.revision());
-        }
         let run = RunSummary {
             began: parts.now.timestamp().as_second(),
             millis: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),

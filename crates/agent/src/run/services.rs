@@ -24,10 +24,16 @@ impl Effects<'_> {
             is_claimed: claims.contains_key(spec.key()),
             ..spec.clone()
         };
-        let result = services::activate(spec, manager.as_mut(), change, files, &mut |status| {
+        let mut result = services::activate(spec, manager.as_mut(), change, files, &mut |status| {
             self.before_steps(spec, status, paths)
         });
         self.after_steps(spec, paths);
+        let has_loaded = result.failure.is_none() && result.steps.iter().any(|step| step.loads());
+        if let Some(permit) = manager.permit().filter(|_| spec.is_claimed && has_loaded) {
+            result.failure = services::cluster::await_health(paths, &permit)
+                .err()
+                .map(Failure::Health);
+        }
         result
     }
 

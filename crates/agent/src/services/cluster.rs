@@ -15,20 +15,27 @@ use serde::{Deserialize, Serialize};
 use super::history::{History, monotonic_now};
 use super::manager::Manager;
 use super::rejection::{key_of_path, state_of};
-use super::watch::Watch;
+use super::watch::{Watch, Watches};
+use crate::check::{self, Failed};
 use crate::undo::Scope;
 use dsau_base::sys::lock::{self, LockGuard};
 use dsau_base::sys::{PACKAGE_DROP_IN, PROVISIONAL, Paths, UNIT_DROP_INS, child, replace};
 use dsau_transfer::fsx::Revision;
 use dsau_transfer::state::{AgentLock, Store};
 
-/// The actions of cmserviced(8) on the standby and on the owner.
+/// The actions of cmserviced(8).
+pub const AWAIT_HEALTH: &str = "await-health";
 pub const ASK_OWNER: &str = "ask-owner";
 pub const ANSWER_STANDBY: &str = "answer-standby";
 /// Beside the histories. No key of a service has this character.
 const LAST_RUN: &str = "#last-run";
 const WAITING: &str = "#waiting";
+/// The runs of one push begin at most this far apart.
+const SAME_PUSH: Duration = Duration::from_secs(15);
 const ASK_TIMEOUT: Duration = Duration::from_secs(60);
+/// The checks have time limits of their own.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(3600);
+const PROGRAM: &str = "sbin/cmserviced";
 const MAX_ANSWER: usize = 64 << 10;
 
 /// The file whose existence lets the unit of a drop-in run on this node.
@@ -62,6 +69,18 @@ pub fn claim(manager: &mut dyn Manager, paths: &Paths) -> Option<LockGuard> {
     is_locked.then_some(LockGuard(permit))
 }
 
+/// Waits until the health checks of the package pass. Otherwise a change that only they notice would end it on every node.
+pub fn await_health(paths: &Paths, permit: &Path) -> Result<(), Failed> {
+    let program = paths.opt().join(PROGRAM);
+    let words = [
+        program.as_os_str(),
+        AWAIT_HEALTH.as_ref(),
+        "--".as_ref(),
+        package_of(permit),
+    ];
+    check::program(&words.map(OsStrExt::as_bytes), HEALTH_TIMEOUT).map(drop)
+}
+
 /// What a standby asks about its changed files.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -70,6 +89,8 @@ pub struct Question {
     service: String,
     /// Each changed path, and what it has become.
     files: BTreeMap<PathBuf, String>,
+    /// The lock keys of the promises that have changed them.
+    causes: BTreeSet<String>,
     /// With staging: the number and the ID of its revision.
     revision: Option<(u64, String)>,
     /// The time since the beginning of the first run that made these changes.
@@ -85,17 +106,21 @@ pub enum Verdict {
     Untried(String),
 }
 
-/// The last complete run of a node since its boot.
+/// The last complete run of a node with the current policy, since its boot.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct LastRun {
     revision: Option<(u64, String)>,
     /// On the monotonic clock.
+    began: Duration,
     ended: Duration,
+    /// The lock keys of the promises that were skipped or failed.
+    unchecked: BTreeSet<String>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Waiting {
     files: BTreeMap<PathBuf, String>,
+    causes: BTreeSet<String>,
     /// On the monotonic clock.
     since: Duration,
 }
@@ -111,20 +136,26 @@ fn identity(revision: &Revision) -> (u64, String) {
 }
 
 /// Records a complete run. Without the record, standbys accept only files that equal those of this node.
-pub fn note_run(paths: &Paths, revision: Option<&Revision>) {
+pub fn note_run(paths: &Paths, revision: Option<&Revision>, watches: &Watches) {
     if permits(paths).next().is_some() {
-        let (revision, ended) = (revision.map(identity), monotonic_now());
-        let _ = store(paths, LAST_RUN, LastRun { revision, ended });
+        let ended = monotonic_now();
+        let last = LastRun {
+            revision: revision.map(identity),
+            began: watches.by_key.values().map(|watch| watch.since).min().unwrap_or(ended),
+            ended,
+            unchecked: watches.unchecked.iter().cloned().collect(),
+        };
+        let _ = store(paths, LAST_RUN, last);
     }
 }
 
-/// Asks the node that runs the package of `permit`. `began`: when this run began, on the monotonic clock.
+/// Asks the node that runs the package of `permit`.
 pub fn consult(
     paths: &Paths,
     (service, permit): (&str, &Path),
     changed: &BTreeSet<PathBuf>,
     revision: Option<&Revision>,
-    began: Duration,
+    watch: &Watch,
 ) -> Verdict {
     let files = BTreeMap::from_iter(
         changed
@@ -134,21 +165,24 @@ pub fn consult(
     let name = format!("{service}{WAITING}");
     let record = History::dir(paths).join(&name);
     let earlier = Store::peek::<Waiting>(&record).ok().flatten();
-    let since = earlier
-        .filter(|earlier| earlier.files == files)
-        .map_or(began, |earlier| earlier.since);
+    let earlier = earlier.filter(|earlier| earlier.files == files);
+    let (since, causes) = earlier.map_or_else(
+        || (watch.since, watch.journal.causes()),
+        |earlier| (earlier.since, earlier.causes),
+    );
     let question = Question {
         service: service.into(),
         files,
+        causes,
         revision: revision.map(identity),
         waited: monotonic_now().saturating_sub(since),
     };
     let verdict = ask(paths, permit, &question)
         .unwrap_or_else(|error| Verdict::Untried(format!("cannot ask the node that runs its package: {error}")));
-    let files = question.files;
+    let Question { files, causes, .. } = question;
     // Without the record, the wait begins again with the next run.
     let _ = match verdict {
-        Verdict::Untried(_) => store(paths, &name, Waiting { files, since }),
+        Verdict::Untried(_) => store(paths, &name, Waiting { files, causes, since }),
         _ => fs::remove_file(record),
     };
     verdict
@@ -173,7 +207,7 @@ pub fn unmark(watch: &Watch) {
 
 fn ask(paths: &Paths, permit: &Path, question: &Question) -> io::Result<Verdict> {
     let package = package_of(permit);
-    let mut command = Command::new(paths.opt().join("sbin/cmserviced"));
+    let mut command = Command::new(paths.opt().join(PROGRAM));
     let asking = child::piped(command.args([ASK_OWNER, "--"]).arg(package)).spawn()?;
     let output = child::communicate(asking, &serde_json::to_vec(question)?, ASK_TIMEOUT, MAX_ANSWER)?;
     serde_json::from_slice(&output.stdout).map_err(|_| {
@@ -212,10 +246,12 @@ impl Evidence {
 
 impl LastRun {
     fn covers(&self, question: &Question, now: Duration) -> bool {
-        match (&self.revision, &question.revision) {
-            (Some((number, id)), Some((wanted, wanted_id))) => id == wanted_id || number > wanted,
-            _ => self.ended + question.waited >= now,
-        }
+        let since = now.saturating_sub(question.waited);
+        self.unchecked.is_disjoint(&question.causes)
+            && match (&self.revision, &question.revision) {
+                (Some((number, id)), Some((wanted, wanted_id))) => id == wanted_id || number > wanted,
+                _ => self.ended >= since && self.began + SAME_PUSH >= since,
+            }
     }
 }
 
@@ -279,7 +315,9 @@ mod tests {
         let covers = |own: Option<(u64, &str)>, waited: u64| {
             let last = LastRun {
                 revision: own.map(|(number, id)| (number, id.into())),
+                began: Duration::from_secs(45),
                 ended: Duration::from_secs(50),
+                unchecked: ["failed".into()].into(),
             };
             let question = Question {
                 revision: own.map(|_| (5, "e".into())),
@@ -290,5 +328,14 @@ mod tests {
         };
         assert!(covers(Some((4, "e")), 0) && covers(Some((6, "f")), 0) && !covers(Some((4, "d")), 99));
         assert!(covers(None, 11) && !covers(None, 9));
+        let last = LastRun {
+            unchecked: ["copy".into()].into(),
+            ..LastRun::default()
+        };
+        let question = |cause: &str| Question {
+            causes: [cause.into()].into(),
+            ..Question::default()
+        };
+        assert!(last.covers(&question("edit"), Duration::ZERO) && !last.covers(&question("copy"), Duration::ZERO));
     }
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::disks::{self, Name, Source, StorageNames};
 use super::validate::is_on_own_storage;
-use super::{address, holdings, mounts, script, tool};
+use super::{address, holdings, mounts, script, settings, tool};
 use crate::files;
 use crate::model::{FileSystem, PackageConfig, PackageType, Part, ServiceCommand};
 use crate::unit::{Needs, SystemctlError, Unit};
@@ -146,14 +146,25 @@ impl Inspector<'_> {
             let target = link.parent().unwrap_or(link).join(link.read_link().ok()?);
             Some(self.comes_with_start(&target.join(path.strip_prefix(link).ok()?), links + 1))
         };
-        // A script or another package may mount the directory.
-        let has_helpers =
-            self.parts.iter().any(|part| matches!(part, Part::Script { .. })) || !self.config.dependencies.is_empty();
+        let needed = self.config.dependencies.iter().filter(|dependency| dependency.up);
+        let needed = Vec::from_iter(needed.filter_map(|dependency| settings::package(self.paths, &dependency.package)));
+        // What a script mounts is not known.
+        let has_scripts = |config: &PackageConfig| {
+            !config.is_modular()
+                || config
+                    .parts(None)
+                    .iter()
+                    .any(|part| matches!(part, Part::Script { .. }))
+        };
+        let has_helpers = self.config.is_modular() && has_scripts(self.config) || needed.iter().any(has_scripts);
         let is_script = self
             .parts
             .iter()
             .any(|part| matches!(part, Part::Script { path: own, .. } if own == path));
-        is_on_own_storage(self.config, path)
+        needed
+            .iter()
+            .chain([self.config])
+            .any(|config| is_on_own_storage(config, path))
             || has_helpers && !is_script && path.parent().is_some_and(is_bare)
             || links < MAX_LINKS && path.ancestors().find_map(leads_there).unwrap_or(false)
     }

@@ -109,6 +109,27 @@ impl WatchedService {
         found.ok_or_else(|| WatchError::Unknown(service.to_string()))
     }
 
+    /// Waits until each health check of a package that is up has passed, or one has failed for its whole timeout.
+    pub fn await_package_health(paths: &Paths, package: &str) -> Result<(), WatchError> {
+        let running = Running::load(&StateDir::new(paths, package));
+        for part in running.iter().flat_map(|running| &running.parts) {
+            if let Part::Service {
+                name,
+                command: ServiceCommand::Health(check),
+                ..
+            } = part
+            {
+                // After a reload, the old processes answer for a moment longer.
+                std::thread::sleep(HEALTH_RETRY);
+                let service = WatchedService::find(paths, Some(package), name)?;
+                service
+                    .await_health(check, || false)
+                    .map_or(Ok(()), |why| Err(service.down(why)))?;
+            }
+        }
+        Ok(())
+    }
+
     fn down(&self, why: String) -> WatchError {
         WatchError::Down(self.name.clone(), why)
     }

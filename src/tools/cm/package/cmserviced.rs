@@ -7,7 +7,7 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 
 use crate::tools::{InstallDir, Tool};
-use dsau_agent::cluster::{ANSWER_STANDBY, ASK_OWNER};
+use dsau_agent::cluster::{ANSWER_STANDBY, ASK_OWNER, AWAIT_HEALTH};
 use dsau_base::diag::{Exit, Fail, Out, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_cluster::package::{
@@ -30,7 +30,7 @@ const VOTES: &str = "votes";
 /// What is done before dsau is removed.
 const UNGUARD: &str = "unguard";
 const SHARES_MOUNT: &str = "shares-mount";
-const ACTIONS: [&str; 19] = [
+const ACTIONS: [&str; 20] = [
     "start",
     "stop",
     "monitor",
@@ -48,6 +48,7 @@ const ACTIONS: [&str; 19] = [
     "stop-service",
     "watch",
     SHARES_MOUNT,
+    AWAIT_HEALTH,
     ASK_OWNER,
     ANSWER_STANDBY,
 ];
@@ -57,8 +58,8 @@ struct Options {
     /// An action of the OCF resource agent API; its parameters come from the environment
     #[arg(value_parser = PossibleValuesParser::new(ACTIONS))]
     action: String,
-    /// The unit or health check for start-service, stop-service and watch; the mount point for shares-mount; the package for ask-owner
-    #[arg(required_if_eq_any([("action", "start-service"), ("action", "stop-service"), ("action", "watch"), ("action", SHARES_MOUNT), ("action", ASK_OWNER)]))]
+    /// The unit or health check for start-service, stop-service and watch; the mount point for shares-mount; the package for await-health and ask-owner
+    #[arg(required_if_eq_any([("action", "start-service"), ("action", "stop-service"), ("action", "watch"), ("action", SHARES_MOUNT), ("action", AWAIT_HEALTH), ("action", ASK_OWNER)]))]
     service: Option<String>,
 }
 
@@ -95,6 +96,10 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
     if let Some(package) = service.as_ref().filter(|_| action == ASK_OWNER) {
         return super::standby::ask_owner(package);
+    }
+    if let Some(package) = service.as_ref().filter(|_| action == AWAIT_HEALTH) {
+        WatchedService::await_package_health(&paths, package).map_err(|error| Fail::new(Exit::Failed, error))?;
+        return Ok(Exit::Done);
     }
     if let Some(name) = service {
         return watched_service(action, &name, &paths);

@@ -28,11 +28,15 @@ fn print(verdict: &Verdict) -> Result<Exit, Fail> {
 
 pub(super) fn ask_owner(package: &str) -> Result<Exit, Fail> {
     let (question, site) = (read_question()?, Site::open(None)?);
-    let owners = site.find_running().map(|(_, state)| running_on(&state, package));
-    let Some(owner) = owners.unwrap_or_default().into_iter().find(|owner| *owner != site.here) else {
+    let failed = |why: &dyn std::fmt::Display| Fail::new(Exit::Failed, why.to_string());
+    let owners = match site.find_running() {
+        Ok((_, state)) => running_on(&state, package),
+        Err(answered) if answered.members.len() == site.cluster.nodes.len() => Vec::new(),
+        Err(_) => return Err(failed(&"the cluster may be running on a node that does not answer")),
+    };
+    let Some(owner) = owners.into_iter().find(|owner| *owner != site.here) else {
         return print(&Verdict::Accepted);
     };
-    let failed = |why: &dyn std::fmt::Display| Fail::new(Exit::Failed, why.to_string());
     let (nodes, _) = site.connect(&[&owner]);
     let member = nodes
         .members

@@ -132,6 +132,12 @@ pub fn unwatch(run: &mut Run<'_>) {
             .report
             .error(format_args!("Cannot remove the state of unused services: {error}"));
     }
+    let (state, options) = (&run.effects.state, run.query.options);
+    let is_complete =
+        !run.effects.dry && run.effects.stop.is_none() && options.is_whole() && run.effects.called.is_none();
+    if is_complete && run.query.phase == Phase::Main && state.has_current_policy {
+        crate::cluster::note_run(run.query.paths, state.trial.revision(), &state.services);
+    }
     let undo = run.effects.state.undo();
     run.effects.state.services.close(&undo);
 }

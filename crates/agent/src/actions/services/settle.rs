@@ -113,13 +113,7 @@ impl Promise<'_, '_> {
             Action::PutBack => return Ok(Some(Event::Reverted(self.revert(Level::Inform)?))),
             Action::Consult(permit) => {
                 let (paths, revision) = (self.run.query.paths, self.run.effects.state.trial.revision());
-                let verdict = cluster::consult(
-                    paths,
-                    (self.spec.key(), &permit),
-                    &self.changed,
-                    revision,
-                    self.watch.since,
-                );
+                let verdict = cluster::consult(paths, (self.spec.key(), &permit), &self.changed, revision, self.watch);
                 if matches!(verdict, cluster::Verdict::Untried(_)) {
                     cluster::mark(self.watch, &permit);
                 }
