@@ -104,9 +104,13 @@ impl View {
     /// Asks the nodes, which also brings the `published` reports up to date.
     fn add_details(&mut self, site: &Site, engine: &Engine<'_>, state: &EngineState, published: &mut Reports) {
         let (nodes, _) = site.connect(&site.node_names());
-        let said = reports(site, &nodes);
-        for (node, said) in &said {
-            published.entry(node.clone()).or_default().connections = said.connections.clone();
+        let mut said = reports(site, &nodes);
+        for (node, said) in &mut said {
+            let known = &mut published.entry(node.clone()).or_default().connections;
+            if let Some((now, known)) = said.connections.server.as_mut().zip(known.server.as_ref()) {
+                now.is_silent = known.is_silent;
+            }
+            known.clone_from(&said.connections);
         }
         // A query of a fence device could be in the way of the fencing.
         if state.quorate && state.nodes.iter().all(|node| !node.unclean) {

@@ -1,6 +1,7 @@
 //! The connections of one node: its heartbeat links, and that with the quorum server.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -24,13 +25,19 @@ pub struct ServerConnection {
     /// It is connected, and decides anew because the membership has changed.
     pub is_deciding: bool,
     pub requires_tls: bool,
+    /// The time of the server's last answer as the daemon prints it, and the time between two answers.
+    #[serde(skip)]
+    pub echo: Option<(String, Duration)>,
+    /// An answer is overdue, which the daemon notices much later. Only the periodic report of a node has this.
+    pub is_silent: bool,
 }
 
 impl Connections {
     /// Whether the server of this name votes, or is about to.
     pub fn has_vote_of(&self, host: &str) -> bool {
         let server = self.server.as_ref();
-        server.is_some_and(|server| (server.is_voting || server.is_deciding) && server.host == host)
+        server
+            .is_some_and(|server| (server.is_voting || server.is_deciding) && !server.is_silent && server.host == host)
     }
 }
 
@@ -39,7 +46,14 @@ impl ServerConnection {
     fn parse(text: &str) -> Option<ServerConnection> {
         let value = |key: &str| Some(text.lines().find_map(|line| line.strip_prefix(key))?.trim());
         let timer = value("Poll timer running:").filter(|_| value("State:") == Some("Connected"));
+        // The first such line is about Corosync.
+        let interval = text.lines().rev().find_map(|line| line.strip_prefix("HB interval:"));
+        let interval = interval.and_then(|text| text.trim().strip_suffix("ms")?.parse().ok());
         Some(ServerConnection {
+            echo: value("Echo reply received:")
+                .map(String::from)
+                .zip(interval.map(Duration::from_millis)),
+            is_silent: false,
             host: value("QNetd host:")?.rsplit_once(':')?.0.to_string(),
             is_voting: timer == Some("Yes (cast vote)"),
             is_deciding: timer == Some("No"),

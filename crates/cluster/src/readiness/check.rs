@@ -12,7 +12,7 @@ use super::report::{ATTRIBUTE, Scope};
 use super::{Check, Report, Reports, published};
 use crate::applied::Applied;
 use crate::configuration::Configuration;
-use crate::engine::{Connections, Engine, EngineState, LocalRunner};
+use crate::engine::{Connections, Engine, EngineState, LocalRunner, ServerConnection};
 use crate::files;
 use crate::history::escape_non_ascii;
 use crate::model::{ClusterConfig, PackageConfig};
@@ -31,6 +31,8 @@ const SETTINGS: &str = "/etc/rc.config.d/cmcluster";
 const INTERVAL: u64 = 60;
 /// A check that takes longer than this many seconds hangs.
 const OVERDUE: u64 = 180;
+/// The seconds by which an answer of the quorum server may be late.
+const ECHO_DELAY: u64 = 2;
 /// How long a command waits for a check that is running already.
 const PATIENCE: Duration = Duration::from_secs(45);
 
@@ -42,6 +44,21 @@ struct Stored {
     checked_at: u64,
     /// Since when the next one is due, if it has not ended.
     due_since: Option<u64>,
+    /// The last answer of the quorum server, and when it was first seen.
+    echo: Option<(String, u64)>,
+}
+
+impl Stored {
+    /// Notes whether the quorum server has missed an answer.
+    fn listen(&mut self, server: &mut ServerConnection, now: u64) {
+        let Some((echo, interval)) = server.echo.take() else {
+            self.echo = None;
+            return;
+        };
+        self.echo.take_if(|(known, _)| *known != echo);
+        let (_, since) = self.echo.get_or_insert((echo, now));
+        server.is_silent = now > *since + interval.as_secs() + ECHO_DELAY;
+    }
 }
 
 fn now() -> u64 {
@@ -64,7 +81,7 @@ fn interval(paths: &Paths) -> u64 {
 /// Changes what is stored, and publishes the report if it differs from `known`.
 fn update(
     paths: &Paths,
-    connections: Connections,
+    mut connections: Connections,
     known: Option<&Report>,
     change: impl FnOnce(&mut Stored),
 ) -> io::Result<Report> {
@@ -73,6 +90,9 @@ fn update(
     let before = fs::read(paths.at(RESULT)).unwrap_or_default();
     let mut stored: Stored = serde_json::from_slice(&before).unwrap_or_default();
     change(&mut stored);
+    if let Some(server) = &mut connections.server {
+        stored.listen(server, now());
+    }
     let after = serde_json::to_vec(&stored)?;
     // Without the file, no later result would be published either.
     let is_lost = after != before && replace(&paths.at(RESULT), &after, 0o600).is_err();
@@ -149,11 +169,7 @@ pub fn check(paths: &Paths) -> io::Result<Check> {
         engine.connections(cluster.quorum_server.is_some()),
         None,
         |stored| {
-            *stored = Stored {
-                check: Some(check.clone()),
-                checked_at: begun,
-                due_since: None,
-            };
+            (stored.check, stored.checked_at, stored.due_since) = (Some(check.clone()), begun, None);
         },
     )?;
     Ok(check)
@@ -181,5 +197,23 @@ fn check_packages<'a>(
         packages: packages.map(inspected).collect(),
         scope,
         ..Check::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn server_is_silent_when_its_last_answer_stays_the_same() {
+        let mut stored = Stored::default();
+        for (echo, now, expected) in [("a", 0, false), ("a", 8, false), ("a", 9, true), ("b", 30, false)] {
+            let mut server = ServerConnection {
+                echo: Some((echo.into(), Duration::from_secs(6))),
+                ..ServerConnection::default()
+            };
+            stored.listen(&mut server, now);
+            assert_eq!(server.is_silent, expected, "{now}");
+        }
     }
 }

@@ -65,8 +65,8 @@ impl Site {
             report.connections.server = Some(ServerConnection {
                 host: "qs".into(),
                 is_voting: true,
-                is_deciding: false,
                 requires_tls: false,
+                ..ServerConnection::default()
             });
             site.reports.insert(node.into(), report);
         }
