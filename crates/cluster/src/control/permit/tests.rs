@@ -18,7 +18,10 @@ fn configuration(nodes: &[&str], packages: &[&str]) -> (Applied, Configuration) 
     };
     let named = |text: &&str| (text.split_whitespace().nth(1).unwrap().to_string(), text.to_string());
     let applied = Applied {
-        cluster: format!("CLUSTER_NAME c\n{}", String::from_iter(nodes.iter().map(node))),
+        cluster: format!(
+            "CLUSTER_NAME c\nQS_HOST qs\n{}",
+            String::from_iter(nodes.iter().map(node))
+        ),
         packages: packages.iter().map(named).collect(),
         ..Applied::default()
     };
