@@ -78,6 +78,8 @@ pub struct ActionTable {
     pub unwatch: fn(&mut Run<'_>),
     /// The promises of `services:` that must run again.
     pub unsettled_services: fn(&mut Run<'_>) -> Vec<(usize, usize)>,
+    /// A line for each service that should run, and is down or fails its checks.
+    pub unhealthy_services: fn(&Run<'_>) -> Vec<String>,
     /// Diagnoses the logins, and ends the promises of `users:`.
     pub logins: &'static Action,
     /// Whether a rule of `users:` must be applied again.

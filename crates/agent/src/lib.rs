@@ -2,7 +2,7 @@
 //!
 //! | file | owns |
 //! |---|---|
-//! | `phases` | a whole run, [`run()`]: update phase, main phase, exit status; `phases/load` reads the policy |
+//! | `phases` | a whole run, [`run()`]: update phase, main phase, exit status; `phases/load` reads the policy, `phases/pause` stops at a pause |
 //! | `schedule` | one phase: the passes through the action sequence, and the life of each promise |
 //! | `action` | what an action is: [`Action`] |
 //! | `actions` | the actions, and their table, [`ACTIONS`] |

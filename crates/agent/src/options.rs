@@ -27,6 +27,8 @@ pub struct RunOptions {
     pub update_only: bool,
     /// `-p`: read and check the policy only.
     pub parse_only: bool,
+    /// `--health`: only check the services of the installed policy.
+    pub checks_health: bool,
     /// Also keep the statements that are not rules, for `--lint` and `--explain`.
     pub keep_text: bool,
     /// `-D`
@@ -111,6 +113,6 @@ impl RunOptions {
 
     /// Whether the policy is only read: nothing of it is carried out.
     pub fn looks_only(&self) -> bool {
-        self.parse_only || self.print_sysadm || self.print_schedule || self.query.is_some()
+        self.parse_only || self.checks_health || self.print_sysadm || self.print_schedule || self.query.is_some()
     }
 }

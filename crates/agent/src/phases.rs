@@ -3,6 +3,7 @@
 mod load;
 mod lock;
 mod method;
+mod pause;
 mod unread_policy;
 mod withdrawal;
 
@@ -25,10 +26,10 @@ use super::schedule::Schedule;
 use super::sources::Sources;
 use super::trial::{self, RevisionOutcome, Trial};
 use super::{checksums, history, ledger, owner, policy_journal, preconf, splay, undo};
-use dsau_base::sys::Paths;
+use dsau_base::sys::{Paths, clock};
 use dsau_policy::facts::{self, HostFacts, Identity, Machine};
 use dsau_policy::{self as policy, Context, Phase, PolicyError, Pos, Program, Section};
-use dsau_transfer::state::{AgentLock, Classes, RunSummary, Store, key_of};
+use dsau_transfer::state::{AgentLock, Classes, Pause, RunSummary, Store, key_of};
 
 /// Bytes of the policy's version that are recorded.
 const MAX_VERSION: usize = 100;
@@ -74,6 +75,10 @@ pub struct Ending {
     pub leftovers: Vec<Leftover>,
     /// The policy has `StrictSite` on.
     pub is_strict: bool,
+    /// The host is paused, so only a dry run has evaluated the policy.
+    pub pause: Option<Pause>,
+    /// With [`RunOptions::checks_health`]: a line for each service that is not healthy.
+    pub unhealthy: Vec<String>,
 }
 
 /// Ends the run with this exit status.
@@ -108,6 +113,8 @@ pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> (Ending, V
             .flatten(),
         leftovers: leftovers.unwrap_or_else(|| ledger::read_leftovers(&paths.state())),
         is_strict: whole.is_strict,
+        pause: whole.pause,
+        unhealthy: whole.unhealthy,
     };
     (ending, whole.looked_at, trial)
 }
@@ -143,6 +150,10 @@ struct AgentRun<'a> {
     must_withdraw: bool,
     /// Given for the dry run that precedes a shortcut.
     promised: Option<trial::Promised>,
+    /// The run has passed the last point at which a pause stops it.
+    has_begun: bool,
+    pause: Option<Pause>,
+    unhealthy: Vec<String>,
 }
 
 impl<'a> AgentRun<'a> {
@@ -178,6 +189,9 @@ impl<'a> AgentRun<'a> {
             is_strict: false,
             must_withdraw: false,
             promised: None,
+            has_begun: false,
+            pause: None,
+            unhealthy: Vec::new(),
         }
     }
     fn parts(&mut self) -> Result<&mut RunParts<'a>, EarlyExit> {
@@ -192,7 +206,7 @@ impl<'a> AgentRun<'a> {
             failed,
             skipped,
         } = self.counts;
-        let (busy, dry, version) = (self.busy, self.dry, self.version.take());
+        let (is_idle, dry, version) = (self.busy || self.pause.is_some(), self.dry, self.version.take());
         let is_whole = self.is_whole && !dry;
         let Ok(parts) = self.parts() else { return };
         let undo = parts.state.undo();
@@ -205,7 +219,7 @@ impl<'a> AgentRun<'a> {
         if let Some(why) = undo.take_failure() {
             undo::tell(&mut parts.report, &why);
         }
-        let keeps = !(busy || parts.options.method.is_some() || parts.options.dry_run || parts.options.looks_only());
+        let keeps = !(is_idle || parts.options.method.is_some() || parts.options.dry_run || parts.options.looks_only());
         let run = RunSummary {
             began: parts.now.timestamp().as_second(),
             millis: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
@@ -221,6 +235,10 @@ impl<'a> AgentRun<'a> {
         if keeps && !run.dry {
             history::keep(parts);
         }
+        if is_whole && parts.state.is_resumed {
+            // After an error the next run ignores the locks once more.
+            let _ = Pause::remove_if(&parts.paths.state(), clock::seconds(), |pause| pause.is_over);
+        }
         messages::conclude(parts, run, keeps);
     }
 
@@ -234,6 +252,7 @@ impl<'a> AgentRun<'a> {
         if !looks_only {
             self.open_state()?;
         }
+        self.end_if_paused(&context)?;
         let (hard_class, promised) = (self.host.hard_class(), self.promised.take());
         let parts = self.parts()?;
         parts.state.trial.promised = promised;
@@ -431,6 +450,12 @@ impl<'a> AgentRun<'a> {
             return self.keep(program);
         }
         check_access(&mut parts.report, &program.context)?;
+        if options.checks_health {
+            let run = Run::new(self.parts.take().ok_or(EarlyExit(5))?, Phase::Main, program);
+            self.unhealthy = (self.actions.unhealthy_services)(&run);
+            self.parts = run.into_parts().map(|(parts, _)| parts);
+            return Ok(());
+        }
         if !options.if_class.is_empty() && !options.if_class.iter().any(|class| program.context.has(class)) {
             let classes = bstr::join(" ", &options.if_class);
             let text = format!(
@@ -520,7 +545,7 @@ impl<'a> AgentRun<'a> {
     /// Runs a program; gives its context afterwards.
     fn phase(&mut self, program: Program, phase: Phase) -> Result<Context, EarlyExit> {
         self.splay(&program.context)?;
-        self.only_one(&program.context)?;
+        self.begin(&program.context)?;
         let Some(parts) = self.parts.take() else {
             return Err(EarlyExit(5));
         };

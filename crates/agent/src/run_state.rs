@@ -42,6 +42,8 @@ pub struct RunState {
     pub(crate) trial: Trial,
     /// The policy of the main phase is the one that this run has fetched.
     pub(crate) has_current_policy: bool,
+    /// No whole run has followed the end of a pause, so locks count no more than in a push.
+    pub(crate) is_resumed: bool,
     /// This dry run has shown a revert, which a real one would have carried out first.
     pub(crate) has_planned_withdrawal: bool,
     /// The one that this dry run shows in the place of a revert.
@@ -73,6 +75,7 @@ impl RunState {
             triggers: Triggers::default(),
             trial: Trial::default(),
             has_current_policy: false,
+            is_resumed: false,
             has_planned_withdrawal: false,
             shortcut: None,
             leftovers: None,

@@ -18,6 +18,7 @@ use dsau_base::sys::Paths;
 use dsau_base::text::normalized_host_name;
 use dsau_transfer::fsx::{Revision, Source as _, SourceError};
 use dsau_transfer::keys::Location;
+use dsau_transfer::state::Pause;
 use dsau_transfer::sync::{self, Compress, Options, Remote};
 use dsau_transfer::wire::{RESUME, RUN_ID, RunCounts};
 
@@ -100,6 +101,15 @@ impl CallResult {
             })
         };
         self.report.as_ref().map_or_else(counts, Cow::Borrowed)
+    }
+
+    /// The pause that has kept the host from running its policy.
+    pub fn pause(&self) -> Option<&Pause> {
+        let report = self
+            .report
+            .as_ref()
+            .filter(|report| !report.dry && self.failure.is_none());
+        report?.pause.as_ref()
     }
 
     /// Makes it a failure if the host reports another revision than the one that was pushed to it.

@@ -4,10 +4,10 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 
 use bstr::ByteSlice;
-use nix::unistd::{User, getuid};
 
 use crate::Master;
 use crate::pushes::Push;
+use dsau_base::sys::accounts::caller;
 use dsau_base::sys::lock;
 use dsau_transfer::fsx::Dir;
 use dsau_transfer::state::Store;
@@ -32,7 +32,7 @@ impl PushLock {
             lock::exclusive(&file)?;
         }
         let since = jiff::Zoned::now().strftime("%H:%M:%S");
-        let holder = format!("{purpose} by {}, PID {}, since {since}", user(), std::process::id());
+        let holder = format!("{purpose} by {}, PID {}, since {since}", caller(), std::process::id());
         // The description is optional: a full disk must not prevent a retry.
         let _ = file.set_len(0).and_then(|()| file.write_all(holder.as_bytes()));
         Ok(PushLock(file))
@@ -41,7 +41,7 @@ impl PushLock {
     /// A new entry of the history, with the user and the time.
     pub fn entry(&self) -> Push {
         Push {
-            user: user(),
+            user: caller(),
             at: jiff::Timestamp::now().as_second(),
             ..Push::default()
         }
@@ -52,18 +52,6 @@ impl Drop for PushLock {
     fn drop(&mut self) {
         let _ = self.0.set_len(0);
     }
-}
-
-/// The person who runs this program, also behind sudo(8) and su(1).
-fn user() -> String {
-    let login = std::fs::read_to_string("/proc/self/loginuid").ok();
-    let login = login
-        .and_then(|uid| uid.trim().parse().ok())
-        .filter(|uid| *uid != u32::MAX);
-    let sudo = std::env::var("SUDO_UID").ok().and_then(|uid| uid.parse().ok());
-    let uid = sudo.or(login).unwrap_or(getuid().as_raw());
-    let user = User::from_uid(uid.into()).ok().flatten();
-    user.map_or_else(|| uid.to_string(), |user| user.name)
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ pub const REFUSED: &str = "this host and user are not allowed to start the agent
 
 /// Removes options that would run another policy or ignore locks: `-K`, `--no-lock`, `-A`, `--auto`, `-f FILE` and
 /// `--file FILE`, also inside a cluster of short options, with a joined value, and with an abbreviated long name. Also
-/// removes `--undo RUN` and `--force-undo`: only a user on this machine may undo a run.
+/// removes `--undo RUN`, `--force-undo`, `--pause REASON` and `--resume`: those are for a user on this machine.
 pub fn strip_forbidden(args: &[BString]) -> Vec<BString> {
     let mut kept = Vec::new();
     let mut words = args.iter();
@@ -28,12 +28,13 @@ pub fn strip_forbidden(args: &[BString]) -> Vec<BString> {
                 Some(at) => (long.get(..at).unwrap_or_default(), true),
                 None => (long, false),
             };
-            if is_file(name) || name == b"undo" {
+            if is_file(name) || name == b"undo" || name == b"pause" {
                 if !joined {
                     words.next();
                 }
             } else if !(name.len() >= 4 && b"no-lock".starts_with(name)
                 || is_force_undo(name)
+                || name == b"resume"
                 || !name.is_empty() && b"auto".starts_with(name))
             {
                 kept.push(word.clone());
@@ -53,12 +54,12 @@ pub fn strip_forbidden(args: &[BString]) -> Vec<BString> {
     kept
 }
 
-/// Whether an option names another policy or undoes a run. [`strip_forbidden`] removes it, and the agent would then do
+/// Whether an option names another policy, undoes a run, or begins or ends a pause. [`strip_forbidden`] removes it, and the agent would then do
 /// something else than was asked.
 pub fn changes_task(option: &BString) -> bool {
     if let Some(long) = option.strip_prefix(b"--") {
         let name = long.split(|byte| *byte == b'=').next().unwrap_or_default();
-        return is_file(name) || name == b"undo" || is_force_undo(name);
+        return is_file(name) || matches!(name, b"undo" | b"pause" | b"resume") || is_force_undo(name);
     }
     let cluster = option.strip_prefix(b"-").unwrap_or_default();
     matches!(split_at_value(cluster).1, [b'f', ..])

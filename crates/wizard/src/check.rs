@@ -25,6 +25,7 @@ use super::names::ResolvedHost;
 use super::staging;
 use dsau_base::sys::clock;
 use dsau_base::text::counted;
+use dsau_base::text::duration_text;
 use dsau_setup::remote::ScriptOutput;
 
 /// Seconds of clock difference. More breaks copies that compare times, and confuses readers of logs.
@@ -355,16 +356,6 @@ fn ahead(said: &str, first_output: SystemTime) -> Option<i64> {
 fn seconds_since(moment: &str, now: SystemTime) -> Option<u64> {
     let at: jiff::Timestamp = moment.parse().ok()?;
     Some(clock::seconds_at(now)?.saturating_sub(u64::try_from(at.as_second()).ok()?))
-}
-
-/// A duration in one unit.
-fn duration_text(seconds: u64) -> String {
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7200 => format!("{} min", seconds / 60),
-        7200..172_800 => format!("{} h", seconds / 3600),
-        _ => format!("{} days", seconds / 86400),
-    }
 }
 
 impl ClientHealth {

@@ -1,5 +1,7 @@
 //! `cfagent`: applies the policy to this machine.
 
+mod condition;
+mod pause;
 mod pending;
 mod recorder;
 mod terminal;
@@ -14,6 +16,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bstr::{BString, ByteSlice};
 use clap::Args;
 
+use self::pause::PauseOptions;
 use self::pending::PendingOptions;
 use self::recorder::Recorder;
 use self::terminal::{Terminal, watch_signals};
@@ -187,6 +190,14 @@ struct Options {
     pending: PendingOptions,
     #[command(flatten)]
     past: UndoOptions,
+    #[command(flatten)]
+    pause: PauseOptions,
+    /// Check that the services of the installed policy run and are healthy, and exit
+    #[arg(long, conflicts_with_all = ["parse_only", "json", "lint", "explain", "update_only", "PauseOptions"])]
+    health: bool,
+    /// Count the pending updates, print them with the other facts of cfshow --fleet --facts, and exit
+    #[arg(long, conflicts_with_all = ["json", "health", "PauseOptions"])]
+    facts: bool,
     /// With -p: also report valid but probably unintended rules
     #[arg(long)]
     lint: bool,
@@ -231,12 +242,18 @@ fn execute(args: &[OsString]) -> Result<Exit, Fail> {
     if let Some(answered) = pending::answer(&given.pending) {
         return answered;
     }
+    if let Some(answered) = pause::answer(&given.pause) {
+        return answered;
+    }
+    if given.facts {
+        return condition::facts(&Paths::from_env());
+    }
     let debug = given.debug.is_some_and(|level| level > 0);
     let levels = Levels {
         silent: given.silent,
         inform: given.inform,
         verbose: given.verbose || debug,
-        no_warnings: given.no_warn,
+        no_warnings: given.no_warn || given.health,
         syslog: false,
         excerpts: std::io::stderr().is_terminal(),
     };
@@ -290,6 +307,9 @@ fn execute(args: &[OsString]) -> Result<Exit, Fail> {
         };
     }
     let ending = agent::run(setup);
+    if options.checks_health {
+        return condition::health(&paths, &ending);
+    }
     if let Some(recorder) = recorder {
         let recorder = recorder.lock().unwrap_or_else(PoisonError::into_inner).clone();
         recorder.finish(&options, &ending, &mut servers);
@@ -376,6 +396,7 @@ fn run_options(given: &Options) -> RunOptions {
     RunOptions {
         file: values(&given.file).pop(),
         dry_run: given.dry_run,
+        checks_health: given.health,
         diff: given.diff,
         hide_private: pushed,
         exit_status: given.exit_status,
@@ -393,7 +414,7 @@ fn run_options(given: &Options) -> RunOptions {
         keeps_newer: given.keep_newer,
         no_hard_classes: given.no_hard_classes,
         underscore_classes: given.underscore_classes,
-        no_preconf: given.no_preconf,
+        no_preconf: given.no_preconf || given.health,
         just: words(&given.just),
         avoid: words(&given.avoid),
         query: (!given.query.is_empty()).then(|| words(&given.query)),

@@ -21,7 +21,7 @@ mod reports;
 pub mod spellings;
 mod split_list;
 mod survey;
-mod table;
+pub(super) mod table;
 mod target_options;
 pub(in crate::tools) mod targets;
 

@@ -1,4 +1,4 @@
-//! Tables and JSON lines on standard output, for `cps`, `ckill` and `cuptime`.
+//! Tables and JSON lines on standard output, for `cps`, `ckill`, `cuptime` and `cfshow`.
 
 use std::io::{self, Write};
 

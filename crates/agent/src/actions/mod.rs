@@ -63,6 +63,7 @@ pub static TABLE: ActionTable = ActionTable {
     },
     unwatch: services::unwatch,
     unsettled_services: services::unsettled,
+    unhealthy_services: services::unhealthy,
     logins: &users::CONCLUSION,
     users_are_outdated: users::is_outdated,
 };

@@ -10,7 +10,7 @@ use crate::event::{Change, Finding, What, program_of};
 use crate::ledger::Ledger;
 use crate::options::RunOptions;
 use crate::report::{Level, Levels, Report, Sink};
-use crate::trial::{self, Promised, Shortcut, Way};
+use crate::trial::{self, Promised, Shortcut, Way, Withdrawal};
 use dsau_policy::{Context, Section};
 
 enum Forecast {
@@ -116,7 +116,7 @@ impl AgentRun<'_> {
 
     /// Reverts what the command line or the server of this run has withdrawn, and what an interrupted revert has left.
     pub(super) fn withdraw(&mut self, context: &Context) -> Result<(), EarlyExit> {
-        self.only_one(context)?;
+        self.begin(context)?;
         let parts = self.parts()?;
         let (served, options) = (std::mem::take(&mut parts.state.trial), parts.options);
         let (paths, undo, served) = (parts.paths, parts.state.undo(), served.revision());
@@ -140,7 +140,12 @@ impl AgentRun<'_> {
             ))),
             _ => trial::withdraw(paths, &undo, &options.withdraw, served),
         };
-        let report = &mut self.parts()?.report;
+        self.report_withdrawal(withdrawal)
+    }
+
+    pub(super) fn report_withdrawal(&mut self, withdrawal: io::Result<Withdrawal>) -> Result<(), EarlyExit> {
+        let parts = self.parts()?;
+        let (options, report) = (parts.options, &mut parts.report);
         let failure = |cause: &dyn std::fmt::Display| What::Failure {
             cause: cause.to_string(),
             output: Vec::new(),

@@ -92,9 +92,10 @@ impl Schedule {
             let minutes = self.if_elapsed(run, job);
             let key = lock_key(run, action.operator, job);
             let now = run.query.now.timestamp().as_second();
+            let is_urgent = run.is_pushed() || run.effects.state.is_resumed || run.effects.state.trial.is_due();
             if let Some(elapsed) = run.effects.state.elapsed(&key, now)
                 && elapsed < minutes
-                && !((run.is_pushed() || run.effects.state.trial.is_due()) && self.is_due_when_pushed(run, action, job))
+                && !(is_urgent && self.is_due_when_pushed(run, action, job))
                 && !copies_revision(run, job)
             {
                 let object = RunState::shown(action.operator, job);

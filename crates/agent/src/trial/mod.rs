@@ -38,4 +38,4 @@ pub(crate) use shortcut::{Promised, Shortcut, Way, revert_update_conf, way};
 pub(crate) use stack::has_revision;
 pub use stack::{Leftovers, is_pending};
 pub use withdraw::Withdrawal;
-pub(crate) use withdraw::{is_due, preview, withdraw};
+pub(crate) use withdraw::{is_due, preview, withdraw, withdrawn_trials};

@@ -66,6 +66,16 @@ pub fn is_due(state: &Path, withdrawn: &[u64]) -> bool {
     generations.peek().mark(withdrawn, None) > 0 || !withdrawn.is_empty() && generations.has_old_state()
 }
 
+/// The generations that a paused host reverts: those on trial that are withdrawn, and those whose revert was interrupted.
+pub fn withdrawn_trials(state: &Path, withdrawn: &[u64]) -> Vec<u64> {
+    let before = Generations::of(state).peek();
+    let mut after = before.clone();
+    after.mark(withdrawn, None);
+    let both = before.generations.iter().zip(&after.generations);
+    let due = both.filter(|(before, after)| before.state != State::Kept && after.state == State::Reverting);
+    due.map(|(generation, _)| generation.name).collect()
+}
+
 /// Reverts the generations that are `withdrawn`, or that `served` replaces. After an error the next run continues.
 pub fn withdraw(paths: &Paths, undo: &Undo, withdrawn: &[u64], served: Option<&Revision>) -> io::Result<Withdrawal> {
     let generations = Generations::of(&paths.state());

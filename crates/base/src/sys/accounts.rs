@@ -3,6 +3,7 @@
 use std::fs;
 
 use bstr::ByteSlice;
+use nix::unistd::{User, getuid};
 
 use super::Paths;
 
@@ -17,6 +18,18 @@ pub fn setting(paths: &Paths, file: &str, name: &str) -> Option<String> {
         let (key, value) = line.trim().split_once([' ', '\t', '='])?;
         (key == name).then(|| value.trim().trim_matches('"').to_string())
     })
+}
+
+/// The person who runs this program, also behind sudo(8) and su(1).
+pub fn caller() -> String {
+    let login = fs::read_to_string("/proc/self/loginuid").ok();
+    let login = login
+        .and_then(|uid| uid.trim().parse().ok())
+        .filter(|uid| *uid != u32::MAX);
+    let sudo = std::env::var("SUDO_UID").ok().and_then(|uid| uid.parse().ok());
+    let uid = sudo.or(login).unwrap_or(getuid().as_raw());
+    let user = User::from_uid(uid.into()).ok().flatten();
+    user.map_or_else(|| uid.to_string(), |user| user.name)
 }
 
 /// The IDs that this machine gives to persons. The effective user stands for root.

@@ -20,12 +20,14 @@
 //! | `characters` | characters that look like others, or like nothing |
 //! | `file` | reading a file with a limit for its size; errors with file and line |
 //! | `diagnostic` | errors and warnings with file, line, column, hint and excerpt |
+//! | `duration` | durations with units |
 //! | `similar` | "did you mean" |
 //! | `versions` | the order of versions |
 //! | `wildcard` | shell wildcards |
 
 mod characters;
 mod diagnostic;
+mod duration;
 mod file;
 mod format;
 mod similar;
@@ -34,6 +36,7 @@ pub mod wildcard;
 
 pub use characters::{Kind, LookAlike, blanks, hint, look_alike, plain, visible, whole_chars};
 pub use diagnostic::{Diagnostic, Pos, format_error};
+pub use duration::{duration_text, parse_duration};
 pub use file::{FILE_LIMIT, FileError, error_text, read_file, read_to_limit};
 pub use format::{TextError, TextFormat, line_break, read, read_lines};
 pub use similar::{did_you_mean, distance, is_typo};

@@ -2,7 +2,9 @@
 
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Timestamp, Zoned};
+use jiff::{Timestamp, Zoned};
+
+use dsau_base::text::parse_duration as duration;
 
 const WEEKDAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
 
@@ -51,31 +53,6 @@ pub fn parse_time(text: &str, now: &Zoned) -> Option<Timestamp> {
         }
     };
     now.time_zone().to_timestamp(local).ok()
-}
-
-/// Numbers with units, such as `1h 30min`; seconds by default.
-fn duration(mut text: &str) -> Option<SignedDuration> {
-    let mut seconds = 0.0;
-    loop {
-        let is_number = |c: char| c.is_ascii_digit() || c == '.';
-        let (number, rest) = text.split_at(text.find(|c| !is_number(c)).unwrap_or(text.len()));
-        let (unit, rest) = rest.split_at(rest.find(is_number).unwrap_or(rest.len()));
-        let unit = match unit.trim() {
-            "" | "s" | "sec" | "second" | "seconds" => 1,
-            "m" | "min" | "minute" | "minutes" => 60,
-            "h" | "hr" | "hour" | "hours" => 3600,
-            "d" | "day" | "days" => 86_400,
-            "w" | "week" | "weeks" => 604_800,
-            "M" | "month" | "months" => 2_629_800,
-            "y" | "year" | "years" => 31_557_600,
-            _ => return None,
-        };
-        seconds += number.parse::<f64>().ok()? * f64::from(unit);
-        if rest.is_empty() {
-            return SignedDuration::try_from_secs_f64(seconds).ok();
-        }
-        text = rest;
-    }
 }
 
 #[cfg(test)]

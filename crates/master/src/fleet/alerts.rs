@@ -109,7 +109,7 @@ pub fn alert<E>(
             }
             if result.is_ok() {
                 let entry = |host: &HostView| match host.state {
-                    HostState::Unknown => known.remove_entry(&host.name),
+                    HostState::Unknown | HostState::Paused => known.remove_entry(&host.name),
                     HostState::Failing => Some((host.name.clone(), Failures::of(host))),
                     _ => None,
                 };
@@ -118,7 +118,7 @@ pub fn alert<E>(
         });
         if result.is_ok() && saved.is_ok() {
             let state = |host: &HostView| match host.state {
-                HostState::Unknown => reported.get(&host.name).copied(),
+                HostState::Unknown | HostState::Paused => reported.get(&host.name).copied(),
                 state => is_alarming(state).then_some(state),
             };
             let entry = |host: &HostView| Some((host.name.clone(), state(host)?));
@@ -160,7 +160,8 @@ fn new_failures(host: &HostView, known: Option<&Failures>) -> Option<HostView> {
 fn compose(reported: &Reported, known: &BTreeMap<String, Failures>, overview: &Overview, fold: Fold) -> Option<Alert> {
     let mut worse = Vec::new();
     let (mut new, mut recovered, mut still) = (Vec::new(), Vec::new(), Vec::new());
-    for host in overview.hosts.iter().filter(|host| host.state != HostState::Unknown) {
+    let is_judged = |host: &&HostView| !matches!(host.state, HostState::Unknown | HostState::Paused);
+    for host in overview.hosts.iter().filter(is_judged) {
         match (reported.get(&host.name), is_alarming(host.state)) {
             (Some(state), true) if *state == host.state => match new_failures(host, known.get(&host.name)) {
                 Some(host) => worse.push(host),

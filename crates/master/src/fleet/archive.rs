@@ -21,7 +21,7 @@ use super::{PromiseNote, RunReport, sequence};
 use crate::Master;
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::is_temporary;
-use dsau_transfer::state::{RunningAverage, Store};
+use dsau_transfer::state::{Pause, RunningAverage, Store};
 
 const FOLDER: &str = "fleet";
 /// Files in each of the 256 directories below [`FOLDER`], which keep the cost of a report independent of the number of hosts.
@@ -71,6 +71,13 @@ impl StoredReport {
         self.received
             .saturating_mul(1000)
             .saturating_add(self.received_millis.into())
+    }
+
+    /// The pause of its host, unless that has ended by `now`, which is in milliseconds since the epoch.
+    pub(super) fn pause(&self, now: i64) -> Option<&Pause> {
+        let own_time = self.report.began.saturating_add(now / 1000 - self.received);
+        let lasts = |pause: &&Pause| !pause.is_over && pause.until.is_none_or(|until| until > own_time);
+        self.report.pause.as_ref().filter(lasts)
     }
 
     /// The sort key among reports and calls. `now` is in milliseconds since the epoch.

@@ -27,6 +27,8 @@ pub struct PastRun {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
     pub outcome: RunOutcome,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_paused: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<PromiseNote>,
     /// With the work that is still owed.
@@ -73,6 +75,7 @@ impl PastRun {
             } else {
                 RunOutcome::Changed
             },
+            is_paused: report.pause.is_some(),
             changes: report.changes.iter().take(MAX_NOTES).cloned().collect(),
             failures: failures.take(MAX_NOTES).cloned().collect(),
             left_out: report.left_out.saturating_add(left_out),

@@ -70,6 +70,37 @@ pub fn openmetrics(overview: &Overview) -> String {
         "The last run that changed something.",
         |host| host.last_change.as_ref().map(|last| last.at),
     );
+    each("dsau_host_paused", "1 if the host is paused.", |host| {
+        Some(i64::from(host.pause.is_some()))
+    });
+    each(
+        "dsau_host_uptime_seconds",
+        "Time since the boot, by the last report.",
+        |host| i64::try_from(host.facts.as_ref()?.uptime).ok(),
+    );
+    each(
+        "dsau_host_reboot_needed",
+        "1 if the host needs a reboot; absent if that is unknown.",
+        |host| host.facts.as_ref()?.reboot_needed.map(i64::from),
+    );
+    each("dsau_host_pending_updates", "Packages with a newer version.", |host| {
+        i64::try_from(host.facts.as_ref()?.updates?.count).ok()
+    });
+    each(
+        "dsau_host_pending_updates_age_seconds",
+        "The age of the package lists that were counted.",
+        |host| i64::try_from(host.facts.as_ref()?.updates?.age).ok(),
+    );
+    let mut systems = hosts.iter().filter_map(|host| {
+        let facts = host.facts.as_ref()?;
+        let [host, system, kernel] = [&host.name, &facts.system, &facts.kernel].map(|text| escaped(text));
+        Some((format!("host=\"{host}\",system=\"{system}\",kernel=\"{kernel}\""), 1))
+    });
+    family(
+        "dsau_host_system",
+        "The operating system and the kernel, as labels.",
+        &mut systems,
+    );
     out.push_str("# EOF\n");
     out
 }

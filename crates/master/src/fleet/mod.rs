@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `report`, `note` | the report of one run, [`RunReport`], its changes and failures, and its limits |
 //! | `generations` | what a report says about trials and withdrawals: [`GenerationsReport`] |
+//! | `facts` | system, kernel, uptime and pending updates of a host: [`Facts`] |
 //! | `source` | the digest of what a client copies: [`SourceDigest`] |
 //! | `archive`, `history` | the reports that a master keeps, [`Archive`], and the recent runs of a host |
 //! | `sequence`, `newest` | the order of reports and calls, and the last run of each host: [`NewestReports`] |
@@ -18,6 +19,7 @@
 
 mod alerts;
 mod archive;
+mod facts;
 mod generations;
 mod history;
 mod leftovers;
@@ -37,6 +39,7 @@ mod state;
 
 pub use alerts::{Alert, alert};
 pub use archive::{Archive, LastChange, StoredReport};
+pub use facts::{Facts, Updates, updates};
 pub use generations::{GenerationsReport, Withdrawn};
 pub use history::{PastRun, RunOutcome};
 pub use leftovers::Leftover;

@@ -9,11 +9,11 @@ use super::names::{same_name, short};
 use super::newest::last_run;
 use super::sequence::position;
 use super::state::{Evidence, Wanted};
-use super::{HostState, LastChange, MasterTree, PromiseNote, ReportedRevision, Revisions, StoredReport};
+use super::{Facts, HostState, LastChange, MasterTree, PromiseNote, ReportedRevision, Revisions, StoredReport};
 use crate::attempts::{Attempt, Attempts};
 use crate::pushes::Push;
 use crate::staging::{RolloutState, UnfinishedRollout};
-use dsau_transfer::state::Contact;
+use dsau_transfer::state::{Contact, Pause};
 
 /// A host that the master should know.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -64,6 +64,11 @@ pub struct HostView {
     /// Their number, with those that are not described.
     #[serde(default)]
     pub leftover_count: u64,
+    #[serde(default)]
+    pub pause: Option<Pause>,
+    /// Those of its last report, with their spans brought up to now.
+    #[serde(default)]
+    pub facts: Option<Facts>,
     /// The oldest first.
     pub runs: Vec<PastRun>,
 }
@@ -326,6 +331,12 @@ impl Sources {
         view.own_name.clone_from(&report.host);
         view.version.clone_from(&report.version);
         view.revision = report.revision.as_ref().map(|revision| revision.number);
+        if report.pause.is_some() {
+            view.revision = view.runs.iter().rev().find_map(|run| run.revision);
+        }
+        view.pause = stored.pause(self.now).cloned();
+        let age = u64::try_from(self.now / 1000 - stored.received).unwrap_or(0);
+        view.facts = report.facts.clone().map(|facts| facts.aged(age));
         let leftovers = report.leftovers.iter().map(|leftover| leftover.text.clone());
         view.leftovers = leftovers.chain(report.further_leftovers()).collect();
         view.leftover_count = report.leftover_count;

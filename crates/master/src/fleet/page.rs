@@ -5,8 +5,9 @@ use handlebars::Handlebars;
 use serde_json::{Value, json};
 
 use super::names::{Fold, short};
-use super::{HostState, HostView, Overview, PastRun, PromiseNote, RunOutcome, problems};
+use super::{Facts, HostState, HostView, Overview, PastRun, PromiseNote, RunOutcome, problems};
 use crate::pushes::Push;
+use dsau_base::text::duration_text;
 
 const TEMPLATE: &str = include_str!("page.html");
 const STYLE: &str = include_str!("page.css");
@@ -59,6 +60,7 @@ pub fn page(overview: &Overview, fold: Fold) -> Result<String, PageError> {
         "master": overview.master,
         "written": time(overview.now),
         "notes": notes(overview),
+        "upkeep": upkeep(overview, fold),
         "rollout": overview.rollout_note(),
         "revisions": overview.revisions().iter().map(revision).collect::<Vec<_>>(),
         "total": hosts.len(),
@@ -88,6 +90,23 @@ fn notes(overview: &Overview) -> Vec<String> {
         .cloned()
         .chain((!hosts.is_empty()).then_some(note))
         .collect()
+}
+
+/// The hosts that need a reboot, and those with pending updates.
+fn upkeep(overview: &Overview, fold: Fold) -> Vec<String> {
+    let line = |title: &str, holds: fn(&Facts) -> bool| {
+        let hosts = overview
+            .hosts
+            .iter()
+            .filter(|host| host.facts.as_ref().is_some_and(holds));
+        let names = Vec::from_iter(hosts.map(|host| host.name.as_str()));
+        (!names.is_empty()).then(|| format!("{title}: {}", fold(&names)))
+    };
+    let reboots = line("reboot needed", |facts| facts.reboot_needed == Some(true));
+    let updates = line("updates pending", |facts| {
+        facts.updates.is_some_and(|updates| updates.count > 0)
+    });
+    reboots.into_iter().chain(updates).collect()
 }
 
 fn failure(note: &PromiseNote) -> String {
@@ -137,6 +156,13 @@ fn host(host: &HostView, domain: &str) -> Value {
         "revision": host.revision.map_or_else(|| host.policy.chars().take(7).collect(), |number| number.to_string()),
         "policy": host.policy,
         "version": host.version,
+        "facts": host.facts.as_ref().map(|facts| json!({
+            "system": facts.system,
+            "kernel": facts.kernel,
+            "uptime": duration_text(facts.uptime),
+            "reboot": facts.reboot_word(),
+            "updates": facts.updates_text(),
+        })),
         "strip": recent.iter().map(|run| run.outcome.name()).collect::<Vec<_>>(),
         "changed": tally(RunOutcome::Changed),
         "failed": tally(RunOutcome::Failed),

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::note::{PromiseNote, shorten};
 use super::policy_files::PolicyCopy;
 use super::source::SourceDigest;
+use dsau_transfer::state::Pause;
 
 /// The largest report, in bytes.
 pub const MAX_REPORT: usize = 24 * 1024;
@@ -91,6 +92,12 @@ pub struct RunReport {
     pub leftovers: Vec<super::Leftover>,
     /// Their number, with those that did not fit.
     pub leftover_count: u64,
+    /// The host is paused, or was just resumed. Unless the run is dry, it has not evaluated the policy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pause: Option<Pause>,
+    /// None from older versions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub facts: Option<super::Facts>,
 }
 
 /// A revision as a report names it.
@@ -225,6 +232,11 @@ impl RunReport {
             .iter_mut()
             .for_each(super::GenerationsReport::shorten);
         report.awaits_owner.iter_mut().for_each(shorten);
+        report.facts.iter_mut().for_each(super::Facts::shorten);
+        if let Some(pause) = &mut report.pause {
+            shorten(&mut pause.reason);
+            shorten(&mut pause.user);
+        }
         let leftovers = std::mem::take(&mut report.leftovers);
         report.set_leftovers(leftovers);
         Some(report)

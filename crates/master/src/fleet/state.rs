@@ -20,6 +20,8 @@ pub enum HostState {
     Failing,
     /// It has not reported for a long time, is refused, or could not be reached.
     Silent,
+    /// An administrator keeps it from changing.
+    Paused,
     /// It has other content than it should have.
     Behind,
     /// The master has no report by which to tell, or cannot judge it.
@@ -30,9 +32,10 @@ pub enum HostState {
 
 impl HostState {
     /// All states, the most urgent first.
-    pub const ALL: [HostState; 5] = [
+    pub const ALL: [HostState; 6] = [
         HostState::Failing,
         HostState::Silent,
+        HostState::Paused,
         HostState::Behind,
         HostState::Unknown,
         HostState::InSync,
@@ -43,6 +46,7 @@ impl HostState {
         match self {
             HostState::Failing => "failing",
             HostState::Silent => "silent",
+            HostState::Paused => "paused",
             HostState::Behind => "behind",
             HostState::Unknown => "unknown",
             HostState::InSync => "in sync",
@@ -101,7 +105,17 @@ impl Evidence<'_> {
         let age = self.now.saturating_sub(stored.arrival()) as f64 / 1000.0;
         let patience = (3.0 * self.interval).max(SILENT_AFTER as f64);
         if age > patience {
-            return (HostState::Silent, "no recent report".into());
+            let pause = stored.pause(self.now).map(|pause| format!("; it was {pause}"));
+            return (
+                HostState::Silent,
+                format!("no recent report{}", pause.unwrap_or_default()),
+            );
+        }
+        if report.pause.is_some() {
+            return match stored.pause(self.now) {
+                Some(pause) => (HostState::Paused, pause.to_string()),
+                None => (HostState::Behind, "has not run since its pause ended".into()),
+            };
         }
         if !report.failures.is_empty() || !report.owed.is_empty() {
             return (HostState::Failing, String::new());

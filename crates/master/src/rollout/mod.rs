@@ -111,15 +111,24 @@ impl Rollout<'_> {
         let (mut touched, mut index) = (Vec::new(), 0);
         while !(rest.is_empty() && master.is_none()) {
             let count = index + sizes.count(index, rest.len(), clients) + master.iter().len();
-            let batch = &if rest.is_empty() {
+            let mut batch = if rest.is_empty() {
                 Vec::from_iter(master.take())
             } else {
                 canaries.next_batch(&mut rest, sizes.size(index, clients))
             };
+            staging.try_out(self.plan, &self.names(&batch), self.batches.confirm_timeout)?;
+            observe(Event::Batch(index + 1, count, &batch));
+            let (mut bad, paused) = proofs.run_batch(&batch, &mut canaries, observe);
+            if !paused.is_empty() {
+                // From here on they are like hosts that did not answer.
+                staging.leave_out(self.plan, &self.names(&paused))?;
+                batch.retain(|host| !paused.contains(host));
+            }
+            if batch.is_empty() {
+                continue;
+            }
+            let batch = &batch;
             touched.extend(batch);
-            staging.try_out(self.plan, &self.names(batch), self.batches.confirm_timeout)?;
-            observe(Event::Batch(index + 1, count, batch));
-            let mut bad = proofs.run_batch(batch, &mut canaries, observe);
             let is_tested = batch.iter().any(|host| proofs.has_tested(*host));
             let has_effect = batch.iter().any(|host| proofs.has_effect(*host));
             if bad.is_empty() && has_effect && !self.batches.wait.is_zero() {

@@ -80,20 +80,22 @@ impl<'a> Proofs<'a> {
         self.good.get(&host).is_some_and(|good| good.has_tested)
     }
 
-    /// Runs a batch; returns its bad hosts.
+    /// Runs a batch; returns its bad hosts, and those that are paused.
     pub fn run_batch(
         &mut self,
         batch: &[usize],
         canaries: &mut Canaries<'_>,
         observe: &mut dyn FnMut(Event<'_>),
-    ) -> Vec<usize> {
-        let (mut good, mut bad) = (Vec::new(), Vec::new());
+    ) -> (Vec<usize>, Vec<usize>) {
+        let (mut good, mut bad, mut paused) = (Vec::new(), Vec::new(), Vec::new());
         self.rollout
             .run
             .each(batch, &|host| self.prove(host), &mut |progress| match progress {
                 Progress::Began(host) => observe(Event::Call(Progress::Began(host))),
                 Progress::Ended(host, (is_good, result)) => {
-                    if is_good {
+                    if result.pause().is_some() {
+                        paused.push(host)
+                    } else if is_good {
                         good.push((host, Good::of(host, &result, canaries)))
                     } else {
                         bad.push(host)
@@ -103,7 +105,7 @@ impl<'a> Proofs<'a> {
             });
         self.good.extend(good);
         bad.sort_unstable();
-        bad
+        (bad, paused)
     }
 
     fn prove(&self, host: usize) -> (bool, CallResult) {
@@ -112,7 +114,10 @@ impl<'a> Proofs<'a> {
         let witnesses =
             is_master.then(|| Witnesses::find(self.rollout, &self.master, host, self.good.keys().next().copied()));
         let mut result = run.call(host, Some(&revision)).expecting(run.hosts[host], &revision);
-        if result.failure.is_some() || has_new_failure(&result, self.failing_before.get(&host)) {
+        if result.failure.is_some()
+            || result.pause().is_some()
+            || has_new_failure(&result, self.failing_before.get(&host))
+        {
             return (false, result);
         }
         result.failure = self.stale_policy(host, revision.number, &result);

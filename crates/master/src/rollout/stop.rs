@@ -33,6 +33,7 @@ fn is_back(result: &CallResult, previous: &Revision, tried: u64) -> bool {
     let mut withdrawn = report.generations.iter().flat_map(|generations| &generations.withdrawn);
     withdrawn.any(|withdrawn| withdrawn.generation == tried)
         || result.failure.is_none()
+            && report.pause.is_none()
             && report
                 .revision
                 .as_ref()

@@ -212,6 +212,14 @@ impl<'a> Staging<'a> {
         self.save()
     }
 
+    /// Ends the trials of hosts that have not begun them.
+    pub fn leave_out(&mut self, plan: &Plan, hosts: &[&str]) -> Result<(), StagingError> {
+        for host in hosts {
+            self.targets.target_mut(host).adopt(plan.before.target_of(host));
+        }
+        self.save()
+    }
+
     /// Ends the trials of a good batch.
     pub fn keep(&mut self, hosts: &[&str]) -> Result<(), StagingError> {
         hosts.iter().for_each(|host| self.targets.target_mut(host).trial = None);

@@ -11,6 +11,7 @@
 //! | `audit` | the audit log: [`Audit`] |
 //! | `running_average` | averages with their deviation: [`RunningAverage`] |
 //! | `agent_lock` | the lock against two agents at once: [`AgentLock`] |
+//! | `pause` | whether runs may change this host: [`Pause`] |
 //! | `transcript` | the output of a pushed run, in case cfservd ends before it: [`Transcript`] |
 
 mod agent_lock;
@@ -18,6 +19,7 @@ mod audit;
 mod cache;
 mod history;
 mod hosts;
+mod pause;
 mod records;
 mod running_average;
 mod store;
@@ -27,6 +29,7 @@ pub use agent_lock::{AgentLock, LockHolder, lock_holder};
 pub use audit::{Audit, AuditEntry};
 pub use history::{ClassSeen, History, Timing};
 pub use hosts::{Contact, Direction, Hosts, Sighting};
+pub use pause::Pause;
 pub use records::{Classes, CurrentPolicy, Digests, Promises, RunSummary, Runs, key_of};
 pub use running_average::RunningAverage;
 pub use store::{DamagedFile, Store};

@@ -110,8 +110,7 @@ impl Store {
         let (dir, _lock) = self.lock(name)?;
         let (mut value, damage) = self.read::<T>(name)?;
         change(&mut value);
-        let body = serde_json::to_vec(&value).map_err(io::Error::other)?;
-        replace(&dir, name, MAGIC, &body)?;
+        overwrite(&dir, name, &value)?;
         Ok(damage)
     }
 
@@ -154,6 +153,11 @@ pub(super) fn bytes_of(path: &Path) -> io::Result<Option<Vec<u8>>> {
         Err(error) => return Err(error),
     };
     Ok(Some(bytes))
+}
+
+/// Replaces a state file. The caller holds its lock.
+pub(super) fn overwrite<T: Serialize>(dir: &Dir, name: &str, value: &T) -> io::Result<()> {
+    replace(dir, name, MAGIC, &serde_json::to_vec(value).map_err(io::Error::other)?)
 }
 
 pub(super) fn replace(dir: &Dir, name: &str, magic: &str, body: &[u8]) -> io::Result<()> {

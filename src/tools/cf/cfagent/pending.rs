@@ -166,7 +166,7 @@ fn dismiss(paths: &Paths) -> Result<Exit, Fail> {
     print(commands.chain(services).chain(leftovers))
 }
 
-fn print(lines: impl Iterator<Item = String>) -> Result<Exit, Fail> {
+pub fn print(lines: impl Iterator<Item = String>) -> Result<Exit, Fail> {
     let mut out = Out::stdout();
     for line in lines {
         out.line(harmless(line.as_bytes()))

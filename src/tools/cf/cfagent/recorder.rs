@@ -15,7 +15,7 @@ use dsau_agent::{Ending, Event, RunOptions, Servers};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::PUSHED;
 use dsau_master::Master;
-use dsau_master::fleet::{Archive, Leftover, PromiseNote, RunReport};
+use dsau_master::fleet::{Archive, Facts, Leftover, PromiseNote, RunReport};
 use dsau_policy::Phase;
 use dsau_policy::facts::HostFacts;
 use dsau_transfer::keys::KeyStore;
@@ -100,8 +100,8 @@ impl Recorder {
         self.notes.policy_files(phase, files);
     }
 
-    /// Completes the report and passes it on. Nothing here can make the run fail.
-    pub fn finish(mut self, options: &RunOptions, ending: &Ending, servers: &mut Servers) {
+    /// Completes the report and passes it on. Nothing here can make the run fail. Returns whether a master has got it.
+    pub fn finish(mut self, options: &RunOptions, ending: &Ending, servers: &mut Servers) -> bool {
         let counts = ending.counts;
         self.read_results();
         self.notes.keep_actions(&options.off);
@@ -127,7 +127,13 @@ impl Recorder {
         (report.kept, report.repaired, report.failed) = (counts.kept, counts.repaired, counts.failed);
         report.repaired = report.repaired.saturating_sub(self.notes.policy_updates);
         let did_nothing = counts.kept + counts.repaired + counts.failed + counts.skipped == 0;
-        if report.status != 0 && report.failures.is_empty() && did_nothing {
+        let is_paused = ending.pause.is_some() && !report.dry;
+        report.pause.clone_from(&ending.pause);
+        report.facts = Some(Facts::read(&self.paths));
+        if is_paused {
+            // A master of version 0.4.0 knows no pause, and must not take the host to be in sync.
+            (report.unapplied, report.sources, report.policy_copies) = (true, None, None);
+        } else if report.status != 0 && report.failures.is_empty() && did_nothing {
             // Another agent is running, or the policy ended the run: the next run reports the state of the machine.
             report.partial = true;
             let prefix = self.last_line.split_once(": ").map_or("", |(prefix, _)| prefix);
@@ -145,13 +151,11 @@ impl Recorder {
         let encoded = self.notes.report.encode();
         print_for_cfservd(&encoded);
         let (is_dry, is_whole) = (self.notes.report.dry, !self.notes.report.partial);
-        if !is_dry && (is_whole || !did_nothing) {
+        if !is_dry && !is_paused && (is_whole || !did_nothing) {
             // What a lock depends on was stored before the lock.
             let _ = self.store_results(is_whole && !ending.is_aborted);
         }
-        if !is_dry && is_whole {
-            self.send(&encoded, servers);
-        }
+        !is_dry && is_whole && self.send(&encoded, servers)
     }
 
     fn load_results(&self) -> Results {
@@ -183,14 +187,12 @@ impl Recorder {
     }
 
     /// Sends the report to the master. A master files its own.
-    fn send(&self, encoded: &[u8], servers: &mut Servers) {
-        let store = match Store::open(&self.paths.state()) {
-            Ok(store) => store,
-            Err(_) => return,
+    fn send(&self, encoded: &[u8], servers: &mut Servers) -> bool {
+        let Ok(store) = Store::open(&self.paths.state()) else {
+            return false;
         };
-        if Master::find(&self.paths).is_ok()
-            && let Ok(key) = KeyStore::at(self.paths.ppkeys()).load_local()
-        {
+        let is_master = Master::find(&self.paths).is_ok();
+        if is_master && let Ok(key) = KeyStore::at(self.paths.ppkeys()).load_local() {
             let now = jiff::Timestamp::now().as_second();
             let archive = Archive::of_node(&self.paths);
             // The report of this run is lost with it; the next one follows.
@@ -208,6 +210,7 @@ impl Recorder {
         if !took.is_empty() && took != names {
             let _ = store.cache(MASTERS, took.join("\n").as_bytes());
         }
+        is_master || !took.is_empty()
     }
 }
 

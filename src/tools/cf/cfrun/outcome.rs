@@ -21,6 +21,10 @@ pub struct Outcome {
     changed: usize,
     /// Hosts where none of the classes holds.
     not_concerned: usize,
+    /// Hosts that a pause has kept from running, or would, by its description.
+    pauses: BTreeMap<String, Vec<usize>>,
+    /// Their number, without those of a dry run.
+    paused: usize,
     /// Hosts that failed or could not be reached, or whose agent could not keep promises.
     pub failed: Vec<usize>,
     kinds: BTreeMap<FailureKind, usize>,
@@ -46,6 +50,7 @@ impl Outcome {
         let report = result.run();
         let (failed, has_changed) = (report.failed + report.owed.len() as u64, report.has_changed());
         self.changed += usize::from(has_changed);
+        self.note_pause(number, result);
         if let Some(ran) = result.ran.as_ref().filter(|ran| !ran.policy.is_empty()) {
             let policy = dsau_base::log::clean(&ran.policy.to_string());
             self.policies.entry(policy).or_default().push(number);
@@ -66,13 +71,29 @@ impl Outcome {
             self.failed.push(number);
             return false;
         }
-        if report.not_concerned {
+        if result.pause().is_some() {
+            self.paused += 1
+        } else if report.not_concerned {
             self.not_concerned += 1
         } else {
             self.done += 1;
             self.done_changed += usize::from(has_changed);
         }
         true
+    }
+
+    pub fn note_pause(&mut self, number: usize, result: &CallResult) {
+        if let Some(pause) = result.report.as_ref().and_then(|report| report.pause.as_ref()) {
+            self.pauses.entry(pause.to_string()).or_default().push(number);
+        }
+    }
+
+    /// A line for each pause, with its hosts.
+    pub fn pauses(&self, hosts: &[&CfrunHost], is_dry: bool) -> Vec<String> {
+        let verb = if is_dry { "a push would skip" } else { "skipped" };
+        let line =
+            |(pause, numbers): (&String, &Vec<usize>)| format!("cfrun: {verb} {}: {pause}", names(hosts, numbers));
+        self.pauses.iter().map(line).collect()
     }
 
     /// Counts a host as failed that was counted before.
@@ -110,13 +131,12 @@ impl Outcome {
             0 => String::new(),
             changed => format!(" ({changed} changed)"),
         };
-        let not_concerned = match self.not_concerned {
-            0 => String::new(),
-            count => format!(", {count} not concerned"),
-        };
+        let others = [(self.not_concerned, "not concerned"), (self.paused, "paused")];
+        let others = others.iter().filter(|(count, _)| *count > 0);
+        let others = String::from_iter(others.map(|(count, what)| format!(", {count} {what}")));
         format!(
-            "{} hosts: {} done{changed}, {failed} failed, {unreachable} unreachable{not_concerned}",
-            self.done + failed + unreachable + self.not_concerned,
+            "{} hosts: {} done{changed}, {failed} failed, {unreachable} unreachable{others}",
+            self.done + failed + unreachable + self.not_concerned + self.paused,
             self.done
         )
     }

@@ -210,6 +210,7 @@ fn objects(host: &CfrunHost, result: &CallResult) -> Vec<Value> {
         Some((FailureKind::Unable, _)) => "unable",
         Some((FailureKind::Failed, _)) => "failed",
         None if report.failed > 0 || !report.owed.is_empty() => "failed",
+        None if result.pause().is_some() => "paused",
         None if report.not_concerned => "not concerned",
         None => "done",
     };
@@ -218,6 +219,7 @@ fn objects(host: &CfrunHost, result: &CallResult) -> Vec<Value> {
         "event": "result",
         "outcome": outcome,
         "why": result.failure.as_ref().map(|(_, text)| text),
+        "pause": report.pause.as_ref().map(|pause| pause.to_string()),
         "policy": report.policy,
         "kept": report.kept,
         "repaired": report.repaired,

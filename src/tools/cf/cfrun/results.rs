@@ -203,6 +203,7 @@ impl<'a> Results<'a> {
             )),
             Event::Returned(number, result) => {
                 self.record(number, &result);
+                self.outcome.note_pause(number, &result);
                 let name = &self.hosts[number].name;
                 for note in result.report.iter().flat_map(|report| &report.failures) {
                     let note = dsau_base::log::clean(&note.to_string());
@@ -245,10 +246,9 @@ impl<'a> Results<'a> {
                 stderr_line(&format!("cfrun: {policies}"));
             }
         }
-        self.outcome
-            .failures(self.hosts)
-            .iter()
-            .for_each(|line| stderr_line(line));
+        let pauses = self.outcome.pauses(self.hosts, self.records.is_none());
+        let failures = self.outcome.failures(self.hosts);
+        pauses.iter().chain(&failures).for_each(|line| stderr_line(line));
         let failed = self
             .outcome
             .failed
@@ -272,7 +272,7 @@ impl<'a> Results<'a> {
         let (unproved, is_withheld) = &self.unproved;
         unproved.iter().for_each(|line| stderr_line(line));
         if *is_withheld {
-            stderr_line("  hint: when they answer, repeat the command, or name them after --revision and its number");
+            stderr_line("  hint: when they can run, repeat the command, or name them after --revision and its number");
         } else if self.has_skipped {
             stderr_line("  hint: skipped hosts get the revision with their next run, or with 'cfrun --retry'");
         }

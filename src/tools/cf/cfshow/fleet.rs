@@ -1,6 +1,7 @@
 //! `--fleet`: all hosts of this master with their state, as text, JSON, OpenMetrics text or an HTML page.
 
 mod alert;
+mod facts;
 mod lines;
 mod site;
 mod viewer;
@@ -25,6 +26,9 @@ pub struct FleetOptions {
     /// On a master: show the state of all hosts, their failures and latest changes
     #[arg(long)]
     pub fleet: bool,
+    /// With --fleet: list system, kernel, uptime, needed reboot and pending updates of each host
+    #[arg(long, requires = "fleet", conflicts_with_all = ["alert", "forget", "export"])]
+    facts: bool,
     /// With --fleet: write an HTML page to this file
     #[arg(long, value_name = "FILE", requires = "fleet")]
     page: Option<PathBuf>,
@@ -85,9 +89,14 @@ pub fn show(options: &FleetOptions, regex: Option<&regex::Regex>, as_json: bool)
         let with_runs = options.host.is_some();
         hosts
             .iter()
-            .map(|host| lines::json(host, overview.rollout, with_runs))
+            .map(|host| lines::json(host, &overview, with_runs))
             .collect()
     } else if page.is_some() || metrics.is_some() {
+        Vec::new()
+    } else if options.facts {
+        facts::table(&overview)
+            .print(&mut Out::stdout())
+            .map_err(cannot_write)?;
         Vec::new()
     } else {
         let notes = overview.notes.iter();

@@ -25,6 +25,7 @@ use dsau_policy::{Phase, Section};
 use settle::Settled;
 
 pub use finish::unsettled;
+pub use report::unhealthy;
 pub use sharing::{forget_calls, note_call, publish_rules, watch_after_method};
 
 pub static ACTION: Action = Action {

@@ -125,6 +125,21 @@ pub(super) fn warn(run: &mut Run<'_>, spec: &Spec) -> Option<Outcome> {
     steps.is_empty().then_some(Outcome::Kept)
 }
 
+/// `cfagent --health`. The unit of a cluster package counts only where it runs.
+pub fn unhealthy(run: &Run<'_>) -> Vec<String> {
+    let paths = run.query.paths;
+    let cause = |spec: &Spec| match services::manager_of(spec, paths).status() {
+        Err(failed) => Some(Failure::Status(failed).cause()),
+        Ok(status) if !status.installed => (!spec.optional).then(|| Failure::NotInstalled.cause()),
+        Ok(status) if status.is_up => services::check_health(spec, paths).err().map(|failure| failure.cause()),
+        Ok(status) => (!status.is_clustered).then(|| "it is not running".into()),
+    };
+    let specs = super::rules::applying(run).into_values().filter(|spec| spec.running);
+    specs
+        .filter_map(|spec| Some(format!("service {}: {}", spec.name, cause(&spec)?)))
+        .collect()
+}
+
 fn fail(run: &mut Run<'_>, spec: &Spec, failure: &Failure) -> Option<Outcome> {
     let name = &spec.name;
     if spec.optional && *failure == Failure::NotInstalled {

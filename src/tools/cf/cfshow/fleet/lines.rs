@@ -6,19 +6,20 @@ use serde_json::json;
 
 use crate::tools::cf::cfrun::folded;
 use dsau_master::fleet::{HostState, HostView, LastChange, Overview, PastRun, PromiseNote, RunOutcome, problems};
-use dsau_master::staging::UnfinishedRollout;
+use dsau_transfer::state::Pause;
 
 /// Changes that the summary lists.
 const MAX_CHANGES: usize = 5;
 /// Likewise the things that are left behind or not undone.
 const MAX_LEFTOVERS: usize = 20;
 
-fn iso(at: i64) -> Option<String> {
+pub(super) fn iso(at: i64) -> Option<String> {
     let at = (at > 0).then(|| jiff::Timestamp::from_second(at).ok()).flatten();
     at.map(|at| at.to_string())
 }
 
-pub(super) fn json(host: &HostView, rollout: Option<UnfinishedRollout>, with_runs: bool) -> String {
+pub(super) fn json(host: &HostView, overview: &Overview, with_runs: bool) -> String {
+    let pause = |pause: &Pause| json!({"user": pause.user, "reason": pause.reason, "since": iso(pause.since), "until": pause.until.and_then(iso)});
     let mut object = json!({
         "view": "fleet",
         "host": host.name,
@@ -34,7 +35,9 @@ pub(super) fn json(host: &HostView, rollout: Option<UnfinishedRollout>, with_run
         "version": host.version,
         "revision": host.revision,
         "target": host.target,
-        "rollout": rollout,
+        "rollout": overview.rollout,
+        "pause": host.pause.as_ref().map(pause),
+        "facts": host.facts.as_ref().map(|facts| super::facts::json(facts, overview.now)),
         "leftovers": host.leftovers,
         "changed": host.last_change.as_ref().and_then(|last| iso(last.at)),
         "changes": host.last_change.as_ref().map(|last| &last.changes),
@@ -56,7 +59,7 @@ pub(super) fn json(host: &HostView, rollout: Option<UnfinishedRollout>, with_run
     object.to_string()
 }
 
-fn age(seconds: i64) -> String {
+pub(super) fn age(seconds: i64) -> String {
     match seconds {
         ..60 => "just now".into(),
         60..7200 => format!("{} min ago", seconds / 60),
@@ -156,13 +159,11 @@ fn last_changes(hosts: &[HostView], by_revision: bool, now: i64) -> Vec<String> 
 
 /// The state of one host, then its runs with the newest first. Runs in a row that did the same share a line.
 pub(super) fn history(host: &HostView, now: i64) -> Vec<String> {
-    let why = Some(format!(": {}", host.why)).filter(|_| !host.why.is_empty());
-    let mut lines = vec![format!(
-        "{}: {}{}",
-        host.name,
-        host.state.name(),
-        why.unwrap_or_default()
-    )];
+    let mut lines = vec![match (host.state, &*host.why) {
+        (state, "") => format!("{}: {}", host.name, state.name()),
+        (HostState::Paused, why) => format!("{}: {why}", host.name),
+        (state, why) => format!("{}: {}: {why}", host.name, state.name()),
+    }];
     let facts = [
         Some(host.role.clone()),
         Some(host.address.clone()),
@@ -176,8 +177,14 @@ pub(super) fn history(host: &HostView, now: i64) -> Vec<String> {
     lines.push(format!("  {}", facts.join(", ")));
     lines.extend(host.leftovers.iter().map(|line| format!("  {line}")));
     let is_same = |one: &PastRun, other: &PastRun| {
-        (one.outcome, one.revision, &one.changes, &one.failures)
-            == (other.outcome, other.revision, &other.changes, &other.failures)
+        (one.outcome, one.is_paused, one.revision, &one.changes, &one.failures)
+            == (
+                other.outcome,
+                other.is_paused,
+                other.revision,
+                &other.changes,
+                &other.failures,
+            )
     };
     for runs in host.runs.chunk_by(is_same).rev() {
         let (Some(first), Some(run)) = (runs.first(), runs.last()) else {
@@ -185,6 +192,7 @@ pub(super) fn history(host: &HostView, now: i64) -> Vec<String> {
         };
         let mut line = format!("{}  ", local_time(run.at));
         line += match run.outcome {
+            RunOutcome::Unchanged if run.is_paused => "paused",
             RunOutcome::Unchanged => "no change",
             outcome => outcome.name(),
         };

@@ -1,0 +1,32 @@
+//! `cfagent --facts` and `--health`: the condition of this host.
+
+use dsau_agent::Ending;
+use dsau_base::diag::{Exit, Fail, stderr_line};
+use dsau_base::sys::{Paths, clock};
+use dsau_base::text::duration_text;
+use dsau_master::fleet::{Facts, updates};
+use dsau_transfer::state::Pause;
+
+use super::pending::print;
+
+pub fn facts(paths: &Paths) -> Result<Exit, Fail> {
+    if let Err(error) = updates::refresh(paths) {
+        stderr_line(&format!("cfagent: warning: cannot count the pending updates: {error}"));
+    }
+    let facts = Facts::read(paths);
+    let lines = [
+        format!("system: {}", facts.system),
+        format!("kernel: {}", facts.kernel),
+        format!("uptime: {}", duration_text(facts.uptime)),
+        format!("reboot needed: {}", facts.reboot_word()),
+        format!("pending updates: {}", facts.updates_text()),
+    ];
+    print(lines.into_iter())
+}
+
+/// Prints the result of a run with [`dsau_agent::RunOptions::checks_health`]. cexec(1) reads these lines.
+pub fn health(paths: &Paths, ending: &Ending) -> Result<Exit, Fail> {
+    let pause = Pause::current(&paths.state(), clock::seconds()).map(|pause| pause.to_string());
+    print(pause.into_iter().chain(ending.unhealthy.iter().cloned()))?;
+    Ok(Exit::Code(u8::from(ending.status != 0 || !ending.unhealthy.is_empty())))
+}

@@ -1,0 +1,147 @@
+//! `cfagent --pause` and `--resume`.
+
+use std::io;
+use std::time::Duration;
+
+use super::recorder::Recorder;
+use dsau_agent::{Ending, RunOptions, trial};
+use dsau_base::diag::{Exit, Fail, stderr_line};
+use dsau_base::sys::process::PUSHED;
+use dsau_base::sys::{Paths, accounts, clock, wait};
+use dsau_base::text::parse_duration;
+use dsau_policy::facts::HostFacts;
+use dsau_transfer::state::{AgentLock, Pause};
+
+/// Characters of a reason; a report has room for no more.
+const MAX_REASON: usize = 200;
+/// How long `--pause` waits for a run that has begun.
+const RUN_TIMEOUT: Duration = Duration::from_secs(300);
+
+#[derive(clap::Args)]
+#[group(conflicts_with_all = ["dry_run", "parse_only", "file", "json", "PendingOptions", "UndoOptions"])]
+pub struct PauseOptions {
+    /// Keep all runs from changing this host until --resume, and exit
+    #[arg(long, value_name = "REASON", value_parser = reason)]
+    pause: Option<String>,
+    /// With --pause: end the pause after this time, such as 90min or 2h
+    #[arg(long = "for", value_name = "DURATION", requires = "pause", value_parser = seconds)]
+    duration: Option<i64>,
+    /// End the pause, and exit
+    #[arg(long, conflicts_with = "pause")]
+    resume: bool,
+}
+
+fn reason(text: &str) -> Result<String, String> {
+    match text.trim().chars().count() {
+        1..=MAX_REASON => Ok(text.trim().into()),
+        _ => Err(format!("a reason has 1 to {MAX_REASON} characters")),
+    }
+}
+
+/// A bare number is refused, because its unit would be a guess.
+fn seconds(text: &str) -> Result<i64, &'static str> {
+    let duration = parse_duration(text).filter(|_| text.ends_with(char::is_alphabetic));
+    let seconds = duration.map(|duration| duration.as_secs());
+    let seconds = seconds.filter(|seconds| (1..=i64::from(i32::MAX)).contains(seconds));
+    seconds.ok_or("expected a number with a unit, such as 90min, 2h or 1d")
+}
+
+/// Handles these options; `None` if none of them is given.
+pub fn answer(options: &PauseOptions) -> Option<Result<Exit, Fail>> {
+    if options.pause.is_none() && !options.resume {
+        return None;
+    }
+    let paths = Paths::from_env();
+    // Other users have a state directory of their own, where a pause would protect nothing.
+    if paths.work() != paths.at("/var/opt/dsau/cfengine") {
+        return Some(Err(Fail::new(Exit::Failed, "only root can pause or resume this host")));
+    }
+    if std::env::var_os(PUSHED).is_some() {
+        return Some(Err(Fail::new(Exit::Failed, "cfrun cannot pause or resume a host")));
+    }
+    Some(match &options.pause {
+        Some(reason) => pause(&paths, reason, options.duration),
+        None => resume(&paths),
+    })
+}
+
+fn say(text: impl std::fmt::Display) {
+    stderr_line(&format!("cfagent: {text}"));
+}
+
+fn cannot_write(paths: &Paths, error: io::Error) -> Fail {
+    Fail::new(Exit::Failed, format!("cannot update {}", paths.state().display())).because(error)
+}
+
+fn pause(paths: &Paths, reason: &str, seconds: Option<i64>) -> Result<Exit, Fail> {
+    let (state, now) = (paths.state(), clock::seconds());
+    let earlier = Pause::current(&state, now);
+    let pause = Pause {
+        reason: reason.into(),
+        user: accounts::caller(),
+        since: now,
+        until: seconds.map(|seconds| now + seconds),
+        is_over: false,
+    };
+    if let Err(error) = pause.write(&state) {
+        Pause::write_empty(&state).map_err(|error| cannot_write(paths, error).hint("this host is not paused"))?;
+        say(format_args!(
+            "warning: cannot record the reason, so this pause lasts until --resume: {error}"
+        ));
+    }
+    earlier.inspect(|earlier| say(format_args!("replacing the earlier pause: it was {earlier}")));
+    dsau_base::log::notice(c"cfagent", &format!("this host is {pause}"));
+    let holder = || AgentLock::holder(&state).ok().flatten();
+    if let Some(running) = holder() {
+        say(format_args!(
+            "waiting for the end of the current run (process {})",
+            running.pid
+        ));
+        if !wait::until(RUN_TIMEOUT, Duration::from_millis(100), || holder().is_none()) {
+            let what = format!(
+                "later runs are paused, but process {} may still change this host",
+                running.pid
+            );
+            return Err(Fail::new(Exit::Failed, what).hint("repeat the command to wait again, or kill that process"));
+        }
+    }
+    let pause = Pause::read(&state, now).unwrap_or(pause);
+    say(format_args!("this host is {pause}"));
+    if trial::is_pending(&state) {
+        say("warning: a revision is on trial here, and is reverted unless the master confirms it");
+    }
+    report(paths, pause);
+    Ok(Exit::Done)
+}
+
+fn resume(paths: &Paths) -> Result<Exit, Fail> {
+    let (state, now) = (paths.state(), clock::seconds());
+    let Some(pause) = Pause::current(&state, now) else {
+        say("this host is not paused");
+        return Ok(Exit::Done);
+    };
+    let ended = Pause { is_over: true, ..pause };
+    // Without room for the record, the next run only keeps its locks.
+    let written = ended.write(&state).or_else(|_| Pause::remove_if(&state, now, |_| true));
+    written.map_err(|error| cannot_write(paths, error).hint("this host is still paused"))?;
+    let user = accounts::caller();
+    dsau_base::log::notice(c"cfagent", &format!("{user} has resumed this host, which was {ended}"));
+    say(format_args!("resumed this host, which was {ended}"));
+    stderr_line("  hint: the next run applies the policy; 'cfagent -n --diff' shows what it will change");
+    report(paths, ended);
+    Ok(Exit::Done)
+}
+
+/// Tells the master at once.
+fn report(paths: &Paths, pause: Pause) {
+    let (host, options) = (HostFacts::identified(paths), RunOptions::default());
+    let ending = Ending {
+        pause: Some(pause),
+        leftovers: dsau_agent::read_leftovers(&paths.state()),
+        ..Ending::default()
+    };
+    let mut servers = super::servers(paths, &host, &options, None);
+    if !Recorder::new(paths, &host).finish(&options, &ending, &mut servers) {
+        say("warning: no master has answered; it learns of this from the next run or push");
+    }
+}

@@ -1,0 +1,50 @@
+//! `--facts`: the upkeep of each host, as a table and as JSON.
+
+use serde_json::{Value, json};
+
+use super::lines::{age, iso};
+use crate::tools::fan::table::{Align, Table};
+use dsau_base::text::duration_text;
+use dsau_master::fleet::{Facts, Overview};
+
+const HEAD: &[(&str, Align)] = &[
+    ("HOST", Align::Left),
+    ("SYSTEM", Align::Left),
+    ("KERNEL", Align::Left),
+    ("UPTIME", Align::Left),
+    ("REBOOT", Align::Left),
+    ("UPDATES", Align::Left),
+    ("SEEN", Align::Left),
+];
+
+pub(super) fn table(overview: &Overview) -> Table {
+    let mut table = Table::new(HEAD);
+    for host in &overview.hosts {
+        let facts = host.facts.clone().unwrap_or_default();
+        let uptime = host.facts.as_ref().map(|facts| duration_text(facts.uptime));
+        let cells = [
+            host.name.clone(),
+            facts.system.clone(),
+            facts.kernel.clone(),
+            uptime.unwrap_or_default(),
+            facts.reboot_word().into(),
+            facts.updates_text(),
+            host.runs
+                .last()
+                .map_or("never".into(), |run| age(overview.now - run.at)),
+        ];
+        table.add_row(cells.map(|cell| if cell.is_empty() { "-".into() } else { cell }).into());
+    }
+    table
+}
+
+pub(super) fn json(facts: &Facts, now: i64) -> Value {
+    json!({
+        "system": facts.system,
+        "kernel": facts.kernel,
+        "uptime_seconds": facts.uptime,
+        "reboot_needed": facts.reboot_word(),
+        "pending_updates": facts.updates.map(|updates| updates.count),
+        "updates_as_of": facts.updates.and_then(|updates| iso(now.saturating_sub_unsigned(updates.age))),
+    })
+}
