@@ -33,6 +33,11 @@ pub fn exit_status(prog: &str, reports: &[Report], stop: &StopSignals, rule: Sta
         ));
         return Exit::Code(code);
     }
+    Exit::Code(worst_status(reports, rule))
+}
+
+/// The largest status that a host contributes.
+pub fn worst_status(reports: &[Report], rule: StatusRule) -> u8 {
     let code = |report: &Report| match (&report.state, rule) {
         (State::Cancelled, _) | (_, StatusRule::Ignore) => 0,
         (state, StatusRule::AnyFailed) => u8::from(!state.is_ok()),
@@ -40,5 +45,5 @@ pub fn exit_status(prog: &str, reports: &[Report], stop: &StopSignals, rule: Sta
         (State::TimedOut(_), StatusRule::Command { timed_out, .. }) => timed_out,
         (state, _) => state.code(),
     };
-    Exit::Code(reports.iter().map(code).max().unwrap_or(0))
+    reports.iter().map(code).max().unwrap_or(0)
 }

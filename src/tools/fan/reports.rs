@@ -41,6 +41,15 @@ pub struct OtherArguments<'a> {
     pub replaced: bool,
     pub stdin: bool,
     pub env: &'a [String],
+    /// `--reboot`: without `--report`, only the runs with reboots count.
+    pub reboot: bool,
+}
+
+/// What `--retry` repeats.
+pub struct Retried {
+    pub hosts: Vec<Host>,
+    pub run: RunReport,
+    pub path: PathBuf,
 }
 
 /// Prints the path of the report if `--report_loc` asks for it, or why it could not be written.
@@ -59,7 +68,7 @@ pub fn retry(
     dir: &Path,
     what: &str,
     others: &OtherArguments<'_>,
-) -> Result<Option<(Vec<Host>, RunReport)>, Fail> {
+) -> Result<Option<Retried>, Fail> {
     let Some(which) = options.retry else {
         return Ok(None);
     };
@@ -75,7 +84,8 @@ pub fn retry(
         (Some(path), None) => path.clone(),
         (_, number) => {
             let number = number.unwrap_or(1);
-            let all = history::list(dir, prog).map_err(|e| unusable(&e))?;
+            let mut all = history::list(dir, prog).map_err(|e| unusable(&e))?;
+            all.retain(|path| given.is_some() || !others.reboot || history::has_reboots(path));
             let count = all.len();
             let found = number.checked_sub(1).and_then(|at| all.into_iter().nth(at));
             found.ok_or_else(|| match count {
@@ -114,7 +124,7 @@ pub fn retry(
             Which::All => HostFilter::All,
         })
         .map_err(|e| unusable(&format!("{shown}: {e}")))?;
-    Ok(Some((hosts, run)))
+    Ok(Some(Retried { hosts, run, path }))
 }
 
 /// Prints the reports, the newest first.
@@ -143,6 +153,7 @@ pub fn list(prog: &str, dir: &Path, json: bool) -> Result<Exit, Fail> {
                 run.count(EndKind::Unreachable) + run.count(EndKind::Stopped),
                 run.options
                     .iter()
+                    .chain(&run.rolling.reboot.as_ref().map(|_| "--reboot".into()))
                     .chain(&run.script)
                     .chain(&run.command)
                     .cloned()

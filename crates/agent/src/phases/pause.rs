@@ -1,4 +1,4 @@
-//! A run on a paused host. It only ends a trial that the master has withdrawn; see PAUSING in cfagent(8).
+//! A run on a paused host. It only ends a trial that the master has withdrawn; see "Pausing" in cfagent(8).
 
 use super::{AgentRun, EarlyExit};
 use crate::report::Level;

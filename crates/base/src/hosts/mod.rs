@@ -3,6 +3,7 @@
 //! Only [`CfrunHosts::read`] and `groups` do input and output. Names are not resolved here; see `dns`.
 
 mod addr;
+mod batches;
 mod cfrun_hosts;
 mod error;
 mod fold;
@@ -20,6 +21,7 @@ mod sources;
 mod spelling;
 
 pub use addr::AddrRange;
+pub use batches::{BatchSizes, InvalidBatchSize};
 pub use cfrun_hosts::CfrunHostsFile;
 pub use cfrun_hosts::{CfrunHost, CfrunHosts, OutputLevel};
 pub use error::ListError;

@@ -9,12 +9,17 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::reboot::{Progress, Settings};
 use super::result::{Report, State};
-use dsau_base::hosts::{Host, InvalidHost};
-use dsau_base::sys::Paths;
+use dsau_base::hosts::{BatchSizes, Host, InvalidHost};
+use dsau_base::sys::{Paths, lock, replace};
 
 /// How many reports of a tool are kept.
 const KEPT: usize = 100;
+
+/// How the name of the report of a run with reboots ends, and the extension of its lock file.
+const REBOOT_SUFFIX: &str = "-reboot.json";
+const LOCK: &str = "lock";
 
 /// The largest report that is read, in bytes.
 const LIMIT: u64 = 256 << 20;
@@ -74,15 +79,37 @@ pub struct RunReport {
     pub hosts: Vec<HostRecord>,
 }
 
-/// `--batch`, `--delay` and `--max-failures` of a run.
+/// `--batch`, `--delay`, `--max-failures` and `--reboot` of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rolling {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub batch: Option<u32>,
+    /// Stands in the place of `batch` if the sizes are not one number.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub batch_sizes: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delay: Option<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_failures: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reboot: Option<Settings>,
+}
+
+impl Rolling {
+    pub fn with_sizes(sizes: Option<&BatchSizes>) -> Rolling {
+        let text = sizes.map(BatchSizes::to_string);
+        let batch = text.as_ref().and_then(|text| text.parse().ok());
+        Rolling {
+            batch,
+            batch_sizes: text.filter(|_| batch.is_none()),
+            ..Rolling::default()
+        }
+    }
+
+    pub fn sizes(&self) -> Option<BatchSizes> {
+        let number = self.batch.map(|hosts| BatchSizes::of(hosts as usize));
+        number.or_else(|| self.batch_sizes.as_ref()?.parse().ok())
+    }
 }
 
 /// One host of a run.
@@ -100,6 +127,8 @@ pub struct HostRecord {
     /// Its number in the run (`DSAU_RANK`), unless that is its place here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rank: Option<usize>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reboot: Option<Progress>,
 }
 
 /// How a host ended, in the classes that `--retry` knows.
@@ -132,7 +161,7 @@ impl State {
     pub fn kind(&self) -> EndKind {
         match self {
             State::Exited(0) => EndKind::Succeeded,
-            State::Exited(_) | State::Killed(_) | State::TimedOut(_) => EndKind::Failed,
+            State::Exited(_) | State::Killed(_) | State::TimedOut(_) | State::Failed(_) => EndKind::Failed,
             State::Unreachable(_) | State::NotStarted(_) => EndKind::Unreachable,
             State::Cancelled => EndKind::Stopped,
         }
@@ -152,11 +181,20 @@ impl From<&Report> for HostRecord {
             millis: u64::try_from(report.took.as_millis()).unwrap_or(u64::MAX),
             attempts: report.attempts,
             rank: None,
+            reboot: None,
         }
     }
 }
 
 impl RunReport {
+    fn stamp(&self) -> String {
+        self.started.chars().filter(char::is_ascii_digit).take(20).collect()
+    }
+
+    fn text(&self) -> io::Result<String> {
+        Ok(serde_json::to_string_pretty(self)? + "\n")
+    }
+
     /// The hosts to run on again. Stopped hosts count as unreachable: their result is unknown.
     pub fn select(&self, which: HostFilter) -> Result<Vec<Host>, InvalidHost> {
         let wanted = |kind| match which {
@@ -193,29 +231,101 @@ pub fn place(paths: &Paths) -> PathBuf {
     }
 }
 
-/// Writes a report that only this user can read, and gives its path. One call in ten also removes old reports: listing a
-/// hundred files takes as long as running a command on a host.
+/// Writes a report that only this user can read, and gives its path.
 pub fn write(dir: &Path, run: &RunReport) -> io::Result<PathBuf> {
-    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-    let stamp: String = run.started.chars().filter(char::is_ascii_digit).take(20).collect();
-    let path = dir.join(format!("{}-{stamp:0<20}-{}.json", run.tool, std::process::id()));
+    let path = new_path(dir, run)?;
     let mut file = OpenOptions::new()
         .write(true)
         .create_new(true)
         .mode(0o600)
         .open(&path)?;
-    let text = serde_json::to_string_pretty(run)? + "\n";
-    file.write_all(text.as_bytes())?;
-    let all = match stamp.get(19..) {
-        None | Some("0") => list(dir, &run.tool)?,
-        // The last digit of the time serves as a random number.
-        Some(_) => Vec::new(),
-    };
-    for old in all.iter().skip(KEPT) {
-        // Another run may have removed it.
-        let _ = fs::remove_file(old);
+    file.write_all(run.text()?.as_bytes())?;
+    // Listing a hundred files takes as long as running a command on a host. The last digit of the time serves as a random number.
+    if matches!(run.stamp().get(19..), None | Some("0")) {
+        remove_old(dir, run)?;
     }
     Ok(path)
+}
+
+fn new_path(dir: &Path, run: &RunReport) -> io::Result<PathBuf> {
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    let suffix = if run.rolling.reboot.is_some() {
+        REBOOT_SUFFIX
+    } else {
+        ".json"
+    };
+    Ok(dir.join(format!(
+        "{}-{:0<20}-{}{suffix}",
+        run.tool,
+        run.stamp(),
+        std::process::id()
+    )))
+}
+
+/// Runs with reboots are counted apart, so that other commands cannot displace one that is unfinished.
+fn remove_old(dir: &Path, run: &RunReport) -> io::Result<()> {
+    let mut reports = list(dir, &run.tool)?;
+    reports.retain(|path| has_reboots(path) == run.rolling.reboot.is_some());
+    for old in reports.iter().skip(KEPT) {
+        // Another run may have removed it.
+        let _ = fs::remove_file(old).and_then(|()| fs::remove_file(old.with_extension(LOCK)));
+    }
+    Ok(())
+}
+
+/// Whether a path of [`list`] is the report of a run with reboots.
+pub fn has_reboots(path: &Path) -> bool {
+    path.to_string_lossy().ends_with(REBOOT_SUFFIX)
+}
+
+/// The report of a run with reboots. One process at a time updates it, so no stale copy exists from which a host could be rebooted again.
+pub struct OpenReport {
+    pub run: RunReport,
+    path: PathBuf,
+    _lock: fs::File,
+}
+
+impl OpenReport {
+    pub fn create(dir: &Path, run: RunReport) -> io::Result<OpenReport> {
+        let path = new_path(dir, &run)?;
+        let report = OpenReport {
+            _lock: Self::lock(&path)?,
+            path,
+            run,
+        };
+        report.save()?;
+        remove_old(dir, &report.run)?;
+        Ok(report)
+    }
+
+    pub fn reopen(path: &Path) -> io::Result<OpenReport> {
+        Ok(OpenReport {
+            _lock: Self::lock(path)?,
+            run: read(path)?,
+            path: path.into(),
+        })
+    }
+
+    fn lock(path: &Path) -> io::Result<fs::File> {
+        let file = OpenOptions::new()
+            .append(true)
+            .create(true)
+            .mode(0o600)
+            .open(path.with_extension(LOCK))?;
+        if !lock::try_exclusive(&file)? {
+            return Err(io::Error::other("another cexec is still carrying it out"));
+        }
+        Ok(file)
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Replaces the file atomically, and syncs it.
+    pub fn save(&self) -> io::Result<()> {
+        replace(&self.path, self.run.text()?.as_bytes(), 0o600)
+    }
 }
 
 /// The reports of a tool, newest first.

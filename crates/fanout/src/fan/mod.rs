@@ -13,6 +13,7 @@
 //! | [`relay`] | runs through gateways |
 //! | [`upload`], [`download`] | copies to and from hosts |
 //! | [`trust`] | ssh keys and host keys: checks, and sets up |
+//! | [`reboot`] | a command and a reboot on each host in turn |
 //! | [`history`] | reports of earlier runs |
 
 mod child;
@@ -25,6 +26,7 @@ mod lines;
 pub mod logins;
 mod pipes;
 pub mod protocol;
+pub mod reboot;
 pub mod relay;
 mod result;
 mod run;

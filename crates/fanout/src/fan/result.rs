@@ -23,6 +23,8 @@ pub enum State {
     NotStarted(String),
     /// Stopped by the user, or not started when the user stopped the run.
     Cancelled,
+    /// A step around the command has failed for this reason; see [`super::reboot`].
+    Failed(String),
 }
 
 impl State {
@@ -41,6 +43,7 @@ impl State {
             State::Unreachable(_) => 4,
             State::NotStarted(_) => 5,
             State::Cancelled => 130,
+            State::Failed(_) => 1,
         }
     }
 }
@@ -55,7 +58,7 @@ impl fmt::Display for State {
             },
             State::TimedOut(limit) => write!(f, "command time-out after {} s", limit.as_secs_f64()),
             State::Unreachable(trouble) => trouble.fmt(f),
-            State::NotStarted(why) => f.write_str(why),
+            State::NotStarted(why) | State::Failed(why) => f.write_str(why),
             State::Cancelled => f.write_str("stopped"),
         }
     }

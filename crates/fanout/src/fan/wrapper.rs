@@ -103,6 +103,11 @@ impl CommandWrapper {
         text
     }
 
+    /// Runs the command in its directory and with its variables. A script must be open as descriptor 9.
+    pub(super) fn shell_text(&self, words: &[OsString]) -> Vec<u8> {
+        [self.setting(), self.command(words)].concat()
+    }
+
     /// Sets the directory and the variables.
     fn setting(&self) -> Vec<u8> {
         let mut text = Vec::new();

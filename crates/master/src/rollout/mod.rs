@@ -5,13 +5,11 @@
 //!
 //! | file | owns |
 //! |---|---|
-//! | `batches` | the sizes of the batches |
 //! | `canaries` | which hosts may be in one batch, and what stays untested |
 //! | `proof` | when a host is good |
 //! | `witnesses` | whether the master still serves its clients |
 //! | `stop` | the way back |
 
-mod batches;
 mod canaries;
 mod proof;
 mod stop;
@@ -25,9 +23,9 @@ use crate::fleet::NewestReports;
 use crate::staging::changes::Changes;
 use crate::staging::{Plan, Staging, StagingError};
 use canaries::Canaries;
+use dsau_base::hosts::BatchSizes;
 use proof::Proofs;
 
-pub use batches::{BatchSizes, InvalidBatchSize};
 pub use stop::Stopped;
 
 /// What happens during a push. Hosts are indices into [`Run::hosts`].

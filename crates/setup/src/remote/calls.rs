@@ -133,7 +133,7 @@ fn into_result(state: State, mut output: ScriptOutput) -> Result<ScriptOutput, R
         )
         .into()),
         State::Unreachable(trouble) => Err(RemoteError::Unreachable(trouble)),
-        State::NotStarted(why) => Err(io::Error::other(why).into()),
+        State::NotStarted(why) | State::Failed(why) => Err(io::Error::other(why).into()),
         State::Cancelled => Err(io::Error::from(io::ErrorKind::Interrupted).into()),
     }
 }

@@ -208,9 +208,10 @@ pub(super) fn run(args: &[OsString], groups: &GroupsOf) -> Result<Exit, Fail> {
         replaced: !(options.paths.is_empty() && options.targets.hosts.is_empty()),
         stdin: false,
         env: &[],
+        reboot: false,
     };
     let mut targets = match reports::retry(TOOL.name, &options.reports, &reports, "what to copy", &others)? {
-        Some((hosts, run)) => {
+        Some(reports::Retried { hosts, run, .. }) => {
             options = record::resume(args, &options, &run)?;
             Targets::from_report(&options.targets, hosts, &run)?
         }

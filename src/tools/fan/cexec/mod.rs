@@ -1,11 +1,12 @@
 //! `cexec`: run a command on many hosts.
 //!
 //! `options` is the command line, `remote_command` what runs on each host, `run` one run with its report and exit status,
-//! `prompt` the loop of `--interactive`. Output is in `fan/output`.
+//! `prompt` the loop of `--interactive`, `reboot` a run with `--reboot`. Output is in `fan/output`.
 
 mod gateways;
 mod options;
 mod prompt;
+mod reboot;
 mod remote_command;
 mod run;
 
@@ -23,7 +24,7 @@ use super::reports::OtherArguments;
 use super::targets::Targets;
 use super::{cannot_run, chosts, reports, split_list};
 use crate::tools::{InstallDir, Tool};
-use dsau_base::diag::{Exit, Fail, Out};
+use dsau_base::diag::{Exit, Fail, Out, stderr_line};
 use dsau_base::hosts;
 use dsau_base::sys::Paths;
 use dsau_fanout::fan::{StopSignals, history};
@@ -68,16 +69,28 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
             replaced: !(options.words.is_empty() && options.targets.hosts.is_empty()),
             stdin: options.command.stdin,
             env: &options.command.env,
+            reboot: options.reboot.is_given(),
         },
     )?;
-    if let (Some(reports::Which::Unfinished), Some((_, run))) = (options.reports.retry, &retried) {
+    let kept = retried.as_ref().map(|retried| &retried.run);
+    kept.map(|run| reboot::check_retry(&options, &matches, run))
+        .transpose()?;
+    let reboots = options.reboot.is_given() || kept.is_some_and(|run| run.rolling.reboot.is_some());
+    if let Some(run) = kept.filter(|_| reboots || matches!(options.reports.retry, Some(reports::Which::Unfinished))) {
         // A rolling run resumes as one.
-        options.batch = options.batch.or(run.rolling.batch);
+        options.batch = options.batch.or(run.rolling.sizes());
         options.delay = options.delay.or(run.rolling.delay);
         options.max_failures = options.max_failures.or(run.rolling.max_failures.clone());
     }
     let mut targets = match &retried {
-        Some((hosts, run)) => Targets::from_report(&options.targets, hosts.clone(), run)?,
+        Some(retried) if reboots && retried.hosts.is_empty() => {
+            stderr_line("cexec: the run has no such hosts left");
+            return Ok(Exit::Done);
+        }
+        Some(retried) => Targets::from_report(&options.targets, retried.hosts.clone(), &retried.run)?,
+        None if reboots && options.targets.hosts.is_empty() => {
+            return Err(Fail::usage("--reboot needs a list of hosts").hint("for example -w @cfrun, or -w @cluster"));
+        }
         None => Targets::from_args(&options.targets, &profile.groups)?,
     };
     if let Some(program) = &profile.ssh_program {
@@ -103,14 +116,13 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
     if !options.local {
         targets.report_default(profile.prog);
     }
-    let words: Vec<OsString> = match &retried {
-        Some((_, run)) => run.command.iter().map(OsString::from).collect(),
+    let words: Vec<OsString> = match kept {
+        Some(run) => run.command.iter().map(OsString::from).collect(),
         None => options.words.clone(),
     };
     if let Some(word) = words.first().filter(|_| retried.is_none()) {
         split_list::warn(profile.prog, &matches, &targets.hosts, word, "the command");
     }
-    let kept = retried.as_ref().map(|(_, run)| run);
     let gateway_list = options.gateways.gateway.clone().or_else(|| kept?.gateway.clone());
     // An empty list takes back that of the report.
     let gateway_list = gateway_list.filter(|list| kept.is_none() || !list.is_empty());
@@ -136,7 +148,8 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         let why = "a command with --subst cannot be repeated with --env, --chdir, --sudo or --script";
         return Err(Fail::usage(why));
     }
-    if !interactive && script.is_none() && words.iter().all(|word| word.is_empty()) {
+    let needs_command = !(interactive || reboots && words.is_empty());
+    if needs_command && script.is_none() && words.iter().all(|word| word.is_empty()) {
         let fail = Fail::usage("no command given").hint("try 'cexec uptime', or 'cexec -i' for a prompt");
         return Err(split_list::hint_at_empty_variable(fail, &matches));
     }
@@ -156,7 +169,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         gateways,
         subst: options.command.subst || kept.is_some_and(|run| run.subst),
         halt,
-        max_failures,
+        max_failures: max_failures.or(reboots.then_some(HaltLimit::Hosts(1))),
         headers: headers(&options, profile),
         show_saved: profile.shows_saved,
         errors: profile.errors,
@@ -175,7 +188,9 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         stop: StopSignals::catch().map_err(cannot_run)?,
     };
     let format = options.output_format(true);
-    if interactive {
+    if reboots {
+        reboot::run(&invocation, targets, &words, retried.as_ref())
+    } else if interactive {
         prompt::run(&invocation, targets, format)
     } else {
         Ok(invocation.run(&targets, &words, format)?.status)

@@ -6,11 +6,13 @@ use std::path::PathBuf;
 use clap::value_parser;
 
 use super::gateways::GatewayOptions;
+use super::reboot::RebootOptions;
 use super::remote_command::CommandOptions;
 use crate::tools::fan::output::{LabelOptions, OutputFormat};
 use crate::tools::fan::reports::ReportOptions;
 use crate::tools::fan::target_options::TargetOptions;
 use dsau_base::diag::Fail;
+use dsau_base::hosts::BatchSizes;
 
 #[derive(clap::Args)]
 pub(super) struct Options {
@@ -24,6 +26,8 @@ pub(super) struct Options {
     pub labels: LabelOptions,
     #[command(flatten)]
     pub reports: ReportOptions,
+    #[command(flatten)]
+    pub reboot: RebootOptions,
     /// Exit with the worst remote status, 254 when a host was not reached
     #[arg(short = 'S', long)]
     pub pdsh_status: bool,
@@ -60,9 +64,9 @@ pub(super) struct Options {
     /// Kill the commands on all hosts, healthy ones too, when this many have failed; see --max-failures
     #[arg(long, value_name = "N|N%")]
     pub halt: Option<String>,
-    /// Serve the hosts in batches of N, one after the other
-    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
-    pub batch: Option<u32>,
+    /// Serve the hosts in batches of these sizes, such as 4 or 1,25%; the last one is repeated
+    #[arg(long, value_name = "SIZES")]
+    pub batch: Option<BatchSizes>,
     /// Wait this long between batches
     #[arg(long, value_name = "SECONDS", requires = "batch", value_parser = value_parser!(u32).range(1..))]
     pub delay: Option<u32>,

@@ -12,7 +12,7 @@ use crate::tools::fan::output::{ErrorOutput, Headers, OutputFormat, OutputOption
 use crate::tools::fan::targets::{self, GroupsOf, SystemSources, Targets};
 use crate::tools::fan::{cannot_run, cannot_write, reports};
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_base::hosts::Host;
+use dsau_base::hosts::{BatchSizes, Host};
 use dsau_base::sys::wait;
 use dsau_fanout::fan::{self, CommandWrapper, Job, Report, Sink, State, StopSignals, history, relay};
 
@@ -82,7 +82,7 @@ impl Invocation<'_> {
         })
     }
 
-    fn output_sink(&self, targets: &Targets, format: OutputFormat) -> OutputSink {
+    pub fn output_sink(&self, targets: &Targets, format: OutputFormat) -> OutputSink {
         let given = self.options;
         let options = OutputOptions {
             diff: format == OutputFormat::Gathered && given.diff,
@@ -113,10 +113,12 @@ impl Invocation<'_> {
 
     /// Runs all jobs, with `--batch` in batches. After a stop the remaining batches are only reported.
     fn run_batches(&self, jobs: &[Job], targets: &Targets, sink: &mut OutputSink) -> io::Result<Vec<Report>> {
-        let size = self.options.batch.map_or(jobs.len(), |size| size as usize).max(1);
+        let sizes = self.options.batch.clone().unwrap_or_else(|| BatchSizes::of(jobs.len()));
         let pause = Duration::from_secs(self.options.delay.unwrap_or(0).into());
         let mut results = Vec::with_capacity(jobs.len());
-        for batch in jobs.chunks(size) {
+        for index in 0..sizes.count(0, jobs.len(), jobs.len()) {
+            let rest = &jobs[results.len()..];
+            let batch = &rest[..sizes.size(index, jobs.len()).min(rest.len())];
             let is_over = || results.is_empty() || self.stop.signal().is_some() || sink.halted() || sink.draining();
             wait::until(pause, Duration::from_millis(50), is_over);
             sink.first_job = results.len();
@@ -136,7 +138,13 @@ impl Invocation<'_> {
         Ok(results)
     }
 
-    fn report(&self, targets: &Targets, words: &[OsString], started: String, results: &[Report]) -> history::RunReport {
+    pub fn report(
+        &self,
+        targets: &Targets,
+        words: &[OsString],
+        started: String,
+        results: &[Report],
+    ) -> history::RunReport {
         let wrap = &self.wrap;
         let text = |word: &OsString| word.to_string_lossy().into_owned();
         let script = self.script.clone();
@@ -158,9 +166,9 @@ impl Invocation<'_> {
             gateway: self.gateway_list.clone(),
             subst: self.subst,
             rolling: history::Rolling {
-                batch: self.options.batch,
                 delay: self.options.delay,
                 max_failures: self.options.max_failures.clone(),
+                ..history::Rolling::with_sizes(self.options.batch.as_ref())
             },
             started,
             ended: jiff::Timestamp::now().to_string(),

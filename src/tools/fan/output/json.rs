@@ -16,6 +16,7 @@ impl OutputSink {
         let (kind, status) = match &report.state {
             State::Exited(0) => ("ok", Some(0)),
             State::Exited(code) => ("failed", Some(*code)),
+            State::Failed(_) => ("failed", None),
             State::Killed(_) => ("killed", None),
             State::TimedOut(_) => ("timeout", None),
             State::Unreachable(_) => ("unreachable", None),

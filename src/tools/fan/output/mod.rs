@@ -125,6 +125,11 @@ impl OutputSink {
         self.progress_line.set_detail(progress);
     }
 
+    /// A message about one host.
+    pub fn host_notice(&mut self, job: usize, text: &str) {
+        self.notice(&format!("{}: {text}", self.labels[job]));
+    }
+
     /// The number of failed hosts has reached the limit of `--halt`.
     pub fn halted(&self) -> bool {
         self.options
@@ -278,13 +283,14 @@ impl OutputSink {
             State::TimedOut(_) => Some((2, 0)),
             state => {
                 let sizes = [Stream::Out, Stream::Err].map(|stream| transcripts.size(job, stream));
-                (sizes != [0, 0]).then_some((3, i32::from(*state == State::Cancelled)))
+                (sizes != [0, 0]).then_some((3, i32::from(state.code())))
             }
         };
         let state = |job: usize| match self.states[job].as_ref()? {
             State::Exited(0) | State::NotStarted(_) => None,
             State::Unreachable(_) => Some("connection lost".to_string()),
             State::Cancelled => Some("stopped".to_string()),
+            State::Failed(_) => Some("failed".to_string()),
             state => Some(state.to_string()),
         };
         let groups = transcripts.alike(key);
@@ -457,8 +463,7 @@ impl Sink for OutputSink {
         }
         // Otherwise `print_failures` names all hosts that failed alike in one line.
         if !self.buffers_output() || self.options.live {
-            let text = format!("{}: {}: {}", self.prog, self.labels[job], report.state);
-            self.write_stderr_line(&[text.as_bytes()]);
+            self.host_notice(job, &report.state.to_string());
         }
     }
 

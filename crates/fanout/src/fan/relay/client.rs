@@ -232,7 +232,7 @@ fn all_frames_arrived(end: &State, greeted: bool) -> bool {
         State::NotStarted(_) => true,
         // From 128 on it was a signal, or ssh failed.
         State::Exited(code) => *code < 128,
-        State::Killed(_) | State::TimedOut(_) | State::Cancelled => false,
+        State::Killed(_) | State::TimedOut(_) | State::Cancelled | State::Failed(_) => false,
     }
 }
 

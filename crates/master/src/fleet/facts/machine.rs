@@ -38,7 +38,7 @@ fn system(paths: &Paths) -> Option<String> {
     Some(name.trim().trim_matches(['"', '\'']).into())
 }
 
-/// The rule of cfshow(8). `crates/fanout/src/reboot/host.sh` has the same one, for hosts without dsau.
+/// The rule of cfshow(8). `crates/fanout/src/fan/reboot/host.sh` has the same one, for hosts without dsau.
 fn reboot_needed(paths: &Paths, booted: i64) -> Option<bool> {
     let exists = |path: &&str| paths.at(path).exists();
     if ["/run/reboot-required", "/run/reboot-needed"].iter().any(exists) {
@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn reboot_is_needed_after_a_new_kernel_or_a_request() {
         let dir = tempfile::tempdir().unwrap();
-        let (paths, now) = (Paths::below(dir.path()), clock::seconds());
+        let (paths, now) = (Paths::under(dir.path()), clock::seconds());
         let create = |file: &str| {
             fs::create_dir_all(paths.at(file).parent().unwrap()).unwrap();
             fs::write(paths.at(file), "").unwrap();

@@ -1,5 +1,6 @@
-//! The sizes of the batches of a rollout.
+//! The sizes of the batches in which hosts take turns.
 
+use std::fmt;
 use std::str::FromStr;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,9 +33,24 @@ impl FromStr for BatchSizes {
     }
 }
 
+impl fmt::Display for BatchSizes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let words = self.0.iter().map(|size| match size {
+            BatchSize::Hosts(count) => count.to_string(),
+            BatchSize::Percent(percent) => format!("{percent}%"),
+        });
+        f.write_str(&Vec::from_iter(words).join(","))
+    }
+}
+
 impl BatchSizes {
+    /// Batches of this many hosts, but at least one.
+    pub fn of(hosts: usize) -> BatchSizes {
+        BatchSizes(vec![BatchSize::Hosts(hosts.max(1))])
+    }
+
     /// The size of the batch with this index. Percentages are of all `hosts`, and are rounded up.
-    pub(super) fn size(&self, index: usize, hosts: usize) -> usize {
+    pub fn size(&self, index: usize, hosts: usize) -> usize {
         match self.0.get(index).or(self.0.last()) {
             Some(BatchSize::Hosts(count)) => *count,
             Some(BatchSize::Percent(percent)) => (hosts * percent).div_ceil(100).max(1),
@@ -43,7 +59,7 @@ impl BatchSizes {
     }
 
     /// The number of batches that the `rest` of all `hosts` needs, beginning with the batch that has this index.
-    pub(super) fn count(&self, index: usize, mut rest: usize, hosts: usize) -> usize {
+    pub fn count(&self, index: usize, mut rest: usize, hosts: usize) -> usize {
         let takes_some = |index: &usize| {
             let is_needed = rest > 0;
             rest = rest.saturating_sub(self.size(*index, hosts));

@@ -1,0 +1,82 @@
+//! The condition of a host, from the lines that `look` in host.sh prints.
+
+use super::cluster::Cluster;
+use dsau_base::log::clean;
+
+/// Tells the lines of host.sh from those of a login script.
+const PREFIX: &str = "dsau-reboot ";
+
+#[derive(Clone, Debug, Default)]
+pub struct Condition {
+    pub(super) boot_id: String,
+    pub(super) hostname: String,
+    pub(super) is_root: bool,
+    /// systemd has not finished the boot.
+    pub(super) is_booting: bool,
+    pub(super) is_stopping: bool,
+    /// The tasks of this or another run that have not ended.
+    pub(super) tasks: Vec<String>,
+    pub reboot_needed: Option<bool>,
+    /// Who has paused the host, and why.
+    pub(super) pause: Option<String>,
+    pub(super) failed_units: Vec<String>,
+    /// A sentence for each service of the policy that fails its checks.
+    pub unhealthy: Vec<String>,
+    /// Its agent is too old to check the services of its policy.
+    pub has_old_agent: bool,
+    pub(super) cluster: Option<Cluster>,
+    pub(super) is_quorum_server: bool,
+}
+
+impl Condition {
+    /// `None`: the answer is incomplete.
+    pub(super) fn parse(text: &str) -> Option<Condition> {
+        let mut condition = Condition::default();
+        for line in text.lines().filter_map(|line| line.strip_prefix(PREFIX)) {
+            let (key, value) = line.split_once(' ').unwrap_or((line, ""));
+            let value = clean(value);
+            match key {
+                "boot" => condition.boot_id = value,
+                "hostname" => condition.hostname = value,
+                "uid" => condition.is_root = value == "0",
+                "system" => {
+                    condition.is_booting = matches!(&*value, "" | "initializing" | "starting");
+                    condition.is_stopping = value == "stopping";
+                }
+                "task" => condition.tasks.push(value),
+                "needed" => condition.reboot_needed = Some(value == "yes"),
+                "pause" => condition.pause = Some(value),
+                "unit" => condition.failed_units.push(value),
+                "unhealthy" => condition.unhealthy.push(value),
+                "old-agent" => condition.has_old_agent = true,
+                "quorum-server" => condition.is_quorum_server = true,
+                "node" => condition.cluster = Some(Cluster::of_node(value)),
+                "status" => condition.cluster.as_mut()?.read_status(&value),
+                "preview" => condition.cluster.as_mut()?.read_preview(&value),
+                "end" => return Some(condition).filter(|condition| !condition.boot_id.is_empty()),
+                _ => {}
+            }
+        }
+        None
+    }
+
+    /// The name of its cluster, if it is a running node.
+    pub fn running_cluster(&self) -> Option<&str> {
+        self.cluster
+            .as_ref()
+            .filter(|cluster| cluster.is_node_running())
+            .map(Cluster::name)
+    }
+
+    /// The cluster packages that run on it.
+    pub fn packages(&self) -> Vec<&str> {
+        self.cluster.iter().flat_map(Cluster::own_packages).collect()
+    }
+
+    /// What fails the default checks of health, apart from the units that had failed before.
+    pub(super) fn problems(&self, failed_before: &[String]) -> Vec<String> {
+        let units = self.failed_units.iter().filter(|unit| !failed_before.contains(unit));
+        let units = units.map(|unit| format!("unit {unit} has failed"));
+        units.chain(self.unhealthy.iter().cloned()).collect()
+    }
+}

@@ -1,0 +1,133 @@
+//! Which hosts take their turns together, and which take none. Nothing here does I/O.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+
+use super::turn::{NOT_ROOT, NOT_SPARE, OTHER_TASK};
+use super::{Condition, Ending, Progress};
+use crate::fan::State;
+use dsau_base::hosts::{BatchSizes, Host, short_name};
+
+/// A host at the beginning of a run.
+#[derive(Clone, Debug)]
+pub struct Entry {
+    pub host: Host,
+    /// Its number in the run, `DSAU_RANK`.
+    pub rank: usize,
+    pub progress: Progress,
+    /// `None` for a host whose turn an earlier run has begun: it may be down.
+    pub survey: Option<Result<Condition, State>>,
+}
+
+impl Entry {
+    pub fn condition(&self) -> Option<&Condition> {
+        self.survey.as_ref()?.as_ref().ok()
+    }
+
+    /// Whether the two must not be out together. A quorum server may serve any cluster.
+    pub fn conflicts_with(&self, other: &Entry) -> bool {
+        let (one, other) = (&self.progress, &other.progress);
+        one.cluster.is_some() && (one.cluster == other.cluster || other.is_quorum_server)
+            || other.cluster.is_some() && one.is_quorum_server
+    }
+
+    /// Keeps one entry for each machine, so that none is rebooted twice. Its own name wins, because another may be that of a cluster
+    /// package. Returns each removed name with the one that stays.
+    pub fn remove_aliases(entries: &mut Vec<Entry>) -> Vec<(Host, Host)> {
+        let mut surveyed = Vec::from_iter(
+            entries
+                .iter()
+                .filter_map(|entry| Some((&entry.host, entry.condition()?))),
+        );
+        surveyed.sort_by_key(|(host, condition)| short_name(&host.name) != short_name(&condition.hostname));
+        let (mut machines, mut aliases) = (HashMap::new(), Vec::new());
+        for (host, condition) in surveyed {
+            let first = *machines
+                .entry((&condition.boot_id, &condition.hostname))
+                .or_insert(host);
+            if first != host {
+                aliases.push((host.clone(), first.clone()));
+            }
+        }
+        entries.retain(|entry| aliases.iter().all(|(alias, _)| *alias != entry.host));
+        aliases
+    }
+}
+
+/// Hosts are indices into the entries.
+#[derive(Debug, Default)]
+pub struct Plan {
+    pub batches: Vec<Vec<usize>>,
+    /// The hosts that take no turn.
+    pub excluded: Vec<(usize, Ending)>,
+}
+
+impl Plan {
+    /// Percentages are of `total` hosts, which includes those that an earlier run has finished.
+    pub fn new(entries: &[Entry], sizes: &BatchSizes, total: usize, own_boot_id: &str) -> Plan {
+        let (open, new): (Vec<usize>, Vec<usize>) = (0..entries.len()).partition(|at| entries[*at].survey.is_none());
+        let (mut plan, mut waiting) = (Plan::default(), Vec::new());
+        for at in new {
+            // Such a cluster is judged when that turn has ended.
+            let is_interrupted = open.iter().any(|other| entries[*other].conflicts_with(&entries[at]));
+            match exclusion(&entries[at], is_interrupted, own_boot_id) {
+                Some(ending) => plan.excluded.push((at, ending)),
+                None => waiting.push(at),
+            }
+        }
+        put_owners_last(entries, &mut waiting);
+        plan.batches = divide(entries, open, |_| usize::MAX);
+        plan.batches
+            .extend(divide(entries, waiting, |index| sizes.size(index, total)));
+        plan
+    }
+}
+
+fn exclusion(entry: &Entry, is_interrupted: bool, own_boot_id: &str) -> Option<Ending> {
+    let failed = |text: String| Some(Ending::Failed(State::Failed(text)));
+    match entry.survey.as_ref()? {
+        Err(state) => Some(Ending::Failed(state.clone())),
+        Ok(condition) if condition.boot_id == own_boot_id => Some(Ending::ThisMachine),
+        Ok(condition) if !condition.is_root => failed(NOT_ROOT.into()),
+        Ok(Condition { pause: Some(pause), .. }) => Some(Ending::Paused(pause.clone())),
+        Ok(condition) if !condition.tasks.is_empty() => failed(OTHER_TASK.into()),
+        Ok(condition) => {
+            let obstacle = condition
+                .cluster
+                .as_ref()
+                .filter(|_| !is_interrupted)?
+                .can_spare_node()
+                .err()?;
+            failed(format!("{NOT_SPARE}: {}", obstacle.into_text()))
+        }
+    }
+}
+
+/// The nodes of each cluster swap their places, so that a package moves only once, and to a node that is done.
+fn put_owners_last(entries: &[Entry], hosts: &mut [usize]) {
+    let cluster = |at: usize| entries[at].progress.cluster.as_ref();
+    for key in hosts.iter().filter_map(|at| cluster(*at)).collect::<HashSet<_>>() {
+        let mut nodes = Vec::from_iter(hosts.iter().copied().filter(|at| cluster(*at) == Some(key)));
+        nodes.sort_by_key(|at| entries[*at].condition().map(|condition| condition.packages().len()));
+        let places = hosts.iter_mut().filter(|at| cluster(**at) == Some(key));
+        places.zip(nodes).for_each(|(place, node)| *place = node);
+    }
+}
+
+fn divide(entries: &[Entry], hosts: Vec<usize>, size: impl Fn(usize) -> usize) -> Vec<Vec<usize>> {
+    let (mut rest, mut batches) = (VecDeque::from(hosts), Vec::new());
+    while !rest.is_empty() {
+        let (mut batch, mut deferred) = (Vec::<usize>::new(), Vec::new());
+        while batch.len() < size(batches.len())
+            && let Some(at) = rest.pop_front()
+        {
+            if batch.iter().any(|other| entries[*other].conflicts_with(&entries[at])) {
+                deferred.push(at);
+            } else {
+                batch.push(at);
+            }
+        }
+        deferred.into_iter().rev().for_each(|at| rest.push_front(at));
+        batches.push(batch);
+    }
+    batches
+}

@@ -1,0 +1,81 @@
+//! What the report of a run with reboots stores, so that the run can continue. The names are a file format.
+
+use serde::{Deserialize, Serialize};
+
+use crate::fan::logins::Login;
+
+/// Which hosts are rebooted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum When {
+    Always,
+    /// All but those that are known not to need it.
+    Needed,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Settings {
+    pub when: When,
+    /// The command that replaces the default checks of health.
+    pub health: Option<String>,
+    /// The limits are in seconds.
+    pub command_timeout: Option<u64>,
+    pub reboot_timeout: u64,
+    pub health_timeout: u64,
+}
+
+/// A phase is recorded before its first action, and may be repeated from its beginning.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Phase {
+    #[default]
+    Waiting,
+    Halting,
+    Command,
+    Rebooting,
+    Joining,
+    Checking,
+    Done,
+}
+
+impl Phase {
+    pub fn name(self) -> &'static str {
+        match self {
+            Phase::Waiting => "waiting",
+            Phase::Halting => "halting",
+            Phase::Command => "command",
+            Phase::Rebooting => "rebooting",
+            Phase::Joining => "joining",
+            Phase::Checking => "checking",
+            Phase::Done => "done",
+        }
+    }
+
+    /// Whether the turn of the host has begun, and has not ended.
+    pub fn is_open(self) -> bool {
+        !matches!(self, Phase::Waiting | Phase::Done)
+    }
+}
+
+/// How far one host has come.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Progress {
+    pub phase: Phase,
+    /// The boot in which the command ran. A reboot is only ever requested for this one.
+    pub boot_id: String,
+    pub rebooted: bool,
+    /// How often the command has failed. It is part of the name under which the host keeps the result.
+    pub failures: u32,
+    /// The units that had failed before the turn.
+    pub failed_units: Vec<String>,
+    /// The previous boot had never finished, so the next one is not waited for.
+    pub was_booting: bool,
+    /// Identifies the cluster of which the host is a node.
+    pub cluster: Option<String>,
+    pub is_quorum_server: bool,
+    /// This run has halted the node, and must start it again.
+    pub is_halted: bool,
+    /// The login that has worked. A host that is down cannot be probed for it.
+    pub login: Option<Login>,
+}

@@ -1,0 +1,312 @@
+//! A host of the run over ssh. Each step is one login, which runs one function of host.sh.
+
+use std::ffi::OsString;
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::{self, Sender, SyncSender};
+use std::time::{Duration, Instant};
+
+use bstr::ByteSlice;
+
+use super::turn::{Action, Depth, Machine, NOT_ROOT};
+use super::{Condition, Ending, Entry, Progress, Settings};
+use crate::fan::logins::Login;
+use crate::fan::{
+    self, CommandWrapper, HostOutput, Input, Job, OnDisconnect, Options, PayloadSizes, Report, Sink, Spool, State,
+    StopSignals, Stream,
+};
+use crate::ssh::{self, Cause, Ssh, SshFailure};
+use dsau_base::hosts::Host;
+use dsau_base::log::clean;
+use dsau_base::sys::wait;
+
+/// Bytes of each output of a step.
+const OUTPUT_LIMIT: usize = 4 << 20;
+/// What a short step gets beyond the connect time-out. The connection to a host that goes down may hang.
+const SHORT_STEP: Duration = Duration::from_secs(30);
+/// The limit of a step that waits for checks or for a package manager.
+const LONG_STEP: Duration = Duration::from_secs(600);
+
+/// What the turns of a run share.
+pub struct Access<'a> {
+    /// Names the run on the hosts. It has only characters that are safe in a file name.
+    pub run_id: String,
+    pub ssh: Arc<Ssh>,
+    pub options: &'a Options,
+    pub stop: &'a StopSignals,
+    pub settings: &'a Settings,
+    pub wrapper: &'a CommandWrapper,
+    pub words: &'a [OsString],
+}
+
+/// What a turn tells the thread that prints, and writes the report.
+pub enum Event {
+    Began,
+    /// Output of the command, and whether a newline has followed it.
+    Output(Stream, Vec<u8>, bool),
+    Notice(String),
+    /// The turn waits until it gets the result of writing this.
+    Record(Progress, Sender<Result<(), String>>),
+    Ended(Ending, Duration),
+}
+
+/// The input of one step, which any number of hosts can share.
+struct Payload {
+    wrapper: CommandWrapper,
+    sizes: PayloadSizes,
+    spool: Arc<Spool>,
+}
+
+impl Payload {
+    fn new(wrapper: CommandWrapper, words: &[OsString]) -> io::Result<Payload> {
+        let mut spool = Spool::in_memory()?;
+        let sizes = wrapper.payload(words, &mut spool)?;
+        Ok(Payload {
+            wrapper,
+            sizes,
+            spool: Arc::new(spool),
+        })
+    }
+}
+
+impl Access<'_> {
+    pub fn has_command(&self) -> bool {
+        self.wrapper.script.is_some() || !self.words.is_empty()
+    }
+
+    /// Looks at the hosts whose turns have not begun, and changes nothing on them.
+    pub fn survey(&self, entries: &mut [Entry]) -> io::Result<()> {
+        let payload = self.function(&[b"look", depth_name(Depth::Preview)])?;
+        let mut waiting = Vec::from_iter(entries.iter_mut().filter(|entry| !entry.progress.phase.is_open()));
+        let jobs = Vec::from_iter(waiting.iter().map(|entry| self.job(entry, &payload)));
+        let outputs = fan::collect(&jobs, &self.limited(Some(LONG_STEP)), Some(self.stop), OUTPUT_LIMIT)?;
+        for (entry, output) in waiting.iter_mut().zip(outputs) {
+            let survey = condition(&output);
+            if let Ok(condition) = &survey {
+                entry.progress.cluster = condition.cluster.as_ref().map(|cluster| cluster.key());
+                entry.progress.is_quorum_server = condition.is_quorum_server;
+            }
+            entry.survey = Some(survey);
+        }
+        Ok(())
+    }
+
+    /// Calls a function of host.sh. The arguments are part of the script, so no process list shows them.
+    fn function(&self, call: &[&[u8]]) -> io::Result<Payload> {
+        let mut script = ssh::without_comments(include_str!("host.sh")).into_bytes();
+        script.extend(bstr::join(" ", call.iter().map(|word| ssh::quote(word))));
+        let wrapper = CommandWrapper {
+            script: Some(script),
+            sudo: self.wrapper.sudo.clone(),
+            ..CommandWrapper::default()
+        };
+        Payload::new(wrapper, &[])
+    }
+
+    fn job(&self, entry: &Entry, payload: &Payload) -> Job {
+        let (host, marker) = (&entry.host, self.options.end_marker.as_ref());
+        let command = payload
+            .wrapper
+            .receive(&payload.sizes, &host.name, entry.rank, OnDisconnect::Kill, marker);
+        let login = entry.progress.login.clone().unwrap_or_else(|| Login::of(host));
+        login.job(
+            &self.ssh,
+            host,
+            &command.into(),
+            Input::SpoolHeld(Arc::clone(&payload.spool)),
+        )
+    }
+
+    fn limited(&self, command_timeout: Option<Duration>) -> Options {
+        Options {
+            command_timeout,
+            ..self.options.clone()
+        }
+    }
+}
+
+fn depth_name(depth: Depth) -> &'static [u8] {
+    match depth {
+        Depth::Boot => b"boot",
+        Depth::Health => b"health",
+        Depth::Preview => b"preview",
+        Depth::Recheck => b"recheck",
+    }
+}
+
+/// The result of a step, with its last message in the place of a bare exit status.
+fn outcome(step: &str, output: &HostOutput) -> Result<(), State> {
+    match &output.report.state {
+        State::Exited(0) => Ok(()),
+        state @ (State::Exited(_) | State::TimedOut(_)) => {
+            let lines = output.out.lines().chain(output.err.lines());
+            let last = lines
+                .rev()
+                .find(|line| !line.is_empty() && !line.starts_with(b"  hint:"));
+            let last = last.map(|line| format!(": {}", clean(&line.to_str_lossy())));
+            Err(State::Failed(format!(
+                "{step} failed ({state}){}",
+                last.unwrap_or_default()
+            )))
+        }
+        state => Err(state.clone()),
+    }
+}
+
+fn condition(output: &HostOutput) -> Result<Condition, State> {
+    outcome("the query of its state", output)?;
+    let condition = Condition::parse(&output.out.to_str_lossy()).filter(|_| !output.truncated);
+    condition.ok_or_else(|| State::Failed("the host has not reported its state; check its login scripts".into()))
+}
+
+fn lost(cause: State) -> State {
+    State::Unreachable(SshFailure {
+        cause: Cause::Lost,
+        said: cause.to_string(),
+    })
+}
+
+fn not_started(error: io::Error) -> State {
+    State::NotStarted(format!("cannot start ssh: {error}"))
+}
+
+pub(super) struct Remote<'a> {
+    pub access: &'a Access<'a>,
+    pub entry: &'a Entry,
+    pub index: usize,
+    pub events: &'a SyncSender<(usize, Event)>,
+    pub began: Instant,
+    /// A step has worked, so the password of sudo is right.
+    pub has_answered: bool,
+}
+
+impl Remote<'_> {
+    pub fn send(&self, event: Event) {
+        // The receiver outlives all turns.
+        let _ = self.events.send((self.index, event));
+    }
+
+    fn short_step(&self) -> Duration {
+        SHORT_STEP + Duration::from_secs(self.access.ssh.connect_seconds.into())
+    }
+
+    fn collect(&self, payload: io::Result<Payload>, limit: Option<Duration>) -> Result<HostOutput, State> {
+        let access = self.access;
+        let job = access.job(self.entry, &payload.map_err(not_started)?);
+        let outputs = fan::collect(&[job], &access.limited(limit), Some(access.stop), OUTPUT_LIMIT);
+        outputs.map_err(not_started)?.pop().ok_or(State::Cancelled)
+    }
+
+    fn call(&self, call: &[&[u8]], limit: Option<Duration>) -> Result<HostOutput, State> {
+        self.collect(self.access.function(call), limit)
+    }
+
+    fn run_command(&mut self, progress: &Progress) -> Result<(), State> {
+        let access = self.access;
+        let name = format!("{}-command-{}", access.run_id, progress.failures);
+        let (text, script) = (
+            access.wrapper.shell_text(access.words),
+            access.wrapper.script.as_deref(),
+        );
+        let call = [
+            b"run_command",
+            progress.boot_id.as_bytes(),
+            name.as_bytes(),
+            &text,
+            script.unwrap_or_default(),
+        ];
+        let job = access.job(self.entry, &access.function(&call).map_err(not_started)?);
+        let options = access.limited(access.settings.command_timeout.map(Duration::from_secs));
+        let mut reports = fan::run(&[job], &options, Some(access.stop), self).map_err(not_started)?;
+        let state = reports.pop().map_or(State::Cancelled, |report| report.state);
+        match state {
+            State::Exited(0) => return Ok(()),
+            // Only the process that waits for the command has failed.
+            State::Exited(_) if self.look(Depth::Boot)?.tasks.contains(&name) => return Err(lost(state)),
+            State::TimedOut(_) => {
+                let output = self.call(&[b"kill_task", name.as_bytes()], Some(self.short_step()))?;
+                outcome("ending the command at its time-out", &output)?;
+            }
+            _ => {}
+        }
+        Err(state)
+    }
+}
+
+impl Sink for Remote<'_> {
+    fn line(&mut self, _: usize, _: &Host, stream: Stream, line: &[u8]) {
+        self.send(Event::Output(stream, line.into(), true));
+    }
+
+    fn partial(&mut self, _: usize, _: &Host, stream: Stream, text: &[u8]) {
+        self.send(Event::Output(stream, text.into(), false));
+    }
+
+    fn done(&mut self, _: usize, _: &Report) {}
+}
+
+impl Machine for Remote<'_> {
+    fn look(&mut self, depth: Depth) -> Result<Condition, State> {
+        let limit = if depth == Depth::Boot {
+            self.short_step()
+        } else {
+            LONG_STEP
+        };
+        let output = self.call(&[b"look", depth_name(depth)], Some(limit))?;
+        // More tries with a wrong password would lock the account.
+        let is_refused = !self.has_answered && output.err.contains_str("dsau: sudo failed");
+        match condition(&output) {
+            Ok(condition) if !condition.is_root => Err(State::Failed(NOT_ROOT.into())),
+            // A host that is going down or coming up fails in many ways.
+            Err(state @ State::Failed(_)) if !is_refused => Err(lost(state)),
+            result => result.inspect(|_| self.has_answered = true),
+        }
+    }
+
+    fn act(&mut self, action: Action, progress: &Progress) -> Result<(), State> {
+        let (access, run) = (self.access, self.access.run_id.as_bytes());
+        match action {
+            // The cluster's own timeouts limit these two.
+            Action::Halt => outcome("the halt", &self.call(&[b"halt_node", run], None)?),
+            Action::Join => outcome("the start", &self.call(&[b"start_node", run], None)?),
+            Action::Command => self.run_command(progress),
+            Action::Reboot => {
+                let output = self.call(&[b"reboot_from", progress.boot_id.as_bytes()], Some(self.short_step()))?;
+                match output.report.state {
+                    // The shutdown may end the step with a signal, or cut it off.
+                    state @ (State::Exited(128..) | State::TimedOut(_)) => Err(lost(state)),
+                    _ => outcome("the reboot", &output),
+                }
+            }
+            Action::Check => {
+                let wrapper = CommandWrapper {
+                    script: None,
+                    ..access.wrapper.clone()
+                };
+                let words = Vec::from_iter(access.settings.health.iter().map(OsString::from));
+                let limit = Duration::from_secs(access.settings.health_timeout).max(self.short_step());
+                outcome("--health", &self.collect(Payload::new(wrapper, &words), Some(limit))?)
+            }
+            Action::CleanUp => self.call(&[b"clean_up", run], Some(LONG_STEP)).map(drop),
+        }
+    }
+
+    fn record(&mut self, progress: &Progress) -> Result<(), State> {
+        let (reply, result) = mpsc::channel();
+        self.send(Event::Record(progress.clone(), reply));
+        result.recv().map_err(|_| State::Cancelled)?.map_err(State::Failed)
+    }
+
+    fn say(&mut self, text: &str) {
+        self.send(Event::Notice(text.into()));
+    }
+
+    fn sleep(&mut self, time: Duration) -> Result<(), State> {
+        let is_stopped = wait::until(time, Duration::from_millis(100), || self.access.stop.signal().is_some());
+        if is_stopped { Err(State::Cancelled) } else { Ok(()) }
+    }
+
+    fn elapsed(&self) -> Duration {
+        self.began.elapsed()
+    }
+}

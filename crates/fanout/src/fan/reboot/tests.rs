@@ -1,0 +1,353 @@
+use std::time::Duration;
+
+use super::turn::{Action, Depth, Machine, Turn};
+use super::*;
+use crate::fan::State;
+use crate::ssh::{Cause, SshFailure};
+use dsau_base::hosts::Host;
+
+fn condition(lines: &str) -> Condition {
+    let lines = lines.lines().chain(["uid 0", "end"]);
+    Condition::parse(&String::from_iter(
+        lines.map(|line| format!("dsau-reboot {}\n", line.trim())),
+    ))
+    .unwrap()
+}
+
+/// A healthy cluster whose package runs on n1.
+fn cluster(own: &str) -> String {
+    let nodes =
+        ["n1", "n2", "n3"].map(|node| format!("status node:{node}|name={node}\nstatus node:{node}|state=running\n"));
+    let package = [
+        "name=db",
+        "type=failover",
+        "state=running",
+        "autorun=enabled",
+        "node:n1|status=up",
+    ];
+    let package = package.map(|line| format!("status package:db|{line}\n"));
+    format!(
+        "node {own}\nstatus name=c\nstatus status=up\npreview allowed\n{}{}",
+        nodes.concat(),
+        package.concat()
+    )
+}
+
+/// The node n1 of that cluster. Later lines of a look override earlier ones.
+#[derive(Default)]
+struct Fake {
+    boots: u32,
+    is_halted: bool,
+    /// The names of the commands that have run in this boot.
+    results: Vec<u32>,
+    commands: u32,
+    now: Duration,
+    down_until: Duration,
+    recorded: Progress,
+    /// The process is killed after this many calls.
+    calls_left: Option<u32>,
+    command_status: u8,
+    never_returns: bool,
+    always: &'static str,
+    after_command: &'static str,
+    while_halted: &'static str,
+}
+
+impl Fake {
+    fn call(&mut self) -> Result<(), State> {
+        if let Some(left) = &mut self.calls_left {
+            *left = left.checked_sub(1).ok_or(State::Cancelled)?;
+        }
+        Ok(())
+    }
+
+    fn login(&mut self) -> Result<(), State> {
+        self.call()?;
+        if self.now < self.down_until {
+            return Err(State::Unreachable(SshFailure::silent(Cause::Connect)));
+        }
+        Ok(())
+    }
+
+    fn turn(&mut self, when: When) -> Ending {
+        let settings = Settings {
+            when,
+            health: None,
+            command_timeout: None,
+            reboot_timeout: 60,
+            health_timeout: 30,
+        };
+        let progress = self.recorded.clone();
+        Turn {
+            machine: self,
+            settings: &settings,
+            has_command: true,
+            progress,
+        }
+        .run()
+    }
+
+    fn failure(&mut self) -> String {
+        match self.turn(When::Always) {
+            Ending::Failed(state) => state.to_string(),
+            ending => panic!("{ending:?}"),
+        }
+    }
+}
+
+impl Machine for Fake {
+    fn look(&mut self, _: Depth) -> Result<Condition, State> {
+        self.login()?;
+        let mut lines = format!("boot b{}\n{}{}\n", self.boots, cluster("n1"), self.always);
+        if self.is_halted {
+            lines += &format!("status node:n1|state=halted\n{}\n", self.while_halted);
+        }
+        if self.commands > 0 {
+            lines += self.after_command;
+        }
+        Ok(condition(&lines))
+    }
+
+    fn act(&mut self, action: Action, progress: &Progress) -> Result<(), State> {
+        self.login()?;
+        match action {
+            Action::Halt | Action::Join => self.is_halted = action == Action::Halt,
+            Action::Command => {
+                assert!(self.is_halted);
+                if !self.results.contains(&progress.failures) {
+                    self.results.push(progress.failures);
+                    self.commands += 1;
+                }
+                if self.command_status != 0 {
+                    return Err(State::Exited(self.command_status));
+                }
+            }
+            Action::Reboot if progress.boot_id == format!("b{}", self.boots) => {
+                assert!(self.is_halted);
+                self.boots += 1;
+                self.results.clear();
+                self.down_until = self.now + Duration::from_secs(if self.never_returns { 9999 } else { 10 });
+            }
+            Action::CleanUp => self.results.clear(),
+            Action::Reboot | Action::Check => {}
+        }
+        Ok(())
+    }
+
+    fn record(&mut self, progress: &Progress) -> Result<(), State> {
+        self.call().map(|()| self.recorded = progress.clone())
+    }
+
+    fn say(&mut self, _: &str) {}
+
+    fn sleep(&mut self, time: Duration) -> Result<(), State> {
+        self.call().map(|()| self.now += time)
+    }
+
+    fn elapsed(&self) -> Duration {
+        self.now
+    }
+}
+
+#[test]
+fn kills_at_any_point_repeat_nothing() {
+    for (first, second, is_started_by_hand) in (0..40).flat_map(|a| (0..40).map(move |b| (a, b, b % 2 == 1))) {
+        let mut fake = Fake::default();
+        for calls_left in [Some(first), Some(second), None] {
+            fake.calls_left = calls_left;
+            if fake.turn(When::Always) == Ending::Done {
+                break;
+            }
+            assert!(first < 39, "the kills do not reach the end of a turn");
+            fake.is_halted &= !is_started_by_hand;
+        }
+        let result = (
+            fake.commands,
+            fake.boots,
+            fake.is_halted,
+            fake.recorded.phase,
+            fake.recorded.rebooted,
+        );
+        assert_eq!(result, (1, 1, false, Phase::Done, true), "{first} {second}");
+    }
+}
+
+#[test]
+fn only_a_certain_no_spares_the_reboot() {
+    for (after_command, boots) in [("needed no", 0), ("needed yes", 1), ("", 1)] {
+        let mut fake = Fake {
+            after_command,
+            ..Fake::default()
+        };
+        assert_eq!(
+            (fake.turn(When::Needed), fake.boots, fake.is_halted),
+            (Ending::Done, boots, false)
+        );
+    }
+}
+
+#[test]
+fn failed_command_is_repeated_before_the_reboot() {
+    let mut fake = Fake {
+        command_status: 100,
+        ..Fake::default()
+    };
+    assert_eq!((&*fake.failure(), fake.boots), ("exit status 100", 0));
+    fake.command_status = 0;
+    assert_eq!(
+        (fake.turn(When::Always), fake.commands, fake.boots),
+        (Ending::Done, 2, 1)
+    );
+}
+
+#[test]
+fn late_host_is_not_rebooted_again() {
+    let mut fake = Fake {
+        never_returns: true,
+        ..Fake::default()
+    };
+    assert!(fake.failure().contains("it has not returned after 60 s"));
+    fake.down_until = fake.now;
+    assert_eq!(
+        (fake.turn(When::Always), fake.boots, fake.is_halted),
+        (Ending::Done, 1, false)
+    );
+}
+
+#[test]
+fn only_new_failures_of_units_count() {
+    let mut fake = Fake {
+        always: "unit old.service",
+        after_command: "unit new.service",
+        ..Fake::default()
+    };
+    assert_eq!(
+        fake.failure(),
+        "it is not healthy after 30 s: unit new.service has failed"
+    );
+    fake.after_command = "";
+    assert_eq!((fake.turn(When::Always), fake.boots), (Ending::Done, 1));
+}
+
+#[test]
+fn needed_node_is_not_halted() {
+    for always in [
+        "status node:n2|state=halted",
+        "status cmviewcl: warning: node n2 is not ready to run package db: size=1",
+        "status package:db|state=starting",
+        "status package:db|state=detached",
+        "status status=down",
+        "preview package:db|node:n1|action:halting",
+    ] {
+        let mut fake = Fake {
+            always,
+            ..Fake::default()
+        };
+        fake.failure();
+        assert_eq!(
+            (fake.recorded.phase, fake.is_halted, fake.commands),
+            (Phase::Waiting, false, 0),
+            "{always}"
+        );
+    }
+}
+
+#[test]
+fn what_was_halted_on_purpose_stays_halted() {
+    let always = "status package:db|state=halted\nstatus package:db|autorun=disabled";
+    for is_halted in [false, true] {
+        let mut fake = Fake {
+            always,
+            is_halted,
+            ..Fake::default()
+        };
+        assert_eq!(
+            (fake.turn(When::Always), fake.boots, fake.is_halted),
+            (Ending::Done, 1, is_halted)
+        );
+    }
+}
+
+#[test]
+fn halt_that_strands_a_package_is_undone() {
+    for calls in 0..20 {
+        let mut fake = Fake {
+            while_halted: "status package:db|state=failed",
+            calls_left: Some(calls),
+            ..Fake::default()
+        };
+        fake.failure();
+        fake.calls_left = None;
+        assert!(fake.failure().ends_with("the node is back in the cluster"));
+        assert_eq!((fake.is_halted, fake.commands), (false, 0));
+    }
+}
+
+#[test]
+fn incident_during_the_command_prevents_the_reboot() {
+    for after_command in ["status node:n3|state=failed", "pause paused by ann"] {
+        let mut fake = Fake {
+            after_command,
+            ..Fake::default()
+        };
+        fake.failure();
+        assert_eq!((fake.commands, fake.boots), (1, 0));
+    }
+}
+
+fn entry(name: &str, lines: &str) -> Entry {
+    let condition = condition(&format!("boot {name}\nhostname {name}\n{lines}"));
+    let progress = Progress {
+        cluster: condition.cluster.as_ref().map(|cluster| cluster.key()),
+        is_quorum_server: condition.is_quorum_server,
+        ..Progress::default()
+    };
+    Entry {
+        host: Host::named(name).unwrap(),
+        rank: 0,
+        progress,
+        survey: Some(Ok(condition)),
+    }
+}
+
+#[test]
+fn batches_have_one_node_and_the_owner_last() {
+    let mut entries = Vec::from(["n1", "n2", "n3"].map(|node| entry(node, &cluster(node))));
+    let others = [
+        ("qs", "quorum-server"),
+        ("a", ""),
+        ("b", ""),
+        ("c", "pause paused"),
+        ("here", ""),
+    ];
+    entries.extend(others.map(|(name, lines)| entry(name, lines)));
+    let batches = |entries: &[Entry], sizes: &str| {
+        let plan = Plan::new(entries, &sizes.parse().unwrap(), entries.len(), "here");
+        assert_eq!(
+            plan.excluded,
+            [(6, Ending::Paused("paused".into())), (7, Ending::ThisMachine)]
+        );
+        let names = |batch: &Vec<usize>| Vec::from_iter(batch.iter().map(|at| &*entries[*at].host.name)).join(" ");
+        Vec::from_iter(plan.batches.iter().map(names)).join(", ")
+    };
+    assert_eq!(batches(&entries, "100%"), "n2 a b, n3, n1, qs");
+    assert_eq!(batches(&entries, "1,25%"), "n2, n3 a, n1 b, qs");
+    entries[2].survey = None;
+    assert_eq!(batches(&entries, "100%"), "n3, n2 a b, n1, qs");
+}
+
+#[test]
+fn machine_with_two_names_has_one_turn() {
+    let mut entries = vec![entry("db", "boot n1\nhostname n1"), entry("n1", ""), entry("n2", "")];
+    Entry::remove_aliases(&mut entries);
+    assert_eq!(
+        Vec::from_iter(entries.iter().map(|entry| &*entry.host.name)),
+        ["n1", "n2"]
+    );
+}
+
+#[test]
+fn incomplete_answer_is_refused() {
+    assert!(Condition::parse("dsau-reboot boot b\ndsau-reboot uid 0\n").is_none());
+    assert!(Condition::parse("boot b\ndsau-reboot end\n").is_none());
+}

@@ -1,0 +1,317 @@
+//! The turn of one host. Each phase first looks at the host, so it can continue after an interruption at any point.
+
+use std::time::Duration;
+
+use super::cluster::Obstacle;
+use super::{Condition, Phase, Progress, Settings, When};
+use crate::fan::State;
+use crate::ssh::{Cause, SshFailure};
+
+pub(super) const NOT_ROOT: &str = "the login is not root; use --sudo";
+pub(super) const NOT_SPARE: &str = "its cluster cannot spare it";
+pub(super) const OTHER_TASK: &str = "a command of another run of cexec --reboot is still running there";
+
+/// The time between two looks. Health must hold in two that follow each other.
+const INTERVAL: Duration = Duration::from_secs(3);
+
+/// How much a look finds out. Each includes those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Depth {
+    Boot,
+    /// Units, services and the cluster.
+    Health,
+    /// What a halt of the node would do.
+    Preview,
+    /// The nodes of the cluster check their readiness first.
+    Recheck,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    Halt,
+    /// Starts the command unless it has been started, and waits for its result.
+    Command,
+    /// Does nothing unless the host still has [`Progress::boot_id`].
+    Reboot,
+    Join,
+    /// The user's check of health.
+    Check,
+    CleanUp,
+}
+
+/// All that a turn does to the world. [`State::Unreachable`] is the only error that may pass.
+pub(super) trait Machine {
+    fn look(&mut self, depth: Depth) -> Result<Condition, State>;
+    fn act(&mut self, action: Action, progress: &Progress) -> Result<(), State>;
+    /// Returns when the record would survive a crash.
+    fn record(&mut self, progress: &Progress) -> Result<(), State>;
+    fn say(&mut self, text: &str);
+    fn sleep(&mut self, time: Duration) -> Result<(), State>;
+    /// The time since the turn began.
+    fn elapsed(&self) -> Duration;
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Ending {
+    Done,
+    /// It was skipped for this pause.
+    Paused(String),
+    /// It was skipped, because the run would end with its reboot.
+    ThisMachine,
+    Failed(State),
+}
+
+/// The outer error is that of the machine; the inner one is the result of a check.
+type Checked<T> = Result<Result<T, Obstacle>, State>;
+
+pub(super) struct Turn<'a, M> {
+    pub machine: &'a mut M,
+    pub settings: &'a Settings,
+    pub has_command: bool,
+    pub progress: Progress,
+}
+
+impl<M: Machine> Turn<'_, M> {
+    pub fn run(mut self) -> Ending {
+        self.phases().unwrap_or_else(Ending::Failed)
+    }
+
+    fn phases(&mut self) -> Result<Ending, State> {
+        if self.progress.phase == Phase::Waiting {
+            let condition = self.machine.look(Depth::Health)?;
+            if let Some(pause) = condition.pause {
+                return Ok(Ending::Paused(pause));
+            }
+            if !condition.tasks.is_empty() {
+                return Err(State::Failed(OTHER_TASK.into()));
+            }
+            (self.progress.failed_units, self.progress.was_booting) = (condition.failed_units, condition.is_booting);
+        }
+        if self.progress.phase <= Phase::Command {
+            self.progress.boot_id = self.take_out()?.boot_id;
+            self.enter(Phase::Command)?;
+            self.run_command()?;
+            self.enter(Phase::Rebooting)?;
+        }
+        if self.progress.phase == Phase::Rebooting {
+            self.reboot()?;
+        }
+        if self.progress.is_halted {
+            self.enter(Phase::Joining)?;
+            self.join()?;
+        }
+        self.enter(Phase::Checking)?;
+        self.check_health()?;
+        // What this leaves is in /run, and harmless.
+        let _ = self.machine.act(Action::CleanUp, &self.progress);
+        self.enter(Phase::Done)?;
+        Ok(Ending::Done)
+    }
+
+    fn enter(&mut self, phase: Phase) -> Result<(), State> {
+        self.progress.phase = phase;
+        self.machine.record(&self.progress)
+    }
+
+    /// Repeats a check until it passes, for at most this many seconds. `failure` begins the message otherwise.
+    fn wait<T>(
+        &mut self,
+        seconds: u64,
+        failure: &str,
+        mut check: impl FnMut(&mut Self) -> Checked<T>,
+    ) -> Result<T, State> {
+        let (began, mut reported) = (self.machine.elapsed(), String::new());
+        loop {
+            let waited = self.machine.elapsed() - began;
+            let is_late = waited.as_secs() >= seconds;
+            match check(self) {
+                Ok(Ok(value)) => return Ok(value),
+                Ok(Err(Obstacle::Lasting(cause))) => return Err(State::Failed(format!("{failure}: {cause}"))),
+                Ok(Err(Obstacle::Transient(cause))) if is_late => {
+                    return Err(State::Failed(format!("{failure} after {seconds} s: {cause}")));
+                }
+                Ok(Err(Obstacle::Transient(cause))) if waited >= 3 * INTERVAL && cause != reported => {
+                    self.machine.say(&format!("waiting up to {seconds} s: {cause}"));
+                    reported = cause;
+                }
+                Err(State::Unreachable(last)) if is_late => {
+                    let said = format!("{failure} after {seconds} s: {last}");
+                    return Err(State::Unreachable(SshFailure {
+                        cause: Cause::TimeOut,
+                        said,
+                    }));
+                }
+                Ok(Err(_)) | Err(State::Unreachable(_)) => {}
+                Err(state) => return Err(state),
+            }
+            self.machine.sleep(INTERVAL)?;
+        }
+    }
+
+    /// Precedes the command and the reboot: makes sure that the host is not paused, and that its cluster runs without it.
+    fn take_out(&mut self) -> Result<Condition, State> {
+        let failure = if self.progress.cluster.is_some() {
+            NOT_SPARE
+        } else {
+            "cannot go on"
+        };
+        let is_halting = self.progress.phase == Phase::Halting;
+        let condition = self.wait(self.settings.health_timeout, failure, |turn| {
+            let condition = turn.machine.look(Depth::Recheck)?;
+            if let Some(pause) = &condition.pause {
+                return Err(State::Failed(format!("it was {pause}")));
+            }
+            let verdict = match &condition.cluster {
+                Some(_) if is_halting && !condition.tasks.is_empty() => {
+                    Err(Obstacle::Transient("it is halting".into()))
+                }
+                // `halt` judges the outcome of the interrupted one.
+                Some(cluster) if is_halting && cluster.is_node_halted() => Ok(()),
+                Some(cluster) => cluster.can_spare_node(),
+                None => Ok(()),
+            };
+            Ok(verdict.map(|()| condition))
+        })?;
+        let is_running = condition
+            .cluster
+            .as_ref()
+            .is_some_and(|cluster| cluster.is_node_running());
+        if is_running || is_halting {
+            self.progress.is_halted = true;
+            self.enter(self.progress.phase.max(Phase::Halting))?;
+            match self.halt(is_running) {
+                Err(State::Failed(cause)) => return Err(self.undo_halt(&cause)),
+                result => result?,
+            }
+        }
+        Ok(condition)
+    }
+
+    fn halt(&mut self, is_running: bool) -> Result<(), State> {
+        if is_running {
+            self.machine.say("halting the node");
+            self.machine.act(Action::Halt, &self.progress)?;
+        }
+        self.wait(
+            self.settings.reboot_timeout,
+            "the other nodes have not taken over",
+            |turn| {
+                Ok(match turn.machine.look(Depth::Health)?.cluster {
+                    Some(cluster) if cluster.is_node_halted() => cluster.serves(),
+                    _ => Err(Obstacle::Transient("the node is not halted".into())),
+                })
+            },
+        )
+    }
+
+    /// This node may be the only one on which its packages still work.
+    fn undo_halt(&mut self, cause: &str) -> State {
+        let phase = Some(self.progress.phase).filter(|phase| *phase != Phase::Halting);
+        match self.join().and_then(|()| self.enter(phase.unwrap_or(Phase::Waiting))) {
+            Ok(()) => State::Failed(format!("{cause}; the node is back in the cluster")),
+            Err(error) => State::Failed(format!("{cause}; cannot undo the halt: {error}")),
+        }
+    }
+
+    fn run_command(&mut self) -> Result<(), State> {
+        if !self.has_command {
+            return Ok(());
+        }
+        self.machine.say("running the command");
+        // An upgrade may restart sshd or the network.
+        let mut result = self.machine.act(Action::Command, &self.progress);
+        if let Err(State::Unreachable(cause)) = &result {
+            self.machine
+                .say(&format!("{cause}; the output is repeated when the host answers again"));
+            result = self.wait(
+                self.settings.reboot_timeout,
+                "the result of the command is unknown",
+                |turn| turn.machine.act(Action::Command, &turn.progress).map(Ok),
+            );
+        }
+        if let Err(State::Exited(_) | State::TimedOut(_)) = result {
+            self.progress.failures += 1;
+            self.enter(Phase::Command)?;
+        }
+        result
+    }
+
+    fn reboot(&mut self) -> Result<(), State> {
+        let mut is_requested = false;
+        self.wait(self.settings.reboot_timeout, "it has not returned", |turn| {
+            let condition = turn.machine.look(Depth::Boot)?;
+            if condition.boot_id != turn.progress.boot_id {
+                turn.progress.rebooted = true;
+                let is_booting = condition.is_booting && !turn.progress.was_booting;
+                return Ok(if is_booting {
+                    Err(Obstacle::Transient("it is still booting".into()))
+                } else {
+                    Ok(())
+                });
+            }
+            if !is_requested && !condition.is_stopping {
+                if turn.settings.when == When::Needed && condition.reboot_needed == Some(false) {
+                    return Ok(Ok(()));
+                }
+                // Since the command began, another node may have failed, or somebody may have started this one.
+                turn.take_out()?;
+                turn.machine.say("rebooting");
+                turn.machine.act(Action::Reboot, &turn.progress)?;
+                is_requested = true;
+            }
+            Ok(Err(Obstacle::Transient("it has not gone down".into())))
+        })
+    }
+
+    fn join(&mut self) -> Result<(), State> {
+        self.machine.say("starting the node");
+        self.wait(self.settings.health_timeout, "it has not joined its cluster", |turn| {
+            let condition = turn.machine.look(Depth::Health)?;
+            if !condition.tasks.is_empty() {
+                return Ok(Err(Obstacle::Transient("an earlier step is still running".into())));
+            }
+            if condition.cluster.is_some_and(|cluster| cluster.is_node_running()) {
+                return Ok(Ok(()));
+            }
+            // A node of an earlier release joins at its boot, and may be doing so now.
+            turn.attempt(Action::Join)
+        })?;
+        self.progress.is_halted = false;
+        Ok(())
+    }
+
+    /// An action that may succeed when it is repeated.
+    fn attempt(&mut self, action: Action) -> Checked<()> {
+        match self.machine.act(action, &self.progress) {
+            Err(State::Failed(cause)) => Ok(Err(Obstacle::Transient(cause))),
+            result => result.map(Ok),
+        }
+    }
+
+    fn check_health(&mut self) -> Result<(), State> {
+        self.wait(self.settings.health_timeout, "it is not healthy", |turn| {
+            if let Err(obstacle) = turn.health()? {
+                return Ok(Err(obstacle));
+            }
+            // A daemon may crash just after its start.
+            turn.machine.sleep(INTERVAL)?;
+            turn.health()
+        })
+    }
+
+    fn health(&mut self) -> Checked<()> {
+        let condition = self.machine.look(Depth::Health)?;
+        if let Some(Err(obstacle)) = condition.cluster.as_ref().map(|cluster| cluster.is_ready()) {
+            return Ok(Err(obstacle));
+        }
+        if self.settings.health.is_some() {
+            return self.attempt(Action::Check);
+        }
+        let problems = condition.problems(&self.progress.failed_units);
+        Ok(if problems.is_empty() {
+            Ok(())
+        } else {
+            Err(Obstacle::Transient(problems.join("; ")))
+        })
+    }
+}

@@ -1,0 +1,168 @@
+//! `cexec --reboot`. This file prepares a run, `run` carries it out, and `summary` prints its plan and its end.
+
+mod options;
+mod run;
+mod summary;
+
+use std::collections::HashMap;
+use std::ffi::OsString;
+use std::io;
+use std::sync::Arc;
+
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+
+use super::run::Invocation;
+use crate::tools::fan::reports::{Retried, Which};
+use crate::tools::fan::targets::Targets;
+use crate::tools::fan::{cannot_run, reports};
+use dsau_base::diag::{Exit, Fail, stderr_line};
+use dsau_base::hosts::{BatchSizes, Host};
+use dsau_fanout::fan::history::{OpenReport, RunReport};
+use dsau_fanout::fan::reboot::{Access, Entry, Phase, Plan};
+use dsau_fanout::fan::{Report, State};
+pub use options::RebootOptions;
+
+/// Refuses a `--retry` that could reboot a host twice, or whose options do not fit its report.
+pub fn check_retry(options: &super::Options, matches: &ArgMatches, earlier: &RunReport) -> Result<(), Fail> {
+    let is_given = |name: &&str| matches.value_source(name) == Some(ValueSource::CommandLine);
+    if earlier.rolling.reboot.is_none() {
+        if options.reboot.is_given() {
+            return Err(Fail::usage("the run of this report had no --reboot"));
+        }
+        return Ok(());
+    }
+    if let Some(name) = options::CONFLICTS.into_iter().find(is_given) {
+        return Err(Fail::usage(format!(
+            "a run with --reboot cannot continue with --{}",
+            name.replace('_', "-")
+        )));
+    }
+    if let Some(Which::All | Which::Succeeded) = options.reports.retry {
+        return Err(
+            Fail::usage("--retry never reboots a host twice").hint("use '--retry unfinished', or begin a new run")
+        );
+    }
+    Ok(())
+}
+
+pub fn run(
+    invocation: &Invocation<'_>,
+    mut targets: Targets,
+    words: &[OsString],
+    retried: Option<&Retried>,
+) -> Result<Exit, Fail> {
+    let (options, stop) = (invocation.options, &invocation.stop);
+    if invocation
+        .wrap
+        .script
+        .as_ref()
+        .is_some_and(|script| script.contains(&0))
+    {
+        return Err(Fail::usage("with --reboot, a script must not contain binary data"));
+    }
+    let earlier = retried
+        .map(|retried| OpenReport::reopen(&retried.path).map_err(cannot_record))
+        .transpose()?;
+    let earlier_run = earlier.as_ref().map(|report| &report.run);
+    let earlier_settings = earlier_run.and_then(|run| run.rolling.reboot.as_ref());
+    let settings = options
+        .reboot
+        .settings(options.targets.command_timeout, earlier_settings);
+    let started = earlier_run.map_or_else(|| jiff::Timestamp::now().to_string(), |run| run.started.clone());
+
+    // A shared connection does not notice at once that its host has rebooted.
+    Arc::make_mut(&mut targets.ssh).multiplex = None;
+    targets.choose_logins(&[], stop)?;
+    let mut ssh = Arc::clone(&targets.ssh);
+    Arc::make_mut(&mut ssh).options.push("ControlPath=none".into());
+    let fan_options = targets.options.clone();
+    let access = Access {
+        run_id: started.chars().filter(char::is_ascii_digit).collect(),
+        ssh,
+        options: &fan_options,
+        stop,
+        settings: &settings,
+        wrapper: &invocation.wrap,
+        words,
+    };
+    let mut entries = entries(&targets, earlier_run, options.targets.user.is_some());
+    access.survey(&mut entries).map_err(cannot_run)?;
+    if let Some(code) = stop.code() {
+        return Ok(Exit::Code(code));
+    }
+    let aliases = Entry::remove_aliases(&mut entries);
+    for (alias, host) in &aliases {
+        stderr_line(&format!("cexec: {alias} is another name of {host}, and is left out"));
+    }
+    targets.hosts = entries.iter().map(|entry| entry.host.clone()).collect();
+    let total = earlier_run.map_or(entries.len(), |run| run.hosts.len());
+    let own_boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").map_err(cannot_run)?;
+    let sizes = options.batch.clone().unwrap_or_else(|| BatchSizes::of(1));
+    let plan = Plan::new(&entries, &sizes, total, own_boot_id.trim());
+    summary::warn(&entries, &plan, &settings);
+    if options.reboot.plan {
+        return summary::print_plan(&entries, &plan, &access, options.json).map(|exit| targets.status(exit));
+    }
+
+    let waiting = Vec::from_iter(targets.hosts.iter().map(not_started));
+    let mut run = invocation.report(&targets, words, started, &waiting);
+    run.rolling.reboot = Some(settings.clone());
+    let report = match earlier {
+        Some(mut report) => {
+            run.hosts = std::mem::take(&mut report.run.hosts);
+            run.hosts
+                .retain(|record| aliases.iter().all(|(alias, _)| alias.to_string() != record.host));
+            report.run = run;
+            report
+        }
+        None => OpenReport::create(&invocation.reports_dir, run).map_err(cannot_record)?,
+    };
+    reports::announce(
+        invocation.prog,
+        &options.reports,
+        &invocation.reports_dir,
+        Ok(report.path().into()),
+    );
+    run::Run::new(invocation, &targets, entries, report)
+        .carry_out(plan, &access)
+        .map(|exit| targets.status(exit))
+}
+
+fn cannot_record(error: io::Error) -> Fail {
+    Fail::new(Exit::Failed, "cannot record the run, so no host was touched").because(error)
+}
+
+fn not_started(host: &Host) -> Report {
+    Report {
+        host: host.clone(),
+        state: State::Cancelled,
+        took: Default::default(),
+        attempts: 0,
+    }
+}
+
+/// The hosts that are not done, each with what an earlier run has recorded.
+fn entries(targets: &Targets, earlier: Option<&RunReport>, has_new_user: bool) -> Vec<Entry> {
+    let records = earlier.iter().flat_map(|run| &run.hosts);
+    let recorded: HashMap<_, _> = records.map(|record| (&record.host, &record.reboot)).collect();
+    let entry = |(place, host): (usize, &Host)| {
+        let mut progress = recorded
+            .get(&host.to_string())
+            .copied()
+            .cloned()
+            .flatten()
+            .unwrap_or_default();
+        if has_new_user || !progress.phase.is_open() {
+            progress.login = Some(targets.login(host));
+        }
+        Entry {
+            host: host.clone(),
+            rank: targets.rank(place),
+            progress,
+            survey: None,
+        }
+    };
+    let entries = targets.hosts.iter().enumerate().map(entry);
+    entries.filter(|entry| entry.progress.phase != Phase::Done).collect()
+}

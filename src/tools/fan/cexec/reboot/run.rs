@@ -1,0 +1,238 @@
+//! Carries out the plan batch by batch: shows what happens, and keeps the report up to date.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::{not_started, summary};
+use crate::tools::fan::cexec::run::Invocation;
+use crate::tools::fan::exit_status::worst_status;
+use crate::tools::fan::output::OutputSink;
+use crate::tools::fan::targets::Targets;
+use crate::tools::fan::{cannot_run, cannot_write};
+use dsau_base::diag::{Exit, Fail};
+use dsau_base::hosts;
+use dsau_base::sys::wait;
+use dsau_base::text::duration_text;
+use dsau_fanout::fan::history::{HostRecord, OpenReport};
+use dsau_fanout::fan::reboot::{Access, Ending, Entry, Event, Phase, Plan, run_batch};
+use dsau_fanout::fan::{Report, Sink, State};
+
+pub(super) struct Run<'a> {
+    invocation: &'a Invocation<'a>,
+    sink: OutputSink,
+    entries: Vec<Entry>,
+    /// For each entry; `None` until its turn has ended.
+    endings: Vec<Option<Ending>>,
+    results: Vec<Report>,
+    report: OpenReport,
+    /// The place of each host in the report, which also has those that an earlier run has finished.
+    places: HashMap<String, usize>,
+}
+
+impl<'a> Run<'a> {
+    pub fn new(invocation: &'a Invocation<'a>, targets: &Targets, entries: Vec<Entry>, report: OpenReport) -> Self {
+        let mut sink = invocation.output_sink(targets, invocation.options.output_format(true));
+        // This installs the handler of SIGUSR1; `observe` polls.
+        sink.watch();
+        Run {
+            invocation,
+            sink,
+            endings: vec![None; entries.len()],
+            entries,
+            results: Vec::new(),
+            places: report
+                .run
+                .hosts
+                .iter()
+                .map(|record| record.host.clone())
+                .zip(0..)
+                .collect(),
+            report,
+        }
+    }
+
+    pub fn carry_out(mut self, plan: Plan, access: &Access<'_>) -> Result<Exit, Fail> {
+        // A turn that was interrupted is finished first, whatever is wrong with other hosts.
+        let open = plan
+            .batches
+            .iter()
+            .take_while(|batch| batch.iter().all(|at| self.entries[*at].survey.is_none()));
+        let (open, count) = (open.count(), plan.batches.len());
+        let mut batches = plan.batches.iter().enumerate();
+        for (index, batch) in batches.by_ref().take(open) {
+            self.run_batch(access, batch, (index, count))?;
+        }
+        for (at, ending) in plan.excluded {
+            self.end(at, ending, Duration::ZERO);
+        }
+        for (index, batch) in batches {
+            self.run_batch(access, batch, (index, count))?;
+        }
+        for at in 0..self.entries.len() {
+            if self.endings[at].is_none() {
+                self.show(at, &not_started(&self.entries[at].host), None);
+            }
+        }
+        if let Err(error) = self.save() {
+            self.sink.notice(&error);
+        }
+        let shown = self.sink.finish();
+        // It holds the lock on standard output.
+        drop(self.sink);
+        summary::print_end(
+            self.invocation,
+            access,
+            &self.entries,
+            &self.endings,
+            self.report.path(),
+        );
+        shown.map_err(cannot_write)?;
+        let worst = worst_status(&self.results, self.invocation.status_rule);
+        let is_unfinished = self.endings.contains(&None);
+        Ok(Exit::Code(
+            self.invocation.stop.code().unwrap_or(worst.max(is_unfinished.into())),
+        ))
+    }
+
+    fn is_over(&self) -> bool {
+        self.invocation.stop.signal().is_some() || self.sink.draining() || self.sink.closed()
+    }
+
+    fn run_batch(&mut self, access: &Access<'_>, batch: &[usize], (index, count): (usize, usize)) -> Result<(), Fail> {
+        let delay = Duration::from_secs(self.invocation.options.delay.unwrap_or(0).into());
+        wait::until(delay, Duration::from_millis(50), || index == 0 || self.is_over());
+        // Whatever --max-failures allows, a cluster is left alone after a failure in it.
+        let ended = self.entries.iter().zip(&self.endings);
+        let failed = Vec::from_iter(ended.filter(|(_, ending)| matches!(ending, Some(Ending::Failed(_)))));
+        let mut batch = Vec::from_iter(batch.iter().map(|at| (*at, self.entries[*at].clone())));
+        batch.retain(|(_, entry)| !failed.iter().any(|(other, _)| other.conflicts_with(entry)));
+        if self.is_over() || batch.is_empty() {
+            return Ok(());
+        }
+        let names = hosts::fold(batch.iter().map(|(_, entry)| &entry.host));
+        self.sink.notice(&format!("batch {} of {count}: {names}", index + 1));
+        run_batch(access, &batch, &mut |events| self.observe(events)).map_err(cannot_run)
+    }
+
+    fn observe(&mut self, events: Vec<(usize, Event)>) -> ControlFlow<()> {
+        let (mut replies, mut has_changed) = (Vec::new(), false);
+        for (at, event) in events {
+            has_changed |= matches!(event, Event::Record(..) | Event::Ended(..));
+            let host = &self.entries[at].host;
+            match event {
+                Event::Began => self.sink.started(at),
+                Event::Output(stream, line, true) => self.sink.line(at, host, stream, &line),
+                Event::Output(stream, text, false) => self.sink.partial(at, host, stream, &text),
+                Event::Notice(text) => self.sink.host_notice(at, &text),
+                Event::Record(progress, reply) => {
+                    let state = if progress.phase == Phase::Done {
+                        State::Exited(0)
+                    } else {
+                        State::Cancelled
+                    };
+                    let result = Report {
+                        state,
+                        attempts: 1,
+                        ..not_started(host)
+                    };
+                    self.entries[at].progress = progress;
+                    self.update_record(at, &result);
+                    replies.push(reply);
+                }
+                Event::Ended(ending, took) => self.end(at, ending, took),
+            }
+        }
+        if has_changed {
+            // One write serves all turns that are waiting.
+            let saved = self.save();
+            replies.iter().for_each(|reply| drop(reply.send(saved.clone())));
+            self.show_phases();
+        }
+        self.sink.woken();
+        self.sink.idle();
+        if self.is_over() {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    }
+
+    fn show_phases(&mut self) {
+        let mut counts = BTreeMap::new();
+        for (entry, ending) in self.entries.iter().zip(&self.endings) {
+            if ending.is_none() && entry.progress.phase.is_open() {
+                *counts.entry(entry.progress.phase).or_insert(0) += 1;
+            }
+        }
+        let text = String::from_iter(
+            counts
+                .iter()
+                .map(|(phase, count)| format!(" {}: {count},", phase.name())),
+        );
+        if !self.invocation.options.no_gauge {
+            self.sink.set_progress_detail(Box::new(move || text.clone()));
+        }
+    }
+
+    fn end(&mut self, at: usize, ending: Ending, took: Duration) {
+        let entry = &self.entries[at];
+        let state = match &ending {
+            Ending::Done => State::Exited(0),
+            Ending::Paused(_) | Ending::ThisMachine => State::Cancelled,
+            Ending::Failed(state) => state.clone(),
+        };
+        if ending == Ending::Done {
+            let reboot = if entry.progress.rebooted {
+                "rebooted"
+            } else {
+                "no reboot needed"
+            };
+            self.sink
+                .host_notice(at, &format!("{reboot}, healthy ({})", duration_text(took.as_secs())));
+        }
+        let result = Report {
+            host: entry.host.clone(),
+            state,
+            took,
+            attempts: 1,
+        };
+        self.show(at, &result, summary::reason_to_skip(&ending));
+        self.update_record(at, &result);
+        self.results.push(result);
+        self.endings[at] = Some(ending);
+    }
+
+    fn show(&mut self, at: usize, result: &Report, skipped: Option<&str>) {
+        let progress = &self.entries[at].progress;
+        let mut fields = vec![("phase", json!(progress.phase)), ("rebooted", json!(progress.rebooted))];
+        fields.extend(
+            skipped
+                .into_iter()
+                .flat_map(|cause| [("state", json!("skipped")), ("cause", json!(cause))]),
+        );
+        let fields = serde_json::Map::from_iter(fields.into_iter().map(|(name, value)| (name.into(), value)));
+        self.sink.extra = Some(Box::new(move |_| fields.clone()));
+        self.sink.done(at, result);
+    }
+
+    fn update_record(&mut self, at: usize, result: &Report) {
+        let entry = &self.entries[at];
+        if let Some(place) = self.places.get(&entry.host.to_string()) {
+            self.report.run.hosts[*place] = HostRecord {
+                rank: Some(entry.rank),
+                reboot: Some(entry.progress.clone()),
+                ..HostRecord::from(result)
+            };
+        }
+    }
+
+    fn save(&mut self) -> Result<(), String> {
+        self.report.run.ended = jiff::Timestamp::now().to_string();
+        self.report
+            .save()
+            .map_err(|error| format!("cannot write {}: {error}", self.report.path().display()))
+    }
+}

@@ -1,0 +1,225 @@
+//! What `cexec --reboot` prints before and after the turns.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use serde_json::json;
+
+use crate::tools::fan::cannot_write;
+use crate::tools::fan::cexec::run::Invocation;
+use crate::tools::fan::table::{Align, Table};
+use dsau_base::diag::{Exit, Fail, Out, stderr_line};
+use dsau_base::hosts;
+use dsau_base::sys::Paths;
+use dsau_base::text::counted;
+use dsau_fanout::fan::reboot::{Access, Ending, Entry, Phase, Plan, Settings, When};
+use dsau_fanout::fan::{State, history};
+use dsau_fanout::ssh;
+
+pub(super) fn reason_to_skip(ending: &Ending) -> Option<&str> {
+    match ending {
+        Ending::Paused(pause) => Some(pause),
+        Ending::ThisMachine => Some("cexec runs on this machine"),
+        Ending::Done | Ending::Failed(_) => None,
+    }
+}
+
+/// Warns of the hosts whose default checks of health fail already, or are incomplete.
+pub(super) fn warn(entries: &[Entry], plan: &Plan, settings: &Settings) {
+    let planned = plan
+        .batches
+        .iter()
+        .flatten()
+        .map(|at| &entries[*at])
+        .filter(|_| settings.health.is_none());
+    let mut old = Vec::new();
+    for (host, condition) in planned.filter_map(|entry| Some((&entry.host, entry.condition()?))) {
+        for problem in &condition.unhealthy {
+            stderr_line(&format!("cexec: warning: {} is not healthy now: {problem}", host.name));
+        }
+        old.extend(condition.has_old_agent.then_some(host));
+    }
+    if !old.is_empty() {
+        stderr_line(&format!(
+            "cexec: warning: the dsau of {} is too old to check the services of its policy",
+            hosts::fold(old)
+        ));
+    }
+}
+
+fn steps(entry: &Entry, access: &Access<'_>) -> String {
+    let Some(condition) = entry.condition() else {
+        return format!("continue in the phase '{}'", entry.progress.phase.name());
+    };
+    let halt = condition
+        .running_cluster()
+        .map(|cluster| match condition.packages().join(" ") {
+            packages if packages.is_empty() => format!("leave {cluster}"),
+            packages => format!("leave {cluster} (runs {packages})"),
+        });
+    let reboot = match (access.settings.when, condition.reboot_needed) {
+        (When::Needed, Some(false)) => "reboot if then needed",
+        _ => "reboot",
+    };
+    let command = access.has_command().then_some("command");
+    let steps = [
+        halt.as_deref(),
+        command,
+        Some(reboot),
+        halt.as_ref().map(|_| "join"),
+        Some("check"),
+    ];
+    Vec::from_iter(steps.into_iter().flatten()).join(", ")
+}
+
+/// `--plan`. The exit status is that of the worst host that would fail at once.
+pub(super) fn print_plan(entries: &[Entry], plan: &Plan, access: &Access<'_>, as_json: bool) -> Result<Exit, Fail> {
+    let (mut rows, mut status) = (Vec::new(), 0);
+    for (batch, number) in plan.batches.iter().zip(1usize..) {
+        rows.extend(
+            batch
+                .iter()
+                .map(|at| (Some(number), *at, "planned", steps(&entries[*at], access))),
+        );
+    }
+    for (at, ending) in &plan.excluded {
+        rows.extend(reason_to_skip(ending).map(|reason| (None, *at, "skipped", reason.into())));
+        if let Ending::Failed(state) = ending {
+            rows.push((None, *at, "failed", state.to_string()));
+            status = status.max(state.code());
+        }
+    }
+    let mut table = Table::new(&[("BATCH", Align::Left), ("HOST", Align::Left), ("STEPS", Align::Left)]);
+    let mut out = Out::stdout();
+    for (batch, at, state, text) in rows {
+        let host = &entries[at].host.name;
+        if as_json {
+            let (steps, cause) = (batch.and(Some(&text)), batch.is_none().then_some(&text));
+            let object = json!({"host": host, "state": state, "batch": batch, "steps": steps, "cause": cause});
+            out.line(object.to_string()).map_err(cannot_write)?;
+        } else {
+            table.add_row(vec![
+                batch.map_or(state.into(), |number| number.to_string()),
+                host.clone(),
+                text,
+            ]);
+        }
+    }
+    if !as_json {
+        table.print(&mut out).map_err(cannot_write)?;
+    }
+    Ok(Exit::Code(status))
+}
+
+/// Says what has become of the hosts, and what is left to do.
+pub(super) fn print_end(
+    invocation: &Invocation<'_>,
+    access: &Access<'_>,
+    entries: &[Entry],
+    endings: &[Option<Ending>],
+    report: &Path,
+) {
+    let (mut done, mut rebooted, mut failed, mut untouched) = (0, 0, Vec::new(), Vec::new());
+    let (mut notes, mut own) = (Vec::new(), None);
+    for (Entry { host, progress, .. }, ending) in entries.iter().zip(endings) {
+        match ending {
+            Some(Ending::Done) => (done, rebooted) = (done + 1, rebooted + usize::from(progress.rebooted)),
+            Some(Ending::ThisMachine) => own = Some(host),
+            Some(Ending::Paused(pause)) => notes.push(format!("skipped {}: {pause}", host.name)),
+            None | Some(Ending::Failed(State::Cancelled)) => match progress.phase {
+                Phase::Waiting => untouched.push(host),
+                Phase::Command => notes.push(format!("the command continues on {}", host.name)),
+                phase => notes.push(format!("{} is in the phase '{}'", host.name, phase.name())),
+            },
+            Some(Ending::Failed(_)) => failed.push(host),
+        }
+        if progress.is_halted {
+            notes.push(format!(
+                "{} is out of its cluster until the run continues, or until 'cmrunnode'",
+                host.name
+            ));
+        }
+    }
+    let is_stopped = !failed.is_empty() || !untouched.is_empty() || invocation.stop.signal().is_some();
+    let prefix = if is_stopped { "stopped: " } else { "" };
+    stderr_line(&format!(
+        "cexec: {prefix}{} done, {rebooted} rebooted",
+        counted(done, "host")
+    ));
+    for (title, hosts) in [("failed", &failed), ("not touched", &untouched)] {
+        if !hosts.is_empty() {
+            stderr_line(&format!("cexec: {title}: {}", hosts::fold(hosts.iter().copied())));
+        }
+    }
+    notes.iter().for_each(|note| stderr_line(&format!("cexec: {note}")));
+    if is_stopped || !notes.is_empty() {
+        let newest = history::list(&invocation.reports_dir, invocation.prog).unwrap_or_default();
+        let is_newest = newest
+            .iter()
+            .find(|path| history::has_reboots(path))
+            .is_some_and(|path| path == report);
+        let choice = if is_newest {
+            String::new()
+        } else {
+            format!(" --report {}", quoted(report))
+        };
+        let exclude = if failed.is_empty() {
+            ""
+        } else {
+            "; add '-x HOST' to go on without a host"
+        };
+        stderr_line(&format!(
+            "  hint: 'cexec --reboot --retry unfinished{choice}' continues the run{exclude}"
+        ));
+    }
+    if let Some(host) = own.filter(|_| !is_stopped) {
+        stderr_line(&format!(
+            "cexec: {} is this machine, and is left for you; type as root:",
+            host.name
+        ));
+        stderr_line(&format!("  {}", own_command(invocation, access)));
+    }
+}
+
+fn quoted(word: impl AsRef<OsStr>) -> String {
+    String::from_utf8_lossy(&ssh::quote(word.as_ref().as_bytes())).into_owned()
+}
+
+/// The turn of this machine as a line for a shell. The values of variables may be secret, and are left out.
+fn own_command(invocation: &Invocation<'_>, access: &Access<'_>) -> String {
+    let is_node = dsau_cluster::here(&Paths::from_env()).is_ok_and(|cluster| !cluster.members().is_empty());
+    let mut words = vec![
+        "cexec".to_string(),
+        "--local".into(),
+        "-N".into(),
+        "-w".into(),
+        "localhost".into(),
+    ];
+    let wrap = &invocation.wrap;
+    words.extend(wrap.dir.iter().map(|dir| format!("--chdir {}", quoted(dir))));
+    words.extend(wrap.env.iter().map(|(name, _)| format!("--env {}", quoted(name))));
+    words.extend(
+        invocation
+            .script
+            .iter()
+            .map(|path| format!("--script {}", quoted(path))),
+    );
+    words.extend(access.words.iter().map(quoted));
+    let command = if wrap.dir.is_none() && wrap.env.is_empty() && wrap.script.is_none() {
+        format!("({})", access.words.join(OsStr::new(" ")).to_string_lossy())
+    } else {
+        words.join(" ")
+    };
+    let reboot = match (access.settings.when, is_node) {
+        (When::Always, _) => "reboot",
+        (When::Needed, false) => "{ cfagent --facts | grep -x 'reboot needed: no' || reboot; }",
+        (When::Needed, true) => "if cfagent --facts | grep -x 'reboot needed: no'; then cmrunnode; else reboot; fi",
+    };
+    let steps = [
+        is_node.then_some("cmhaltnode -f"),
+        access.has_command().then_some(&*command),
+        Some(reboot),
+    ];
+    Vec::from_iter(steps.into_iter().flatten()).join(" && ")
+}
