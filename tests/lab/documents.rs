@@ -93,9 +93,11 @@ fn cookbook(lab: &Lab) {
         "age -d -i /root/admin.key /var/opt/dsau/cfengine_master/master_files/web/etc/db.password.age | grep s3cret",
         "cp -r /var/opt/dsau/cfengine_master /tmp/clone && chown -R nobody /tmp/clone && runuser -u nobody -- env PATH=/usr/bin:/bin cfrun --check /tmp/clone",
         "ssh admin@client3 grep Sunday /etc/motd && cfshow --fleet --exit-status",
+        "ssh admin@client1 grep web /etc/motd && cfshow --fleet --exit-status",
     ];
     let text = std::fs::read_to_string(support::project().join("share/doc/cookbook.md")).unwrap();
-    let sections: Vec<&str> = text.split("\n## ").skip(1).collect();
+    // tests/scenarios/patch-day types that section, on hosts that can reboot.
+    let sections = Vec::from_iter(text.split("\n## ").skip(1).filter(|text| !text.starts_with("Patch")));
     assert_eq!(sections.len(), results.len());
     let start = commands_in(sections[0]);
     for (number, (section, result)) in sections.iter().zip(results).enumerate() {

@@ -19,6 +19,7 @@ mod fanout;
 mod install;
 mod logins;
 mod logs;
+mod maintenance;
 mod manual;
 mod master_daily;
 mod methods;

@@ -116,6 +116,19 @@ impl<'a> Site<'a> {
         self.assert_motd(&["client1", self.owner], before);
     }
 
+    /// The next master knows the pause, and its push leaves the edit alone.
+    fn pause_a_client(&mut self, before: &str) {
+        self.lab
+            .ok("client1", "cfagent --pause incident && echo edited >/etc/motd");
+        self.ok("cfrun --exit-status");
+        self.move_package();
+        assert_eq!(self.problems(), ["client1 paused"]);
+        self.ok("cfrun --exit-status");
+        self.assert_motd(&["client1"], "edited\n");
+        self.lab.ok("client1", "cfagent --resume && cfagent --no-splay");
+        self.assert_motd(&["client1"], before);
+    }
+
     fn edit(&self, text: &str) -> String {
         let text = format!("{text} {}\n", self.round);
         self.lab.write(self.owner, &format!("{FILES}/all/etc/motd"), &text);
@@ -178,6 +191,7 @@ impl<'a> Site<'a> {
 
         self.run_with_recorded_login();
         self.rename_a_used_value();
+        self.pause_a_client(&good);
         if self.is_staged {
             self.promote_a_checkout(&good);
         }

@@ -1,0 +1,181 @@
+//! Pauses, facts and reboots in turn, under systemd. `tests/scenarios/patch-day` adds a cluster and real upgrades.
+
+use serde_json::Value;
+
+use support::lab::{Lab, ended};
+use support::lab_site::{FILES, INPUTS};
+
+const UNIT: &str = "[Service]\nExecStartPre=/bin/test ! -e /etc/broken\nExecStart=/bin/sleep 7777\n[Install]\nWantedBy=multi-user.target\n";
+
+/// A master that can log in to two machines, which run the unit `app`.
+fn machines() -> Option<Lab> {
+    let lab = Lab::of(&["master", "a:machine", "b:machine"])?;
+    for host in ["a", "b"] {
+        lab.write(host, "/etc/systemd/system/app.service", UNIT);
+        lab.ok(
+            host,
+            "systemctl disable --now pacemaker corosync; systemctl enable --now app",
+        );
+    }
+    lab.install_askpass("master");
+    lab.ok(
+        "master",
+        "SSH_ASKPASS=/root/ask SSH_ASKPASS_REQUIRE=force csshsetup --yes-host-keys a b master",
+    );
+    Some(lab)
+}
+
+fn boots(lab: &Lab) -> [usize; 2] {
+    ["a", "b"].map(|host| lab.ok(host, "journalctl --quiet --list-boots").lines().count())
+}
+
+fn objects(text: &str) -> Vec<Value> {
+    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+#[test]
+fn emergency_edit_survives_until_the_resume() {
+    let Some(lab) = machines() else { return };
+    let push = |text: &str, options: &str| {
+        lab.ok("master", &format!("echo {text} | install -D -m 644 /dev/stdin {FILES}/all/etc/app.conf; cfrun --exit-status {options} 2>&1"))
+    };
+    let state = |host| {
+        lab.sh(
+            host,
+            "(cat /etc/app.conf; systemctl is-active app; systemctl is-enabled app) | xargs",
+        )
+        .out
+    };
+    let overview = || objects(&lab.ok("master", "cfshow --fleet --json a")).remove(0);
+    let rule = "services: a|b:: app watch=/etc/app.conf health=\"/bin/grep -v bad /etc/app.conf\" healthtimeout=1";
+    lab.ok(
+        "master",
+        &format!("csync_wizard --quick a b && echo '\n{rule}' >>{INPUTS}/cf.main"),
+    );
+    push("one", "");
+    push("two", "");
+
+    lab.ok(
+        "a",
+        "cfagent --health && cfagent --pause '<b>ticket 7' && echo edit >/etc/app.conf && systemctl disable --now app",
+    );
+    assert_eq!(overview()["pause"]["reason"], "<b>ticket 7");
+    lab.ok("a", "cfexecd -FKq && cfagent -qK && ! cfagent --health");
+    lab.ok("master", "cfrun --rollback --exit-status && ! cfrun a -- --resume");
+    assert_eq!(state("b"), "one active enabled\n");
+    for said in [push("three", ""), push("four", "--batch 1")] {
+        assert!(said.contains("skipped a") && said.contains("ticket 7"), "{said}");
+    }
+    // The paused host comes first, and must not count as the test of a bad change.
+    lab.ok(
+        "master",
+        &format!("echo bad >{FILES}/all/etc/app.conf; ! cfrun --batch 1,100% && grep four /etc/app.conf"),
+    );
+    lab.ok("master", "cfrun --rollback --exit-status && cexec --reboot -w a");
+    assert_eq!(boots(&lab), [1, 1]);
+    lab.kill("a");
+    lab.boot("a");
+    lab.ok(
+        "a",
+        "touch /run/reboot-required; cfexecd -FKq; cfagent --facts | grep 'reboot needed: yes'",
+    );
+    assert!(lab.ok("master", "cfrun --preview a").contains("-edit"));
+    assert_eq!(state("a"), "edit inactive disabled\n");
+
+    let host = overview();
+    assert_eq!([&host["state"], &host["facts"]["reboot_needed"]], ["paused", "yes"]);
+    lab.ok(
+        "master",
+        "set -e; cfshow --fleet --facts | grep \"^b.* $(uname -r) .* no \"
+        cfshow --fleet --metrics - | grep '^dsau_host_reboot_needed{host=\"a.* 1$'
+        cfshow --fleet --page /root/page; grep -q '&lt;b&gt;ticket 7' /root/page; ! grep -q '<b>ticket' /root/page",
+    );
+
+    lab.ok("a", "cfagent --resume && cfagent -q --exit-status");
+    assert_eq!(state("a"), "four active enabled\n");
+    assert_eq!(overview()["state"], "in sync");
+    lab.ok(
+        "a",
+        "! cfagent --pause x --for 5 && cfagent --pause x --for 1s && echo edit >/etc/app.conf",
+    );
+    lab.wait("a", "cfagent -q; grep four /etc/app.conf");
+}
+
+#[test]
+fn pause_does_not_keep_a_revision_on_trial() {
+    let Some(lab) = Lab::trusted(2) else { return };
+    lab.ok(
+        "master",
+        &format!("csync_wizard --quick client1 && echo one | install -D /dev/stdin {FILES}/all/etc/release && cfrun"),
+    );
+    let rule = "shellcommands: etc_release_changed:: \"/bin/sh /root/block\"";
+    lab.write(
+        "client1",
+        "/root/block",
+        "until [ -e /var/opt/dsau/cfengine/state/paused ]; do sleep 0.1; done; grep one /etc/release",
+    );
+    lab.ok(
+        "master",
+        &format!("echo '\n{rule}' >>{INPUTS}/cf.main; echo two >{FILES}/all/etc/release"),
+    );
+    let rollout = lab.begin("master", "cfrun --batch 1");
+    lab.wait("client1", "grep two /etc/release");
+    lab.ok("client1", "cfagent --pause incident");
+    assert_eq!(ended(rollout).code, 1);
+    assert_eq!(lab.read("client1", "/etc/release"), "one\n");
+}
+
+#[test]
+fn hosts_without_dsau_reboot_in_turn() {
+    let Some(lab) = machines() else { return };
+    lab.ok("a", "rm -r /opt/dsau /etc/systemd/system/*.wants/c[fm]*");
+    crate::install::cloud_image(&lab, "b", "NOPASSWD:");
+    lab.ok("b", "rm /etc/systemd/system/*.wants/c[fm]*; ! systemd-run --wait false");
+    let cexec = |options: &str| lab.sh("master", &format!("setsid -w cexec {options}"));
+    lab.write(
+        "master",
+        "/root/patch",
+        "echo \"$1\" >>/root/runs; until [ -e /run/go ]; do sleep 0.1; done; touch /etc/broken; echo done",
+    );
+    let patch = "--sudo --reboot --health-timeout 1 --batch 1,50% -w a,admin@b,master --script /root/patch \"it's\"";
+
+    assert_eq!(cexec("--reboot -w a,admin@b").code, 1);
+    assert_eq!(cexec("--reboot -w a,absent").code, 4);
+    let plan = objects(&cexec(&format!("--plan --json {patch}")).out);
+    assert_eq!(
+        Vec::from_iter(plan.iter().map(|host| host["batch"].as_u64())),
+        [Some(1), Some(2), None]
+    );
+
+    // The command outlives cexec, and is not started again.
+    let first = lab.begin("master", &format!("echo $$ >/root/pid; exec setsid cexec {patch}"));
+    lab.wait("a", "test -e /root/runs");
+    assert!(cexec("--retry unfinished").err.contains("another cexec"));
+    lab.ok(
+        "master",
+        "kill -9 $(cat /root/pid); cexec --sudo -w a,admin@b touch /run/go",
+    );
+    ended(first);
+    let ran = cexec("--reboot --retry unfinished --reboot-timeout 5min");
+    assert!(
+        ran.code == 1 && ran.out == "a: done\n" && ran.err.contains("app.service"),
+        "{}",
+        ran.all()
+    );
+    assert_eq!(boots(&lab), [2, 1]);
+    assert_eq!(cexec("--reboot --retry all").code, 2);
+
+    let ran = cexec("--reboot --retry unfinished --json --health 'test -e /etc/broken'");
+    assert!(ran.code == 0 && ran.err.contains("&& reboot"), "{}", ran.all());
+    assert_eq!(
+        Vec::from_iter(objects(&ran.out).iter().map(|host| &host["state"])),
+        ["ok", "skipped", "ok"]
+    );
+    assert_eq!(["a", "b"].map(|host| lab.read(host, "/root/runs")), ["it's\n"; 2]);
+    assert_eq!(boots(&lab), [2, 2]);
+
+    assert_eq!(cexec("--reboot -u 5 -w a sleep 7788").code, 124);
+    lab.ok("a", "! pgrep -fx 'sleep 7788' && install -D /dev/null /boot/vmlinuz-9");
+    let ran = cexec("--sudo --reboot=needed --batch 2 -w a,admin@b");
+    assert_eq!((ran.code, boots(&lab)), (0, [3, 2]), "{}", ran.all());
+}
