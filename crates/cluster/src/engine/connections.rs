@@ -50,7 +50,9 @@ impl ServerConnection {
         let interval = text.lines().rev().find_map(|line| line.strip_prefix("HB interval:"));
         let interval = interval.and_then(|text| text.trim().strip_suffix("ms")?.parse().ok());
         Some(ServerConnection {
+            // The first echo comes one interval after the connection was made.
             echo: value("Echo reply received:")
+                .or_else(|| value("Connected since:"))
                 .map(String::from)
                 .zip(interval.map(Duration::from_millis)),
             is_silent: false,
@@ -100,6 +102,14 @@ mod tests {
         let text = "Local node ID 1, transport knet\nnodeid: 2 reachable\n   LINK: 0 udp (a->b) enabled connected mtu: 1397\n   \
                     LINK: 1 udp (c->d) enabled mtu: 1397\n\nnodeid: 3 unreachable\n   LINK: 0 udp (a->e) enabled\n";
         assert_eq!(lost_links(text), [(2, 1)].into());
+    }
+
+    #[test]
+    fn new_connection_counts_as_the_last_answer() {
+        let text = "QNetd host:\tqs:5403\nHB interval:\t6000ms\nConnected since:\t10:00\n";
+        let echo = |text: &str| ServerConnection::parse(text).unwrap().echo.unwrap().0;
+        assert_eq!(echo(text), "10:00");
+        assert_eq!(echo(&format!("{text}Echo reply received:\t10:06\n")), "10:06");
     }
 
     #[test]
