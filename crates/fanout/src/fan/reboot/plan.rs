@@ -62,8 +62,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Percentages are of `total` hosts, which includes those that an earlier run has finished.
-    pub fn new(entries: &[Entry], sizes: &BatchSizes, total: usize, own_boot_id: &str) -> Plan {
+    /// `all` are the hosts of the run, with those that an earlier run has finished.
+    pub fn new(entries: &[Entry], sizes: &BatchSizes, all: &[Host], own_boot_id: &str) -> Plan {
         let (open, new): (Vec<usize>, Vec<usize>) = (0..entries.len()).partition(|at| entries[*at].survey.is_none());
         let (mut plan, mut waiting) = (Plan::default(), Vec::new());
         for at in new {
@@ -75,9 +75,10 @@ impl Plan {
             }
         }
         put_owners_last(entries, &mut waiting);
-        plan.batches = divide(entries, open, |_| usize::MAX);
-        plan.batches
-            .extend(divide(entries, waiting, |index| sizes.size(index, total)));
+        plan.batches = divide(entries, open, all, |_| all.len());
+        plan.batches.extend(divide(entries, waiting, all, |index| {
+            sizes.size(index, all.len()).min(all.len())
+        }));
         plan
     }
 }
@@ -113,16 +114,28 @@ fn put_owners_last(entries: &[Entry], hosts: &mut [usize]) {
     }
 }
 
-fn divide(entries: &[Entry], hosts: Vec<usize>, size: impl Fn(usize) -> usize) -> Vec<Vec<usize>> {
+/// Hosts whose names differ only in their digits are likely to stand in for each other.
+fn kind(host: &Host) -> String {
+    host.name.replace(|c: char| c.is_ascii_digit(), "")
+}
+
+/// A batch takes no larger part of one kind than of all hosts, rounded up.
+fn divide(entries: &[Entry], hosts: Vec<usize>, all: &[Host], size: impl Fn(usize) -> usize) -> Vec<Vec<usize>> {
+    let mut counts: HashMap<String, usize> = HashMap::new();
+    all.iter().for_each(|host| *counts.entry(kind(host)).or_default() += 1);
     let (mut rest, mut batches) = (VecDeque::from(hosts), Vec::new());
     while !rest.is_empty() {
-        let (mut batch, mut deferred) = (Vec::<usize>::new(), Vec::new());
-        while batch.len() < size(batches.len())
+        let (mut batch, mut deferred, mut room) = (Vec::<usize>::new(), Vec::new(), HashMap::new());
+        let size = size(batches.len());
+        let share = |kind: &String| (counts.get(kind).unwrap_or(&1) * size).div_ceil(all.len());
+        while batch.len() < size
             && let Some(at) = rest.pop_front()
         {
-            if batch.iter().any(|other| entries[*other].conflicts_with(&entries[at])) {
+            let room = room.entry(kind(&entries[at].host)).or_insert_with_key(share);
+            if *room == 0 || batch.iter().any(|other| entries[*other].conflicts_with(&entries[at])) {
                 deferred.push(at);
             } else {
+                *room -= 1;
                 batch.push(at);
             }
         }

@@ -310,6 +310,21 @@ fn entry(name: &str, lines: &str) -> Entry {
     }
 }
 
+fn batches(entries: &[Entry], sizes: &str) -> String {
+    let all = Vec::from_iter(entries.iter().map(|entry| entry.host.clone()));
+    let plan = Plan::new(entries, &sizes.parse().unwrap(), &all, "here");
+    let names = |batch: &Vec<usize>| Vec::from_iter(batch.iter().map(|at| &*all[*at].name)).join(" ");
+    Vec::from_iter(plan.batches.iter().map(names)).join(", ")
+}
+
+#[test]
+fn servers_of_one_kind_are_spread() {
+    let entries = ["lb1", "lb2", "web1", "web2", "web3", "web4"].map(|name| entry(name, ""));
+    assert_eq!(batches(&entries, "50%"), "lb1 web1 web2, lb2 web3 web4");
+    assert_eq!(batches(&entries, "99"), "lb1 lb2 web1 web2 web3 web4");
+    assert_eq!(batches(&entries[2..], "3"), "web1 web2 web3, web4");
+}
+
 #[test]
 fn batches_have_one_node_and_the_owner_last() {
     let mut entries = Vec::from(["n1", "n2", "n3"].map(|node| entry(node, &cluster(node))));
@@ -321,15 +336,6 @@ fn batches_have_one_node_and_the_owner_last() {
         ("here", ""),
     ];
     entries.extend(others.map(|(name, lines)| entry(name, lines)));
-    let batches = |entries: &[Entry], sizes: &str| {
-        let plan = Plan::new(entries, &sizes.parse().unwrap(), entries.len(), "here");
-        assert_eq!(
-            plan.excluded,
-            [(6, Ending::Paused("paused".into())), (7, Ending::ThisMachine)]
-        );
-        let names = |batch: &Vec<usize>| Vec::from_iter(batch.iter().map(|at| &*entries[*at].host.name)).join(" ");
-        Vec::from_iter(plan.batches.iter().map(names)).join(", ")
-    };
     assert_eq!(batches(&entries, "100%"), "n2 a b, n3, n1, qs");
     assert_eq!(batches(&entries, "1,25%"), "n2, n3 a, n1 b, qs");
     entries[2].survey = None;

@@ -18,7 +18,7 @@ use crate::tools::fan::targets::Targets;
 use crate::tools::fan::{cannot_run, reports};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::{BatchSizes, Host};
-use dsau_fanout::fan::history::{OpenReport, RunReport};
+use dsau_fanout::fan::history::{HostFilter, OpenReport, RunReport};
 use dsau_fanout::fan::reboot::{Access, Entry, Phase, Plan};
 use dsau_fanout::fan::{Report, State};
 pub use options::RebootOptions;
@@ -96,10 +96,15 @@ pub fn run(
         stderr_line(&format!("cexec: {alias} is another name of {host}, and is left out"));
     }
     targets.hosts = entries.iter().map(|entry| entry.host.clone()).collect();
-    let total = earlier_run.map_or(entries.len(), |run| run.hosts.len());
+    let all = earlier_run.and_then(|run| run.select(HostFilter::All).ok());
     let own_boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").map_err(cannot_run)?;
     let sizes = options.batch.clone().unwrap_or_else(|| BatchSizes::of(1));
-    let plan = Plan::new(&entries, &sizes, total, own_boot_id.trim());
+    let plan = Plan::new(
+        &entries,
+        &sizes,
+        all.as_ref().unwrap_or(&targets.hosts),
+        own_boot_id.trim(),
+    );
     summary::warn(&entries, &plan, &settings);
     if options.reboot.plan {
         return summary::print_plan(&entries, &plan, &access, options.json).map(|exit| targets.status(exit));
