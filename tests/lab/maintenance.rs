@@ -94,11 +94,23 @@ fn emergency_edit_survives_until_the_resume() {
     lab.ok("a", "cfagent --resume && cfagent -q --exit-status");
     assert_eq!(state("a"), "four active enabled\n");
     assert_eq!(overview()["state"], "in sync");
+
+    // The only thing that the host misses is a rollback of the edited file.
+    push("five", "");
     lab.ok(
         "a",
-        "! cfagent --pause x --for 5 && cfagent --pause x --for 1s && echo edit >/etc/app.conf",
+        "SUDO_UID=1 cfagent --pause long && cfagent --pause short --for 1s && echo edit >/etc/app.conf",
     );
-    lab.wait("a", "cfagent -q; grep four /etc/app.conf");
+    assert!(overview()["pause"]["until"].is_null());
+    lab.ok("master", "cfrun --rollback --exit-status");
+    lab.ok("a", "! cfagent --pause x --for 5 && cfagent --pause x --for 1s");
+    lab.wait("a", "! cfagent --health | grep paused");
+    lab.ok("a", "cfagent -q --exit-status");
+    assert_eq!(state("a"), "four active enabled\n");
+    assert_eq!(
+        (&overview()["state"], overview()["leftovers"].get(0)),
+        (&"in sync".into(), None)
+    );
 }
 
 #[test]
@@ -163,7 +175,15 @@ fn hosts_without_dsau_reboot_in_turn() {
         ran.all()
     );
     assert_eq!(boots(&lab), [2, 1]);
-    assert_eq!(cexec("--reboot --retry all").code, 2);
+    for wrong in [
+        "--retry all",
+        "true",
+        "-w a needed true",
+        "-w a true --plan",
+        "-w a 'sleep 1' -x a",
+    ] {
+        assert_eq!(cexec(&format!("--reboot {wrong}")).code, 2, "{wrong}");
+    }
 
     let ran = cexec("--reboot --retry unfinished --json --health 'test -e /etc/broken'");
     assert!(ran.code == 0 && ran.err.contains("&& reboot"), "{}", ran.all());
@@ -174,7 +194,10 @@ fn hosts_without_dsau_reboot_in_turn() {
     assert_eq!(["a", "b"].map(|host| lab.read(host, "/root/runs")), ["it's\n"; 2]);
     assert_eq!(boots(&lab), [2, 2]);
 
-    assert_eq!(cexec("--reboot -u 5 -w a sleep 7788").code, 124);
+    // A new run does not take the damage of an unfinished one for normal.
+    assert_eq!(cexec("--reboot -u 10 -w a 'systemctl stop cron; sleep 7788'").code, 124);
+    let ran = cexec("--reboot=needed --health-timeout 1 -w a");
+    assert!(ran.code == 1 && ran.err.contains("cron.service"), "{}", ran.all());
     lab.ok("a", "! pgrep -fx 'sleep 7788' && install -D /dev/null /boot/vmlinuz-9");
     let ran = cexec("--sudo --reboot=needed --batch 2 -w a,admin@b");
     assert_eq!((ran.code, boots(&lab)), (0, [3, 2]), "{}", ran.all());

@@ -145,12 +145,17 @@ pub fn list(prog: &str, dir: &Path, json: bool) -> Result<Exit, Fail> {
                 continue;
             }
             Ok(run) => format!(
-                "{}  {}  {} succeeded, {} failed, {} unreachable  {}\n    {}",
+                "{}  {}  {} succeeded, {} failed, {} {}  {}\n    {}",
                 at + 1,
                 run.started,
                 run.count(EndKind::Succeeded),
                 run.count(EndKind::Failed),
                 run.count(EndKind::Unreachable) + run.count(EndKind::Stopped),
+                if run.rolling.reboot.is_some() {
+                    "left"
+                } else {
+                    "unreachable"
+                },
                 run.options
                     .iter()
                     .chain(&run.rolling.reboot.as_ref().map(|_| "--reboot".into()))

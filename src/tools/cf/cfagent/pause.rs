@@ -76,11 +76,16 @@ fn cannot_write(paths: &Paths, error: io::Error) -> Fail {
 fn pause(paths: &Paths, reason: &str, seconds: Option<i64>) -> Result<Exit, Fail> {
     let (state, now) = (paths.state(), clock::seconds());
     let earlier = Pause::current(&state, now);
+    let (user, mut until) = (accounts::caller(), seconds.map(|seconds| now + seconds));
+    // Somebody else relies on the earlier end.
+    if let Some(earlier) = earlier.as_ref().filter(|earlier| earlier.user != user) {
+        until = until.zip(earlier.until).map(|(new, old)| new.max(old));
+    }
     let pause = Pause {
         reason: reason.into(),
-        user: accounts::caller(),
+        user,
         since: now,
-        until: seconds.map(|seconds| now + seconds),
+        until,
         is_over: false,
     };
     if let Err(error) = pause.write(&state) {

@@ -82,6 +82,9 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         options.delay = options.delay.or(run.rolling.delay);
         options.max_failures = options.max_failures.or(run.rolling.max_failures.clone());
     }
+    if reboots {
+        reboot::check_command(&options.words)?;
+    }
     let mut targets = match &retried {
         Some(retried) if reboots && retried.hosts.is_empty() => {
             stderr_line("cexec: the run has no such hosts left");

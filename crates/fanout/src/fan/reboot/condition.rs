@@ -1,6 +1,7 @@
 //! The condition of a host, from the lines that `look` in host.sh prints.
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, Obstacle};
+use super::record::Baseline;
 use dsau_base::log::clean;
 
 /// Tells the lines of host.sh from those of a login script.
@@ -19,7 +20,10 @@ pub struct Condition {
     pub reboot_needed: Option<bool>,
     /// Who has paused the host, and why.
     pub(super) pause: Option<String>,
-    pub(super) failed_units: Vec<String>,
+    failed_units: Vec<String>,
+    /// The daemons that are not started on demand: those that run, and those that are enabled and stopped.
+    running_services: Vec<String>,
+    stopped_services: Vec<String>,
     /// A sentence for each service of the policy that fails its checks.
     pub unhealthy: Vec<String>,
     /// Its agent is too old to check the services of its policy.
@@ -47,6 +51,8 @@ impl Condition {
                 "needed" => condition.reboot_needed = Some(value == "yes"),
                 "pause" => condition.pause = Some(value),
                 "unit" => condition.failed_units.push(value),
+                "running" => condition.running_services.push(value),
+                "stopped" => condition.stopped_services.push(value),
                 "unhealthy" => condition.unhealthy.push(value),
                 "old-agent" => condition.has_old_agent = true,
                 "quorum-server" => condition.is_quorum_server = true,
@@ -73,10 +79,40 @@ impl Condition {
         self.cluster.iter().flat_map(Cluster::own_packages).collect()
     }
 
-    /// What fails the default checks of health, apart from the units that had failed before.
-    pub(super) fn problems(&self, failed_before: &[String]) -> Vec<String> {
-        let units = self.failed_units.iter().filter(|unit| !failed_before.contains(unit));
-        let units = units.map(|unit| format!("unit {unit} has failed"));
-        units.chain(self.unhealthy.iter().cloned()).collect()
+    /// Why its cluster cannot do without it.
+    pub fn cluster_obstacle(&self) -> Option<String> {
+        self.cluster.as_ref()?.can_spare_node().err().map(Obstacle::into_text)
+    }
+
+    pub(super) fn baseline(&self) -> Baseline {
+        Baseline {
+            failed_units: self.failed_units.clone(),
+            running_services: self.running_services.clone(),
+            was_booting: self.is_booting,
+        }
+    }
+
+    pub(super) fn lost_services(&self, before: &Baseline) -> Vec<String> {
+        before
+            .running_services
+            .iter()
+            .filter(|unit| !self.running_services.contains(unit))
+            .cloned()
+            .collect()
+    }
+
+    /// What fails the default checks of health.
+    pub(super) fn problems(&self, before: &Baseline) -> Vec<String> {
+        let failed = self
+            .failed_units
+            .iter()
+            .filter(|unit| !before.failed_units.contains(unit));
+        let failed = failed.map(|unit| format!("unit {unit} has failed"));
+        let stopped = self
+            .stopped_services
+            .iter()
+            .filter(|unit| before.running_services.contains(unit));
+        let stopped = stopped.map(|unit| format!("unit {unit} is enabled, and no longer runs"));
+        failed.chain(stopped).chain(self.unhealthy.iter().cloned()).collect()
     }
 }

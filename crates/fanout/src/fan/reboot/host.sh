@@ -37,6 +37,27 @@ failed_units() {
     done
 }
 
+# The services that are meant to run all the time. Those of a cluster are judged with it.
+daemons() {
+    units=$(systemctl list-units --type=service --all --plain --full --no-legend | cut -d ' ' -f 1)
+    # shellcheck disable=SC2086 # a list of names
+    { systemctl show -p Id,Type,TriggeredBy,UnitFileState,SubState -- $units; echo; } | while IFS='=' read -r key value; do
+        case $key=$value in
+        Type=dbus | Type=idle | TriggeredBy=?* | Id=corosync* | Id=cmcluster.service | Id=sbd.service) is_ignored=yes ;;
+        Id=*) unit=$value ;;
+        UnitFileState=*) file=$value ;;
+        SubState=*) state=$value ;;
+        =)
+            case ${is_ignored-}:$file:$state in
+            :enabled*:running | :disabled:running | :generated:running) say running "$unit" ;;
+            :enabled*:dead) say stopped "$unit" ;;
+            esac
+            is_ignored='' file='' state=''
+            ;;
+        esac
+    done
+}
+
 policy_services() {
     has_option /opt/dsau/sbin/cfagent --health || { say old-agent; return; }
     output=$(/opt/dsau/sbin/cfagent --health 2>&1)
@@ -66,7 +87,7 @@ look() {
         for task in "$TASKS"/*; do ! is_running "$task" || say task "${task##*/}"; done
         reboot_needed
         if [ "$1" != boot ]; then
-            ! has_systemd || failed_units
+            ! has_systemd || { failed_units; daemons; }
             ! has_policy || policy_services
             [ ! -e /etc/cmcluster/cmclconfig ] || cluster "$1"
             [ ! -S /run/corosync-qnetd/corosync-qnetd.sock ] || say quorum-server

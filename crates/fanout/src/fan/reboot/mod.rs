@@ -19,7 +19,7 @@ mod turn;
 mod workers;
 
 pub use condition::Condition;
-pub use plan::{Entry, Plan};
+pub use plan::{Entry, Plan, ThisMachine};
 pub use record::{Phase, Progress, Settings, When};
 pub use remote::{Access, Event};
 pub use turn::Ending;

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use super::turn::{NOT_ROOT, NOT_SPARE, OTHER_TASK};
 use super::{Condition, Ending, Progress};
 use crate::fan::State;
-use dsau_base::hosts::{BatchSizes, Host, short_name};
+use dsau_base::hosts::{BatchSizes, Host, short_name, spelled_alike};
 
 /// A host at the beginning of a run.
 #[derive(Clone, Debug)]
@@ -63,42 +63,64 @@ pub struct Plan {
 
 impl Plan {
     /// `all` are the hosts of the run, with those that an earlier run has finished.
-    pub fn new(entries: &[Entry], sizes: &BatchSizes, all: &[Host], own_boot_id: &str) -> Plan {
+    pub fn new(entries: &[Entry], sizes: &BatchSizes, all: &[Host], here: &ThisMachine) -> Plan {
         let (open, new): (Vec<usize>, Vec<usize>) = (0..entries.len()).partition(|at| entries[*at].survey.is_none());
-        let (mut plan, mut waiting) = (Plan::default(), Vec::new());
+        let (mut plan, mut taken_over, mut waiting) = (Plan::default(), Vec::new(), Vec::new());
         for at in new {
-            // Such a cluster is judged when that turn has ended.
-            let is_interrupted = open.iter().any(|other| entries[*other].conflicts_with(&entries[at]));
-            match exclusion(&entries[at], is_interrupted, own_boot_id) {
+            match exclusion(&entries[at], entries, here) {
                 Some(ending) => plan.excluded.push((at, ending)),
+                None if entries[at].progress.is_touched() => taken_over.push(at),
                 None => waiting.push(at),
             }
         }
         put_owners_last(entries, &mut waiting);
+        let size = |index| sizes.size(index, all.len()).min(all.len());
         plan.batches = divide(entries, open, all, |_| all.len());
-        plan.batches.extend(divide(entries, waiting, all, |index| {
-            sizes.size(index, all.len()).min(all.len())
-        }));
+        plan.batches.extend(
+            [taken_over, waiting]
+                .into_iter()
+                .flat_map(|hosts| divide(entries, hosts, all, size)),
+        );
         plan
     }
 }
 
-fn exclusion(entry: &Entry, is_interrupted: bool, own_boot_id: &str) -> Option<Ending> {
+/// The machine on which the run is carried out.
+pub struct ThisMachine {
+    pub boot_id: String,
+    pub hostname: String,
+}
+
+fn exclusion(entry: &Entry, entries: &[Entry], here: &ThisMachine) -> Option<Ending> {
     let failed = |text: String| Some(Ending::Failed(State::Failed(text)));
     match entry.survey.as_ref()? {
+        // It needs no login.
+        Err(_) if spelled_alike(&entry.host.name, &here.hostname) => Some(Ending::ThisMachine),
         Err(state) => Some(Ending::Failed(state.clone())),
-        Ok(condition) if condition.boot_id == own_boot_id => Some(Ending::ThisMachine),
-        Ok(condition) if !condition.is_root => failed(NOT_ROOT.into()),
         Ok(Condition { pause: Some(pause), .. }) => Some(Ending::Paused(pause.clone())),
+        Ok(condition) if condition.boot_id == here.boot_id => Some(Ending::ThisMachine),
+        Ok(condition) if !condition.is_root => failed(NOT_ROOT.into()),
         Ok(condition) if !condition.tasks.is_empty() => failed(OTHER_TASK.into()),
         Ok(condition) => {
+            let cluster = entry.progress.cluster.as_ref()?;
+            let peers = || {
+                entries
+                    .iter()
+                    .filter(|other| other.host != entry.host && other.conflicts_with(entry))
+            };
+            // Packages would move to a node that is under repair.
+            let mut nodes = peers().filter(|other| other.progress.cluster.as_ref() == Some(cluster));
+            if let Some(paused) = nodes.find(|node| node.condition().is_some_and(|it| it.pause.is_some())) {
+                return Some(Ending::Paused(format!(
+                    "node {} of its cluster is paused",
+                    paused.host.name
+                )));
+            }
+            // A cluster with an unfinished turn is judged when that has ended.
             let obstacle = condition
-                .cluster
-                .as_ref()
-                .filter(|_| !is_interrupted)?
-                .can_spare_node()
-                .err()?;
-            failed(format!("{NOT_SPARE}: {}", obstacle.into_text()))
+                .cluster_obstacle()
+                .filter(|_| !peers().any(|other| other.progress.is_touched()))?;
+            failed(format!("{NOT_SPARE}: {obstacle}"))
         }
     }
 }

@@ -57,6 +57,16 @@ impl Phase {
     }
 }
 
+/// What the health of a host is compared with.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Baseline {
+    pub failed_units: Vec<String>,
+    pub running_services: Vec<String>,
+    /// That boot had never finished, so the next one is not waited for.
+    pub was_booting: bool,
+}
+
 /// How far one host has come.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -67,15 +77,33 @@ pub struct Progress {
     pub rebooted: bool,
     /// How often the command has failed. It is part of the name under which the host keeps the result.
     pub failures: u32,
-    /// The units that had failed before the turn.
-    pub failed_units: Vec<String>,
-    /// The previous boot had never finished, so the next one is not waited for.
-    pub was_booting: bool,
+    /// From before the first command, also if that was the command of an earlier run.
+    pub baseline: Option<Baseline>,
+    /// The services that ran before, and no longer do.
+    pub lost_services: Vec<String>,
     /// Identifies the cluster of which the host is a node.
     pub cluster: Option<String>,
     pub is_quorum_server: bool,
-    /// This run has halted the node, and must start it again.
+    /// A run has halted the node, and this one must start it again.
     pub is_halted: bool,
+    /// Somebody else has halted the node, and it has not joined at its boot.
+    pub stays_halted: bool,
     /// The login that has worked. A host that is down cannot be probed for it.
     pub login: Option<Login>,
+}
+
+impl Progress {
+    /// The beginning of a new turn, which answers for what this unfinished one has done.
+    pub fn handed_over(self) -> Progress {
+        Progress {
+            baseline: self.baseline,
+            is_halted: self.is_halted,
+            ..Progress::default()
+        }
+    }
+
+    /// Whether an unfinished turn has changed the host.
+    pub fn is_touched(&self) -> bool {
+        self.baseline.is_some() || self.is_halted
+    }
 }

@@ -91,6 +91,31 @@ impl Access<'_> {
         Ok(())
     }
 
+    /// Looks at this machine, without ssh.
+    pub fn look_here(&self, host: &Host) -> Result<Condition, State> {
+        let Payload { wrapper, sizes, spool } = self
+            .function(&[b"look", depth_name(Depth::Preview)])
+            .map_err(not_started)?;
+        let command = wrapper.receive(
+            &sizes,
+            &host.name,
+            0,
+            OnDisconnect::KillGroup,
+            self.options.end_marker.as_ref(),
+        );
+        let job = Job {
+            host: host.clone(),
+            start: ssh::local(&command).into(),
+            input: Input::SpoolHeld(spool),
+        };
+        condition(&self.collect(job, Some(LONG_STEP))?)
+    }
+
+    fn collect(&self, job: Job, limit: Option<Duration>) -> Result<HostOutput, State> {
+        let outputs = fan::collect(&[job], &self.limited(limit), Some(self.stop), OUTPUT_LIMIT);
+        outputs.map_err(not_started)?.pop().ok_or(State::Cancelled)
+    }
+
     /// Calls a function of host.sh. The arguments are part of the script, so no process list shows them.
     fn function(&self, call: &[&[u8]]) -> io::Result<Payload> {
         let mut script = ssh::without_comments(include_str!("host.sh")).into_bytes();
@@ -193,8 +218,7 @@ impl Remote<'_> {
     fn collect(&self, payload: io::Result<Payload>, limit: Option<Duration>) -> Result<HostOutput, State> {
         let access = self.access;
         let job = access.job(self.entry, &payload.map_err(not_started)?);
-        let outputs = fan::collect(&[job], &access.limited(limit), Some(access.stop), OUTPUT_LIMIT);
-        outputs.map_err(not_started)?.pop().ok_or(State::Cancelled)
+        access.collect(job, limit)
     }
 
     fn call(&self, call: &[&[u8]], limit: Option<Duration>) -> Result<HostOutput, State> {

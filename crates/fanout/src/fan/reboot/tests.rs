@@ -230,6 +230,26 @@ fn only_new_failures_of_units_count() {
 }
 
 #[test]
+fn new_run_answers_for_an_unfinished_turn() {
+    let mut fake = Fake {
+        command_status: 1,
+        after_command: "unit new.service",
+        ..Fake::default()
+    };
+    fake.failure();
+    (fake.recorded, fake.command_status) = (fake.recorded.clone().handed_over(), 0);
+    assert!(fake.failure().contains("new.service") && !fake.is_halted);
+}
+
+#[test]
+fn enabled_service_must_run_again() {
+    let before = condition("boot a\nrunning cron\nrunning manual\nstopped idle").baseline();
+    let after = condition("boot b\nstopped cron\nstopped idle");
+    assert_eq!(after.problems(&before), ["unit cron is enabled, and no longer runs"]);
+    assert_eq!(after.lost_services(&before), ["cron", "manual"]);
+}
+
+#[test]
 fn needed_node_is_not_halted() {
     for always in [
         "status node:n2|state=halted",
@@ -312,7 +332,11 @@ fn entry(name: &str, lines: &str) -> Entry {
 
 fn batches(entries: &[Entry], sizes: &str) -> String {
     let all = Vec::from_iter(entries.iter().map(|entry| entry.host.clone()));
-    let plan = Plan::new(entries, &sizes.parse().unwrap(), &all, "here");
+    let here = ThisMachine {
+        boot_id: "here".into(),
+        hostname: "here".into(),
+    };
+    let plan = Plan::new(entries, &sizes.parse().unwrap(), &all, &here);
     let names = |batch: &Vec<usize>| Vec::from_iter(batch.iter().map(|at| &*all[*at].name)).join(" ");
     Vec::from_iter(plan.batches.iter().map(names)).join(", ")
 }
@@ -340,6 +364,24 @@ fn batches_have_one_node_and_the_owner_last() {
     assert_eq!(batches(&entries, "1,25%"), "n2, n3 a, n1 b, qs");
     entries[2].survey = None;
     assert_eq!(batches(&entries, "100%"), "n3, n2 a b, n1, qs");
+}
+
+#[test]
+fn paused_node_protects_its_cluster() {
+    let entries = [
+        entry("n1", &cluster("n1")),
+        entry("n2", &(cluster("n2") + "pause paused")),
+        entry("a", ""),
+    ];
+    assert_eq!(batches(&entries, "1"), "a");
+}
+
+#[test]
+fn node_that_an_earlier_run_left_out_goes_first() {
+    let mut entries = ["n2", "n3"].map(|node| entry(node, &(cluster(node) + "status node:n3|state=halted")));
+    assert_eq!(batches(&entries, "1"), "n3");
+    entries[1].progress.is_halted = true;
+    assert_eq!(batches(&entries, "1"), "n3, n2");
 }
 
 #[test]

@@ -85,10 +85,11 @@ impl<M: Machine> Turn<'_, M> {
             if !condition.tasks.is_empty() {
                 return Err(State::Failed(OTHER_TASK.into()));
             }
-            (self.progress.failed_units, self.progress.was_booting) = (condition.failed_units, condition.is_booting);
         }
         if self.progress.phase <= Phase::Command {
-            self.progress.boot_id = self.take_out()?.boot_id;
+            let condition = self.take_out()?;
+            self.progress.baseline.get_or_insert_with(|| condition.baseline());
+            self.progress.boot_id = condition.boot_id;
             self.enter(Phase::Command)?;
             self.run_command()?;
             self.enter(Phase::Rebooting)?;
@@ -104,6 +105,7 @@ impl<M: Machine> Turn<'_, M> {
         self.check_health()?;
         // What this leaves is in /run, and harmless.
         let _ = self.machine.act(Action::CleanUp, &self.progress);
+        self.progress.baseline = None;
         self.enter(Phase::Done)?;
         Ok(Ending::Done)
     }
@@ -181,13 +183,13 @@ impl<M: Machine> Turn<'_, M> {
             self.enter(self.progress.phase.max(Phase::Halting))?;
             match self.halt(is_running) {
                 Err(State::Failed(cause)) => return Err(self.undo_halt(&cause)),
-                result => result?,
+                result => return result,
             }
         }
         Ok(condition)
     }
 
-    fn halt(&mut self, is_running: bool) -> Result<(), State> {
+    fn halt(&mut self, is_running: bool) -> Result<Condition, State> {
         if is_running {
             self.machine.say("halting the node");
             self.machine.act(Action::Halt, &self.progress)?;
@@ -196,8 +198,9 @@ impl<M: Machine> Turn<'_, M> {
             self.settings.reboot_timeout,
             "the other nodes have not taken over",
             |turn| {
-                Ok(match turn.machine.look(Depth::Health)?.cluster {
-                    Some(cluster) if cluster.is_node_halted() => cluster.serves(),
+                let condition = turn.machine.look(Depth::Health)?;
+                Ok(match &condition.cluster {
+                    Some(cluster) if cluster.is_node_halted() => cluster.serves().map(|()| condition),
                     _ => Err(Obstacle::Transient("the node is not halted".into())),
                 })
             },
@@ -242,7 +245,8 @@ impl<M: Machine> Turn<'_, M> {
             let condition = turn.machine.look(Depth::Boot)?;
             if condition.boot_id != turn.progress.boot_id {
                 turn.progress.rebooted = true;
-                let is_booting = condition.is_booting && !turn.progress.was_booting;
+                let was_booting = turn.progress.baseline.as_ref().is_some_and(|before| before.was_booting);
+                let is_booting = condition.is_booting && !was_booting;
                 return Ok(if is_booting {
                     Err(Obstacle::Transient("it is still booting".into()))
                 } else {
@@ -304,10 +308,16 @@ impl<M: Machine> Turn<'_, M> {
         if let Some(Err(obstacle)) = condition.cluster.as_ref().map(|cluster| cluster.is_ready()) {
             return Ok(Err(obstacle));
         }
+        self.progress.stays_halted = condition
+            .cluster
+            .as_ref()
+            .is_some_and(|cluster| cluster.is_node_halted());
+        let before = self.progress.baseline.clone().unwrap_or_default();
+        self.progress.lost_services = condition.lost_services(&before);
         if self.settings.health.is_some() {
             return self.attempt(Action::Check);
         }
-        let problems = condition.problems(&self.progress.failed_units);
+        let problems = condition.problems(&before);
         Ok(if problems.is_empty() {
             Ok(())
         } else {

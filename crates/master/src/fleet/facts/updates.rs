@@ -138,7 +138,7 @@ pub fn refresh(paths: &Paths) -> io::Result<()> {
         program.exists().then_some((manager, program, basis))
     };
     let Some((manager, program, basis)) = MANAGERS.iter().find_map(find) else {
-        return Ok(());
+        return stored(paths).map_or(Ok(()), |_| Store::open(&paths.state())?.cache(FILE, b""));
     };
     if stored(paths).is_some_and(|(known, _)| known == basis) {
         return Ok(());

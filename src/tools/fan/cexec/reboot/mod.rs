@@ -3,6 +3,7 @@
 mod options;
 mod run;
 mod summary;
+mod unfinished;
 
 use std::collections::HashMap;
 use std::ffi::OsString;
@@ -19,7 +20,7 @@ use crate::tools::fan::{cannot_run, reports};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::{BatchSizes, Host};
 use dsau_fanout::fan::history::{HostFilter, OpenReport, RunReport};
-use dsau_fanout::fan::reboot::{Access, Entry, Phase, Plan};
+use dsau_fanout::fan::reboot::{Access, Entry, Phase, Plan, ThisMachine};
 use dsau_fanout::fan::{Report, State};
 pub use options::RebootOptions;
 
@@ -44,6 +45,25 @@ pub fn check_retry(options: &super::Options, matches: &ArgMatches, earlier: &Run
         );
     }
     Ok(())
+}
+
+/// Refuses a command that has swallowed an option, because the hosts would be rebooted all the same.
+pub fn check_command(words: &[OsString]) -> Result<(), Fail> {
+    let words = Vec::from_iter(words.iter().map(|word| word.to_string_lossy()));
+    let Some((first, rest)) = words.split_first() else {
+        return Ok(());
+    };
+    if matches!(&**first, "needed" | "always") {
+        return Err(Fail::usage(format!("'{first}' would be the command")).hint(format!("write --reboot={first}")));
+    }
+    match rest
+        .iter()
+        .find(|word| *word == "--plan" || word.starts_with('-') && first.contains(' '))
+    {
+        Some(word) => Err(Fail::usage(format!("'{word}' would be part of the command"))
+            .hint("put the options of cexec first, and quote the whole command")),
+        None => Ok(()),
+    }
 }
 
 pub fn run(
@@ -87,6 +107,9 @@ pub fn run(
         words,
     };
     let mut entries = entries(&targets, earlier_run, options.targets.user.is_some());
+    if earlier.is_none() {
+        unfinished::take_over(&mut entries, &invocation.reports_dir, invocation.prog)?;
+    }
     access.survey(&mut entries).map_err(cannot_run)?;
     if let Some(code) = stop.code() {
         return Ok(Exit::Code(code));
@@ -97,13 +120,12 @@ pub fn run(
     }
     targets.hosts = entries.iter().map(|entry| entry.host.clone()).collect();
     let all = earlier_run.and_then(|run| run.select(HostFilter::All).ok());
-    let own_boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").map_err(cannot_run)?;
     let sizes = options.batch.clone().unwrap_or_else(|| BatchSizes::of(1));
     let plan = Plan::new(
         &entries,
         &sizes,
         all.as_ref().unwrap_or(&targets.hosts),
-        own_boot_id.trim(),
+        &this_machine().map_err(cannot_run)?,
     );
     summary::warn(&entries, &plan, &settings);
     if options.reboot.plan {
@@ -132,6 +154,15 @@ pub fn run(
     run::Run::new(invocation, &targets, entries, report)
         .carry_out(plan, &access)
         .map(|exit| targets.status(exit))
+}
+
+fn this_machine() -> io::Result<ThisMachine> {
+    Ok(ThisMachine {
+        boot_id: std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?
+            .trim()
+            .into(),
+        hostname: nix::unistd::gethostname()?.to_string_lossy().into(),
+    })
 }
 
 fn cannot_record(error: io::Error) -> Fail {

@@ -55,6 +55,12 @@ impl<'a> Run<'a> {
     }
 
     pub fn carry_out(mut self, plan: Plan, access: &Access<'_>) -> Result<Exit, Fail> {
+        // What was taken over from an earlier run must be known to a retry of this one.
+        for at in 0..self.entries.len() {
+            if self.entries[at].survey.is_some() && self.entries[at].progress.is_touched() {
+                self.update_record(at, &not_started(&self.entries[at].host));
+            }
+        }
         // A turn that was interrupted is finished first, whatever is wrong with other hosts.
         let open = plan
             .batches

@@ -67,7 +67,7 @@ fn steps(entry: &Entry, access: &Access<'_>) -> String {
         halt.as_deref(),
         command,
         Some(reboot),
-        halt.as_ref().map(|_| "join"),
+        (halt.is_some() || entry.progress.is_halted).then_some("join"),
         Some("check"),
     ];
     Vec::from_iter(steps.into_iter().flatten()).join(", ")
@@ -122,9 +122,13 @@ pub(super) fn print_end(
 ) {
     let (mut done, mut rebooted, mut failed, mut untouched) = (0, 0, Vec::new(), Vec::new());
     let (mut notes, mut own) = (Vec::new(), None);
-    for (Entry { host, progress, .. }, ending) in entries.iter().zip(endings) {
+    for (entry @ Entry { host, progress, .. }, ending) in entries.iter().zip(endings) {
+        rebooted += usize::from(progress.rebooted);
         match ending {
-            Some(Ending::Done) => (done, rebooted) = (done + 1, rebooted + usize::from(progress.rebooted)),
+            Some(Ending::Done) => {
+                done += 1;
+                warn_of_leftovers(entry);
+            }
             Some(Ending::ThisMachine) => own = Some(host),
             Some(Ending::Paused(pause)) => notes.push(format!("skipped {}: {pause}", host.name)),
             None | Some(Ending::Failed(State::Cancelled)) => match progress.phase {
@@ -174,11 +178,41 @@ pub(super) fn print_end(
         ));
     }
     if let Some(host) = own.filter(|_| !is_stopped) {
+        let is_node = dsau_cluster::here(&Paths::from_env()).is_ok_and(|cluster| !cluster.members().is_empty());
+        let obstacle = || {
+            access
+                .look_here(host)
+                .map_or_else(|error| Some(error.to_string()), |it| it.cluster_obstacle())
+        };
+        if let Some(obstacle) = is_node.then(obstacle).flatten() {
+            stderr_line(&format!(
+                "cexec: {} is this machine, and its cluster cannot spare it now: {obstacle}",
+                host.name
+            ));
+            return;
+        }
         stderr_line(&format!(
             "cexec: {} is this machine, and is left for you; type as root:",
             host.name
         ));
-        stderr_line(&format!("  {}", own_command(invocation, access)));
+        stderr_line(&format!("  {}", own_command(invocation, access, is_node)));
+    }
+}
+
+/// What a healthy host still lacks.
+fn warn_of_leftovers(Entry { host, progress, .. }: &Entry) {
+    if !progress.lost_services.is_empty() {
+        stderr_line(&format!(
+            "cexec: warning: no longer running on {}: {}",
+            host.name,
+            progress.lost_services.join(", ")
+        ));
+    }
+    if progress.stays_halted {
+        stderr_line(&format!(
+            "cexec: warning: {} was halted before the run, and stays out until 'cmrunnode'",
+            host.name
+        ));
     }
 }
 
@@ -187,8 +221,7 @@ fn quoted(word: impl AsRef<OsStr>) -> String {
 }
 
 /// The turn of this machine as a line for a shell. The values of variables may be secret, and are left out.
-fn own_command(invocation: &Invocation<'_>, access: &Access<'_>) -> String {
-    let is_node = dsau_cluster::here(&Paths::from_env()).is_ok_and(|cluster| !cluster.members().is_empty());
+fn own_command(invocation: &Invocation<'_>, access: &Access<'_>, is_node: bool) -> String {
     let mut words = vec![
         "cexec".to_string(),
         "--local".into(),
