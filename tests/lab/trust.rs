@@ -173,6 +173,12 @@ fn member_with_a_new_host_key_keeps_its_own_login() {
         "client1",
         "ssh -o BatchMode=yes master ssh -o BatchMode=yes client1 true",
     );
+    // cfrun.hosts has full names, and each member may become the master.
+    lab.ok("master", &format!("{setup} --prune"));
+    lab.ok(
+        "master",
+        "ssh -o BatchMode=yes client1.lab.example.com ssh -o BatchMode=yes master.lab.example.com true",
+    );
 }
 
 #[test]
@@ -292,7 +298,11 @@ fn prune_removes_departed_members() {
     let all = format!("{ASK} csshsetup --yes-host-keys -r -f /root/members.txt");
     lab.ok("master", &all);
     let key = lab.ok("client3", "cut -d' ' -f2 /root/.ssh/id_ed25519.pub");
-    lab.write("master", "/root/members.txt", "client1\nclient2\n");
+    lab.write(
+        "master",
+        "/root/members.txt",
+        "client1\nclient1.lab.example.com\nclient2\nclient2.lab.example.com\n",
+    );
     let ran = lab.sh("master", "csshsetup -r --prune -f /root/members.txt");
     assert_eq!(ran.code, 0, "{}", ran.all());
     assert!(
@@ -307,7 +317,7 @@ fn prune_removes_departed_members() {
         );
         assert_eq!(
             lab.ok(host, "cut -d' ' -f1 /root/.ssh/dsau/known_hosts.d/members | sort -u"),
-            "client1\nclient2\n"
+            "client1\nclient1.lab.example.com\nclient2\nclient2.lab.example.com\n"
         );
     }
     assert_eq!(lab.ok("client1", "ssh -o BatchMode=yes client2 hostname"), "client2\n");

@@ -40,14 +40,18 @@ impl PinnedKeys {
     }
 
     /// The names under which the key of a host is pinned too, with or without the domain.
-    fn other_names(&self, known: &str) -> impl Iterator<Item = &String> {
+    fn other_names(&self, known: &str) -> Vec<&String> {
         let (host, port) = host_and_port(known);
         let keys = self.by_name.get(known).map(Vec::as_slice).unwrap_or_default();
         let alike = self.by_label.get(&first_label(host)).into_iter().flatten();
-        alike.filter(move |other| {
-            let (other_host, other_port) = host_and_port(other);
-            is_pair(host, other_host) && port == other_port && self.by_name[*other].iter().any(|key| keys.contains(key))
-        })
+        alike
+            .filter(move |other| {
+                let (other_host, other_port) = host_and_port(other);
+                is_pair(host, other_host)
+                    && port == other_port
+                    && self.by_name[*other].iter().any(|key| keys.contains(key))
+            })
+            .collect()
     }
 }
 
@@ -67,7 +71,7 @@ impl Setup<'_> {
         let pinned = self.pinned_keys();
         let under_one_name = |index: &usize| {
             let known = &self.effective[*index].known_as;
-            pinned.by_name.contains_key(known) && pinned.other_names(known).next().is_none()
+            pinned.by_name.contains_key(known) && pinned.other_names(known).is_empty()
         };
         let (others, from) = self.with_other_names(which.iter().copied().filter(under_one_name).collect());
         let mut texts: HashMap<String, String> = HashMap::new();
@@ -122,9 +126,20 @@ impl Setup<'_> {
 
     /// The lines that name a host and its other name in a request to undo. They need no resolver: both names have the same key.
     pub(super) fn all_names(&self, index: usize, pinned: &PinnedKeys) -> String {
-        let others = pinned.other_names(&self.effective[index].known_as);
-        let others = others.map(|other| format!("host {} {other}\n", host_and_port(other).0));
+        let others = self
+            .aliases(index, pinned)
+            .into_iter()
+            .map(|(name, known)| format!("host {name} {known}\n"));
         std::iter::once(self.naming(index)).chain(others).collect()
+    }
+
+    /// The other names of a host, each with its form in known_hosts.
+    pub(super) fn aliases<'p>(&self, index: usize, pinned: &'p PinnedKeys) -> Vec<(&'p str, &'p str)> {
+        let others = pinned.other_names(&self.effective[index].known_as);
+        others
+            .into_iter()
+            .map(|known| (host_and_port(known).0, known.as_str()))
+            .collect()
     }
 
     pub(super) fn pinned_keys(&self) -> PinnedKeys {

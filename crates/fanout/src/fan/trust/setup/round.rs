@@ -6,10 +6,18 @@ use std::io;
 use super::{Setup, SetupOutcome};
 use crate::fan::trust;
 use crate::fan::trust::files::{HomeReport, Verb};
+use dsau_base::hosts::short_name;
 use dsau_base::text::counted;
 
 /// The members that one does not reach, each with the reason; or why that is unknown.
 type Unreached = Result<Vec<(String, String)>, String>;
+
+/// Leaves out the full name of a host whose short name is there too.
+fn once_each(names: &[String]) -> impl Iterator<Item = &String> {
+    names
+        .iter()
+        .filter(|name| !names.iter().any(|other| other != *name && other == short_name(name)))
+}
 
 impl Setup<'_> {
     /// Collects the keys of all hosts, distributes them, and tests every connection.
@@ -19,6 +27,7 @@ impl Setup<'_> {
             .collect();
         let mut members = Vec::new();
         let mut whole = Vec::new();
+        let mut alias_pins = String::new();
         let told = self.trust.collect(&self.hosts_at(&ready), None)?;
         let pinned = self.pinned_keys();
         for (&index, told) in ready.iter().zip(told) {
@@ -37,6 +46,14 @@ impl Setup<'_> {
                             "cannot collect its keys: its host keys in /etc/ssh cannot be read",
                         )?;
                         continue;
+                    }
+                    for (name, known) in self.aliases(index, &pinned) {
+                        alias_pins.extend(
+                            member
+                                .host_keys
+                                .iter()
+                                .map(|key| format!("host {name} {known} {key}\n")),
+                        );
                     }
                     members.push((self.hosts[index].clone(), member));
                     whole.push(index);
@@ -57,7 +74,7 @@ impl Setup<'_> {
                 .collect();
             trust::shared(&rows)
         };
-        let mut text = text;
+        let mut text = text + &alias_pins;
         if let Some(kex) = &self.options.key_exchange {
             text.push_str(&format!("kex {kex}\n"));
         }
@@ -69,7 +86,7 @@ impl Setup<'_> {
                     if !told.notes.is_empty() {
                         self.warn(index, &told.notes.join("; "))?;
                     }
-                    for name in told.changed {
+                    for name in once_each(&told.changed) {
                         let why = format!(
                             "rejects the host key of {name}: a different one is pinned there; if {name} was reinstalled, use --new-host-key"
                         );
@@ -185,8 +202,14 @@ impl Setup<'_> {
     /// Removes, on all members and here, the keys of members that are no longer listed.
     pub fn prune(&mut self) -> io::Result<()> {
         let mut text = String::new();
-        for host in &self.hosts {
+        let pinned = self.pinned_keys();
+        for (index, host) in self.hosts.iter().enumerate() {
             text.push_str(&format!("stay {}\n", host.name));
+            text.extend(
+                self.aliases(index, &pinned)
+                    .iter()
+                    .map(|(name, _)| format!("stay {name}\n")),
+            );
         }
         let good: Vec<usize> = (0..self.hosts.len())
             .filter(|&index| self.results[index].as_ref().is_some_and(SetupOutcome::is_good))
@@ -210,7 +233,7 @@ impl Setup<'_> {
                 self.dialog.warn(None, &text)?;
             }
         }
-        for name in gone {
+        for name in once_each(&Vec::from_iter(gone)) {
             let text = format!(
                 "{name}: no longer a member; removed from {}",
                 counted(good.len(), "host")
