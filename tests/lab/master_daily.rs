@@ -121,8 +121,11 @@ impl<'a> Site<'a> {
         self.lab
             .ok("client1", "cfagent --pause incident && echo edited >/etc/motd");
         self.ok("cfrun --exit-status");
+        let former = self.owner;
         self.move_package();
-        assert_eq!(self.problems(), ["client1 paused"]);
+        self.lab.ok(former, "cfagent --pause repair");
+        assert_eq!(self.problems(), ["client1 paused".into(), format!("{former} paused")]);
+        self.lab.ok(former, "cfagent --resume");
         self.ok("cfrun --exit-status");
         self.assert_motd(&["client1"], "edited\n");
         self.lab.ok("client1", "cfagent --resume && cfagent --no-splay");

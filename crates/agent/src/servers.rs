@@ -1,7 +1,7 @@
 //! Connections to servers over the csync protocol: one for each server, kept for the whole run.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use bstr::{BStr, ByteSlice};
@@ -37,6 +37,8 @@ pub struct Servers {
     open_own: Option<OpenRevision>,
     /// Kept for the whole run, which pins it.
     own_revision: Option<Box<dyn Source>>,
+    /// The name of the master, if that was this machine. In a cluster it may be another one by the next report.
+    own_master: Option<String>,
 }
 
 type OpenRevision = Box<dyn Fn() -> Result<Option<Box<dyn Source>>, SourceError>>;
@@ -58,6 +60,7 @@ impl Servers {
             candidate: None,
             open_own: None,
             own_revision: None,
+            own_master: None,
         }
     }
 
@@ -86,9 +89,9 @@ impl Servers {
     }
 
     /// Sends the report of the run to the servers that it was connected to, or otherwise to those of `known` that answer at
-    /// once. Returns the names of the servers that accepted it.
+    /// once. Returns the names to know: those that accepted it, and that of this machine as the master.
     pub fn report(&mut self, report: &[u8], known: &[String]) -> Vec<String> {
-        if self.open.is_empty() {
+        if self.open.is_empty() && self.own_master.is_none() {
             for name in known.iter().filter(|name| !self.away.contains_key(*name)) {
                 let options = sync::Options {
                     paths: self.paths.clone(),
@@ -97,13 +100,27 @@ impl Servers {
                     timeout: REPORT_TIMEOUT,
                     ..sync::Options::default()
                 };
-                if let Ok(remote) = sync::connect(name, &options) {
+                let addresses = sync::addresses_of_server(name, self.port, &self.paths);
+                if addresses.is_ok_and(|addresses| self.is_here(&addresses)) {
+                    self.own_master = Some(name.clone());
+                } else if let Ok(remote) = sync::connect(name, &options) {
                     self.open.insert(name.clone(), remote);
                 }
             }
         }
         let took = |(name, remote): (&String, &mut Remote)| remote.send_report(report).then(|| name.clone());
-        self.open.iter_mut().filter_map(took).collect()
+        self.open
+            .iter_mut()
+            .filter_map(took)
+            .chain(self.own_master.clone())
+            .collect()
+    }
+
+    fn is_here(&self, addresses: &[SocketAddr]) -> bool {
+        !self.force_net
+            && addresses
+                .iter()
+                .all(|a| a.ip().is_loopback() || self.own.contains(&a.ip()))
     }
 
     /// For servers on another port than `cfengine` of /etc/services.
@@ -130,11 +147,10 @@ impl Sources for Servers {
                 Err(_) if is_own_name() => Vec::new(),
                 resolved => resolved?,
             };
-            if !self.force_net
-                && addresses
-                    .iter()
-                    .all(|a| a.ip().is_loopback() || self.own.contains(&a.ip()))
-            {
+            if self.is_here(&addresses) {
+                if options.is_master {
+                    self.own_master = Some(name.into());
+                }
                 return self.this_machine(options);
             }
             let mut how = sync::Options {
