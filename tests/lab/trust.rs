@@ -298,11 +298,7 @@ fn prune_removes_departed_members() {
     let all = format!("{ASK} csshsetup --yes-host-keys -r -f /root/members.txt");
     lab.ok("master", &all);
     let key = lab.ok("client3", "cut -d' ' -f2 /root/.ssh/id_ed25519.pub");
-    lab.write(
-        "master",
-        "/root/members.txt",
-        "client1\nclient1.lab.example.com\nclient2\nclient2.lab.example.com\n",
-    );
+    lab.write("master", "/root/members.txt", "client1\nclient2\n");
     let ran = lab.sh("master", "csshsetup -r --prune -f /root/members.txt");
     assert_eq!(ran.code, 0, "{}", ran.all());
     assert!(
