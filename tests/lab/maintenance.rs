@@ -201,4 +201,11 @@ fn hosts_without_dsau_reboot_in_turn() {
     lab.ok("a", "! pgrep -fx 'sleep 7788' && install -D /dev/null /boot/vmlinuz-9");
     let ran = cexec("--sudo --reboot=needed --batch 2 -w a,admin@b");
     assert_eq!((ran.code, boots(&lab)), (0, [3, 2]), "{}", ran.all());
+
+    // The run that timed out has nothing left to do, and a pause counts without a policy.
+    lab.ok("b", "cfagent --pause repair");
+    for options in ["--retry unfinished --report 3", "--sudo --reboot -w admin@b"] {
+        let ran = cexec(options);
+        assert_eq!((ran.code, boots(&lab)), (0, [3, 2]), "{}", ran.all());
+    }
 }

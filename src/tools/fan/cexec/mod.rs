@@ -88,6 +88,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
     let mut targets = match &retried {
         Some(retried) if reboots && retried.hosts.is_empty() => {
             stderr_line("cexec: the run has no such hosts left");
+            stderr_line("  hint: --report chooses an earlier run from the list of 'cexec --reports'");
             return Ok(Exit::Done);
         }
         Some(retried) => Targets::from_report(&options.targets, retried.hosts.clone(), &retried.run)?,

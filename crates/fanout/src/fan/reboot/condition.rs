@@ -18,7 +18,7 @@ pub struct Condition {
     /// The tasks of this or another run that have not ended.
     pub(super) tasks: Vec<String>,
     pub reboot_needed: Option<bool>,
-    /// Who has paused the host, and why.
+    /// Who has paused the host or another node of its cluster, and why.
     pub(super) pause: Option<String>,
     failed_units: Vec<String>,
     /// The daemons that are not started on demand: those that run, and those that are enabled and stopped.
@@ -81,7 +81,8 @@ impl Condition {
 
     /// Why its cluster cannot do without it.
     pub fn cluster_obstacle(&self) -> Option<String> {
-        self.cluster.as_ref()?.can_spare_node().err().map(Obstacle::into_text)
+        let obstacle = self.cluster.as_ref()?.can_spare_node().err().map(Obstacle::into_text);
+        obstacle.or_else(|| self.pause.clone())
     }
 
     pub(super) fn baseline(&self) -> Baseline {

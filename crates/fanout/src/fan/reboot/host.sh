@@ -2,6 +2,7 @@
 # The steps of cexec --reboot on a host, which needs no dsau. remote.rs appends the call of one function.
 PATH=$PATH:/usr/sbin:/sbin
 TASKS=/run/dsau-reboot
+PAUSE='test -e /var/opt/dsau/cfengine/state/paused && /opt/dsau/sbin/cfagent --health'
 read -r boot_id </proc/sys/kernel/random/boot_id || exit 1
 
 say() { printf 'dsau-reboot %s\n' "$*"; }
@@ -60,18 +61,22 @@ daemons() {
 
 policy_services() {
     has_option /opt/dsau/sbin/cfagent --health || { say old-agent; return; }
-    output=$(/opt/dsau/sbin/cfagent --health 2>&1)
-    status=$?
-    printf '%s\n' "$output" | grep '^paused' | say_each pause
-    [ $status = 0 ] ||
+    output=$(/opt/dsau/sbin/cfagent --health 2>&1) ||
         { printf '%s\n' "$output" | grep '^service ' || echo "'cfagent --health' fails"; } | say_each unhealthy
 }
 
 cluster() {
-    say node "$(uname -n | cut -d . -f 1)"
+    own=$(uname -n | cut -d . -f 1)
+    say node "$own"
     [ "$1" != recheck ] || ! crm_node --quorum >/dev/null 2>&1 || cmcheckconf >/dev/null 2>&1
-    cmviewcl -f line 2>&1 | say_each status
-    [ "$1" = health ] || { cmhaltnode -t -f 2>&1 && echo allowed; } | say_each preview
+    view=$(cmviewcl -f line 2>&1)
+    printf '%s\n' "$view" | say_each status
+    [ "$1" != health ] || return 0
+    { cmhaltnode -t -f 2>&1 && echo allowed; } | say_each preview
+    # No package should move to a node that is under repair.
+    for node in $(printf '%s\n' "$view" | sed -n 's/^node:\([^|]*\)|name=.*/\1/p' | grep -vxF "$own"); do
+        ssh -n -o BatchMode=yes -o ConnectTimeout=5 "$node" "$PAUSE" 2>/dev/null | grep '^paused' | say_each "pause node $node of its cluster is"
+    done
 }
 
 # look boot|health|preview|recheck: prints what condition.rs reads.
@@ -90,6 +95,7 @@ look() {
             ! has_systemd || { failed_units; daemons; }
             ! has_policy || policy_services
             [ ! -e /etc/cmcluster/cmclconfig ] || cluster "$1"
+            eval "$PAUSE" 2>/dev/null | grep '^paused' | say_each pause
             [ ! -S /run/corosync-qnetd/corosync-qnetd.sock ] || say quorum-server
         fi
     fi

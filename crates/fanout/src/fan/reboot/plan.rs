@@ -102,24 +102,14 @@ fn exclusion(entry: &Entry, entries: &[Entry], here: &ThisMachine) -> Option<End
         Ok(condition) if !condition.is_root => failed(NOT_ROOT.into()),
         Ok(condition) if !condition.tasks.is_empty() => failed(OTHER_TASK.into()),
         Ok(condition) => {
-            let cluster = entry.progress.cluster.as_ref()?;
-            let peers = || {
-                entries
-                    .iter()
-                    .filter(|other| other.host != entry.host && other.conflicts_with(entry))
-            };
-            // Packages would move to a node that is under repair.
-            let mut nodes = peers().filter(|other| other.progress.cluster.as_ref() == Some(cluster));
-            if let Some(paused) = nodes.find(|node| node.condition().is_some_and(|it| it.pause.is_some())) {
-                return Some(Ending::Paused(format!(
-                    "node {} of its cluster is paused",
-                    paused.host.name
-                )));
-            }
+            let obstacle = condition.cluster_obstacle()?;
+            let mut peers = entries
+                .iter()
+                .filter(|other| other.host != entry.host && other.conflicts_with(entry));
             // A cluster with an unfinished turn is judged when that has ended.
-            let obstacle = condition
-                .cluster_obstacle()
-                .filter(|_| !peers().any(|other| other.progress.is_touched()))?;
+            if peers.any(|other| other.progress.is_touched()) {
+                return None;
+            }
             failed(format!("{NOT_SPARE}: {obstacle}"))
         }
     }

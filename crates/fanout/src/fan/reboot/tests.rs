@@ -298,7 +298,7 @@ fn halt_that_strands_a_package_is_undone() {
         };
         fake.failure();
         fake.calls_left = None;
-        assert!(fake.failure().ends_with("the node is back in the cluster"));
+        assert!(fake.failure().ends_with("the node is back, and all packages run"));
         assert_eq!((fake.is_halted, fake.commands), (false, 0));
     }
 }
@@ -364,16 +364,6 @@ fn batches_have_one_node_and_the_owner_last() {
     assert_eq!(batches(&entries, "1,25%"), "n2, n3 a, n1 b, qs");
     entries[2].survey = None;
     assert_eq!(batches(&entries, "100%"), "n3, n2 a b, n1, qs");
-}
-
-#[test]
-fn paused_node_protects_its_cluster() {
-    let entries = [
-        entry("n1", &cluster("n1")),
-        entry("n2", &(cluster("n2") + "pause paused")),
-        entry("a", ""),
-    ];
-    assert_eq!(batches(&entries, "1"), "a");
 }
 
 #[test]

@@ -20,7 +20,7 @@ pub(super) enum Depth {
     Boot,
     /// Units, services and the cluster.
     Health,
-    /// What a halt of the node would do.
+    /// What a halt of the node would do, and the pauses of the other nodes.
     Preview,
     /// The nodes of the cluster check their readiness first.
     Recheck,
@@ -78,7 +78,7 @@ impl<M: Machine> Turn<'_, M> {
 
     fn phases(&mut self) -> Result<Ending, State> {
         if self.progress.phase == Phase::Waiting {
-            let condition = self.machine.look(Depth::Health)?;
+            let condition = self.machine.look(Depth::Preview)?;
             if let Some(pause) = condition.pause {
                 return Ok(Ending::Paused(pause));
             }
@@ -161,7 +161,7 @@ impl<M: Machine> Turn<'_, M> {
         let condition = self.wait(self.settings.health_timeout, failure, |turn| {
             let condition = turn.machine.look(Depth::Recheck)?;
             if let Some(pause) = &condition.pause {
-                return Err(State::Failed(format!("it was {pause}")));
+                return Err(State::Failed(format!("cannot go on: {pause}")));
             }
             let verdict = match &condition.cluster {
                 Some(_) if is_halting && !condition.tasks.is_empty() => {
@@ -210,8 +210,15 @@ impl<M: Machine> Turn<'_, M> {
     /// This node may be the only one on which its packages still work.
     fn undo_halt(&mut self, cause: &str) -> State {
         let phase = Some(self.progress.phase).filter(|phase| *phase != Phase::Halting);
-        match self.join().and_then(|()| self.enter(phase.unwrap_or(Phase::Waiting))) {
-            Ok(()) => State::Failed(format!("{cause}; the node is back in the cluster")),
+        let undone = self.join().and_then(|()| self.enter(phase.unwrap_or(Phase::Waiting)));
+        let undone = undone.and_then(|()| {
+            self.wait(self.settings.health_timeout, "the cluster has not recovered", |turn| {
+                let verdict = turn.machine.look(Depth::Health)?.cluster.unwrap_or_default().serves();
+                Ok(verdict.map_err(|obstacle| Obstacle::Transient(obstacle.into_text())))
+            })
+        });
+        match undone {
+            Ok(()) => State::Failed(format!("{cause}; the node is back, and all packages run")),
             Err(error) => State::Failed(format!("{cause}; cannot undo the halt: {error}")),
         }
     }

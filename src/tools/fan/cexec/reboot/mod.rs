@@ -81,9 +81,12 @@ pub fn run(
     {
         return Err(Fail::usage("with --reboot, a script must not contain binary data"));
     }
-    let earlier = retried
+    let mut earlier = retried
         .map(|retried| OpenReport::reopen(&retried.path).map_err(cannot_record))
         .transpose()?;
+    earlier
+        .iter_mut()
+        .for_each(|report| unfinished::catch_up(report, &invocation.reports_dir));
     let earlier_run = earlier.as_ref().map(|report| &report.run);
     let earlier_settings = earlier_run.and_then(|run| run.rolling.reboot.as_ref());
     let settings = options
@@ -108,7 +111,7 @@ pub fn run(
     };
     let mut entries = entries(&targets, earlier_run, options.targets.user.is_some());
     if earlier.is_none() {
-        unfinished::take_over(&mut entries, &invocation.reports_dir, invocation.prog)?;
+        unfinished::take_over(&mut entries, &invocation.reports_dir)?;
     }
     access.survey(&mut entries).map_err(cannot_run)?;
     if let Some(code) = stop.code() {

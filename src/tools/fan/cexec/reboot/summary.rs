@@ -240,7 +240,7 @@ fn own_command(invocation: &Invocation<'_>, access: &Access<'_>, is_node: bool) 
     );
     words.extend(access.words.iter().map(quoted));
     let command = if wrap.dir.is_none() && wrap.env.is_empty() && wrap.script.is_none() {
-        format!("({})", access.words.join(OsStr::new(" ")).to_string_lossy())
+        format!("$SHELL -c {}", quoted(access.words.join(OsStr::new(" "))))
     } else {
         words.join(" ")
     };

@@ -1,46 +1,95 @@
-//! The turns that earlier runs have left unfinished. Without them a new run would take their damage for the normal state of a host.
+//! Hands the unfinished turns of one run over to the next. Otherwise that would take their damage for the normal state of a host.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::{Host, spelled_alike};
-use dsau_fanout::fan::history::{self, OpenReport};
+use dsau_fanout::fan::history::{self, HostRecord, OpenReport};
 use dsau_fanout::fan::reboot::{Entry, Phase, Progress};
 
 /// What an older report says about a host is out of date.
 const MAX_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// Hands the last turn of each host over to the new run, if it has not ended.
-pub(super) fn take_over(entries: &mut [Entry], reports_dir: &Path, tool: &str) -> Result<(), Fail> {
-    let age = |path: &Path| path.metadata().ok()?.modified().ok()?.elapsed().ok();
-    let mut paths = history::list(reports_dir, tool).unwrap_or_default();
-    paths.retain(|path| history::has_reboots(path) && age(path).is_none_or(|age| age < MAX_AGE));
-    let mut open: Vec<(Host, Progress, &Path)> = Vec::new();
-    let is_same = |one: &Host, other: &Host| one.port == other.port && spelled_alike(&one.name, &other.name);
-    for path in paths.iter().rev() {
-        for record in history::read(path).into_iter().flat_map(|run| run.hosts) {
-            let progress = record.reboot.filter(|progress| progress.phase != Phase::Waiting);
-            if let Some((host, progress)) = Host::parse(&record.host).ok().zip(progress) {
-                open.retain(|(other, ..)| !is_same(other, &host));
-                open.extend(progress.phase.is_open().then_some((host, progress, &**path)));
-            }
-        }
+/// A turn that has begun.
+struct PastTurn {
+    host: Host,
+    progress: Progress,
+    record: HostRecord,
+    report: PathBuf,
+}
+
+impl PastTurn {
+    fn is_of(&self, host: &Host) -> bool {
+        self.host.port == host.port && spelled_alike(&self.host.name, &host.name)
     }
-    for (host, progress, path) in open {
-        for entry in entries.iter_mut().filter(|entry| is_same(&entry.host, &host)) {
+}
+
+/// The turns of the chosen reports, the oldest first.
+fn past_turns(reports_dir: &Path, is_chosen: impl Fn(&Path) -> bool) -> impl Iterator<Item = PastTurn> {
+    let mut reports = history::list(reports_dir, super::super::TOOL.name).unwrap_or_default();
+    reports.retain(|report| history::has_reboots(report) && is_chosen(report));
+    reports.into_iter().rev().flat_map(|report| {
+        let records = history::read(&report).into_iter().flat_map(|run| run.hosts);
+        records.filter_map(move |record| {
+            Some(PastTurn {
+                host: Host::parse(&record.host).ok()?,
+                progress: record
+                    .reboot
+                    .clone()
+                    .filter(|progress| progress.phase != Phase::Waiting)?,
+                record,
+                report: report.clone(),
+            })
+        })
+    })
+}
+
+/// Gives a new run the last turn of each host, if that has not ended.
+pub(super) fn take_over(entries: &mut [Entry], reports_dir: &Path) -> Result<(), Fail> {
+    let age = |path: &Path| path.metadata().ok()?.modified().ok()?.elapsed().ok();
+    let mut open: Vec<PastTurn> = Vec::new();
+    for turn in past_turns(reports_dir, |report| age(report).is_none_or(|age| age < MAX_AGE)) {
+        open.retain(|earlier| !earlier.is_of(&turn.host));
+        open.extend(turn.progress.phase.is_open().then_some(turn));
+    }
+    for turn in open {
+        for entry in entries.iter_mut().filter(|entry| turn.is_of(&entry.host)) {
             let what = format!(
                 "an earlier run has left {} in the phase '{}'",
-                host.name,
-                progress.phase.name()
+                turn.host.name,
+                turn.progress.phase.name()
             );
-            OpenReport::reopen(path).map_err(|error| Fail::new(Exit::Failed, &what).because(error))?;
+            OpenReport::reopen(&turn.report).map_err(|error| Fail::new(Exit::Failed, &what).because(error))?;
             stderr_line(&format!("cexec: {what}; it goes first"));
             entry.progress = Progress {
                 login: entry.progress.login.take(),
-                ..progress.clone().handed_over()
+                ..turn.progress.clone().handed_over()
             };
         }
     }
     Ok(())
+}
+
+/// Updates the unfinished turns of a run from the later runs that have taken them over.
+pub(super) fn catch_up(report: &mut OpenReport, reports_dir: &Path) {
+    let path = report.path().to_owned();
+    let is_open = |record: &&mut HostRecord| record.reboot.as_ref().is_some_and(|progress| progress.phase.is_open());
+    let mut open = Vec::from_iter(report.run.hosts.iter_mut().filter(is_open));
+    // The name of a report contains its time.
+    for turn in past_turns(reports_dir, |other| other.file_name() > path.file_name()) {
+        for record in &mut open {
+            let is_ahead = record
+                .reboot
+                .as_ref()
+                .is_some_and(|own| turn.progress.phase >= own.phase.max(Phase::Rebooting));
+            if is_ahead && Host::parse(&record.host).is_ok_and(|host| turn.is_of(&host)) {
+                **record = HostRecord {
+                    host: record.host.clone(),
+                    rank: record.rank,
+                    ..turn.record.clone()
+                };
+            }
+        }
+    }
 }
