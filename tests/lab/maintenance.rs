@@ -209,3 +209,17 @@ fn hosts_without_dsau_reboot_in_turn() {
         assert_eq!((ran.code, boots(&lab)), (0, [3, 2]), "{}", ran.all());
     }
 }
+
+#[test]
+fn run_reports_facts_without_starting_a_program() {
+    testkit::needs!("strace");
+    let Some(lab) = Lab::trusted(2) else { return };
+    lab.ok("master", "csync_wizard client1");
+    let trace = lab.ok(
+        "client1",
+        "cfagent -qK >/dev/null; touch /run/reboot-required; strace -f -e trace=execve cfagent -qK 2>&1",
+    );
+    assert_eq!(trace.matches("execve(").count(), 1, "{trace}");
+    let host = objects(&lab.ok("master", "cfshow --fleet --json client1")).remove(0);
+    assert_eq!(host["facts"]["reboot_needed"], "yes");
+}

@@ -242,7 +242,7 @@ mod tests {
         ];
         let pinned = PinnedKeys::read(text.into_iter());
         assert_eq!(pinned.by_name.len(), 4);
-        assert_eq!(pinned.other_names("n1").collect::<Vec<_>>(), ["n1.a.org"]);
-        assert_eq!(pinned.other_names("n1.c.org").next(), None);
+        assert_eq!(pinned.other_names("n1"), ["n1.a.org"]);
+        assert!(pinned.other_names("n1.c.org").is_empty());
     }
 }
