@@ -5,10 +5,11 @@
 //! copy alone must not lock a client out.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs;
 use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 use dsau_base::sys;
 use dsau_setup::backup::private_dir;
@@ -21,14 +22,17 @@ const ORIGIN: &str = ".origin";
 /// Larger files are no keys.
 const MAX_KEY_FILE: u64 = 64 * 1024;
 
+/// The size and the time of the last change of each file.
+type Stamps = BTreeMap<OsString, (u64, i64, i64)>;
+
 /// The copy, and the directory that it is a copy of.
 pub(crate) struct TrustedKeys {
     local: PathBuf,
     shared: PathBuf,
     /// Has the content of [`ORIGIN`] as this member has last seen it.
     seen_origin: PathBuf,
-    /// When the local directory was last changed before the last [`TrustedKeys::publish`].
-    published: Option<SystemTime>,
+    /// The local files before the last [`TrustedKeys::publish`].
+    published: Option<Stamps>,
 }
 
 impl TrustedKeys {
@@ -81,7 +85,7 @@ impl TrustedKeys {
 
     /// Makes the copy equal to the local keys, if they have changed.
     pub fn publish(&mut self) -> io::Result<()> {
-        let changed = modified(&self.local)?;
+        let changed = stamps(&self.local)?;
         if changed == self.published {
             return Ok(());
         }
@@ -131,10 +135,15 @@ fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     Ok(Some(bytes))
 }
 
-fn modified(path: &Path) -> io::Result<Option<SystemTime>> {
-    match fs::metadata(path) {
+/// The time of the directory would not do: cp(1) and scp(1) write in place.
+fn stamps(dir: &Path) -> io::Result<Option<Stamps>> {
+    let stamp = |entry: fs::DirEntry| {
+        let meta = entry.metadata().ok()?;
+        Some((entry.file_name(), (meta.len(), meta.ctime(), meta.ctime_nsec())))
+    };
+    match fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        other => other?.modified().map(Some),
+        entries => Ok(Some(entries?.flatten().filter_map(stamp).collect())),
     }
 }
 
@@ -180,6 +189,17 @@ mod tests {
         assert_eq!(names(&next), ["root-10.0.0.2.pub", "root-10.0.0.3.pub"]);
         keys.publish().unwrap();
         assert_eq!(names(&shared), ["root-10.0.0.2.pub", "root-10.0.0.3.pub"]);
+    }
+
+    #[test]
+    fn key_that_is_written_in_place_is_published() {
+        let (local, shared) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let mut keys = TrustedKeys::new(local.path().into(), shared.path().into());
+        for content in ["", "key"] {
+            fs::write(local.path().join("root-10.0.0.1.pub"), content).unwrap();
+            keys.publish().unwrap();
+            assert_eq!(keys.get("root-10.0.0.1.pub").unwrap().unwrap(), content.as_bytes());
+        }
     }
 
     #[test]
