@@ -5,6 +5,9 @@
 # make demo       sets up, changes and repairs four hosts, and shows every command
 # make demo-ha    a master that survives a power cut: three members of a cluster and two clients
 # make lab        the same four hosts, to try things on
+# make doc        the guides and manual pages as a searchable site in target/manual/html; fails if a link is broken
+# make audit      licences, sources and duplicates of the crates, and advisories where there is a network
+# make lint-workflow   actionlint on .github/workflows
 # make install    into DESTDIR (default: this machine); PROFILE=debug installs what 'cargo build' made
 # make deb rpm depot   packages of what 'make' built, into target/packages (PROFILE=debug: of what 'cargo build' made)
 # make bench      the benchmarks, side by side with rsync and cf-agent 3 (benches/converged_run --setup installs it)
@@ -25,6 +28,7 @@ OUT := $(TARGET)$(if $(CROSS),/$(CROSS)-unknown-linux-gnu)
 BUILT := $(OUT)/$(PROFILE)
 LABROOT := $(TARGET)/lab-root
 PACKAGES := $(abspath $(OUT))/packages
+TOOLS := $(abspath $(TARGET))/tools
 SYSROOT := $(abspath $(TARGET))/sysroot/$(MACHINE)
 EMULATOR := $(if $(CROSS),qemu-$(CROSS) -L $(SYSROOT))
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
@@ -39,6 +43,7 @@ OPT := $(DESTDIR)/opt/dsau
 VAR := $(DESTDIR)/var/opt/dsau
 
 .PHONY: dist debug check test test-long test-tools test-packages test-lab lint demo demo-ha lab lab-root bench install check-glibc deb rpm depot
+.PHONY: check-tools doc audit lint-workflow
 
 ifneq ($(filter-out 2.28 $(if $(CROSS),,system),$(GLIBC)),)
 $(error GLIBC must be 2.28 or, without CROSS, system)
@@ -73,6 +78,21 @@ lint:
 	$(CARGO) clippy --locked --all-targets -- -D warnings
 	tests/lint
 
+# tests/setup puts their programs there if PATH has none that is new enough.
+doc audit lint-workflow: export PATH := $(TOOLS)/mdbook/bin:$(TOOLS)/cargo-deny/bin:$(TOOLS)/actionlint/bin:$(PATH)
+
+doc:
+	@tests/setup doc
+	pkg/doc/build $(TARGET)/manual
+
+audit:
+	@tests/setup audit
+	tests/audit
+
+lint-workflow:
+	@tests/setup workflow
+	actionlint .github/workflows/*.yml
+
 # Tests that skip write their names and reasons there, see tests/kit.
 test: export DSAU_SKIP_LOG = $(abspath $(TARGET))/skipped.log
 test: export PATH := $(PATH):/usr/sbin:/sbin
@@ -96,6 +116,7 @@ test-long:
 test-tools test-packages test-lab: export RUST_TEST_THREADS = $(shell expr $$(nproc) \* 3)
 
 test-tools:
+	tests/tooling
 	$(CARGO) test --locked --lib --test cases --test meta
 	$(CARGO) test --locked --test cli
 	DSAU_TEST_ONE_PROCESS=1 $(CARGO) test --locked --test cli -- cfservd:: hostile:: large::killed large::small
@@ -199,9 +220,13 @@ install: $(BUILT)/dsau $(BUILT)/cfservd
 	install -d -m 700 $(VAR)/cfengine/ppkeys $(VAR)/cfengine/outputs $(VAR)/cfengine/state
 	for name in cfagent cfexecd cfkey cfrun cfservd cfshow; do ln -sfn /opt/dsau/sbin/$$name $(VAR)/cfengine/bin/$$name; done
 
+# For all formats at once, so that 'make deb rpm' does not stop after the first.
+check-tools:
+	@CROSS=$(CROSS) pkg/check-tools $(or $(filter deb rpm depot,$(MAKECMDGOALS)),deb rpm depot)
+
 # dpkg-buildpackage needs debian/ at the top of the tree, so it works in a copy.
 SOURCES := build.rs Cargo.toml Cargo.lock Makefile README.md CHANGELOG.md LICENSE-APACHE LICENSE-MIT init man pkg share src
-deb: check-glibc
+deb: check-tools check-glibc
 	rm -rf $(PACKAGES)/deb $(PACKAGES)/*.deb
 	install -d $(PACKAGES)/deb/dsau
 	cp -a $(SOURCES) $(PACKAGES)/deb/dsau
@@ -213,7 +238,7 @@ deb: check-glibc
 
 # The defaults of rpmbuild differ between distributions. These are formats that rpm 4.14 reads, also in FIPS mode.
 RPM_FORMAT := --define '_rpmformat 4' --define '_binary_payload w6.xzdio' --define '_binary_filedigest_algorithm 8'
-rpm: check-glibc
+rpm: check-tools check-glibc
 	rm -rf $(PACKAGES)/rpm $(PACKAGES)/*.rpm
 	install -d $(PACKAGES)/rpm/BUILD
 	CARGO_TARGET_DIR=$(abspath $(TARGET)) rpmbuild -bb --quiet $(if $(CROSS),--target $(CROSS)) $(RPM_FORMAT) $(RPMFLAGS) \
@@ -223,7 +248,7 @@ rpm: check-glibc
 	rm -rf $(PACKAGES)/rpm
 
 # A depot for the tools of POSIX 1387.2, as a directory and as one file.
-depot: check-glibc
+depot: check-tools check-glibc
 	rm -rf $(PACKAGES)/depot $(PACKAGES)/dsau-$(VERSION).depot $(PACKAGES)/dsau-$(VERSION).depot.tar
 	$(MAKE) -s install DESTDIR=$(PACKAGES)/depot/stage
 	cp -a pkg/depot/scripts $(PACKAGES)/depot/scripts
