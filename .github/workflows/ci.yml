@@ -1,0 +1,126 @@
+name: CI
+
+on:
+  push:
+    branches: ["**"]
+    tags: ["v*"]
+  pull_request:
+  schedule:
+    - cron: "17 1 * * *"
+  workflow_dispatch:
+    inputs:
+      seed:
+        description: First seed of the scenarios, to repeat a run (default is a new one)
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.event_name }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'push' || github.event_name == 'pull_request' }}
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  # Also at night: a new advisory needs no change here.
+  checks:
+    name: make ${{ matrix.target }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [doc, audit, lint-workflow]
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+      - run: .github/debian12 'make ${{ matrix.target }}'
+
+  test:
+    name: make test
+    if: github.event_name == 'push' || github.event_name == 'pull_request'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # Tests of upgrades build earlier releases from the history.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+      - run: .github/debian12 'make test'
+
+  # Each lane of tests/scenarios/list is a job of its own, to stay well below the limit of six hours.
+  lanes:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      matrix: ${{ steps.list.outputs.matrix }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - id: list
+        run: |
+          matrix=$(awk '/^[^# ]/ { print $2, $1 }' tests/scenarios/list |
+            jq -cRn '[inputs / " "] | group_by(.[0]) | map({lane: .[0][0], only: map(.[1]) | join(" ")})')
+          echo "matrix=$matrix" >>"$GITHUB_OUTPUT"
+
+  scenarios:
+    name: make test-long (${{ matrix.lane }})
+    needs: lanes
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    strategy:
+      fail-fast: false
+      matrix:
+        include: ${{ fromJSON(needs.lanes.outputs.matrix) }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+      - run: |
+          echo "make test-long SEED=$SEED ONLY='$ONLY'"
+          .github/debian12 'make test-long'
+        # Leaves time to save the logs.
+        timeout-minutes: 345
+        env:
+          ONLY: ${{ matrix.only }}
+          # A scenario also uses the seeds that follow its first.
+          SEED: ${{ inputs.seed || format('{0}000', github.run_number) }}
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: scenarios-${{ matrix.lane }}
+          path: /srv/dsau/target/scenarios/*.log
+
+  # The packages are artifacts of the run. A maintainer publishes them, so the token needs no write access.
+  packages:
+    name: make deb rpm depot
+    if: github.event_name == 'push' && github.ref_type == 'tag'
+    needs: [checks, test]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Compare the tag with the version
+        run: grep -xF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - uses: mamba-org/setup-micromamba@v2
+      - run: .github/debian12 'tests/setup packages; make GLIBC=2.28; make deb rpm depot GLIBC=2.28'
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages
+          if-no-files-found: error
+          path: |
+            /srv/dsau/target/packages/*.deb
+            /srv/dsau/target/packages/*.rpm
+            /srv/dsau/target/packages/*.depot.tar
