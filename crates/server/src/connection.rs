@@ -11,6 +11,7 @@ mod transfer;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, TcpStream};
 use std::os::unix::net::UnixStream;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bstr::BString;
@@ -74,10 +75,7 @@ impl IncomingConnection {
 /// Serves a connection from the access rules to its end, on its own thread.
 pub(super) fn serve(context: &ServerContext, mut slot: ConnectionSlot, incoming: IncomingConnection, address: IpAddr) {
     let config = context.config();
-    let mut peer = Peer {
-        address,
-        names: Vec::new(),
-    };
+    let mut peer = Peer::new(address, Vec::new());
     // A stranger causes a DNS look-up only where the rules for connections contain names.
     let names_first = config.names_needed_to_connect();
     if names_first {
@@ -97,7 +95,13 @@ pub(super) fn serve(context: &ServerContext, mut slot: ConnectionSlot, incoming:
         // The names of a new address may still be those of another host.
         peer.names.clear();
     } else if !names_first && config.names_needed() {
-        peer.names = context.names.of(address, context.timeouts.dns);
+        let (names, timeout) = (Arc::clone(&context.names), context.timeouts.dns);
+        let lookup = move || names.of(address, timeout);
+        match named {
+            // The name of its key usually satisfies the rules.
+            Some(_) => peer.set_aliases(lookup),
+            None => peer.names = lookup(),
+        }
     }
     if let Some(named) = &named {
         peer.names.retain(|name| *name != named.name);

@@ -24,7 +24,7 @@ pub(super) struct ServerContext {
     pub catalog: Catalog,
     pub chunks: ChunkCache,
     pub sightings: Sightings,
-    pub names: ClientNames,
+    pub names: Arc<ClientNames>,
     pub timeouts: Timeouts,
     config: RwLock<Arc<Config>>,
 }
@@ -40,7 +40,7 @@ impl ServerContext {
             catalog: Catalog::new(&Paths::from_env()),
             chunks: ChunkCache::default(),
             sightings: Sightings::default(),
-            names: ClientNames::default(),
+            names: Arc::default(),
             timeouts,
             config: RwLock::new(Arc::new(config)),
         }

@@ -150,10 +150,7 @@ mod tests {
     }
 
     fn peer(address: &str) -> Peer {
-        Peer {
-            address: address.parse().unwrap(),
-            names: Vec::new(),
-        }
+        Peer::new(address.parse().unwrap(), Vec::new())
     }
 
     fn range(text: &str) -> Vec<HostPattern> {

@@ -6,18 +6,51 @@
 
 use std::fmt;
 use std::net::IpAddr;
+use std::sync::{Arc, LazyLock};
 
 use bstr::{BStr, BString, ByteSlice};
 
 use dsau_base::hosts::AddrRange;
 
+type NameLookup = Box<dyn FnOnce() -> Vec<String> + Send>;
+
 /// The client, as far as rules ask.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Peer {
     /// Never an IPv4 address mapped into IPv6.
     pub address: IpAddr,
     /// The name that its key is stored for, and names that lead to the address and back; in lower case.
     pub names: Vec<String>,
+    /// Further names of a client that has one already.
+    aliases: Option<Arc<LazyLock<Vec<String>, NameLookup>>>,
+}
+
+impl Peer {
+    pub fn new(address: IpAddr, names: Vec<String>) -> Peer {
+        Peer {
+            address,
+            names,
+            aliases: None,
+        }
+    }
+
+    /// `lookup` is called once, and only if a list has names and does not name the client otherwise.
+    pub fn set_aliases(&mut self, lookup: impl FnOnce() -> Vec<String> + Send + 'static) {
+        self.aliases = Some(Arc::new(LazyLock::new(Box::new(lookup))));
+    }
+
+    fn is_in(&self, patterns: &[HostPattern], if_unnamed: bool) -> bool {
+        let by_alias = |pattern: &HostPattern| match (pattern, &self.aliases) {
+            (HostPattern::Name(pattern), Some(aliases)) => any_name_matches(pattern, aliases),
+            _ => false,
+        };
+        patterns.iter().any(|pattern| pattern.matches(self, if_unnamed)) || patterns.iter().any(by_alias)
+    }
+}
+
+fn any_name_matches(pattern: &str, names: &[String]) -> bool {
+    let matches = |name: &String| dsau_transfer::fsx::matches(pattern.as_bytes(), name.as_bytes());
+    names.iter().any(matches)
 }
 
 /// One word of a host list.
@@ -62,10 +95,7 @@ impl HostPattern {
                 range.contains(peer.address) || named.is_some_and(|address| range.contains(address))
             }
             HostPattern::Name(_) if peer.names.is_empty() => if_unnamed,
-            HostPattern::Name(pattern) => peer
-                .names
-                .iter()
-                .any(|name| dsau_transfer::fsx::matches(pattern.as_bytes(), name.as_bytes())),
+            HostPattern::Name(pattern) => any_name_matches(pattern, &peer.names),
         }
     }
 }
@@ -111,12 +141,12 @@ fn parse_pattern(part: &[u8], domain: Option<&str>, patterns: &mut Vec<HostPatte
 
 /// Whether a list that grants something names the peer.
 pub fn grants(patterns: &[HostPattern], peer: &Peer) -> bool {
-    patterns.iter().any(|pattern| pattern.matches(peer, false))
+    peer.is_in(patterns, false)
 }
 
 /// Whether a list that forbids something names the peer. A peer without a name matches every name.
 pub fn denies(patterns: &[HostPattern], peer: &Peer) -> bool {
-    patterns.iter().any(|pattern| pattern.matches(peer, true))
+    peer.is_in(patterns, true)
 }
 
 pub fn names_needed(patterns: &[HostPattern]) -> bool {
@@ -296,10 +326,21 @@ mod tests {
     use super::*;
 
     fn peer(address: &str, names: &[&str]) -> Peer {
-        Peer {
-            address: address.parse().unwrap(),
-            names: names.iter().map(ToString::to_string).collect(),
-        }
+        Peer::new(
+            address.parse().unwrap(),
+            names.iter().map(ToString::to_string).collect(),
+        )
+    }
+
+    #[test]
+    fn aliases_are_looked_up_only_if_they_can_decide() {
+        let mut named = peer("10.0.0.1", &["web1.example.org"]);
+        named.set_aliases(|| panic!("looked up"));
+        assert!(grants(&list("db1,*.example.org"), &named) && grants(&list("db1,10.0.0."), &named));
+        assert!(!grants(&list("10.0.1."), &named) && !denies(&[], &named) && denies(&list("web1"), &named));
+        named.set_aliases(|| vec!["www.example.org".into()]);
+        assert!(grants(&list("www"), &named) && denies(&list("www"), &named));
+        assert!(!grants(&list("db1"), &named) && !denies(&list("db1"), &named));
     }
 
     fn list(word: &str) -> Vec<HostPattern> {

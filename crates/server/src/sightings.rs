@@ -82,10 +82,7 @@ mod tests {
     fn policy_is_recorded_with_client() {
         let sightings = Sightings::default();
         let address = IpAddr::from([10, 0, 0, 1]);
-        let peer = Peer {
-            address,
-            names: vec!["c1".into()],
-        };
+        let peer = Peer::new(address, vec!["c1".into()]);
         let policy = RunningPolicy {
             id: b"a\xff"[..].into(),
             since: 7,
