@@ -20,17 +20,24 @@ pub struct Names {
 /// /etc/hosts counts first and needs no server. Then the C library answers, as nsswitch.conf(5) says; with the feature
 /// `dns` the servers of resolv.conf(5) are asked beside it, because the library gives one name of an address only.
 pub fn names_of(address: IpAddr, timeout: Duration) -> Names {
-    let address = address.to_canonical();
-    let hosts = std::fs::read("/etc/hosts").unwrap_or_default();
-    let found = Names {
-        confirmed: names_in(&String::from_utf8_lossy(&hosts), address),
-        is_complete: true,
-    };
-    let found = if found.confirmed.is_empty() {
-        lookup(address, timeout)
+    let found = local_names_of(address);
+    if found.confirmed.is_empty() {
+        normalized(lookup(address.to_canonical(), timeout))
     } else {
         found
-    };
+    }
+}
+
+/// The names that /etc/hosts has for an address.
+pub fn local_names_of(address: IpAddr) -> Names {
+    let hosts = std::fs::read("/etc/hosts").unwrap_or_default();
+    normalized(Names {
+        confirmed: names_in(&String::from_utf8_lossy(&hosts), address.to_canonical()),
+        is_complete: true,
+    })
+}
+
+fn normalized(found: Names) -> Names {
     let mut confirmed: Vec<String> = (found.confirmed.iter())
         .map(|name| name.trim_end_matches('.').to_ascii_lowercase())
         .filter(|name| !name.is_empty() && name.len() <= 255 && name.parse::<IpAddr>().is_err())

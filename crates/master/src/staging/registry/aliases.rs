@@ -3,6 +3,7 @@
 //! A host does not get the name of another listed host. Nor does a name server give it a private directory that it has never had.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 
 use super::names::{LOOKUP_TIME, names, own_directories, while_answering};
@@ -10,6 +11,9 @@ use super::{Listed, Record};
 use crate::staging::targets::Targets;
 use crate::staging::view::host_classes;
 use dsau_transfer::dns;
+
+/// Hosts whose recorded names one registration compares with those of the name servers. A difference only leads to a warning.
+const MAX_COMPARED: usize = 100;
 
 pub(super) type Resolver<'a> = &'a (dyn Fn(IpAddr) -> dns::Names + Sync);
 
@@ -81,7 +85,8 @@ impl Targets {
     ) -> Findings {
         let mut findings = Findings::default();
         self.check_short_names(added, &mut findings);
-        let mut answers = Vec::from_iter(hosts.iter().map(|name| (name, BTreeSet::new(), false)));
+        let asked = self.hosts_to_look_up(listed, hosts).into_iter();
+        let mut answers = Vec::from_iter(asked.map(|name| (name, BTreeSet::new(), false)));
         while_answering(
             answers.iter_mut().collect(),
             LOOKUP_TIME,
@@ -141,6 +146,19 @@ impl Targets {
         findings
     }
 
+    /// Those of `hosts` whose names are due, and a sample of the others.
+    fn hosts_to_look_up<'h>(&self, listed: &Listed, hosts: &'h [String]) -> Vec<&'h String> {
+        let is_due = |name: &&String| {
+            let known = self.identities.get(*name).zip(listed.get(*name));
+            known.is_some_and(|(record, declared)| record.needs_names(declared))
+        };
+        let (mut asked, mut others): (Vec<_>, Vec<_>) = hosts.iter().partition(is_due);
+        let random = RandomState::new();
+        others.sort_by_cached_key(|name| random.hash_one(name));
+        asked.extend(others.into_iter().take(MAX_COMPARED));
+        asked
+    }
+
     /// The directories of the listed names.
     fn listed_classes(&self) -> BTreeSet<String> {
         let classes = |(name, record): (&String, &Record)| {
@@ -181,7 +199,7 @@ impl Targets {
 
     /// Listed hosts lose the aliases that are `taken` by a line of `cfrun.hosts`; former hosts also those that others have `gained`.
     fn take_away(&mut self, taken: &BTreeSet<String>, gained: &BTreeSet<String>) {
-        for (name, record) in &mut self.identities {
+        for (name, record) in self.identities.iter_mut() {
             let Some(aliases) = &mut record.aliases else { continue };
             record
                 .conflicts

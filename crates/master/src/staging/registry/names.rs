@@ -94,12 +94,11 @@ pub(super) fn while_answering<T: Send>(hosts: Vec<T>, timeout: Duration, work: i
 /// The names of an address, from /etc/hosts and the name servers.
 pub(super) fn look_up_names(address: IpAddr) -> dns::Names {
     // Only /etc/hosts has names for loopback addresses.
-    let timeout = if address.is_loopback() {
-        Duration::ZERO
+    if address.is_loopback() {
+        dns::local_names_of(address)
     } else {
-        LOOKUP_TIME
-    };
-    dns::names_of(address, timeout)
+        dns::names_of(address, LOOKUP_TIME)
+    }
 }
 
 #[cfg(test)]

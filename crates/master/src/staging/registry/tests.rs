@@ -102,3 +102,25 @@ fn listed_name_belongs_to_its_host() {
     assert!(is_refused("1=a:@b 2=b") && is_refused("1=a:mail.x +mail; 1=a:mail.x 2=mail.y"));
     assert!(!is_refused("1=a:b 2=b"));
 }
+
+#[test]
+fn recorded_names_cost_a_bounded_number_of_lookups() {
+    let listed = Listed::from_iter((0..=255).map(|number| (format!("h{number:03}"), Vec::new())));
+    let mut targets = Targets::default();
+    let mut lookups = || {
+        let (mut observed, count) = (Observed::default(), std::sync::Mutex::new(0));
+        for (name, number) in listed.keys().zip(0..=255) {
+            let (keys, addresses) = ([name.clone()].into(), vec![IpAddr::from([192, 0, 2, number])]);
+            observed.hosts.insert(name.clone(), Found { keys, addresses });
+        }
+        targets.enter(&listed, observed, &|_| {
+            *count.lock().unwrap() += 1;
+            dns::Names {
+                confirmed: Vec::new(),
+                is_complete: true,
+            }
+        });
+        count.into_inner().unwrap()
+    };
+    assert_eq!([lookups(), lookups()], [256, 100]);
+}
