@@ -1,5 +1,6 @@
 //! Calls hosts in parallel.
 
+mod connector;
 pub mod events;
 
 use std::borrow::Cow;
@@ -21,6 +22,8 @@ use dsau_transfer::keys::Location;
 use dsau_transfer::state::Pause;
 use dsau_transfer::sync::{self, Compress, Options, Remote};
 use dsau_transfer::wire::{RESUME, RUN_ID, RunCounts};
+
+pub use connector::Connector;
 
 /// Time without data after which a host is given up. cfservd sends a keep-alive every two seconds while the agent runs.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -59,6 +62,7 @@ pub struct Run<'a> {
     pub paths: Paths,
     pub list: &'a CfrunHosts,
     pub at_once: usize,
+    pub connector: &'a Connector,
     /// Called before the agent of a host with an earlier version of dsau is started.
     pub on_old_host: &'a (dyn Fn(&CfrunHost, Lacks) + Sync),
     /// Gets messages for the user about a host.
@@ -192,7 +196,7 @@ impl Run<'_> {
         let host = self.hosts[number];
         let options = Options {
             paths: self.paths.clone(),
-            port: host.port.unwrap_or_else(sync::port),
+            port: host.port.unwrap_or(self.connector.port),
             trustkey: self.trusted.get(number).copied().unwrap_or(false),
             connect: CONNECT_TIMEOUT,
             timeout: SILENCE_TIMEOUT,
@@ -203,6 +207,8 @@ impl Run<'_> {
             bind: self.list.bind_to,
             ipv4_only: false,
             program: concat!("cfrun ", env!("CARGO_PKG_VERSION")).to_string(),
+            known_addresses: self.connector.addresses_of(host),
+            credentials: self.connector.credentials.clone(),
         };
         let mut remote = sync::connect(
             &host.own_address.map_or(host.name.clone(), |own| own.to_string()),

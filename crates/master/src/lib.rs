@@ -13,6 +13,7 @@ pub mod pushes;
 mod records;
 pub mod rollout;
 pub mod secrets;
+mod shared;
 pub mod staging;
 #[cfg(test)]
 mod testing;

@@ -8,7 +8,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
-use crate::pushes::{PushLog, Retention};
+use crate::pushes::{PushLog, RecentTrees, Retention};
 use crate::{PushLock, attempts};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::Dir;
@@ -30,6 +30,7 @@ pub struct Master {
     tree: PathBuf,
     records: PathBuf,
     is_package: bool,
+    pub(crate) recent_trees: RecentTrees,
 }
 
 /// Why this machine cannot act as the master.
@@ -74,6 +75,7 @@ impl Master {
             tree: paths.master(),
             records: paths.records(),
             is_package: false,
+            recent_trees: RecentTrees::default(),
         }
     }
 
@@ -84,6 +86,7 @@ impl Master {
             tree: mount.join(PACKAGE_TREE),
             records: mount.join("dsau/records"),
             is_package: true,
+            recent_trees: RecentTrees::default(),
         }
     }
 
@@ -119,7 +122,7 @@ impl Master {
     /// Opens the history. Records that an earlier version kept in the state directory of this machine are merged into it.
     pub fn push_log(&self) -> io::Result<PushLog> {
         Store::open(&self.records)?;
-        let log = PushLog::open(&self.records, &self.tree)?;
+        let log = PushLog::open(&self.records, &self.tree, self.recent_trees.clone())?;
         log.import(&self.paths.state())?;
         attempts::import(&self.paths.state(), &self.records)?;
         Ok(log)

@@ -231,10 +231,10 @@ impl<'a> AccessView<'a> {
     ) -> Result<ClientManifest, Refusal> {
         let mut select = select.clone();
         let tree = match (root, self.revision) {
-            (Root::Staged { path, .. }, Some(revision)) => {
-                let (key, list) = staged::listing(revision, path.as_ref(), &select);
-                trees.fixed((key, &select), list, tick)?
-            }
+            (Root::Staged { path, .. }, Some(revision)) => match staged::listing(revision, path.as_ref(), &select) {
+                (Some(key), list) => trees.fixed((key, &select), list, tick)?,
+                (None, list) => Arc::new(list()?),
+            },
             (Root::Staged { .. }, None) => return Err(missing(asked)),
             (Root::Live(root), _) => {
                 if self.exclude_work_files {

@@ -7,7 +7,7 @@ use super::cluster::ThisNode;
 use super::context::Wizard;
 use dsau_base::hosts::{CfrunHost, CfrunHosts};
 use dsau_base::sys::Paths;
-use dsau_master::calls::{FailureKind, Progress, Run};
+use dsau_master::calls::{Connector, FailureKind, Progress, Run};
 use dsau_transfer::sync;
 
 /// Each closed port can cost a time-out.
@@ -27,6 +27,7 @@ pub(super) fn try_push(paths: &Paths, names: &[String]) -> BTreeMap<String, Push
     let mut wanted: HashSet<&String> = names.iter().collect();
     let hosts: Vec<&CfrunHost> = list.hosts.iter().filter(|host| wanted.remove(&host.name)).collect();
     let run = Run {
+        connector: &Connector::new([]),
         hosts: &hosts,
         trusted: Vec::new(),
         options: vec!["--version".into()],

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::SystemTime;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::history::{self, PastRun};
@@ -140,6 +141,10 @@ fn file_of(parts: &[&[u8]]) -> String {
     format!("{FOLDER}/{}/{}", &digest[..2], &digest[2..32])
 }
 
+fn pushed_file_of(name: &str) -> String {
+    file_of(&[b"push ", name.to_ascii_lowercase().as_bytes()])
+}
+
 /// The file of version 0.2.
 fn old_file_of(key: &[u8]) -> String {
     format!("{FOLDER}/{}", &blake3::hash(key).to_hex()[..32])
@@ -209,8 +214,8 @@ impl Archive {
             return Ok(());
         }
         let store = Store::open(&self.dir)?;
-        let file = file_of(&[b"push ", name.to_ascii_lowercase().as_bytes()]);
-        let mut stored = read(&store, &file).unwrap_or_default();
+        let file = pushed_file_of(name);
+        let mut stored: StoredReport = read(&store, &file).unwrap_or_default();
         name.clone_into(&mut stored.name);
         stored.add(report, jiff::Timestamp::now().as_second(), |arrival| {
             self.sequence_at(arrival)
@@ -231,7 +236,7 @@ impl Archive {
             if modified(&records.join(&copy)).is_some_and(|copied| copied == written) {
                 continue;
             }
-            if let Some(mut stored) = read(&own, &file) {
+            if let Some(mut stored) = read::<StoredReport>(&own, &file) {
                 node.clone_into(&mut stored.receiver);
                 write(&shared, &copy, &stored)?;
                 fs::File::open(records.join(&copy))?.set_modified(written)?;
@@ -269,10 +274,23 @@ impl Archive {
         })
     }
 
-    /// As [`Archive::all`], with the reports of the other archive.
-    pub(super) fn with_other(&self) -> io::Result<Vec<StoredReport>> {
-        let other = self.other.as_deref().map(|dir| Archive::below(dir).all()).transpose()?;
-        Ok(self.all()?.into_iter().chain(other.into_iter().flatten()).collect())
+    /// This archive, and the other one of the master.
+    pub(super) fn with_other(&self) -> impl Iterator<Item = Archive> {
+        [self.dir.as_path()]
+            .into_iter()
+            .chain(self.other.as_deref())
+            .map(Archive::below)
+    }
+
+    /// One of [`Archive::files`], or as much of it as `T` has fields for. `None` if it is damaged or gone.
+    pub(super) fn read<T: DeserializeOwned>(&self, file: &str) -> Option<T> {
+        read(&Store::reading(&self.dir), file)
+    }
+
+    /// The report that a host gave in answer to its last push.
+    pub fn last_pushed(&self, name: &str) -> Option<RunReport> {
+        self.read(&pushed_file_of(name))
+            .map(|stored: StoredReport| stored.report)
     }
 
     /// Removes the reports of the host with this name or address; gives how many.
@@ -298,7 +316,7 @@ impl Archive {
     }
 
     /// The files of the reports, below the directory.
-    fn files(&self) -> io::Result<Vec<String>> {
+    pub(super) fn files(&self) -> io::Result<Vec<String>> {
         self.files_in(FOLDER)
     }
 
@@ -332,7 +350,7 @@ impl Archive {
 /// Removes the record that version 0.2 kept for this host, and returns it or an empty one.
 fn take_old(store: &Store, key: &[u8], address: &str, name: &str) -> io::Result<StoredReport> {
     let file = old_file_of(key);
-    match read(store, &file).filter(|old| old.address == address || same_name(&old.name, name)) {
+    match read::<StoredReport>(store, &file).filter(|old| old.address == address || same_name(&old.name, name)) {
         Some(stored) => store.remove(&file).map(|()| stored),
         None => Ok(StoredReport::default()),
     }
@@ -342,7 +360,7 @@ fn modified(path: &Path) -> Option<SystemTime> {
     path.metadata().and_then(|meta| meta.modified()).ok()
 }
 
-fn read(store: &Store, file: &str) -> Option<StoredReport> {
+fn read<T: DeserializeOwned>(store: &Store, file: &str) -> Option<T> {
     let (body, _) = store.cached(file)?;
     serde_json::from_slice(&body).ok()
 }

@@ -3,41 +3,57 @@
 use std::collections::HashMap;
 use std::io;
 
+use serde::Deserialize;
+
 use super::names::{same_name, short};
 use super::{Archive, RunReport, StoredReport};
 use crate::Master;
 
-/// The report of the last run of each host. A host is found by its name, with or without domain, or by its address.
+/// Finds the report of the last run of a host: by its name, with or without domain, or by its address. Only the names of the files
+/// are kept in memory.
 #[derive(Debug, Default)]
 pub struct NewestReports {
-    reports: Vec<StoredReport>,
-    /// Indices by short name in lower case, and by address.
-    by_host: HashMap<String, Vec<usize>>,
+    archives: Vec<Archive>,
+    /// By short name in lower case, and by address: the number of an archive, and a file in it.
+    by_host: HashMap<String, Vec<(usize, String)>>,
+}
+
+/// The fields of a [`StoredReport`] that say whose it is.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Sender {
+    name: String,
+    address: String,
 }
 
 impl NewestReports {
-    /// Reads both archives of a master. Takes no lock.
+    /// Looks through both archives of a master. Takes no lock.
     pub fn read(master: &Master) -> io::Result<NewestReports> {
-        let reports = Archive::of_master(master).with_other()?;
-        let mut by_host: HashMap<String, Vec<usize>> = HashMap::new();
-        for (at, stored) in reports.iter().enumerate() {
-            for name in [&stored.name, &stored.address]
-                .into_iter()
-                .filter(|name| !name.is_empty())
-            {
-                by_host.entry(short(name).to_ascii_lowercase()).or_default().push(at);
+        let archives = Vec::from_iter(Archive::of_master(master).with_other());
+        let mut by_host: HashMap<String, Vec<_>> = HashMap::new();
+        for (number, archive) in archives.iter().enumerate() {
+            for file in archive.files()? {
+                let Sender { name, address } = archive.read(&file).unwrap_or_default();
+                for name in [name, address].into_iter().filter(|name| !name.is_empty()) {
+                    let files = by_host.entry(short(&name).to_ascii_lowercase()).or_default();
+                    files.reserve_exact(1);
+                    files.push((number, file.clone()));
+                }
             }
         }
-        Ok(NewestReports { reports, by_host })
+        Ok(NewestReports { archives, by_host })
     }
 
     /// `host` is a name or address as `cfrun.hosts` has it.
-    pub fn of(&self, host: &str) -> Option<&RunReport> {
-        let found = self.by_host.get(&short(host).to_ascii_lowercase())?;
-        let records = found.iter().map(|at| &self.reports[*at]);
-        let records = records.filter(|stored| same_name(&stored.name, host) || stored.address == host);
-        let newest = last_run(&Vec::from_iter(records), jiff::Timestamp::now().as_millisecond());
-        newest.map(|stored| &stored.report)
+    pub fn of(&self, host: &str) -> Option<RunReport> {
+        let files = self.by_host.get(&short(host).to_ascii_lowercase())?;
+        let records = files
+            .iter()
+            .filter_map(|(archive, file)| self.archives[*archive].read(file));
+        let is_its = |stored: &StoredReport| same_name(&stored.name, host) || stored.address == host;
+        let records = Vec::from_iter(records.filter(is_its));
+        let newest = last_run(&Vec::from_iter(&records), jiff::Timestamp::now().as_millisecond());
+        newest.map(|stored| stored.report.clone())
     }
 }
 
@@ -90,6 +106,6 @@ mod tests {
             own.file(b"key", "10.0.0.1", "c1", run(began), 5).unwrap();
         }
         Archive::of_master(&site.master).file_pushed("c1", run(20)).unwrap();
-        assert_eq!(NewestReports::read(&site.master).unwrap().of("c1"), Some(&run(10)));
+        assert_eq!(NewestReports::read(&site.master).unwrap().of("c1"), Some(run(10)));
     }
 }

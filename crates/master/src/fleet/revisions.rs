@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::io;
 use std::path::{Component, Path, PathBuf};
-use std::sync::Arc;
 
 use bstr::ByteSlice;
 
@@ -13,7 +12,6 @@ use super::report::DIGEST_LENGTH;
 use super::{ReportedRevision, RunReport};
 use crate::Master;
 use crate::pushes::{ObjectKind, TreeState, file_of, path_of};
-use dsau_transfer::state::Store;
 
 /// Links that are followed for one file.
 const MAX_LINKS: usize = 8;
@@ -23,7 +21,7 @@ const MAX_LINKS: usize = 8;
 pub struct Revisions {
     master: Master,
     tops: Vec<PathBuf>,
-    trees: RefCell<HashMap<u64, Arc<TreeState>>>,
+    trees: RefCell<HashMap<u64, TreeState>>,
     edits: RefCell<HashMap<ReportedRevision, Edits>>,
 }
 
@@ -56,7 +54,7 @@ impl Revisions {
         if report.files.is_empty() {
             return Ok(None);
         }
-        let (state, tops) = (&*self.tree(revision)?, &self.tops);
+        let (state, tops) = (&self.tree(revision)?, &self.tops);
         Ok(stale_file(&Frozen { state, tops }, report))
     }
 
@@ -86,14 +84,14 @@ impl Revisions {
         edits.or_insert_with(|| compare().unwrap_or(Edits::Unknown)).clone()
     }
 
-    fn tree(&self, number: u64) -> io::Result<Arc<TreeState>> {
+    fn tree(&self, number: u64) -> io::Result<TreeState> {
         if let Some(known) = self.trees.borrow().get(&number) {
-            return Ok(Arc::clone(known));
+            return Ok(known.clone());
         }
         let file = self.master.records().join("pushes").join(file_of(number));
         let gone = || io::Error::new(io::ErrorKind::NotFound, "its files are no longer kept");
-        let tree = Arc::new(Store::peek::<TreeState>(&file)?.ok_or_else(gone)?);
-        self.trees.borrow_mut().insert(number, Arc::clone(&tree));
+        let tree = self.master.recent_trees.read(&file)?.ok_or_else(gone)?;
+        self.trees.borrow_mut().insert(number, tree.clone());
         Ok(tree)
     }
 }

@@ -18,7 +18,7 @@ impl PushLog {
         if !state.join("pushes").join(LOG).exists() {
             return Ok(());
         }
-        let old = PushLog::open(state, &self.tree)?;
+        let old = PushLog::open(state, &self.tree, Default::default())?;
         let mut pushes = self.pushes()?;
         let identity = |push: &Push| (push.at, push.user.clone(), push.outcome.clone());
         let known: BTreeSet<_> = pushes.iter().map(identity).collect();

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::content::{Contents, Retention};
 use super::diff::diff;
+use super::recent::RecentTrees;
 use super::restore::{keep_site, restore};
 use super::tree::{Change, MASTER_ONLY, MEMBERS, TreeState};
 use crate::groups::outline_in;
@@ -125,13 +126,14 @@ pub struct PushLog {
     pub(crate) store: Store,
     pub(crate) contents: Contents,
     pub(super) tree: PathBuf,
+    recent: RecentTrees,
     /// Held as long as this exists: two pushes at once would have one number.
     _lock: File,
 }
 
 impl PushLog {
     /// Opens the log in a directory of records, for this working tree.
-    pub(crate) fn open(records: &Path, tree: &Path) -> io::Result<PushLog> {
+    pub(crate) fn open(records: &Path, tree: &Path, recent: RecentTrees) -> io::Result<PushLog> {
         let store = Store::open(&records.join("pushes"))?;
         let lock = Dir::open(store.dir())?.open_or_create(b"lock".as_bstr(), 0o600)?;
         lock::exclusive(&lock)?;
@@ -140,6 +142,7 @@ impl PushLog {
             store,
             contents,
             tree: tree.to_path_buf(),
+            recent,
             _lock: lock,
         })
     }
@@ -151,7 +154,7 @@ impl PushLog {
 
     /// The tree that a push had first; `None` if it is not kept any more.
     pub(crate) fn tree(&self, number: u64) -> io::Result<Option<TreeState>> {
-        Store::peek(&self.store.dir().join(file_of(number)))
+        self.recent.read(&self.store.dir().join(file_of(number)))
     }
 
     /// For comparisons that a lost tree must not prevent.
@@ -250,8 +253,9 @@ impl PushLog {
         let named = changes.into_iter().take(MAX_PATHS);
         push.changes = named.map(|(path, change)| (change.letter(), key_of(&path))).collect();
         if push.tree == number {
-            self.store
-                .update(&file_of(number), |tree: &mut TreeState| tree.clone_from(frozen))?;
+            self.store.put(&file_of(number), frozen)?;
+            self.recent
+                .note_written(&self.store.dir().join(file_of(number)), frozen);
         }
         self.store.update(LOG, |log: &mut Pushes| log.pushes.push(push))?;
         Ok(number)
@@ -319,7 +323,7 @@ impl PushLog {
                         Err(error) if in_use.contains(&tree) => return Err(error),
                         read => read.ok().flatten().unwrap_or_default(),
                     };
-                    used.extend(state.objects.into_values().map(|object| object.digest));
+                    used.extend(state.objects.values().map(|object| object.digest.clone()));
                 } else {
                     self.store.remove(&file_of(tree))?;
                     self.store.remove(&format!("{}.lock", file_of(tree)))?;

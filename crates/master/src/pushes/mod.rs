@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `log` | the list of pushes, [`PushLog`] |
 //! | `tree` | the tree as it was at one moment, [`TreeState`], and what differs between two |
+//! | `recent` | the trees that were read last |
 //! | `content` | the contents of files, each kept once |
 //! | `diff` | the changes of a push as text |
 //! | `restore` | making the tree what it was |
@@ -19,6 +20,7 @@ mod git;
 mod import;
 mod log;
 mod paths;
+mod recent;
 mod restore;
 mod snapshot;
 #[cfg(test)]
@@ -27,6 +29,7 @@ mod tree;
 
 pub(crate) use content::Contents;
 pub(crate) use log::{AMENDED, DRAFT, PLACEHOLDER, file_of};
+pub(crate) use recent::{FileStamp, RecentTrees, stamp_of};
 pub(crate) use tree::{
     CLIENTS, MASTER_ONLY, MAX_POLICY, MEMBERS, ObjectKind, RECIPIENTS, TreeObject, path_of, place_of,
 };

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::content::{Contents, Retention};
 use crate::groups::Inputs;
 use crate::secrets::SUFFIX;
+use crate::shared::Shared;
 use dsau_base::sys::at::file_meta;
 use dsau_base::sys::clock;
 use dsau_policy::Outline;
@@ -35,7 +36,7 @@ pub(crate) const MAX_POLICY: u64 = 32 << 20;
 /// A tree at one moment. Paths are escaped by [`key_of`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TreeState {
-    pub(crate) objects: BTreeMap<String, TreeObject>,
+    pub(crate) objects: Shared<BTreeMap<String, TreeObject>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -125,7 +126,11 @@ fn nanos(time: i128) -> i64 {
 }
 
 pub(crate) fn path_of(key: &str) -> BString {
-    Vec::unescape_bytes(key).into()
+    if key.contains('\\') {
+        Vec::unescape_bytes(key).into()
+    } else {
+        key.into()
+    }
 }
 
 /// The path on a host of a file in a class directory: `/etc/motd` for `master_files/all/etc/motd.cftemplate`.
@@ -377,11 +382,11 @@ impl TreeState {
 
     /// The objects below a directory, as a tree of their own.
     pub fn below(&self, dir: &str) -> TreeState {
-        let inside = |(key, object): (&String, &TreeObject)| {
-            Some((key.strip_prefix(dir)?.strip_prefix('/')?.to_string(), object.clone()))
-        };
+        let prefix = format!("{dir}/");
+        let inside =
+            |(key, object): (&String, &TreeObject)| Some((key.strip_prefix(&prefix)?.to_string(), object.clone()));
         TreeState {
-            objects: self.objects.iter().filter_map(inside).collect(),
+            objects: self.objects.range(prefix.clone()..).map_while(inside).collect(),
         }
     }
 

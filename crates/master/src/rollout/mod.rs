@@ -100,12 +100,19 @@ impl Rollout<'_> {
         let all = Vec::from_iter(0..self.run.hosts.len());
         let limit = if self.is_strict { 1 } else { sizes.size(0, clients) };
         let mut canaries = Canaries::new(Changes::new(&own, self.plan), self.names(&all), limit);
+        let (mut proofs, mut standbys) = (Proofs::new(self, &own), BTreeSet::new());
         // Without the reports no failure is excused.
         let newest = NewestReports::read(&own).unwrap_or_default();
-        // A standby cannot try the change of a package's unit.
-        rest.sort_by_cached_key(|host| newest.of(self.name(*host)).is_some_and(|report| report.is_standby));
-        let mut proofs = Proofs::new(self, &own, &newest);
+        for (host, report) in all
+            .iter()
+            .filter_map(|host| Some((*host, newest.of(self.name(*host))?)))
+        {
+            standbys.extend(report.is_standby.then_some(host));
+            proofs.note_last_run(host, report);
+        }
         drop(newest);
+        // A standby cannot try the change of a package's unit.
+        rest.sort_by_key(|host| standbys.contains(host));
         let (mut touched, mut index) = (Vec::new(), 0);
         while !(rest.is_empty() && master.is_none()) {
             let count = index + sizes.count(index, rest.len(), clients) + master.iter().len();

@@ -9,7 +9,7 @@ use super::witnesses::Witnesses;
 use super::{Event, Rollout};
 use crate::Master;
 use crate::calls::{CallResult, FailureKind, Progress};
-use crate::fleet::{NewestReports, PromiseNote, Revisions, RunReport};
+use crate::fleet::{PromiseNote, Revisions, RunReport};
 
 type Failure = (FailureKind, String);
 
@@ -50,25 +50,27 @@ impl Good {
 }
 
 impl<'a> Proofs<'a> {
-    pub fn new(rollout: &'a Rollout<'a>, master: &Master, newest: &NewestReports) -> Self {
-        let failing = rollout.run.hosts.iter().enumerate().filter_map(|(number, host)| {
-            let report = newest.of(&host.name)?;
-            let wanted = rollout.plan.revision_of(&host.name);
-            let has_revision =
-                !rollout.moves(number) || report.revision.as_ref().is_some_and(|had| had.id == wanted.id);
-            let can_judge = report.owed.is_empty()
-                && report
-                    .generations
-                    .as_ref()
-                    .is_some_and(|said| said.knows_earlier_failures);
-            (report.has_failed() && (can_judge || !has_revision)).then(|| (number, report.clone()))
-        });
+    pub fn new(rollout: &'a Rollout<'a>, master: &Master) -> Self {
         Proofs {
             rollout,
             master: master.clone(),
             trees: Mutex::new(Revisions::of(master)),
-            failing_before: failing.collect(),
+            failing_before: HashMap::new(),
             good: BTreeMap::new(),
+        }
+    }
+
+    /// Takes the last report that a host has given before the rollout.
+    pub fn note_last_run(&mut self, host: usize, report: RunReport) {
+        let wanted = self.rollout.plan.revision_of(self.rollout.name(host));
+        let has_revision = !self.rollout.moves(host) || report.revision.as_ref().is_some_and(|had| had.id == wanted.id);
+        let can_judge = report.owed.is_empty()
+            && report
+                .generations
+                .as_ref()
+                .is_some_and(|said| said.knows_earlier_failures);
+        if report.has_failed() && (can_judge || !has_revision) {
+            self.failing_before.insert(host, report);
         }
     }
 

@@ -3,15 +3,17 @@
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::net::IpAddr;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::frozen::FrozenTree;
+use super::registry::access::Site;
 use super::stack::Target;
 use super::targets::{Targets, is_active};
+use super::value_index::ValueIndex;
 use super::{PREVIEW, RevisionView, StagingError, mark};
 use crate::Master;
+use crate::pushes::{FileStamp, stamp_of};
 use crate::records::TARGETS;
 use dsau_base::sys::Paths;
 use dsau_policy::facts::HostFacts;
@@ -45,17 +47,33 @@ pub struct Catalog {
 
 /// One version of the file of targets.
 pub(super) struct Snapshot {
-    /// Device, inode, size and ctime of the file.
-    pub stamp: (u64, u64, u64, i64, i64),
+    pub stamp: FileStamp,
     pub master: Master,
     /// The working tree and the records, with links resolved.
     pub real: [PathBuf; 2],
     pub targets: Targets,
     by_address: HashMap<IpAddr, Vec<String>>,
     by_key: HashMap<String, Vec<String>>,
+    /// By the ID of the revision.
+    value_indexes: Mutex<HashMap<String, Arc<ValueIndex>>>,
 }
 
 impl Snapshot {
+    /// The index of the values in `tree`, which is the revision with this ID.
+    pub fn value_index(&self, id: &str, tree: &FrozenTree) -> Arc<ValueIndex> {
+        let mut indexes = self.value_indexes.lock().unwrap_or_else(PoisonError::into_inner);
+        if indexes.len() >= MAX_TREES && !indexes.contains_key(id) {
+            indexes.clear();
+        }
+        let build = || {
+            Arc::new(ValueIndex::of(
+                tree,
+                &Site::new(&tree.outline, &tree.groups, &self.targets),
+            ))
+        };
+        Arc::clone(indexes.entry(id.into()).or_insert_with(build))
+    }
+
     /// The name of a client. Members of a cluster share a key, and hosts behind one address may too: only a single match counts.
     fn identify(&self, client: Client<'_>) -> Option<&str> {
         fn single<'a>(mut names: impl Iterator<Item = &'a String>) -> Option<&'a str> {
@@ -195,8 +213,8 @@ impl Catalog {
             path: path.clone(),
             source,
         };
-        let stamp = match path.metadata() {
-            Ok(meta) => (meta.dev(), meta.ino(), meta.len(), meta.ctime(), meta.ctime_nsec()),
+        let stamp = match stamp_of(&path) {
+            Ok(stamp) => stamp,
             Err(error) if error.kind() == io::ErrorKind::NotFound && file == TARGETS => {
                 return mark::check_disabled(&master).map(|()| None);
             }
@@ -235,6 +253,7 @@ impl Catalog {
             targets,
             by_address,
             by_key,
+            value_indexes: Mutex::default(),
         }));
         Ok(cached.clone())
     }

@@ -26,8 +26,6 @@ pub(super) struct FrozenTree {
     pub groups: BTreeSet<String>,
     /// The names in `master_files`.
     pub directories: Vec<BString>,
-    /// The classes in `values`.
-    pub value_classes: BTreeSet<BString>,
     pub secrets: Decrypted,
     loaded: Instant,
 }
@@ -54,7 +52,6 @@ impl FrozenTree {
         secrets.apply(&mut entries);
         Ok(FrozenTree {
             directories: top_names(&state).collect(),
-            value_classes: value_classes(&state),
             loaded: Instant::now(),
             entries,
             secrets,
@@ -76,6 +73,19 @@ impl FrozenTree {
 
     pub fn get(&self, path: &BStr) -> Option<&Entry> {
         self.entries.get(self.position(path)?)
+    }
+
+    /// The secrets among some entries, which are a whole subtree or a single entry.
+    pub fn secrets_in<'t>(
+        &'t self,
+        part: &'t [Entry],
+    ) -> impl Iterator<Item = (&'t BString, &'t Result<Vec<u8>, String>)> {
+        let top = part.first().filter(|top| part.len() > 1 || top.kind != Kind::Dir);
+        top.into_iter().flat_map(|top| {
+            let following = self.secrets.0.range(top.path.clone()..);
+            let prefixed = following.take_while(|(path, _)| path.starts_with(&top.path));
+            prefixed.filter(|(path, _)| below(top.path.as_bstr(), path.as_bstr()).is_some())
+        })
     }
 
     /// An entry, followed by all that lies below it.

@@ -19,6 +19,7 @@
 //! | `frozen` | the entries of a revision in memory |
 //! | `members`, `decrypted` | the members of groups in a revision; its secrets |
 //! | `view` | a revision as one host may see it: [`RevisionView`] |
+//! | `value_index` | the files of values that may concern a host |
 //! | `local` | a revision as a source for the master's own agent: [`LocalRevision`] |
 
 mod catalog;
@@ -38,6 +39,7 @@ mod stack;
 mod stopped;
 mod targets;
 mod update;
+mod value_index;
 mod view;
 
 use std::io;

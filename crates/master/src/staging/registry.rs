@@ -120,10 +120,8 @@ impl Targets {
     }
 
     fn retire(&mut self, is_gone: impl Fn(&String) -> bool) {
-        let all = std::mem::take(&mut self.identities).into_iter();
-        let (gone, kept): (BTreeMap<_, _>, _) = all.partition(|(name, _)| is_gone(name));
-        self.identities = kept;
-        for (name, mut last) in gone {
+        for name in Vec::from_iter(self.identities.keys().filter(|name| is_gone(name)).cloned()) {
+            let mut last = self.identities.remove(&name).unwrap_or_default();
             if !last.lacks_short_name && !names::is_address(&name) {
                 last.aliases.get_or_insert_default().push(name.clone());
             }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -12,6 +13,7 @@ use super::stopped::Stopped;
 use super::{StagingError, mark};
 use crate::Master;
 use crate::records::TARGETS;
+use crate::shared::Shared;
 use dsau_base::sys::lock;
 use dsau_base::text::normalized_host_name;
 use dsau_transfer::fsx::Revision;
@@ -60,13 +62,13 @@ pub struct Targets {
     /// The IDs of all revisions that are named here.
     pub(super) ids: BTreeMap<u64, String>,
     /// The registry.
-    pub(super) identities: BTreeMap<String, Record>,
+    pub(super) identities: Shared<BTreeMap<String, Record>>,
     /// The oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) former: Vec<FormerHost>,
     /// Directories of `master_files` that belong or belonged to a host or group, as class names in lower case. A directory does not
     /// become public when its host or group is removed.
-    pub(super) private: BTreeSet<String>,
+    pub(super) private: Shared<BTreeSet<String>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) rollout: Option<UnfinishedRollout>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -121,6 +123,12 @@ impl Targets {
     /// Whether a new host has no revision of the site yet, and waits for a push.
     pub fn is_waiting(&self, host: &str) -> bool {
         self.target_of(host).is_waiting()
+    }
+
+    /// The addresses of a host at which its key has been seen.
+    pub(crate) fn addresses_of(&self, host: &str) -> &[IpAddr] {
+        let record = self.identities.get(&*normalized_host_name(host));
+        record.map_or(&[], |record| &record.addresses)
     }
 
     pub(super) fn target_of(&self, host: &str) -> &Target {

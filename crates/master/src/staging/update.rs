@@ -83,7 +83,7 @@ impl<'a> Staging<'a> {
     /// Writes the targets.
     pub fn save(&mut self) -> Result<(), StagingError> {
         self.targets.tidy();
-        Store::open(self.master.records())?.update(TARGETS, |stored: &mut Targets| stored.clone_from(&self.targets))?;
+        Store::open(self.master.records())?.put(TARGETS, &self.targets)?;
         Ok(mark::mark(self.master)?)
     }
 
@@ -257,11 +257,10 @@ impl<'a> Staging<'a> {
     pub fn offer(&mut self, plan: &Plan) -> Result<(), StagingError> {
         if let Some(tree) = &plan.candidate {
             let log = self.master.push_log()?;
-            log.store
-                .update(CANDIDATE, |stored: &mut TreeState| stored.clone_from(tree))?;
+            log.store.put(CANDIDATE, tree)?;
         }
         let records = Store::open(self.master.records())?;
-        records.update(PREVIEW, |stored: &mut Targets| stored.clone_from(&plan.wanted))?;
+        records.put(PREVIEW, &plan.wanted)?;
         self.is_offering = true;
         self.activate()
     }
@@ -275,7 +274,7 @@ impl<'a> Staging<'a> {
             let stale = stored.clone();
             stored.expire();
             if stored != stale {
-                Store::open(self.master.records())?.update(TARGETS, |old: &mut Targets| *old = stored)?;
+                Store::open(self.master.records())?.put(TARGETS, &stored)?;
             }
         }
         if !self.is_offering {
@@ -368,8 +367,8 @@ pub fn disable(master: &Master) -> Result<(), StagingError> {
     let _lock = lock(master)?;
     let records = Store::open(master.records())?;
     if let Ok(Some(targets)) = Targets::read_stored(master) {
-        records.update(PRIVATE, |private: &mut BTreeSet<String>| *private = targets.private)?;
-        records.update(KNOWN_HOSTS, |known| *known = (targets.identities, targets.former))?;
+        records.put(PRIVATE, &targets.private)?;
+        records.put(KNOWN_HOSTS, &(targets.identities, targets.former))?;
     }
     records.remove(TARGETS)?;
     mark::unmark(master)?;

@@ -21,6 +21,9 @@ use dsau_transfer::fsx::{Entry, Kind, Revision, Select, any_matches};
 /// Links that are followed for one path, as in Linux.
 const MAX_LINKS: usize = 40;
 
+/// A listing of up to this many entries is made faster than it is found in a cache.
+const MAX_UNCACHED: usize = 16;
+
 /// Entries, and the directories whose content is withheld, with the reason.
 pub type Listing = (Vec<Entry>, Vec<(BString, String)>);
 
@@ -208,8 +211,31 @@ impl RevisionView {
         Err(io::Error::from(nix::errno::Errno::ELOOP).into())
     }
 
-    /// Equal for views that have the same listing of `root` with this selection.
-    pub fn listing_key(&self, root: &BStr, select: &Select) -> BString {
+    /// The files and directories in `values` that the client is served, each with all that lies below it.
+    fn served_values(&self) -> Vec<&[Entry]> {
+        let index = self.assignment.snapshot.value_index(&self.revision().id, &self.tree);
+        let served = index.candidates(&self.access.own).into_iter();
+        let served = served.filter(|path| !self.is_hidden(path));
+        served.map(|path| self.tree.subtree(path)).collect()
+    }
+
+    /// The entries that a listing of `root` has to look at, as whole subtrees or single entries.
+    fn parts(&self, root: &BStr, select: &Select) -> Vec<&[Entry]> {
+        let all = self.tree.subtree(root);
+        let top = &all[..all.len().min(1)];
+        match select.recurse {
+            0 => vec![top],
+            _ if root == VALUES => [top].into_iter().chain(self.served_values()).collect(),
+            _ => vec![all],
+        }
+    }
+
+    /// Equal for views that have the same listing of `root` with this selection. `None` for a listing that is not worth caching.
+    pub fn listing_key(&self, root: &BStr, select: &Select) -> Option<BString> {
+        let parts = self.parts(root, select);
+        if parts.iter().map(|part| part.len()).sum::<usize>() <= MAX_UNCACHED {
+            return None;
+        }
         let Revision { number, id, .. } = self.revision();
         let ends: Vec<i64> = self.earlier.iter().map(|(_, end)| *end).collect();
         let mut key = format!("{number} {id} {ends:?} {}", self.is_strict);
@@ -220,12 +246,9 @@ impl RevisionView {
             key += &format!(" {:?}", served.map(|(at, _)| at).collect::<Vec<_>>());
         }
         if root.is_empty() || root == VALUES {
-            let classes = self
-                .tree
-                .value_classes
-                .iter()
-                .filter(|class| self.is_served(class.as_bstr()));
-            key += &format!(" {:?}", Vec::from_iter(classes));
+            let values = self.served_values();
+            let paths = values.iter().filter_map(|part| Some(&part.first()?.path));
+            key += &format!(" {:?}", Vec::from_iter(paths));
         }
         if let Some((_, text)) = self
             .identity
@@ -234,13 +257,9 @@ impl RevisionView {
         {
             key += text;
         }
-        for (path, content) in self
-            .tree
-            .secrets
-            .0
-            .iter()
-            .filter(|(path, _)| below(root, path.as_bstr()).is_some())
-        {
+        let is_reached = |path: &BString| below(root, path.as_bstr()).is_some_and(|path| depth(path) <= select.recurse);
+        let secrets = parts.iter().flat_map(|part| self.tree.secrets_in(part));
+        for (path, content) in secrets.filter(|(path, _)| is_reached(path)) {
             key.push(if self.is_hidden(path.as_bstr()) {
                 'h'
             } else if content.is_ok() {
@@ -249,7 +268,7 @@ impl RevisionView {
                 'f'
             });
         }
-        [key.as_bytes(), b"\0", root].concat().into()
+        Some([key.as_bytes(), b"\0", root].concat().into())
     }
 
     /// The manifest of a resolved path, as [`dsau_transfer::fsx::scan`] gives it for a directory. Hidden directories of golden files are
@@ -258,16 +277,20 @@ impl RevisionView {
     /// For a client that compares times, a file has changed when the host was moved to a revision in which it differs: otherwise an
     /// older revision would never be installed.
     pub fn list(&self, root: &BStr, select: &Select) -> Listing {
-        let (mut entries, mut unread) = Listing::default();
-        let mut rest = self.tree.subtree(root);
+        let mut listing = Listing::default();
+        for part in self.parts(root, select) {
+            self.list_part(part, root, select, &mut listing);
+        }
+        if !self.is_strict {
+            listing.0.iter_mut().for_each(persons::give_to_root);
+        }
+        listing
+    }
+
+    fn list_part(&self, mut rest: &[Entry], root: &BStr, select: &Select, (entries, unread): &mut Listing) {
         while let Some(found) = rest.first() {
             let found = self.identity_at(found.path.as_bstr()).map_or(found, |(entry, _)| entry);
             let path = below(root, found.path.as_bstr()).unwrap_or_default();
-            let depth = if path.is_empty() {
-                0
-            } else {
-                path.split_str("/").count()
-            };
             let is_hidden = self.is_hidden(found.path.as_bstr());
             let is_value = below(VALUES.into(), found.path.as_bstr()).is_some();
             let mut is_listed = (path.is_empty() || is_selected(select, path, found)) && !(is_value && is_hidden);
@@ -277,7 +300,7 @@ impl RevisionView {
                 is_listed = why.is_none();
                 unread.extend(why.map(|why| (path.into(), why)));
             }
-            let is_entered = is_listed && found.kind == Kind::Dir && depth < select.recurse as usize;
+            let is_entered = is_listed && found.kind == Kind::Dir && depth(path) < select.recurse;
             if is_listed {
                 entries.push(Entry {
                     path: path.into(),
@@ -293,12 +316,8 @@ impl RevisionView {
                 Kind::Dir if !is_entered || is_hidden => self.tree.subtree(found.path.as_bstr()).len(),
                 _ => 1,
             };
-            rest = &rest[skipped..];
+            rest = rest.get(skipped..).unwrap_or_default();
         }
-        if !self.is_strict {
-            entries.iter_mut().for_each(persons::give_to_root);
-        }
-        (entries, unread)
     }
 
     fn ctime(&self, entry: &Entry) -> i128 {
@@ -327,6 +346,12 @@ impl RevisionView {
         let contents = Contents::of(&self.assignment.snapshot.master.records().join("pushes"));
         Ok((File::open(contents.path(&digest.to_hex()))?, entry))
     }
+}
+
+/// The number of names in a path below the root of a listing.
+fn depth(path: &BStr) -> u32 {
+    let names = path.split_str("/").filter(|name| !name.is_empty());
+    names.count().try_into().unwrap_or(u32::MAX)
 }
 
 /// A secret matches by its own name, and by that of its encrypted file.

@@ -101,12 +101,12 @@ impl AccessView<'_> {
     }
 }
 
-/// The key of a listing in the cache of trees, and how to make it. It never changes.
+/// The key of a listing in the cache of trees, unless it is small, and how to make it. It never changes.
 pub(super) fn listing<'a>(
     revision: &'a RevisionView,
     root: &'a BStr,
     select: &'a Select,
-) -> (BString, impl FnOnce() -> Result<TreeSnapshot, Refusal> + 'a) {
+) -> (Option<BString>, impl FnOnce() -> Result<TreeSnapshot, Refusal> + 'a) {
     let list = move || {
         let (entries, unread) = revision.list(root, select);
         Ok(TreeSnapshot::new(entries, unread, select, Moment::now(), true))

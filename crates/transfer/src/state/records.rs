@@ -8,7 +8,11 @@ use serde::{Deserialize, Serialize};
 
 /// Escapes a name of any bytes reversibly, as a key of a JSON object.
 pub fn key_of(name: &[u8]) -> String {
-    name.escape_bytes().to_string()
+    let is_literal = |byte: &u8| byte.is_ascii_graphic() && *byte != b'\\';
+    match name.to_str() {
+        Ok(text) if name.iter().all(is_literal) => text.into(),
+        _ => name.escape_bytes().to_string(),
+    }
 }
 
 /// The file `promises`: when each promise was last checked.

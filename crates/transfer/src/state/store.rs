@@ -114,6 +114,15 @@ impl Store {
         Ok(damage)
     }
 
+    /// Replaces a file without decoding its old content. One with a wrong checksum is renamed first.
+    pub fn put<T: Serialize>(&self, name: &str, value: &T) -> io::Result<()> {
+        let (dir, _lock) = self.lock(name)?;
+        if let Some(why) = bytes_of(&self.dir.join(name))?.and_then(|old| checked_body(&old).err()) {
+            self.set_aside(name, why)?;
+        }
+        overwrite(&dir, name, value)
+    }
+
     /// The directory, and the lock of a file in it.
     pub fn lock(&self, name: &str) -> io::Result<(Dir, File)> {
         self.may_write()?;

@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 use bstr::BString;
 
 use super::backoff::{backoff, jitter};
+use super::credentials::{Credentials, CredentialsCache};
 use super::frames::FrameStream;
-use super::{MasterAddress, NO_KEYS, Remote, tcp};
+use super::{MasterAddress, Remote, tcp};
 use crate::fsx::{Revision, SourceError};
-use crate::keys::{KeyError, KeyStore, Location, Machine, NamedKey, PublicKey};
-use crate::tls::{Deadline, Identity, TlsError};
+use crate::keys::{KeyStore, Location, NamedKey, PublicKey};
+use crate::tls::{Deadline, TlsError};
 use crate::wire::{self, Code, Hello, Reply, Request, RunningPolicy};
 use dsau_base::sys::{Paths, clock};
 
@@ -80,6 +81,9 @@ pub struct Options {
     pub ipv4_only: bool,
     /// The name of the program, for the log of the server.
     pub program: String,
+    /// Where a server whose key is stored by name is tried first. Its name is resolved only if it is not there.
+    pub known_addresses: Vec<IpAddr>,
+    pub credentials: CredentialsCache,
 }
 
 impl Default for Options {
@@ -99,6 +103,8 @@ impl Default for Options {
             bind: None,
             ipv4_only: false,
             program: concat!("dsau ", env!("CARGO_PKG_VERSION")).to_string(),
+            known_addresses: Vec::new(),
+            credentials: CredentialsCache::default(),
         }
     }
 }
@@ -194,21 +200,23 @@ fn locate(named: &NamedKey, options: &Options) -> Result<Vec<SocketAddr>, Source
 fn connect_once(server: &str, options: &Options) -> Result<Remote, SourceError> {
     let store = KeyStore::at(options.paths.ppkeys());
     let named = store.named(server);
-    let mut addresses = match &named {
-        Some(named) => locate(named, options)?,
-        None => addresses_of_server(server, options.port, &options.paths)?,
-    };
-    if options.ipv4_only {
-        addresses.retain(SocketAddr::is_ipv4);
-    }
-    let key = store.load_local().map_err(|fault| match fault {
-        KeyError::Missing(_) => SourceError::Authentication(NO_KEYS.to_string()),
-        other => SourceError::Authentication(other.to_string()),
-    })?;
-    let identity = Identity::new(&key).map_err(|e| SourceError::Authentication(e.to_string()))?;
-    let mut last = SourceError::Unreachable(format!("Unknown host {server}: the name has no IPv4 address"));
-    let mut stranger = None;
-    for address in addresses {
+    let known = options.known_addresses.iter().filter(|_| named.is_some());
+    let known = Vec::from_iter(known.map(|address| SocketAddr::new(*address, options.port)));
+    let mut unresolved = None;
+    let resolved = std::iter::once_with(|| {
+        let found = match &named {
+            Some(named) => locate(named, options),
+            None => addresses_of_server(server, options.port, &options.paths),
+        };
+        found.map_err(|error| unresolved = Some(error)).unwrap_or_default()
+    });
+    let others = resolved.flatten().filter(|address| !known.contains(address));
+    let (mut last, mut stranger) = (None, None);
+    for address in known.iter().copied().chain(others) {
+        if options.ipv4_only && !address.is_ipv4() {
+            continue;
+        }
+        let credentials = options.credentials.load(&options.paths)?;
         match tcp::open(address, options, false) {
             Ok(tcp) => {
                 let params = ConnectParams {
@@ -217,7 +225,7 @@ fn connect_once(server: &str, options: &Options) -> Result<Remote, SourceError> 
                     options: options.clone(),
                     disconnected: Cell::new(false),
                     is_near: Cell::new(false),
-                    identity: identity.clone(),
+                    credentials: credentials.clone(),
                     store: store.clone(),
                     named: named.clone(),
                 };
@@ -229,10 +237,11 @@ fn connect_once(server: &str, options: &Options) -> Result<Remote, SourceError> 
                     done => return done,
                 }
             }
-            Err(error) => last = unreachable(server, address, &error),
+            Err(error) => last = Some(unreachable(server, address, &error)),
         }
     }
-    Err(stranger.unwrap_or(last))
+    let no_ipv4 = || SourceError::Unreachable(format!("Unknown host {server}: the name has no IPv4 address"));
+    Err(stranger.or(last).or(unresolved).unwrap_or_else(no_ipv4))
 }
 
 /// A connection after the greeting.
@@ -255,7 +264,7 @@ pub(super) struct ConnectParams {
     pub disconnected: Cell<bool>,
     /// Whether the round trip of the last greeting was below [`QUICK`].
     is_near: Cell<bool>,
-    identity: Identity,
+    credentials: Credentials,
     store: KeyStore,
     named: Option<NamedKey>,
 }
@@ -282,6 +291,7 @@ impl ConnectParams {
             )));
         }
         let (stream, key) = self
+            .credentials
             .identity
             .connect(tcp, known, self.deadline())
             .map_err(|error| self.tls(error))?;
@@ -347,7 +357,7 @@ impl ConnectParams {
             versions: wire::VERSIONS,
             features: offered,
             time,
-            user: user(),
+            user: self.credentials.user.clone(),
             program: program.into(),
         });
         hello
@@ -366,7 +376,7 @@ impl ConnectParams {
                     let told = Request::Policy(policy.clone()).encode(0, stream.buffer());
                     told.map_err(|e| SourceError::Protocol(e.to_string()))?;
                 }
-                if let Some(machine) = Machine::own(&self.options.paths).filter(|_| features & wire::MACHINES != 0) {
+                if let Some(machine) = self.credentials.machine.filter(|_| features & wire::MACHINES != 0) {
                     let told = Request::Machine(machine.0).encode(0, stream.buffer());
                     told.map_err(|e| SourceError::Protocol(e.to_string()))?;
                 }
@@ -457,14 +467,6 @@ fn unreachable(server: &str, address: SocketAddr, error: &io::Error) -> SourceEr
         _ => error.to_string(),
     };
     SourceError::Unreachable(format!("cannot connect to {server} ({address}): {why}"))
-}
-
-/// The server looks up our key as `USER-ADDRESS.pub` with this name.
-fn user() -> BString {
-    match nix::unistd::User::from_uid(nix::unistd::geteuid()) {
-        Ok(Some(user)) => user.name.into(),
-        _ => nix::unistd::geteuid().to_string().into(),
-    }
 }
 
 #[cfg(test)]

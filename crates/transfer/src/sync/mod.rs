@@ -7,6 +7,7 @@
 //! | file | owns |
 //! |---|---|
 //! | `connect` | addresses, keys, the greeting |
+//! | `credentials` | the key, user and machine that a client shows |
 //! | `master_address` | where the master was last reached |
 //! | `tcp` | the TCP connection, also to an address that is moving |
 //! | `backoff` | when a busy server is tried again |
@@ -23,6 +24,7 @@ mod assembly;
 mod backoff;
 mod connect;
 mod content;
+mod credentials;
 mod frames;
 mod manifest;
 mod manifest_cache;
@@ -35,6 +37,7 @@ mod tcp;
 
 pub use assembly::{Assembly, RangeSource};
 pub use connect::{Compress, Options, addresses_of_server, connect, is_disconnect, ping, port, resolve};
+pub use credentials::CredentialsCache;
 pub use manifest::{Listing, Manifest, ManifestError};
 pub use manifest_cache::ManifestCache;
 pub use master_address::MasterAddress;

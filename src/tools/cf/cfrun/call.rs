@@ -20,7 +20,7 @@ use dsau_base::hosts::{CfrunHost, CfrunHosts};
 use dsau_base::sys::Paths;
 use dsau_base::text::same_host;
 use dsau_master::attempts::{self, AttemptResult};
-use dsau_master::calls::{Lacks, MAX_PARALLEL, Run, default_parallel};
+use dsau_master::calls::{Connector, Lacks, MAX_PARALLEL, Run, default_parallel};
 use dsau_master::fleet::Archive;
 use dsau_master::push::{Kind, Prepared, Request, Source};
 use dsau_master::rollout::Batches;
@@ -109,7 +109,9 @@ impl<'a> Call<'a> {
                 hosts.push((host.name.clone(), lacks));
             }
         };
+        let connector = push.as_ref().map(|push| push.connector(&host_names(&hosts)));
         let run = Run {
+            connector: &connector.unwrap_or_else(|| Connector::new([])),
             on_old_host: &warn_of_old_host,
             hosts: &hosts,
             trusted: trusted(&hosts, given.trust, paths),

@@ -8,7 +8,7 @@ use super::outcome::names;
 use dsau_base::diag::stderr_line;
 use dsau_base::hosts::CfrunHost;
 use dsau_master::Master;
-use dsau_master::fleet::NewestReports;
+use dsau_master::fleet::{Archive, NewestReports};
 use dsau_master::push::Prepared;
 use dsau_master::rollout::Stopped;
 use dsau_transfer::fsx::Revision;
@@ -66,12 +66,15 @@ impl<'a> Revisions<'a> {
     /// The hosts that get another revision, and whose last report is that of a dsau that cannot revert exactly.
     pub fn old_hosts(&self) -> Vec<usize> {
         let newest = LazyCell::new(|| NewestReports::read(self.master).unwrap_or_default());
+        let archive = Archive::of_master(self.master);
         let is_old = |host: &usize| {
-            let (before, after) = &self.moves[*host];
+            let ((before, after), name) = (&self.moves[*host], &self.hosts[*host].name);
+            // Only the report of a push can be found without looking through those of all hosts.
             before.id != after.id
-                && newest
-                    .of(&self.hosts[*host].name)
-                    .is_some_and(|report| report.generations.is_none())
+                && archive
+                    .last_pushed(name)
+                    .is_none_or(|report| report.generations.is_none())
+                && newest.of(name).is_some_and(|report| report.generations.is_none())
         };
         (0..self.hosts.len()).filter(is_old).collect()
     }

@@ -104,6 +104,15 @@ impl<'a> Site<'a> {
             .then_some(Membership::No)
     }
 
+    /// Whether a name is served only to hosts that have it among [`Access::own`].
+    pub fn is_for_owners(&self, directory: &BStr) -> bool {
+        let is_group = self.groups.contains(&*canonify(directory).to_str_lossy());
+        directory != "all"
+            && !is_group
+            && is_of_host(directory, self.outline, self.targets)
+            && !self.outline.is_declared_public(directory)
+    }
+
     /// The aliases of a host together with the names that it was refused; `None` if there are none of those.
     fn all_aliases(&self, host: KnownHost<'_>) -> Option<Vec<String>> {
         let conflicts = &self.targets.identities.get(host.name)?.conflicts;
@@ -188,13 +197,18 @@ impl Access {
         if let Some(membership) = self.groups.get(canonify(directory)) {
             return membership != Membership::No || host_classes(host.name).contains(&class);
         }
-        let is_entitled = if targets.private.contains(&class) || is_named_host(directory, outline) {
+        let is_entitled = if is_of_host(directory, outline, targets) {
             self.own.contains(&class)
         } else {
             !targets.private.contains(&network_key(&class)) || is_in_domain_or_network(host, &class)
         };
         is_entitled || outline.is_declared_public(directory)
     }
+}
+
+/// Whether a name that is no group belongs or belonged to a host.
+fn is_of_host(directory: &BStr, outline: &Outline, targets: &Targets) -> bool {
+    targets.private.contains(&class_name(directory)) || is_named_host(directory, outline)
 }
 
 /// Whether a strict policy has this name as a host in a group. Its files are private before the host is added.

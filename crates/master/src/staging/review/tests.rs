@@ -52,7 +52,7 @@ impl Fleet {
                 },
             )
         };
-        staging.targets.identities = HOSTS.map(identity).into();
+        staging.targets.identities = HOSTS.into_iter().map(identity).collect();
         let frozen = staging.freeze().unwrap();
         let review = staging.review(&frozen, hosts).unwrap();
         if review.refusals.is_empty() {
@@ -126,6 +126,49 @@ fn host_is_matched_in_every_spelling() {
 }
 
 #[test]
+fn values_are_listed_for_their_readers() {
+    let fleet = Fleet::new();
+    let owned = [
+        "DB1",
+        "db1.a.example",
+        "web1",
+        "192.0.2.2",
+        "far",
+        "web",
+        "web-2",
+        "absent",
+    ];
+    let names = Vec::from_iter(owned.into_iter().chain(["all", "debian", "a_example"]));
+    for name in &names {
+        fleet.0.write(&format!("values/{name}.toml"), "");
+    }
+    // Makes the listings long enough for the cache.
+    (0..20).for_each(|number| fleet.0.write(&format!("values/.public/{number}"), ""));
+    let select = dsau_transfer::fsx::Select {
+        recurse: u32::MAX,
+        ..Default::default()
+    };
+    for control in ["", "control: StrictSite = ( on )"] {
+        let review = fleet.push(&format!("{control} classes: web = ( web1 absent )"), &[]);
+        assert_eq!(review.refusals, []);
+        let (catalog, mut by_key) = (Catalog::new(fleet.0.master.paths()), BTreeMap::new());
+        for address in HOSTS.iter().map(|host| host.2).chain(["192.0.2.9"]) {
+            let assignment = catalog.assign(Client::Remote(address.parse().unwrap(), "key"));
+            let view = catalog.view(&assignment.unwrap().unwrap(), false).unwrap();
+            let paths = |root: &str| Vec::from_iter(view.list(root.into(), &select).0.into_iter().map(|one| one.path));
+            // The listing of the whole tree does not use the index.
+            let whole = paths("");
+            let expected = whole.iter().filter_map(|path| below("values".into(), path.as_bstr()));
+            let listed = paths("values");
+            assert_eq!(listed, Vec::from_iter(expected), "{address}");
+            assert_eq!(listed.contains(&"web1.toml".into()), address == "192.0.2.2");
+            let key = view.listing_key("values".into(), &select).unwrap();
+            assert_eq!(*by_key.entry(key).or_insert(listed.clone()), listed);
+        }
+    }
+}
+
+#[test]
 fn short_name_of_two_hosts_is_reported() {
     let fleet = Fleet::new();
     fleet.secret("web/etc/key");
@@ -133,8 +176,9 @@ fn short_name_of_two_hosts_is_reported() {
     let lock = PushLock::acquire(master, "test", &mut |_| true).unwrap();
     let mut staging = Staging::open(master, &lock).unwrap().unwrap();
     staging.targets.identities = ["web.a.example", "web.b.example"]
+        .into_iter()
         .map(|name| (name.into(), Record::default()))
-        .into();
+        .collect();
     let frozen = staging.freeze().unwrap();
     let warnings = staging.review(&frozen, &[]).unwrap().warnings;
     assert_eq!(warnings, [Warning::Namesakes("master_files/web/etc/key".into())]);

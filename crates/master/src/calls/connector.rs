@@ -1,0 +1,32 @@
+//! What all connections of one `cfrun` have in common, so that none of them has to read it or ask a name server.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+
+use dsau_base::hosts::CfrunHost;
+use dsau_transfer::sync::{self, CredentialsCache};
+
+pub struct Connector {
+    pub(super) credentials: CredentialsCache,
+    /// For hosts whose line has none.
+    pub(super) port: u16,
+    addresses: HashMap<String, Vec<IpAddr>>,
+}
+
+impl Connector {
+    /// Gets names of `cfrun.hosts`, each with the addresses that the registry has just recorded for it.
+    pub fn new<'a>(hosts: impl IntoIterator<Item = (&'a str, &'a [IpAddr])>) -> Connector {
+        let hosts = hosts.into_iter();
+        Connector {
+            credentials: CredentialsCache::default(),
+            port: sync::port(),
+            addresses: hosts.map(|(name, addresses)| (name.into(), addresses.into())).collect(),
+        }
+    }
+
+    /// Where a host is tried first. The master itself is called at its own address.
+    pub(super) fn addresses_of(&self, host: &CfrunHost) -> Vec<IpAddr> {
+        let known = self.addresses.get(&host.name).filter(|_| host.own_address.is_none());
+        known.cloned().unwrap_or_default()
+    }
+}

@@ -1,0 +1,44 @@
+//! Finds the files of values that may concern one host, without looking at those of all other hosts.
+//!
+//! The index only narrows the search. Whether a host is served a file is still decided for each file.
+
+use std::collections::HashMap;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::VALUES;
+use super::frozen::{FrozenTree, class_of, identity_path};
+use super::registry::access::Site;
+use super::view::class_name;
+use dsau_transfer::wire::manifest_order;
+
+/// The paths of the files and directories directly in `values`, for one revision and one state of the registry.
+#[derive(Debug, Default)]
+pub(super) struct ValueIndex {
+    /// Those that only the owners of a name are served, by that name as a class in lower case.
+    by_owner: HashMap<String, Vec<BString>>,
+    others: Vec<BString>,
+}
+
+impl ValueIndex {
+    pub fn of(tree: &FrozenTree, site: &Site<'_>) -> ValueIndex {
+        let (mut index, identity) = (ValueIndex::default(), identity_path());
+        let paths = tree.subtree(VALUES.into()).iter().map(|entry| entry.path.as_bstr());
+        for path in paths.filter(|path| path.find_iter("/").count() == 1) {
+            match class_of(path).filter(|class| path != identity && site.is_for_owners(class)) {
+                Some(class) => index.by_owner.entry(class_name(class)).or_default().push(path.into()),
+                None => index.others.push(path.into()),
+            }
+        }
+        index
+    }
+
+    /// The paths that a host with these own directories may be served, in the order of a manifest.
+    pub fn candidates(&self, own: &[String]) -> Vec<&BStr> {
+        let own = own.iter().filter_map(|class| self.by_owner.get(class)).flatten();
+        let mut paths = Vec::from_iter(self.others.iter().chain(own).map(|path| path.as_bstr()));
+        paths.sort_by(|one, other| manifest_order(one, other));
+        paths.dedup();
+        paths
+    }
+}
