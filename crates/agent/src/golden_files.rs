@@ -9,9 +9,6 @@ use super::BytesPath;
 use dsau_policy::{self as policy, Finding, GoldenFile, Program, SiteNames};
 use dsau_transfer::fsx::{Entry, Kind, Select, scan};
 
-/// Bytes of a file that are looked through for tokens.
-const MAX_BYTES: u64 = 64 * 1024;
-
 /// What is probably wrong in the tree `dir` (`master_files`), with the policy that copies it. `hosts` are the names of the managed
 /// hosts: a directory may have the name of one.
 pub fn check_golden_files(
@@ -66,12 +63,13 @@ pub fn check_uncopied_golden_files(program: &Program) -> Option<Finding> {
     entries.iter().any(|entry| entry.kind != Kind::Dir).then_some(finding)
 }
 
-/// Empty for what is no text, or cannot be read.
+/// Empty if the file cannot be read, or no check would find anything in it.
 fn beginning(path: &Path) -> Vec<u8> {
     let mut text = Vec::new();
-    let read = dsau_base::sys::at::open_plain(path).and_then(|file| file.take(MAX_BYTES).read_to_end(&mut text));
+    let read =
+        dsau_base::sys::at::open_plain(path).and_then(|file| file.take(policy::LINTED_BYTES).read_to_end(&mut text));
     match read {
-        Ok(_) if !text.contains(&0) => text,
+        Ok(_) if policy::may_have_stray_text(&text) => text,
         _ => Vec::new(),
     }
 }

@@ -24,7 +24,7 @@ mod policy;
 mod survey;
 mod tree;
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
 use std::net::IpAddr;
@@ -35,6 +35,7 @@ use bstr::{BString, ByteSlice};
 use dsau_base::hosts::{CfrunHost, CfrunHosts, short_name};
 use dsau_base::text::same_host;
 use dsau_policy::{HostClasses, Outline, PolicyError, Pos, Rule, STRICT_SITE};
+use dsau_transfer::fsx::Kind;
 pub use findings::{Problem, Purpose};
 use host::Host;
 use policy::Policies;
@@ -63,6 +64,8 @@ pub struct Site {
     /// The hosts that have the same verdict.
     kinds: OnceCell<Vec<Vec<String>>>,
     copied: RefCell<host::Copied>,
+    /// Golden files of equal rank were compared.
+    has_compared_files: Cell<bool>,
 }
 
 impl Site {
@@ -110,6 +113,7 @@ impl Site {
             survey: OnceCell::new(),
             kinds: OnceCell::new(),
             copied: RefCell::default(),
+            has_compared_files: Cell::new(false),
             names_matter: false,
             policies: Policies::default(),
             renderings: RefCell::default(),
@@ -134,6 +138,15 @@ impl Site {
             .needs_staging
             .as_ref()
             .map(|(place, what)| (place.as_str(), *what))
+    }
+
+    /// Whether the findings so far depend on more than the stray text in a file that is neither policy, values, template nor secret.
+    /// The policy can reach any file through a link or `..`.
+    pub fn depends_on_contents(&self) -> bool {
+        let mut inputs = Tree::below(&self.tree.entries, b"inputs");
+        self.has_compared_files.get()
+            || self.tree.has_outside_import
+            || inputs.any(|(.., entry)| entry.kind == Kind::Link)
     }
 
     fn classes_of<'s>(&'s self, name: &'s str) -> HostClasses<'s> {

@@ -90,8 +90,8 @@ pub use explain::{About, Explained, Mention, class_dirs, explain};
 pub use finding::{CHECKS, Check, Finding, Severity};
 pub use hard::is_time_class;
 pub use lint::{
-    GoldenFile, NoSite, SiteNames, contradictions, golden_files, lint, lint_in_site, stray_text, uncopied_golden_files,
-    value_classes, words as actions_of,
+    GoldenFile, LINTED_BYTES, NoSite, SiteNames, contradictions, golden_files, lint, lint_in_site, may_have_stray_text,
+    stray_text, uncopied_golden_files, value_classes, words as actions_of,
 };
 pub use names::ACTIONS as ACTION_WORDS;
 pub use outline::{

@@ -19,6 +19,13 @@ use dsau_policy::{self as policy, About, Severity};
 /// Findings that a push prints. The rest is only counted.
 const MAX_FINDINGS: usize = 20;
 
+/// A site without errors.
+pub struct Checked {
+    pub site: Site,
+    /// Warnings were printed.
+    pub has_findings: bool,
+}
+
 /// Whether this machine has a tree that it serves as a master.
 pub fn is_master(paths: &Paths) -> bool {
     paths.edited_inputs() != paths.inputs()
@@ -38,7 +45,7 @@ pub fn check(
     hosts: &[&str],
     purpose: Purpose<'_>,
     has_json: bool,
-) -> Result<Option<Site>, Fail> {
+) -> Result<Option<Checked>, Fail> {
     if !is_master(paths) {
         return Ok(None);
     }
@@ -79,6 +86,14 @@ pub fn check(
     }
     site::conclude(&problems, name, Exit::Policy)?;
     // This runs the commands of functions, so it comes after the check of their names.
+    check_access(paths, &tree, name)?;
+    let has_findings = !problems.is_empty();
+    Ok(Some(Checked { site, has_findings }))
+}
+
+/// Fails if this machine cannot read the policy of the site in `tree`, or would be locked out by it.
+pub fn check_access(paths: &Paths, tree: &Path, name: &Path) -> Result<(), Fail> {
+    let inputs = tree.join("inputs");
     let reader = PolicyReader::new(paths);
     let read = reader.policy(&inputs);
     let read = read.and_then(|programs| reader.server(&inputs).map(|server| (programs, server)));
@@ -89,8 +104,7 @@ pub fn check(
             format!("the policy in {} has errors", name.join("inputs").display()),
         )
     })?;
-    lock_out::check(paths, &reader, &programs, server.as_ref())?;
-    Ok(Some(site))
+    lock_out::check(paths, &reader, &programs, server.as_ref())
 }
 
 /// Warns of the hosts whose dsau is too old for the site in `tree`.

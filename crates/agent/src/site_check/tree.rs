@@ -37,6 +37,8 @@ pub(super) struct Tree {
     pub has_secrets: bool,
     /// The policy has a reference such as `$(ids[$(host)])`.
     pub has_variable_index: bool,
+    /// The policy imports a file outside of `inputs`.
+    pub has_outside_import: bool,
     /// The words of the lines of the policy that may define classes during a run.
     pub defined_words: HashSet<BString>,
     pub needs_staging: Option<(String, &'static str)>,
@@ -85,6 +87,7 @@ impl Tree {
             member_groups: BTreeMap::new(),
             has_secrets: dir.join("recipients").exists(),
             has_variable_index: false,
+            has_outside_import: false,
             defined_words: HashSet::new(),
             needs_staging: None,
             directory_classes: HashSet::new(),
@@ -383,6 +386,7 @@ fn is_of_site(path: &[u8]) -> bool {
 
 impl PolicyFiles for Tree {
     fn read(&mut self, name: &BStr) -> Option<Vec<u8>> {
+        self.has_outside_import |= name.starts_with(b"/") || name.split_str("/").any(|part| part == b"..");
         fs::read(self.dir.join("inputs").join(name.as_path())).ok()
     }
 

@@ -5,12 +5,15 @@
 //! | `source` | the tree that is pushed: the working tree, a checkout or a revision |
 //! | `deployed` | whether that tree is older than what hosts have got from checkouts |
 //! | `staged` | preparing a push with staging |
+//! | `check`, `passed_check` | freezing and checking its tree; when the last check still holds |
 //! | `live` | the same without staging, where hosts read the working tree |
 //! | `rollback` | restoring the working tree, and preparing a rollback |
 //! | `standbys` | the second call of cluster nodes that wait for the owner of a package |
 
+mod check;
 mod deployed;
 mod live;
+mod passed_check;
 mod rollback;
 mod source;
 mod staged;
@@ -22,7 +25,7 @@ use std::path::Path;
 
 use bstr::BString;
 
-use crate::calls::{CallResult, Run};
+use crate::calls::{CallResult, Connector, Run};
 use crate::pushes::{Contents, DRAFT, Push, TreeState};
 use crate::rollout::{Batches, Event, Rollout, RolloutError, Stopped};
 use crate::staging::{NewHosts, Plan, Review, RollbackError, Staging, StagingError, StoppedChange};
@@ -128,16 +131,23 @@ pub enum Notice<'a> {
     Pushing(u64, &'a str),
 }
 
+/// The golden files that only a rule keeps private, each with whether agents before 0.4.0 skip that rule.
+pub type ClosedByRules = BTreeMap<BString, bool>;
+
 /// The administrator, as a push sees them.
 pub trait Operator {
     /// Whether the policy in `dir`, which messages call `name`, may be pushed. `former` has the values of the revisions that it
     /// replaces, unless the tree is that of an earlier push.
     fn check_policy(&mut self, dir: &Path, name: &str, former: Option<&ValueNames>) -> bool;
+    /// For a site that has passed before: only the part of that check which depends on this machine, such as whether it could still
+    /// reach its clients.
+    fn check_access(&mut self, dir: &Path, name: &str) -> bool;
+    /// Whether [`Operator::check_policy`] has found nothing at all, and without comparing the contents of golden files.
+    fn is_check_conclusive(&self) -> bool;
     /// Those of these golden files that a rule keeps from being readable by every user.
     fn stay_private(&mut self, paths: &[BString]) -> Vec<BString>;
-    /// The golden files that only a rule keeps private, each with whether agents before 0.4.0 skip that rule. `None` if the site
-    /// was not checked.
-    fn closed_by_rules(&mut self) -> Option<BTreeMap<BString, bool>>;
+    /// `None` if the site was not checked.
+    fn closed_by_rules(&mut self) -> Option<ClosedByRules>;
     fn agrees(&mut self, doubt: &Doubt) -> bool;
     fn tell(&mut self, notice: Notice<'_>);
 }
@@ -239,6 +249,15 @@ impl<'a> Prepared<'a> {
             (Some(plan), _) => Some(plan.revision_of(host)),
             (None, staging) => Some(staging.as_ref()?.targets().revision_of(host)),
         }
+    }
+
+    /// For the calls of these hosts, whose addresses the preparation has brought up to date.
+    pub fn connector(&self, hosts: &[&str]) -> Connector {
+        let targets = self.staging.as_ref().map(Staging::targets);
+        let hosts = hosts
+            .iter()
+            .filter_map(|host| Some((*host, targets?.addresses_of(host))));
+        Connector::new(hosts)
     }
 
     /// Calls the hosts, all at once or in batches. `Some`: a rollout was stopped.

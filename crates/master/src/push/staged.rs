@@ -2,7 +2,7 @@
 
 use super::deployed::Deployed;
 use super::{Doubt, Kind, Notice, Operator, Origin, Prepared, PushError, Request, Source};
-use crate::pushes::{HostMove, MEMBERS, Push, Retention, TreeState};
+use crate::pushes::{HostMove, MEMBERS, Push, TreeState};
 use crate::staging::{Plan, PrivateFiles, Staging, StagingError, StopCause};
 use dsau_base::text::same_host;
 use dsau_transfer::fsx::Revision;
@@ -133,7 +133,7 @@ impl Prepared<'_> {
         Ok(())
     }
 
-    /// Checks the tree of the source, and stores it.
+    /// Stores the tree of the source, checks it, and settles the doubts about it.
     pub(super) fn freeze(
         &self,
         staging: &mut Staging<'_>,
@@ -141,31 +141,7 @@ impl Prepared<'_> {
         request: &Request<'_>,
         operator: &mut dyn Operator,
     ) -> Result<TreeState, PushError> {
-        let log = || self.master.push_log();
-        let stored = log()
-            .and_then(|log| source.store(&log))
-            .map_err(|error| source.failure(error))?;
-        let read = |dir| TreeState::read(&source.dir().join(dir), &TreeState::default()).unwrap_or_default();
-        // The working tree is checked in place, where somebody may be editing it.
-        let checked = stored
-            .is_none()
-            .then(|| ["inputs", "values"].map(|dir| (dir, read(dir))));
-        if !operator.check_policy(
-            source.dir(),
-            &source.name(),
-            self.former_values(Some(staging), request).as_ref(),
-        ) {
-            return Err(PushError::Policy);
-        }
-        let frozen = stored.map_or_else(|| log()?.freeze(Retention::Revision), Ok);
-        let mut frozen = frozen.map_err(StagingError::Freeze)?;
-        if checked
-            .iter()
-            .flatten()
-            .any(|(dir, checked)| !checked.changes(&frozen.below(dir)).is_empty())
-        {
-            return Err(PushError::PolicyChanged);
-        }
+        let (mut frozen, closed) = self.freeze_checked(staging, source, request, operator)?;
         staging.complete(&mut frozen, matches!(source.origin(), Origin::Revision(_)))?;
         let mut review = staging.review(&frozen, request.hosts)?;
         if !review.refusals.is_empty() {
@@ -189,8 +165,7 @@ impl Prepared<'_> {
             request.settle(Doubt::EndsStrict, operator)?;
         }
         if !request.is_dry {
-            PrivateFiles::remember(self.master, &frozen, &review, operator.closed_by_rules())
-                .map_err(StagingError::from)?;
+            PrivateFiles::remember(self.master, &frozen, &review, closed).map_err(StagingError::from)?;
         }
         Ok(frozen)
     }

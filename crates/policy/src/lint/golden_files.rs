@@ -17,6 +17,16 @@ use dsau_base::text::is_typo;
 /// The directory for every machine.
 const ALL: &str = "all";
 
+/// Bytes at the beginning of a golden file that the checks look at.
+pub const LINTED_BYTES: u64 = 64 * 1024;
+
+/// Whether any check could find something in the beginning of a golden file, on any site. The checks get no other text, and a push
+/// relies on that to skip them.
+pub fn may_have_stray_text(text: &[u8]) -> bool {
+    let has_mark = text.contains_str("{{") || text.contains_str("<<<<<<< ");
+    !text.contains(&0) && (has_mark || text.lines().any(|line| tokens::token(line.as_bstr()).is_some()))
+}
+
 /// A file or directory of the tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GoldenFile {
@@ -25,7 +35,7 @@ pub struct GoldenFile {
     pub is_dir: bool,
     pub is_link: bool,
     pub mode: u32,
-    /// The beginning of a text; empty for other content.
+    /// The beginning of a file that [`may_have_stray_text`]; otherwise empty.
     pub text: BString,
 }
 

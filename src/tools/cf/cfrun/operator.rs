@@ -1,19 +1,20 @@
 //! The messages and questions of a push, before it calls any host.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::io::{self, IsTerminal};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
 use super::{Options, ask_yes_no, folded};
-use crate::tools::cf::{policy_check, site};
-use dsau_agent::site_check::{Purpose, Site};
+use crate::tools::cf::policy_check::{self, Checked};
+use crate::tools::cf::site;
+use dsau_agent::site_check::Purpose;
 use dsau_base::diag::{Exit, Fail, harmless, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_master::Master;
 use dsau_master::fleet::NewestReports;
-use dsau_master::push::{Doubt, Move, Notice, Operator, PushError, Request, SourceError};
+use dsau_master::push::{ClosedByRules, Doubt, Move, Notice, Operator, PushError, Request, SourceError};
 use dsau_master::pushes::git_repository;
 use dsau_master::staging::{RollbackError, StagingError, StopCause};
 use dsau_policy::data::ValueNames;
@@ -23,6 +24,7 @@ const MAX_LISTED: usize = 10;
 /// Restored files that a rollback prints.
 const MAX_RESTORED: usize = 20;
 const NOT_PUSHED: &str = "nothing was pushed";
+const NO_CHECK: &str = "nothing was pushed; --no-check pushes anyway";
 
 pub struct Terminal<'a> {
     paths: &'a Paths,
@@ -30,7 +32,9 @@ pub struct Terminal<'a> {
     request: &'a Request<'a>,
     /// Why the policy cannot be pushed.
     refusal: Option<Fail>,
-    site: Option<Site>,
+    checked: Option<Checked>,
+    /// The directory of a site that needed no new check.
+    unread_site: Option<PathBuf>,
 }
 
 /// Returns the site of a master, as it was checked for these hosts.
@@ -40,12 +44,11 @@ pub fn check_policy(
     options: &Options,
     hosts: &[&str],
     purpose: Purpose<'_>,
-) -> Result<Option<Site>, Fail> {
+) -> Result<Option<Checked>, Fail> {
     if options.no_check {
         return Ok(None);
     }
-    policy_check::check(paths, source, hosts, purpose, options.json)
-        .map_err(|fail| fail.hint("nothing was pushed; --no-check pushes anyway"))
+    policy_check::check(paths, source, hosts, purpose, options.json).map_err(|fail| fail.hint(NO_CHECK))
 }
 
 pub fn unrecorded(error: &io::Error) {
@@ -120,7 +123,8 @@ impl<'a> Terminal<'a> {
             options,
             request,
             refusal: None,
-            site: None,
+            checked: None,
+            unread_site: None,
         }
     }
 
@@ -175,14 +179,14 @@ impl<'a> Terminal<'a> {
 impl Operator for Terminal<'_> {
     fn check_policy(&mut self, dir: &Path, name: &str, former: Option<&ValueNames>) -> bool {
         let purpose = former.map_or(Purpose::Rollback, Purpose::Push);
-        (self.site, self.refusal) = match check_policy(
+        (self.checked, self.refusal) = match check_policy(
             self.paths,
             Some((dir, name)),
             self.options,
             self.request.managed,
             purpose,
         ) {
-            Ok(site) => (site, None),
+            Ok(checked) => (checked, None),
             Err(fail) if self.has_other_hosts() => {
                 let hint = "the master's cfrun.hosts counts, and that of the checkout differs: add a host with csync_wizard before \
     a group names it, and take it out of its groups before --remove";
@@ -193,20 +197,34 @@ impl Operator for Terminal<'_> {
         self.refusal.is_none()
     }
 
+    fn check_access(&mut self, dir: &Path, name: &str) -> bool {
+        if !self.options.no_check {
+            self.unread_site = Some(dir.into());
+            let checked = policy_check::check_access(self.paths, dir, Path::new(name));
+            self.refusal = checked.err().map(|fail| fail.hint(NO_CHECK));
+        }
+        self.refusal.is_none()
+    }
+
+    fn is_check_conclusive(&self) -> bool {
+        let is_conclusive = |checked: &Checked| !checked.has_findings && !checked.site.depends_on_contents();
+        self.checked.as_ref().is_some_and(is_conclusive)
+    }
+
     fn stay_private(&mut self, paths: &[BString]) -> Vec<BString> {
+        let hosts = || self.request.managed.iter().map(ToString::to_string).collect();
+        let read = self.unread_site.as_ref().and_then(|dir| site::read(dir, hosts()).ok());
         let wanted: HashSet<&BStr> = paths.iter().map(|path| path.as_bstr()).collect();
         let reports = Master::find(self.paths)
             .ok()
             .and_then(|master| NewestReports::read(&master).ok());
         let knows_values = |host: &str| {
-            let version = reports
-                .as_ref()
-                .and_then(|reports| Some(reports.of(host)?.version.as_str()));
+            let version = reports.as_ref().and_then(|reports| Some(reports.of(host)?.version));
             !version.is_some_and(|version| version.starts_with("0.2.") || version.starts_with("0.3."))
         };
-        let readable = self
-            .site
-            .iter()
+        let site = self.checked.as_ref().map(|checked| &checked.site).or(read.as_ref());
+        let readable = site
+            .into_iter()
             .flat_map(|site| site.readable(&|path| wanted.contains(path), &knows_values));
         readable
             .filter(|(_, is_readable)| !is_readable)
@@ -214,8 +232,8 @@ impl Operator for Terminal<'_> {
             .collect()
     }
 
-    fn closed_by_rules(&mut self) -> Option<BTreeMap<BString, bool>> {
-        self.site.as_ref().map(Site::closed_by_rules)
+    fn closed_by_rules(&mut self) -> Option<ClosedByRules> {
+        self.checked.as_ref().map(|checked| checked.site.closed_by_rules())
     }
 
     fn agrees(&mut self, doubt: &Doubt) -> bool {

@@ -79,6 +79,9 @@ impl Host<'_> {
     }
 
     fn is_same(&self, one: &Entry, other: &Entry) -> bool {
+        self.site
+            .has_compared_files
+            .set(self.site.has_compared_files.get() || one.kind == Kind::File);
         let content = |entry: &Entry| fs::read(self.site.tree.dir.join(entry.path.as_path())).ok();
         one.kind == other.kind
             && (one.kind == Kind::Dir

@@ -1,0 +1,76 @@
+//! Freezes the tree of a push with staging, and has it checked.
+
+use std::collections::BTreeSet;
+
+use super::passed_check::CheckInput;
+use super::{ClosedByRules, Kind, Operator, Prepared, PushError, Request, Source};
+use crate::pushes::{Retention, TreeState};
+use crate::staging::{Staging, StagingError};
+
+impl Prepared<'_> {
+    /// Returns the stored tree of the source, and [`Operator::closed_by_rules`]. A tree that fails leaves no contents behind.
+    pub(super) fn freeze_checked(
+        &self,
+        staging: &Staging<'_>,
+        source: &mut Source,
+        request: &Request<'_>,
+        operator: &mut dyn Operator,
+    ) -> Result<(TreeState, Option<ClosedByRules>), PushError> {
+        let log = self.master.push_log().map_err(|error| source.failure(error))?;
+        let contents = log.contents();
+        let stored = source.store(&log).map_err(|error| source.failure(error))?;
+        let is_in_place = stored.is_none();
+        let frozen = stored.map_or_else(|| log.freeze(Retention::Revision), Ok);
+        let frozen = frozen.map_err(StagingError::Freeze)?;
+        let newest = log.newest().map_err(PushError::History)?;
+        let hosts = request.hosts.iter();
+        let replaced = BTreeSet::from_iter(hosts.map(|host| staging.targets().revision_of(host).number));
+        let replaced = replaced.into_iter().map(|number| log.tree_or_empty(number));
+        // A rollback is checked less strictly.
+        let input = (request.kind == Kind::Push).then(|| CheckInput::new(&frozen, request.managed, replaced));
+        drop(log);
+        let passed = input.as_ref().and_then(|input| input.passed(self.master, &newest));
+        let is_accepted = match passed {
+            Some(_) => operator.check_access(source.dir(), &source.name()),
+            None => {
+                let former = self.former_values(Some(staging), request);
+                operator.check_policy(source.dir(), &source.name(), former.as_ref())
+            }
+        };
+        if !is_accepted {
+            self.master
+                .push_log()
+                .inspect(|log| log.drop_contents_since(&contents))
+                .ok();
+            return Err(PushError::Policy);
+        }
+        // The working tree is checked in place, where somebody may be editing it.
+        let is_edited = |dir: &str| {
+            let frozen = if dir.is_empty() {
+                frozen.clone()
+            } else {
+                frozen.below(dir)
+            };
+            is_in_place
+                && !TreeState::read(&source.dir().join(dir), &frozen)
+                    .unwrap_or_default()
+                    .changes(&frozen)
+                    .is_empty()
+        };
+        if is_edited("inputs") || passed.is_none() && is_edited("values") {
+            return Err(PushError::PolicyChanged);
+        }
+        if request.is_dry {
+            return Ok((frozen, None));
+        }
+        let is_known = passed.is_some();
+        let closed = passed.or_else(|| operator.closed_by_rules());
+        if let Some((input, closed)) = input.zip(closed.as_ref())
+            && (is_known || operator.is_check_conclusive() && !is_edited(""))
+        {
+            // Without this record, the next push only takes longer.
+            let _ = input.remember(self.master, closed);
+        }
+        Ok((frozen, closed))
+    }
+}

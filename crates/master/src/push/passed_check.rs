@@ -1,0 +1,195 @@
+//! Spares a push the check of all hosts if the check would have the same input as the last time, when it found nothing.
+//!
+//! The check reads the policy, the values, the templates, the secrets, and the name, type and mode of every other file. In the content
+//! of such a plain file it only looks for stray text, so a new content matters only if it may have some.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use super::ClosedByRules;
+use crate::Master;
+use crate::pushes::{Contents, MEMBERS, ObjectKind, TreeState, path_of, stamp_of};
+use crate::secrets::SUFFIX;
+use dsau_policy::data::TEMPLATE_SUFFIX;
+use dsau_policy::{LINTED_BYTES, may_have_stray_text};
+use dsau_transfer::state::{Store, key_of};
+
+/// A cache in the records of the master.
+const FILE: &str = "passed-check";
+
+#[derive(Serialize, Deserialize)]
+struct Passed {
+    input: String,
+    /// The digest of the contents of all plain files.
+    contents: String,
+    /// With escaped paths.
+    closed_by_rules: Vec<(String, bool)>,
+}
+
+/// All that the check of a push depends on.
+pub(super) struct CheckInput<'a> {
+    tree: &'a TreeState,
+    /// Without the contents of plain files.
+    digest: String,
+}
+
+fn is_plain(key: &str) -> bool {
+    let is_read = key.starts_with("inputs/") || key.starts_with("values/");
+    !is_read && !key.as_bytes().ends_with(TEMPLATE_SUFFIX) && !key.ends_with(SUFFIX) && key != MEMBERS
+}
+
+fn digest_of(parts: impl FnOnce(&mut dyn FnMut(&[u8]))) -> String {
+    let mut bytes = Vec::new();
+    parts(&mut |part| {
+        bytes.extend_from_slice(part);
+        bytes.push(0);
+    });
+    blake3::hash(&bytes).to_hex().to_string()
+}
+
+fn plain_contents(tree: &TreeState) -> String {
+    let plain = tree.objects.iter().filter(|(key, _)| is_plain(key));
+    digest_of(|add| plain.for_each(|(key, object)| [key, &object.digest].iter().for_each(|part| add(part.as_bytes()))))
+}
+
+impl<'a> CheckInput<'a> {
+    /// `hosts` are the listed ones, and `replaced` the trees that those of the push have now.
+    pub fn new(tree: &'a TreeState, hosts: &[&str], replaced: impl Iterator<Item = TreeState>) -> Self {
+        let program = format!(
+            "{} {:?}",
+            env!("CARGO_PKG_VERSION"),
+            stamp_of(Path::new("/proc/self/exe")).ok()
+        );
+        let former_values = std::collections::BTreeSet::from_iter(replaced.map(|tree| tree.below("values").id()));
+        let digest = digest_of(|add| {
+            add(format!("{program} {former_values:?} {}", hosts.len()).as_bytes());
+            hosts.iter().for_each(|host| add(host.as_bytes()));
+            for (key, object) in tree.objects.iter().filter(|(key, _)| *key != MEMBERS) {
+                let content = if is_plain(key) { "" } else { &object.digest };
+                [key, content, &object.target]
+                    .iter()
+                    .for_each(|part| add(part.as_bytes()));
+                add(&[object.kind as u8]);
+                add(&object.mode.to_be_bytes());
+            }
+        });
+        CheckInput { tree, digest }
+    }
+
+    /// The result of an earlier check, if it holds for this input. `newest` is the tree of the last push.
+    pub fn passed(&self, master: &Master, newest: &TreeState) -> Option<ClosedByRules> {
+        let (stored, _) = Store::reading(master.records()).cached(FILE)?;
+        let passed: Passed = serde_json::from_slice(&stored).ok()?;
+        if passed.input != self.digest || passed.contents != plain_contents(newest) {
+            return None;
+        }
+        let contents = Contents::of(&master.records().join("pushes"));
+        for (key, object) in &self.tree.objects {
+            let is_new = || newest.objects.get(key).is_none_or(|old| old.digest != object.digest);
+            if object.kind == ObjectKind::File && is_plain(key) && is_new() {
+                let (file, mut text) = (File::open(contents.path(&object.digest)).ok()?, Vec::new());
+                file.take(LINTED_BYTES).read_to_end(&mut text).ok()?;
+                if may_have_stray_text(&text) {
+                    return None;
+                }
+            }
+        }
+        let closed = passed.closed_by_rules.iter();
+        Some(
+            closed
+                .map(|(key, needs_values)| (path_of(key), *needs_values))
+                .collect(),
+        )
+    }
+
+    /// Records that this input has no finding.
+    pub fn remember(self, master: &Master, closed: &ClosedByRules) -> io::Result<()> {
+        let passed = Passed {
+            input: self.digest,
+            contents: plain_contents(self.tree),
+            closed_by_rules: Vec::from_iter(closed.iter().map(|(path, needs_values)| (key_of(path), *needs_values))),
+        };
+        Store::open(master.records())?.cache(FILE, &serde_json::to_vec(&passed)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::{PermissionsExt, symlink};
+
+    use super::*;
+    use crate::testing::Site;
+
+    const MOTD: &str = "master_files/all/etc/motd";
+
+    /// Whether the check is spared after an edit of a site that has passed it.
+    fn is_spared(edit: impl FnOnce(&Site), hosts: &[&str]) -> bool {
+        let site = Site::new();
+        for path in [
+            MOTD,
+            "values/all.toml",
+            "master_files/all/a.cftemplate",
+            "master_files/all/b.age",
+        ] {
+            site.write(path, "old");
+        }
+        let pushed = || {
+            let number = site.record();
+            site.master.push_log().unwrap().tree_at(number).unwrap()
+        };
+        let (old, closed) = (pushed(), ClosedByRules::from([(b"a\xff"[..].into(), true)]));
+        let input = CheckInput::new(&old, &["web1"], [old.clone()].into_iter());
+        input.remember(&site.master, &closed).unwrap();
+        edit(&site);
+        let (newest, new) = (site.master.push_log().unwrap().newest().unwrap(), pushed());
+        let passed = CheckInput::new(&new, hosts, [old].into_iter()).passed(&site.master, &newest);
+        passed.inspect(|passed| assert_eq!(*passed, closed)).is_some()
+    }
+
+    #[test]
+    fn only_harmless_content_spares_the_check() {
+        assert!(is_spared(|_| (), &["web1"]) && !is_spared(|_| (), &["web1", "web2"]));
+        for (path, text, expected) in [
+            (MOTD, "new $(text)", true),
+            (MOTD, "{{ port }}", false),
+            (MOTD, "<%HOST%>", false),
+            (MOTD, "<<<<<<< HEAD\na\n=======\nb\n>>>>>>> main\n", false),
+            ("master_files/all/etc/issue", "new", false),
+            ("master_files/all/a.cftemplate", "new", false),
+            ("master_files/all/b.age", "new", false),
+            ("values/all.toml", "new", false),
+            ("inputs/cfagent.conf", "new", false),
+        ] {
+            assert_eq!(
+                is_spared(|site| site.write(path, text), &["web1"]),
+                expected,
+                "{path}: {text}"
+            );
+        }
+    }
+
+    #[test]
+    fn mode_type_and_removal_need_the_check() {
+        let edits: [fn(&Path); 3] = [
+            |path| fs::set_permissions(path, fs::Permissions::from_mode(0o666)).unwrap(),
+            |path| fs::remove_file(path).and_then(|()| symlink("issue", path)).unwrap(),
+            |path| fs::remove_file(path).unwrap(),
+        ];
+        for edit in edits {
+            assert!(!is_spared(|site| edit(&site.master.tree().join(MOTD)), &["web1"]));
+        }
+    }
+
+    #[test]
+    fn content_that_was_pushed_unchecked_is_checked_later() {
+        let push_unchecked = |site: &Site| {
+            site.write(MOTD, "{{ port }}");
+            site.record();
+        };
+        assert!(!is_spared(push_unchecked, &["web1"]));
+    }
+}
