@@ -482,7 +482,7 @@ fn main() {
             clients.iter().for_each(|count| bench.reports(*count));
         }
         "staged" => clients.iter().take(1).for_each(|count| bench.staged_crowd(*count)),
-        "fleet" => fleet::run(&bench.cfservd, clients[0], rounds),
+        "fleet" | "pushes" => fleet::run(&bench.cfservd, clients[0], rounds, part == "fleet"),
         "delta" => bench.staged_delta(),
         "content" => {
             bench.prepare(1);

@@ -44,6 +44,13 @@ fn prepare(count: usize) -> Running {
         list += &format!("{}:{HOST_PORT}\n", named.name);
         names += &format!("{} {}\n", address(host), named.name);
         write(&format!("master_files/h{host}/etc/id"), &named.name);
+        if hosts::have_values() {
+            write(&format!("values/h{host}.toml"), &format!("rack = {host}\n"));
+        }
+    }
+    if hosts::have_values() {
+        write("master_files/all/etc/rack.cftemplate", "{{rack}}\n");
+        write("values/all.toml", "rack = -1\n");
     }
     let mut policy = template("cf.main") + RULE;
     for group in 0..GROUPS {
@@ -98,6 +105,8 @@ struct Fleet {
     server: Running,
     hosts: Hosts,
     rounds: usize,
+    /// A push also changes a file in `inputs`, so that it has to check all hosts again.
+    changes_policy: bool,
 }
 
 impl Fleet {
@@ -124,6 +133,9 @@ impl Fleet {
             if line.starts_with("cfrun") {
                 write("master_files/all/etc/motd", &motd);
             }
+            if self.changes_policy {
+                write("inputs/notes", &motd);
+            }
             let (_, figures) = self.run(line);
             assert_eq!(self.hosts.finish(&motd), reached);
             [figures[0], figures[1], self.server.cpu() - before, figures[2]]
@@ -132,15 +144,17 @@ impl Fleet {
         let [wall, cpu, served, memory] =
             [0, 1, 2, 3].map(|at| median(rounds.iter().map(|one| one[at]).collect(), 0.5));
         let peak = self.server.peak() * 1000.0 / 1024.0;
+        let line = format!("{line}{}", if self.changes_policy { ", with a new policy" } else { "" });
         println!("{line:44}{wall:10.2}{cpu:10.2}{memory:8.0}{served:14.2}{peak:12.0}");
     }
 }
 
 /// Runs as `master.example.com`, with an empty `/var/opt` and this machine as its name server.
-pub fn run(cfservd: &Path, count: usize, rounds: usize) {
+pub fn run(cfservd: &Path, count: usize, rounds: usize, has_all_commands: bool) {
     let _dnsmasq = prepare(count);
     let log = fs::File::create("/var/opt/log").unwrap();
-    let (dsau, bin) = (cfservd.with_file_name("dsau"), Path::new("/var/opt/dsau/cfengine/bin"));
+    let dsau = PathBuf::from(std::env::var_os("SCALE_DSAU").unwrap());
+    let bin = Path::new("/var/opt/dsau/cfengine/bin");
     fs::create_dir_all(bin).unwrap();
     std::os::unix::fs::symlink(dsau.canonicalize().unwrap(), bin.join("cfagent")).unwrap();
     let mut server = Running(Command::new(cfservd).arg("-F").stderr(log).spawn().unwrap());
@@ -149,20 +163,28 @@ pub fn run(cfservd: &Path, count: usize, rounds: usize) {
         assert!(server.0.try_wait().unwrap().is_none(), "{log}");
         thread::sleep(Duration::from_millis(50));
     }
-    let fleet = Fleet {
+    let mut fleet = Fleet {
         dsau,
         server,
         hosts: Hosts::start(),
         rounds,
+        changes_policy: false,
     };
     fleet.run("cfrun --exit-status h0");
     fleet.hosts.finish("");
     let title = format!("{count} hosts, median of {rounds}");
     println!("{title:44}    wall s     CPU s     MiB cfservd CPU s cfservd MiB");
-    fleet.measure("cfrun --exit-status h0", 1);
     fleet.measure("cfrun --exit-status --batch 1,25%", count);
     let (overview, _) = fleet.run("cfshow --fleet");
     assert!(overview.contains(&format!("{count} in sync")), "{overview}");
+    // By now the master has the reports of all hosts, as on a real site.
+    fleet.measure("cfrun --exit-status h0", 1);
+    fleet.changes_policy = true;
+    fleet.measure("cfrun --exit-status h1", 1);
+    fleet.changes_policy = false;
+    if !has_all_commands {
+        return;
+    }
     fleet.measure("cfshow --fleet", 0);
     fleet.measure("cfshow --fleet --page /var/opt/page.html", 0);
     fleet.measure("cfshow --directories", 0);

@@ -23,6 +23,11 @@ pub fn paths(host: usize) -> Paths {
     Paths::under(format!("/var/opt/hosts/{host}"))
 }
 
+/// Whether each host has a file of values.
+pub fn have_values() -> bool {
+    std::env::var_os("SCALE_VALUES").is_some()
+}
+
 type Manifests = HashMap<String, (Vec<u8>, [u8; 32])>;
 
 /// The manifests that hosts have kept from the last push, and those of this one. All hosts have the same.
@@ -105,6 +110,7 @@ impl Hosts {
                     vec![Reply::Exit { status: 0 }]
                 }
                 Request::Exec { args, .. } => self.run(host, args.iter().any(|word| word == "--dry-run")),
+                Request::Machine(_) => Vec::new(),
                 other => panic!("unexpected: {other:?}"),
             };
             for reply in replies {
@@ -129,7 +135,14 @@ impl Hosts {
         let tree = Path::new(TREE);
         remote.manifest(&tree.join("inputs"), &all()).unwrap();
         let values = remote.manifest(&tree.join("values"), &Select::default());
-        assert!(matches!(values, Err(SourceError::Missing)));
+        if have_values() {
+            // Unlike the other manifests, this one differs from host to host.
+            remote.set_manifest_cache(None);
+            assert_eq!(remote.manifest(&tree.join("values"), &all()).unwrap().len(), 3);
+            remote.set_manifest_cache(Some(Box::new(self.kept.clone())));
+        } else {
+            assert!(matches!(values, Err(SourceError::Missing)));
+        }
         remote
     }
 
