@@ -3,6 +3,9 @@
 //! What only a host can tell is left open. A rule or template under such a class is wrong only if it is wrong for all hosts that may
 //! have the class.
 //!
+//! The check first evaluates the site once for each kind of host. It then lints the policy with the imports of all classes, and compares
+//! the keys of all values with the names that rules and templates use. Its findings play no part in a run of the agent.
+//!
 //! | file | owns |
 //! |---|---|
 //! | `tree` | the files of the site |

@@ -1,4 +1,8 @@
 //! The passes of one phase through the action sequence.
+//!
+//! On a strict site, the crate `policy` completes the action sequence and adds two early stages: one for what the installation of packages
+//! depends on, and one that creates missing accounts. `turn` decides for each promise whether it runs now, later or in part. A promise that
+//! has run in part stays open and is counted only once.
 
 mod dependents;
 mod promise;

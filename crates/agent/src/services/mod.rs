@@ -1,6 +1,12 @@
 //! Services: what `services:` asks of the service manager, and what a host remembers about each service between runs. The
 //! promise itself is in `actions/services`.
 //!
+//! Each service has a journal of its watched paths. If a run finds a journal that an earlier run has left, the service is owed a reload.
+//!
+//! Decisions are kept apart from effects. `machine` decides without I/O, and `activate` reaches a service only through a `Manager`, which
+//! is systemd, a start script, the forecast of a dry run or the fake of the tests. `actions/services/settle` carries out the decisions for
+//! a run or a dry run, and `trial/restorer` does so for a withdrawal.
+//!
 //! | file | owns |
 //! |---|---|
 //! | `spec` | what the rules ask of one service: [`Spec`] |

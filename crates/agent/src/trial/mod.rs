@@ -2,6 +2,12 @@
 //! has a journal of what it changed; a stopped rollout, an expired trial and a rollback all revert that journal. See
 //! share/doc/rollout.md.
 //!
+//! A run that learns that its generation is withdrawn stops, reverts it, and begins again with the restored `update.conf`. A watchdog
+//! process reverts a trial that the master does not confirm in time.
+//!
+//! During a trial, a change that the journal cannot record is refused. Outside a trial the change goes ahead, and the generation is marked
+//! as incomplete.
+//!
 //! | file | owns |
 //! |---|---|
 //! | `state` | the life of a generation, as a pure state machine |

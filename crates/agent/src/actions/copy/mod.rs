@@ -1,6 +1,26 @@
 //! `copy:`: files and trees from this machine or a server. One manifest, one stream of the content that is missing, each
 //! file whole or not at all. The attributes are those of `copy` in cfagent.conf(5).
 //!
+//! A copy from a server has these steps. All rules of a run share one connection to each server (`crate::servers`).
+//!
+//! 1. The client requests the manifest of the tree, which lists paths, owners, modes, times and, if content is compared, digests. An
+//!    unchanged tree costs one short reply, because the client keeps the manifest of the last run. While it waits, the client reads the
+//!    metadata of its own files.
+//! 2. `owners` gives each entry its owner on this host. `plan` then makes directories, links and special files and repairs permissions, and
+//!    `decide` compares each file by time or digest.
+//! 3. `install` requests all missing files at once and receives them as one stream. Of a large file, it fetches only the chunks that it
+//!    cannot find in older files. If the server ends the connection, the copy begins again.
+//! 4. Each file is written under a temporary name, verified against its digest, and given its owner, mode and attributes. `install_batch`
+//!    syncs many such files together and renames them over the old ones.
+//! 5. With `purge=true`, `purge` removes what the manifest does not list.
+//!
+//! With `classdirs=true`, all class directories are listed before any is copied. A tie between two classes is therefore known before a file
+//! is changed.
+//!
+//! A copy from a revision records its paths in the ledger of the host (`crate::ledger`). A path that is in the ledger but is no longer
+//! provided no longer applies. The copy itself removes the files that its own rule has lost, and `actions/former` handles those of groups
+//! and rules that are gone. What cannot be removed is a leftover, which every report names (`crate::leftovers`).
+//!
 //! | file | owns |
 //! |---|---|
 //! | `options` | the attributes of a rule: [`CopyOptions`], and when a file counts as changed |
