@@ -1,6 +1,19 @@
 //! The server `cfservd`: access rules and the session as a pure state machine, and the code that runs it for each
 //! client.
 //!
+//! A connection goes through these steps. share/doc/protocol.md specifies the messages.
+//!
+//! 1. `acceptor` accepts it. Until its first TLS record is complete, it is pending and costs only a descriptor. It then needs a free slot,
+//!    and gets a thread.
+//! 2. `connection` checks the address against `AllowConnectionsFrom` and `DenyConnectionsFrom`, and both sides prove their keys in the TLS
+//!    handshake.
+//! 3. The client sends its greeting, and `identity` finds the stored key that matches the client's. A key that is stored by name is valid
+//!    at any address, and names the client. From here on, the connection does not count against the limit for unauthenticated clients.
+//! 4. With staging, the key determines the host and its revision. The revision is chosen once for the connection, so that a run sees one
+//!    version of the policy and the files.
+//! 5. For each request, `session` decides whether the access rules grant it, and `files` opens the path below the admitted directory.
+//!    Manifests and content are sent as streams, so the number of round trips does not depend on the number of files.
+//!
 //! | file | owns |
 //! |---|---|
 //! | `rules` | host patterns, admit and deny rules, the decision about a path |

@@ -1,6 +1,11 @@
 //! What the machines of a site run and how it went. Each client sends a report of each run to its master. `cfrun` prints
 //! reports, `cfshow --fleet` compares them with what the hosts should have.
 //!
+//! A report reaches the master in two ways. An agent that was started by a push prints it in marked lines; the `cfservd` of its host takes
+//! those out of the output and sends them to `cfrun`, which files the report in the records of the master. The agent also sends its report
+//! to the servers that it has copied from, whose `cfservd` files it under the key of the client. In a cluster, `csync_mon` copies these
+//! reports to the records, so that they move with the package.
+//!
 //! | file | owns |
 //! |---|---|
 //! | `report`, `note` | the report of one run, [`RunReport`], its changes and failures, and its limits |

@@ -1,5 +1,13 @@
 //! One push from its source to the history: check, freeze, plan, call, record. The caller holds the [`PushLock`].
 //!
+//! A checkout or a stored revision is first copied to a snapshot, and the later steps read only that. The same is done with the working
+//! tree if a push with staging has to wait for the lock. The caller checks the policy through the trait `Operator`, which also answers
+//! questions and prints.
+//!
+//! With staging, the result is a plan: the stack of revisions that each host has after the push or rollback. A plain push commits the plan
+//! at once, and a rollout commits it batch by batch. A preview offers it only to the dry runs of the agents, whose main phase sees what
+//! their update phase would have installed.
+//!
 //! | file | owns |
 //! |---|---|
 //! | `source` | the tree that is pushed: the working tree, a checkout or a revision |

@@ -3,6 +3,9 @@
 //! Until its batch is good, a host's new revision is only on trial: if this process ends, the master withdraws it, and a host that
 //! was not confirmed reverts by itself.
 //!
+//! A trial is valid only while `cfrun` holds a file lock. It therefore ends when `cfrun` is killed or the master fails over, and does not
+//! depend on any clock.
+//!
 //! | file | owns |
 //! |---|---|
 //! | `canaries` | which hosts may be in one batch, and what stays untested |

@@ -18,6 +18,17 @@
 //! rights of a client whose key was not proved in a handshake that the monitor took part in, or access to a path or
 //! another process.
 //!
+//! The network process runs as the user `dsau`, or as `nobody` if that user does not exist. It ends with the monitor. If it ends alone, the
+//! monitor restarts it after a growing delay. With `--one-process`, or without root, one process does both jobs; `connection` is the same
+//! in both forms, because it only talks to a `ClientChannel`.
+//!
+//! The two processes need a round trip for each request, not for each file. Small files pass through the stream, and large ones are handed
+//! over as descriptors. The network process also compresses the replies.
+//!
+//! The monitor does not trust the network process. It verifies the key of each client itself, bounds the kinds and lengths of messages and
+//! the numbers of connections and log lines, and has a timeout for every wait. It also looks up host names itself, because access rules
+//! depend on them. The answers of name servers are therefore the only data that reach the monitor directly from the network.
+//!
 //! | file | owns |
 //! |---|---|
 //! | `message` | the messages between the two processes |
