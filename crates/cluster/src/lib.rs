@@ -1,4 +1,19 @@
 //! Serviceguard's files and commands on Corosync and Pacemaker, and, for all other tools, the members of this machine's cluster.
+//!
+//! dsau has no cluster daemon. A cm command runs where it is typed and reaches the other nodes over ssh. Corosync and Pacemaker provide
+//! membership, quorum, fencing and placement. The applied files are authoritative, not Pacemaker's copy of them: a cluster that starts
+//! begins with what was applied.
+//!
+//! | module | owns |
+//! |---|---|
+//! | `files`, `model` | the cluster file and the package files, as text and as types |
+//! | `applied` | the configuration that is in force |
+//! | `plan` | the configuration of Corosync and Pacemaker that follows from the files; no I/O |
+//! | `node` | the agent `cmclconfd`, through which a command reaches each node |
+//! | `control` | the steps of the cm commands |
+//! | `engine` | the running cluster, and its simulation for previews |
+//! | `package`, `action`, `unit` | running a package on this node |
+//! | `status`, `readiness`, `history` | what `cmviewcl` shows: the state, warnings about the next failover, and past events |
 
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::disallowed_methods))]

@@ -1,5 +1,8 @@
 //! The operating system: the only folder with `unsafe` or raw system calls. Paths, directory-relative opens, processes,
 //! signals, privileges.
+//!
+//! Child processes, file locks and clocks go through `child`, `lock` and `clock`. `clippy.toml` refuses the calls of the standard library
+//! that they replace.
 
 pub mod accounts;
 pub mod at;

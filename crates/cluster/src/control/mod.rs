@@ -1,4 +1,24 @@
 //! What the cm commands do to a cluster: start and halt it, its nodes and its packages.
+//!
+//! For each operation, a command collects one `survey` of the nodes and of Pacemaker. `permit` then allows or refuses the operation from
+//! that survey alone.
+//!
+//! A change of the configuration, such as `cmapplyconf -P csync.conf`, has these steps:
+//!
+//! 1. `proposal` reads the files, connects to the agent of each node, and checks the files against what the nodes have.
+//! 2. The agents take a lock that ends with their connection. If another command has changed the configuration in the meantime, the
+//!    proposal is made again on top of that change.
+//! 3. Every agent stages the new files and then commits them (`distribute`). If one agent fails, all roll back. A node also rolls back if
+//!    its connection ends before the change is confirmed.
+//! 4. `apply` gives the difference to the running cluster, and then confirms the change. It keeps the package switching that an
+//!    administrator has set, and everything that other tools have configured.
+//!
+//! A node that was down or has rolled back gets the newest configuration when it starts. A node that rejoins without a command compares its
+//! generation with those of the CIB and the other nodes, and fetches newer files before it starts a package. If its own files are newer,
+//! the DC updates the CIB (`current`).
+//!
+//! Three other parts protect the rule that a package has one owner. `absent` decides whether a missing node is down, `formation` holds back
+//! all packages until every node is accounted for, and `disks` refuses a disk that belongs to another package.
 
 mod absent;
 mod apply;

@@ -2,6 +2,9 @@
 //!
 //! The agent (`cmclconfd`) lives as long as the command's connection. It holds the node's lock, so that one change is made at a time, and undoes
 //! what was not kept when the connection ends. Nothing listens on a port.
+//!
+//! The command starts an agent on its own node too, and only the agents touch a machine: its files, its devices, and the start and end of
+//! Corosync and Pacemaker. Every request has a time limit. If a node cannot be reached by its name, its addresses are tried.
 
 mod agent;
 mod boot_units;

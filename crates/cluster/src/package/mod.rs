@@ -2,6 +2,18 @@
 //!
 //! Pacemaker starts [`Agent`] for each action. What must live between two actions is in the state directory ([`state`])
 //! and in two processes that watch the services ([`supervisor`]).
+//!
+//! A package is one resource of the type `ocf:dsau:package`. The control script of a modular package is generated from the steps of
+//! `csync.script.template`, so csync, legacy and modular packages start and halt in the same way. When the file of a running modular
+//! package changes, Pacemaker calls `reload-agent`. That halts and starts only the parts that differ, and restores the earlier ones if it
+//! fails (`agent/online`).
+//!
+//! The agent records what the run script has taken (`holdings`). At a halt it releases whatever the halt script leaves of that, and fails
+//! if it cannot (`release`). While a package is up, the monitor action checks its mounts (`storage`). No mount may hide a mount of another
+//! package (`layout`).
+//!
+//! A systemd unit of a package has a drop-in that lets it start only while the package permits it (`units`). cfagent(8) locks that permit
+//! while it tries a change on the unit, and the watchers report no failure during that time (`watch`).
 
 pub mod address;
 mod agent;

@@ -1,5 +1,9 @@
 //! Whether the cluster could fail over. Each node checks itself and publishes a report; any node can compare the reports.
 //!
+//! The check runs in a process of its own. The report is a private node attribute of Pacemaker, so it causes no transition and ends with
+//! the membership of the node. The vote of a quorum server counts only while the node is connected to it. The summary of `cmviewcl` is `ok`
+//! only if there is no warning.
+//!
 //! | file | owns |
 //! |---|---|
 //! | `report` | what a node publishes, and what it has to check |

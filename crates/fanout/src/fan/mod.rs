@@ -1,6 +1,12 @@
 //! Commands on many hosts at once, over [`crate::ssh`]. [`run`] takes a [`Job`] for each host and a [`Sink`] that gets output and
 //! results as they come; [`collect()`] keeps them in memory instead.
 //!
+//! `run` starts a child for each job that fits into the window. If the host has a control master, the command gets a session there;
+//! otherwise a new master or a plain ssh is started. One thread polls the pipes of all hosts and passes whole lines to the sink.
+//!
+//! The command writes a random end marker after its last output, so a background process that holds the connection open delays nothing. A
+//! host whose server was too busy for a login is tried again.
+//!
 //! | module | job |
 //! |---|---|
 //! | `job`, `result`, `sink` | what a run is given, what it gives back, and where output goes meanwhile |

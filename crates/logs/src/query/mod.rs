@@ -1,4 +1,6 @@
 //! clog(1): reads the logs of many hosts as one, in time order. Memory depends on the number of hosts, not of lines.
+//!
+//! A file is read only up to its committed size, so a query never shows what the collector would cut off after a crash.
 
 mod blocks;
 pub mod check;

@@ -1,5 +1,8 @@
 //! The values of a site: `values/CLASS.toml`, secrets in `values/CLASS/`, and the members of groups. See cfvalues(5).
 //!
+//! The values are merged as soon as the classes of the host are known. A rule that names a list is then repeated for each element, with
+//! each value quoted for its place, so the actions of the agent see only ordinary rules.
+//!
 //! | file | owns |
 //! |---|---|
 //! | `layer` | one file as a tree of nodes with their places: [`Layer`] |

@@ -1,4 +1,7 @@
 //! Who the master of a strict site says that a host is. It comes with the values, so it follows the revision and needs no master later.
+//!
+//! The master makes this file from its registry. The file has names, not groups, so the agent finds its groups by evaluating the same
+//! policy as the master.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,9 @@
 //! `cexec --reboot`: runs a command on hosts and reboots them in turn. See REBOOTING in cexec(1).
 //!
+//! A run surveys all hosts and divides them into batches. Each host of a batch then goes through its phases in a thread of its own. A phase
+//! is written to the report before its first action and begins by looking at the host, so it can be repeated after an interruption. The
+//! hosts need only a shell; the state of a cluster is read from the output of its own commands.
+//!
 //! | file | job |
 //! |---|---|
 //! | `record` | the phase of each host, as the report stores it |

@@ -1,6 +1,9 @@
 //! Copies to many hosts. Each host says what it has; what differs is packed once for all hosts and sent to each as one
 //! stream. There it is checked by digest and put in place by renames, so that a file is always the old one or the new
 //! one.
+//!
+//! The copy is a dialogue with a script on each host (`fan/protocol`), which passes through `fan/wrapper` under sudo. A host without tar
+//! gets an archive that a shell can unpack (`plain_archive`).
 
 mod archive;
 mod file_list;
