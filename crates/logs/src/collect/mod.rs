@@ -1,8 +1,8 @@
 //! clogd(8): a thread and an ssh process for each host, so that a slow or flooding host delays no other.
 //!
 //! The key of the collector can only run `init/libexec/clog_source` on a host, which starts the other end of the connection
-//! (`crate::source`). If the cursors of a journal jump, the collector connects again and asks for the missing entries once more. Only then
-//! does it record a gap.
+//! (`crate::source`). journalctl can skip entries while it switches between files. So if the cursors of new entries jump, the collector
+//! connects again, and records a gap only if the entries are still missing.
 
 mod connection;
 mod ingest;

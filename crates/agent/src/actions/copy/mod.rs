@@ -17,9 +17,9 @@
 //! With `classdirs=true`, all class directories are listed before any is copied. A tie between two classes is therefore known before a file
 //! is changed.
 //!
-//! A copy from a revision records its paths in the ledger of the host (`crate::ledger`). A path that is in the ledger but is no longer
-//! provided no longer applies. The copy itself removes the files that its own rule has lost, and `actions/former` handles those of groups
-//! and rules that are gone. What cannot be removed is a leftover, which every report names (`crate::leftovers`).
+//! A copy from a revision records its paths in the ledger of the host (`crate::ledger`). Comparing the ledger with what the copies provide
+//! now shows which files no longer apply. The copy itself removes the files that its own rule has lost, and `actions/former` handles those
+//! of groups and rules that are gone. What stays is a leftover, which every report names (`crate::leftovers`).
 //!
 //! | file | owns |
 //! |---|---|
