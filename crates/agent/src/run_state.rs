@@ -13,7 +13,7 @@ use super::trial::{Shortcut, Trial};
 use super::triggers::Triggers;
 use super::undo::Undo;
 use dsau_policy::Phase;
-use dsau_transfer::fsx::{Digests, UnsavedDigests};
+use dsau_transfer::fsx::Digests;
 use dsau_transfer::state::{DamagedFile, Digests as FileDigests, Promises, Store, key_of};
 
 /// How long locks may stay unwritten. Writing them costs a sync, which takes longer than checking a thousand promises.
@@ -89,7 +89,11 @@ impl RunState {
         let store = &self.store;
         let digests = self.digests.get_or_insert_with(|| {
             let file = |name| store.as_ref().and_then(|store| store.file(name));
-            Rc::new(Digests::from_files(file(SUMS), file(RECENT_SUMS)))
+            let digests = Digests::from_files(file(SUMS), file(RECENT_SUMS));
+            if let Some(store) = store {
+                digests.spill_into(store.dir());
+            }
+            Rc::new(digests)
         });
         Rc::clone(digests)
     }
@@ -99,12 +103,12 @@ impl RunState {
         let (Some(store), Some(digests)) = (&self.store, &self.digests) else {
             return;
         };
+        let Some(unsaved) = digests.unsaved() else { return };
+        let name = if unsaved.is_whole { SUMS } else { RECENT_SUMS };
         // A crash between the two steps leaves digests in both files, which does no harm.
-        let _ = match digests.unsaved() {
-            None => Ok(()),
-            Some(UnsavedDigests::Recent(bytes)) => store.keep(RECENT_SUMS, &[&bytes]),
-            Some(UnsavedDigests::All(bytes)) => store.keep(SUMS, &[&bytes]).and_then(|()| store.remove(RECENT_SUMS)),
-        };
+        if store.keep_with(name, |file| unsaved.write_to(file)).is_ok() && unsaved.is_whole {
+            let _ = store.remove(RECENT_SUMS);
+        }
     }
 
     /// Without the locks; see [`RunState::read_locks`].

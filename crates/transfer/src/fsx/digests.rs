@@ -9,22 +9,26 @@
 //! A file that this process has just installed need not be read again: see [`Digests::learn_installed`].
 
 mod file;
+mod learned;
 
-use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bstr::BStr;
 
 use self::file::{DigestFile, KEY, RECORD, Record};
+use self::learned::{Known, Learned};
 use super::{Dir, Entry, Meta};
 use dsau_base::digest::parallel;
 use dsau_base::sys::clock::{self, Moment};
 
 /// Cached digests; 18 MB on disk.
 const MAX_DIGESTS: usize = 200_000;
+/// Digests of installed files go to a temporary file when this many are in memory.
+const MAX_UNSPILLED: usize = 8192;
 /// How old a ctime must be, in nanoseconds, where the file system stores fractions of a millisecond. The kernel's clock for
 /// files ticks at least every 10 ms.
 const FINE: i128 = 100_000_000;
@@ -88,35 +92,105 @@ struct Cache {
     /// Digests of earlier runs, the newest file first.
     kept: Vec<DigestFile>,
     /// Digests of this run.
-    known: HashMap<(u64, u64), (Stamp, [u8; 32])>,
+    known: Learned,
+    /// Earlier digests of this run, in files without a name; the newest first.
+    spilled: Vec<DigestFile>,
+    /// Where these files are made; `None`: all digests stay in memory.
+    spill_dir: Option<PathBuf>,
     /// When the clock was last checked.
     clock: Moment,
 }
 
 impl Cache {
     fn find(&mut self, inode: (u64, u64), stamp: &Stamp) -> Option<[u8; 32]> {
-        if let Some((known, digest)) = self.known.get(&inode) {
-            return (known == stamp).then_some(*digest);
+        if let Some(known) = self.known.get(inode) {
+            return (known.stamp() == *stamp).then_some(known.digest);
         }
         let key = key_of(inode);
-        let record = self.kept.iter_mut().find_map(|kept| kept.find(&key))?;
-        let (known, digest) = read_record(record)?;
+        let record = self
+            .spilled
+            .iter_mut()
+            .chain(&mut self.kept)
+            .find_map(|kept| kept.find(&key))?;
+        let (known, digest) = read_record(&record)?;
         (known == *stamp).then_some(digest)
     }
 
     fn forget(&mut self) {
         self.kept.clear();
+        self.spilled.clear();
         self.known.clear();
+    }
+
+    /// The numbers of the digests in memory, sorted by device and inode.
+    fn sorted(&self) -> Vec<usize> {
+        let known = self.known.all();
+        let mut numbers = Vec::from_iter(0..known.len());
+        numbers.sort_unstable_by_key(|number| known[*number].inode);
+        numbers
+    }
+
+    fn records(&self) -> impl Iterator<Item = Record> {
+        self.sorted()
+            .into_iter()
+            .map(|number| record_of(&self.known.all()[number]))
+    }
+
+    fn count_spilled(&self) -> usize {
+        self.spilled.iter().map(DigestFile::count).sum()
+    }
+
+    /// Moves the digests in memory to a file.
+    fn spill(&mut self, dir: &Path) -> io::Result<()> {
+        let dir = Dir::open(dir)?;
+        let (name, out) = super::temp_files::create(&dir)?;
+        dir.unlink(name.as_ref())?;
+        file::write(self.records(), &self.clock, &out)?;
+        let spilled = DigestFile::open(out, MAX_DIGESTS).ok_or(io::ErrorKind::InvalidData)?;
+        self.spilled.insert(0, spilled);
+        while self.count_spilled() > MAX_DIGESTS {
+            self.spilled.pop();
+        }
+        self.known.clear();
+        Ok(())
     }
 }
 
-/// What is to be written for later runs: the bytes of a file.
-#[derive(Debug, PartialEq, Eq)]
-pub enum UnsavedDigests {
-    /// Replaces both files.
-    All(Vec<u8>),
-    /// Replaces the second file only.
-    Recent(Vec<u8>),
+/// What is to be written for later runs. The cache is locked meanwhile.
+pub struct UnsavedDigests<'a> {
+    /// It replaces both files; otherwise the second one only.
+    pub is_whole: bool,
+    cache: MutexGuard<'a, Cache>,
+    /// New digests whose ctime is not before this are left out.
+    tick: i128,
+    /// Not all digests fit: of earlier runs only those stay that this one has looked up.
+    only_used: bool,
+    clock: Moment,
+}
+
+impl UnsavedDigests<'_> {
+    /// Writes to an empty file. The digests of earlier runs are merged block by block, and are never in memory together.
+    pub fn write_to(&self, out: &File) -> io::Result<()> {
+        let Cache {
+            kept, known, spilled, ..
+        } = &*self.cache;
+        let mut records: Box<dyn Iterator<Item = Record>> = Box::new(self.cache.records());
+        for spilled in spilled {
+            records = Box::new(file::merge(records, spilled.all(false)));
+        }
+        let is_settled = |record: &Record| read_record(record).is_some_and(|(stamp, _)| stamp.ctime < self.tick);
+        records = Box::new(records.filter(is_settled).take(MAX_DIGESTS));
+        let mut room = MAX_DIGESTS.saturating_sub(known.all().len() + self.cache.count_spilled());
+        for kept in &kept[..kept.len() - usize::from(!self.is_whole)] {
+            records = Box::new(file::merge(records, kept.all(self.only_used).take(room)));
+            room = room.saturating_sub(if self.only_used {
+                kept.count_used()
+            } else {
+                kept.count()
+            });
+        }
+        file::write(records, &self.clock, out)
+    }
 }
 
 /// The cache. Threads may share it.
@@ -126,7 +200,9 @@ impl Default for Digests {
     fn default() -> Self {
         Digests(Mutex::new(Cache {
             kept: Vec::new(),
-            known: HashMap::new(),
+            known: Learned::new(MAX_DIGESTS),
+            spilled: Vec::new(),
+            spill_dir: None,
             clock: Moment::now(),
         }))
     }
@@ -136,7 +212,7 @@ impl std::fmt::Debug for Digests {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let memory = self.lock();
         let kept: usize = memory.kept.iter().map(DigestFile::count).sum();
-        write!(f, "Digests({kept} + {})", memory.known.len())
+        write!(f, "Digests({kept} + {})", memory.known.all().len())
     }
 }
 
@@ -154,46 +230,48 @@ impl Digests {
         digests
     }
 
+    /// Keeps most digests of installed files in temporary files in a directory, instead of in memory.
+    pub fn spill_into(&self, dir: &Path) {
+        self.lock().spill_dir = Some(dir.into());
+    }
+
     /// What is to be written for later runs; `None` where nothing is new.
-    pub fn unsaved(&self) -> Option<UnsavedDigests> {
-        let mut memory = self.lock();
+    pub fn unsaved(&self) -> Option<UnsavedDigests<'_>> {
+        let memory = self.lock();
         let now = Moment::now();
         // After the clock was set back these digests are worth nothing.
-        if memory.known.is_empty() || !now.follows(&memory.clock) {
+        if memory.known.all().is_empty() && memory.spilled.is_empty() || !now.follows(&memory.clock) {
             return None;
         }
-        let Cache { kept, known, .. } = &mut *memory;
+        let known = memory.known.all();
         // A change after this process has ended must give another stamp, also where somebody sets mtime back.
         let tick = clock::last_tick();
-        let late = known.values().filter(|(stamp, _)| stamp.ctime >= tick);
-        let (size, newest) = late.fold((0, 0), |(size, newest), (stamp, _)| {
+        let late = known.iter().map(Known::stamp).filter(|stamp| stamp.ctime >= tick);
+        let (size, newest) = late.fold((0, 0), |(size, newest), stamp| {
             (size + PER_FILE + stamp.size, stamp.ctime.max(newest))
         });
         if size >= WORTH_A_TICK {
             clock::wait_for_tick_after(newest);
         }
         let tick = clock::last_tick();
-        let settled = known.iter().filter(|(_, (stamp, _))| stamp.ctime < tick);
-        let fresh: Vec<Record> = settled.map(|(inode, known)| record_of(*inode, known)).collect();
-        if fresh.is_empty() {
+        let fresh = known.iter().filter(|known| known.stamp().ctime < tick).count() + memory.count_spilled();
+        if fresh == 0 {
             return None;
         }
-        let (recent, old) = match &mut kept[..] {
-            [recent, old] => (Some(recent), Some(old)),
-            [old] => (None, Some(old)),
-            _ => (None, None),
+        let (recent, all) = match &memory.kept[..] {
+            [recent, old] => (recent.count(), old.count()),
+            [old] => (0, old.count()),
+            _ => (0, 0),
         };
-        let few = fresh.len() + recent.as_ref().map_or(0, |kept| kept.count());
-        let all = old.as_ref().map_or(0, |kept| kept.count());
-        let mut records: Vec<&Record> = fresh.iter().collect();
-        if all > 0 && few <= MAX_RECENT.max(all / PART_RECENT) {
-            records.extend(recent.into_iter().flat_map(|kept| kept.all(false)));
-            return Some(UnsavedDigests::Recent(file::write(&in_order(records), &now)));
-        }
-        let over = few + all > MAX_DIGESTS;
-        records.extend([recent, old].into_iter().flatten().flat_map(|kept| kept.all(over)));
-        records.truncate(MAX_DIGESTS);
-        Some(UnsavedDigests::All(file::write(&in_order(records), &now)))
+        let few = fresh + recent;
+        let is_whole = all == 0 || few > MAX_RECENT.max(all / PART_RECENT);
+        Some(UnsavedDigests {
+            is_whole,
+            only_used: is_whole && few + all > MAX_DIGESTS,
+            cache: memory,
+            tick,
+            clock: now,
+        })
     }
 
     /// Empties the cache if the clock was set back. To be called before each walk.
@@ -261,16 +339,25 @@ impl Digests {
         let only_ours = meta.mode() & 0o022 == 0 && (meta.uid() == 0 || meta.uid() == nix::unistd::geteuid().as_raw());
         // FAT and others give a change no time of its own.
         if meta.is_file() && only_ours && stamp.mtime < stamp.ctime && stamp.ctime % 1_000_000 != 0 {
+            self.spill_if_large();
             self.learn(meta.inode(), stamp, digest);
         }
     }
 
-    fn learn(&self, inode: (u64, u64), stamp: Stamp, digest: [u8; 32]) {
+    /// After an error all further digests stay in memory.
+    fn spill_if_large(&self) {
         let mut memory = self.lock();
-        if memory.known.len() >= MAX_DIGESTS {
-            memory.known.clear();
+        if memory.known.all().len() >= MAX_UNSPILLED
+            && let Some(dir) = memory.spill_dir.take()
+        {
+            memory.spill_dir = memory.spill(&dir).ok().map(|()| dir);
         }
-        memory.known.insert(inode, (stamp, digest));
+    }
+
+    fn learn(&self, inode: (u64, u64), stamp: Stamp, digest: [u8; 32]) {
+        if let Some(known) = Known::new(inode, stamp, digest) {
+            self.lock().known.insert(known);
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Cache> {
@@ -278,22 +365,15 @@ impl Digests {
     }
 }
 
-/// Sorted by key; of several records with one key the first stays.
-fn in_order(mut records: Vec<&Record>) -> Vec<&Record> {
-    records.sort_by_key(|record| &record[..KEY]);
-    records.dedup_by_key(|record| &record[..KEY]);
-    records
-}
-
 fn key_of((device, inode): (u64, u64)) -> [u8; KEY] {
     ((u128::from(device) << 64) | u128::from(inode)).to_be_bytes()
 }
 
-fn record_of(inode: (u64, u64), (stamp, digest): &(Stamp, [u8; 32])) -> Record {
-    let mut record = [0; RECORD];
+fn record_of(known: &Known) -> Record {
+    let (mut record, stamp) = ([0; RECORD], known.stamp());
     let size = stamp.size.to_be_bytes();
     let [mtime, ctime] = [stamp.mtime, stamp.ctime].map(i128::to_be_bytes);
-    let parts: [&[u8]; 5] = [&key_of(inode), &size, &mtime, &ctime, digest];
+    let parts: [&[u8]; 5] = [&key_of(known.inode), &size, &mtime, &ctime, &known.digest];
     let mut at = 0;
     for part in parts {
         record[at..at + part.len()].copy_from_slice(part);

@@ -52,6 +52,11 @@ impl Store {
 
     /// Replaces a file whose format has its own checksum.
     pub fn keep(&self, name: &str, parts: &[&[u8]]) -> io::Result<()> {
+        self.keep_with(name, |mut file| parts.iter().try_for_each(|part| file.write_all(part)))
+    }
+
+    /// As [`Store::keep`], with the content that `fill` writes to an empty file.
+    pub fn keep_with(&self, name: &str, fill: impl FnOnce(&fs::File) -> io::Result<()>) -> io::Result<()> {
         self.may_write()?;
         let path = self.dir().join(name);
         let (parent, file) = match (path.parent(), path.file_name()) {
@@ -63,9 +68,8 @@ impl Store {
         }
         let dir = Dir::open(parent)?;
         let _ = sweep(&dir);
-        let mut fresh = StagedFile::new(&dir)?;
-        fresh = fresh.vouched();
-        parts.iter().try_for_each(|part| fresh.write_all(part))?;
+        let fresh = StagedFile::new(&dir)?.vouched();
+        fill(fresh.file())?;
         let temp = fresh.stage(file.as_bstr(), &Wanted::default())?;
         dir.rename(temp.as_bstr(), &dir, file.as_bstr())
             .inspect_err(|_| drop(dir.unlink(temp.as_bstr())))

@@ -1,7 +1,9 @@
 //! Digests on disk: records sorted by device and inode, in blocks with a checksum each. A run that looks up one file reads
-//! only a few blocks.
+//! only a few blocks, and one that looks up all files keeps only the blocks that it is not done with.
 
+use std::cmp::Ordering;
 use std::fs::File;
+use std::io;
 use std::os::unix::fs::FileExt;
 
 use dsau_base::sys::clock::Moment;
@@ -16,6 +18,8 @@ const BLOCK: usize = 4096;
 const SUM: usize = 32;
 const EACH: usize = (BLOCK - SUM) / RECORD;
 const HEAD: usize = MAGIC.len() + Moment::SIZE + 8;
+/// Blocks that are written at a time.
+const TOGETHER: usize = 32;
 
 pub(super) type Record = [u8; RECORD];
 
@@ -25,10 +29,18 @@ pub(super) struct DigestFile {
     count: usize,
     /// When it was written.
     pub clock: Moment,
-    /// The blocks that were read; the inner option is none where one is damaged.
-    blocks: Vec<Option<Option<Box<[u8; BLOCK]>>>>,
-    /// The records that were looked up.
-    used: Vec<bool>,
+    blocks: Vec<Block>,
+}
+
+#[derive(Clone, Default)]
+struct Block {
+    /// The first key, once the block was read.
+    first: Option<u128>,
+    is_damaged: bool,
+    /// Freed when the last of its records is looked up for the first time. If it is needed again, it is read once more and stays.
+    bytes: Option<Box<[u8; BLOCK]>>,
+    /// A bit for each record that was looked up.
+    used: u64,
 }
 
 impl DigestFile {
@@ -47,8 +59,7 @@ impl DigestFile {
             file,
             count,
             clock: Moment::from_bytes(clock)?,
-            blocks: vec![None; count.div_ceil(EACH)],
-            used: vec![false; count],
+            blocks: vec![Block::default(); count.div_ceil(EACH)],
         })
     }
 
@@ -56,85 +67,129 @@ impl DigestFile {
         self.count
     }
 
-    pub fn find(&mut self, key: &[u8; KEY]) -> Option<&Record> {
+    /// The number of records that were looked up.
+    pub fn count_used(&self) -> usize {
+        self.blocks.iter().map(|block| block.used.count_ones() as usize).sum()
+    }
+
+    pub fn find(&mut self, key: &[u8; KEY]) -> Option<Record> {
+        let key = u128::from_be_bytes(*key);
         // The last block whose first key is not greater.
         let (mut low, mut high) = (0, self.blocks.len());
         while high - low > 1 {
             let middle = low.midpoint(high);
-            match self.records(middle).first()?[..KEY].cmp(key) {
-                std::cmp::Ordering::Greater => high = middle,
-                _ => low = middle,
+            let first = self.blocks[middle].first;
+            if first.or_else(|| self.load(middle)?.first)? > key {
+                high = middle;
+            } else {
+                low = middle;
             }
         }
-        let at = self
-            .records(low)
-            .binary_search_by(|record| record[..KEY].cmp(key))
-            .ok()?;
-        *self.used.get_mut(low * EACH + at)? = true;
-        self.records(low).get(at)
+        let count = self.count_in(low);
+        let block = self.load(low)?;
+        let records = &records_of(block.bytes.as_ref()?)[..count];
+        let at = records.binary_search_by_key(&key, key_of).ok()?;
+        let (record, is_new) = (records[at], block.used & 1 << at == 0);
+        block.used |= 1 << at;
+        if is_new && block.used.count_ones() as usize == EACH {
+            block.bytes = None;
+        }
+        Some(record)
     }
 
-    /// All records, or those that were looked up.
-    pub fn all(&mut self, only_used: bool) -> impl Iterator<Item = &Record> {
-        (0..self.blocks.len()).for_each(|block| self.load(block));
-        let blocks = self.blocks.iter().zip(self.used.chunks(EACH));
-        blocks.flat_map(move |(block, used)| {
-            let records = block
-                .as_ref()
-                .and_then(Option::as_ref)
-                .map_or(&[][..], |block| records_of(block, used.len()));
-            records
-                .iter()
-                .zip(used)
-                .filter(move |(_, used)| **used || !only_used)
-                .map(|(record, _)| record)
+    /// All records in order, or those that were looked up.
+    pub fn all(&self, only_used: bool) -> impl Iterator<Item = Record> {
+        self.blocks.iter().enumerate().flat_map(move |(number, block)| {
+            let wanted = if only_used { block.used } else { u64::MAX };
+            let bytes = (wanted != 0)
+                .then(|| block.bytes.clone().or_else(|| self.read(number)))
+                .flatten();
+            let numbers = (0..self.count_in(number)).filter(move |at| wanted & 1 << at != 0);
+            numbers.map_while(move |at| Some(records_of(bytes.as_ref()?)[at]))
         })
     }
 
-    fn records(&mut self, block: usize) -> &[Record] {
-        self.load(block);
-        let count = self.count.saturating_sub(block * EACH).min(EACH);
-        match self.blocks.get(block) {
-            Some(Some(Some(block))) => records_of(block, count),
-            _ => &[],
-        }
+    fn count_in(&self, block: usize) -> usize {
+        self.count.saturating_sub(block * EACH).min(EACH)
     }
 
-    fn load(&mut self, block: usize) {
-        if let Some(place @ None) = self.blocks.get_mut(block) {
-            let mut bytes = Box::new([0; BLOCK]);
-            let read = self.file.read_exact_at(&mut bytes[..], ((block + 1) * BLOCK) as u64);
-            let whole = read.is_ok() && blake3::hash(&bytes[SUM..]).as_bytes() == &bytes[..SUM];
-            *place = Some(whole.then_some(bytes));
+    /// The block with its bytes; `None` if it is damaged.
+    fn load(&mut self, number: usize) -> Option<&mut Block> {
+        let block = self.blocks.get(number).filter(|block| !block.is_damaged)?;
+        if block.bytes.is_none() {
+            let bytes = self.read(number);
+            self.blocks[number] = Block {
+                first: bytes.as_ref().map(|bytes| key_of(&records_of(bytes)[0])),
+                is_damaged: bytes.is_none(),
+                bytes,
+                used: block.used,
+            };
         }
+        Some(&mut self.blocks[number]).filter(|block| !block.is_damaged)
+    }
+
+    fn read(&self, block: usize) -> Option<Box<[u8; BLOCK]>> {
+        let mut bytes = Box::new([0; BLOCK]);
+        self.file
+            .read_exact_at(&mut bytes[..], ((block + 1) * BLOCK) as u64)
+            .ok()?;
+        (blake3::hash(&bytes[SUM..]).as_bytes() == &bytes[..SUM]).then_some(bytes)
     }
 }
 
-fn records_of(block: &[u8; BLOCK], count: usize) -> &[Record] {
-    let (records, _) = block[SUM..].as_chunks::<RECORD>();
-    &records[..count.min(records.len())]
+fn records_of(block: &[u8; BLOCK]) -> &[Record] {
+    block[SUM..].as_chunks().0
 }
 
-/// The bytes of a file. The records must be sorted by key, each key once.
-pub(super) fn write(records: &[&Record], clock: &Moment) -> Vec<u8> {
-    let blocks = records.chunks(EACH);
-    let mut bytes = vec![0; BLOCK * (1 + blocks.len())];
-    let head = [MAGIC, &clock.to_bytes()[..], &(records.len() as u64).to_be_bytes()].concat();
-    bytes[..HEAD].copy_from_slice(&head);
-    bytes[HEAD..HEAD + SUM].copy_from_slice(blake3::hash(&head).as_bytes());
-    for (records, block) in blocks.zip(bytes.chunks_exact_mut(BLOCK).skip(1)) {
-        let (sum, body) = block.split_at_mut(SUM);
-        for (record, place) in records.iter().zip(body.chunks_exact_mut(RECORD)) {
-            place.copy_from_slice(*record);
+fn key_of(record: &Record) -> u128 {
+    record.first_chunk().map_or(0, |key| u128::from_be_bytes(*key))
+}
+
+/// Merges two sorted sequences. Of two records with one key the newer one stays.
+pub(super) fn merge(
+    newer: impl Iterator<Item = Record>,
+    older: impl Iterator<Item = Record>,
+) -> impl Iterator<Item = Record> {
+    let (mut newer, mut older) = (newer.peekable(), older.peekable());
+    std::iter::from_fn(move || {
+        match newer
+            .peek()
+            .zip(older.peek())
+            .map(|(new, old)| key_of(new).cmp(&key_of(old)))
+        {
+            Some(Ordering::Greater) => older.next(),
+            Some(Ordering::Equal) => older.next().and(newer.next()),
+            Some(Ordering::Less) | None => newer.next().or_else(|| older.next()),
+        }
+    })
+}
+
+/// Writes to an empty file. The records must be sorted by key, each key once.
+pub(super) fn write(records: impl Iterator<Item = Record>, clock: &Moment, out: &File) -> io::Result<()> {
+    let (mut records, mut count, mut at) = (records.peekable(), 0_u64, BLOCK);
+    let mut bytes = Vec::new();
+    while records.peek().is_some() {
+        let start = bytes.len();
+        bytes.resize(start + BLOCK, 0);
+        let (sum, body) = bytes[start..].split_at_mut(SUM);
+        for (place, record) in body.as_chunks_mut().0.iter_mut().zip(&mut records) {
+            *place = record;
+            count += 1;
         }
         sum.copy_from_slice(blake3::hash(body).as_bytes());
+        if bytes.len() == TOGETHER * BLOCK || records.peek().is_none() {
+            out.write_all_at(&bytes, at as u64)?;
+            at += bytes.len();
+            bytes.clear();
+        }
     }
-    bytes
+    let head = [MAGIC, &clock.to_bytes()[..], &count.to_be_bytes()].concat();
+    out.write_all_at(&[&head[..], blake3::hash(&head).as_bytes()].concat(), 0)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write;
+    use std::io::{Read, Write};
 
     use super::*;
 
@@ -154,17 +209,19 @@ mod tests {
     }
 
     fn written(count: u64) -> Vec<u8> {
-        let records: Vec<Record> = (0..count).map(|number| record(number * 3)).collect();
-        write(&records.iter().collect::<Vec<_>>(), &Moment::now())
+        let (mut file, mut bytes) = (tempfile::tempfile().unwrap(), Vec::new());
+        write((0..count).map(|number| record(number * 3)), &Moment::now(), &file).unwrap();
+        file.read_to_end(&mut bytes).unwrap();
+        bytes
     }
 
     #[test]
     fn every_record_is_found() {
-        for count in [0, 1, 45, 46, 47, 92, 1000] {
+        for count in [0, 1, 45, 46, 47, 92, 1000, (TOGETHER * EACH) as u64, 4000] {
             let mut kept = DigestFile::open(file(&written(count)), MAX_DIGESTS).unwrap();
             assert_eq!(kept.count() as u64, count);
             for key in 0..count * 3 + 2 {
-                let found = kept.find(&u128::from(key).to_be_bytes()).copied();
+                let found = kept.find(&u128::from(key).to_be_bytes());
                 assert_eq!(
                     found,
                     (key % 3 == 0 && key / 3 < count).then(|| record(key)),
@@ -180,8 +237,44 @@ mod tests {
     fn lookup_reads_few_blocks() {
         let mut kept = DigestFile::open(file(&written(9000)), MAX_DIGESTS).unwrap();
         kept.find(&u128::from(3 * 4321_u64).to_be_bytes()).unwrap();
-        assert!(kept.blocks.iter().flatten().count() <= 9);
+        assert!(kept.blocks.iter().filter(|block| block.first.is_some()).count() <= 9);
         assert_eq!(kept.all(true).count(), 1);
+    }
+
+    #[test]
+    fn finished_blocks_are_freed_once() {
+        let count = 100 * EACH as u64;
+        let mut kept = DigestFile::open(file(&written(count)), MAX_DIGESTS).unwrap();
+        for loaded in [0, 100] {
+            for key in (0..count).map(|number| number * 3) {
+                assert_eq!(kept.find(&u128::from(key).to_be_bytes()), Some(record(key)));
+            }
+            assert_eq!(kept.blocks.iter().filter(|block| block.bytes.is_some()).count(), loaded);
+            assert_eq!(kept.all(true).count() as u64, count);
+        }
+    }
+
+    #[test]
+    fn merge_prefers_the_newer_record() {
+        let changed = |key| {
+            let mut record = record(key);
+            record[KEY] = 0;
+            record
+        };
+        let merged = merge(
+            [2, 3, 7].map(changed).into_iter(),
+            [1, 3, 5, 8, 9].map(record).into_iter(),
+        );
+        let expected = [
+            record(1),
+            changed(2),
+            changed(3),
+            record(5),
+            changed(7),
+            record(8),
+            record(9),
+        ];
+        assert_eq!(Vec::from_iter(merged), expected);
     }
 
     #[test]
@@ -197,9 +290,9 @@ mod tests {
             let mut bytes = whole.clone();
             bytes[at] ^= 1;
             let kept = DigestFile::open(file(&bytes), MAX_DIGESTS);
-            assert_eq!(kept.map(|mut kept| kept.all(false).count()), left, "byte {at}");
+            assert_eq!(kept.map(|kept| kept.all(false).count()), left, "byte {at}");
         }
-        let mut cut = DigestFile::open(file(&whole[..2 * BLOCK + 5]), MAX_DIGESTS).unwrap();
+        let cut = DigestFile::open(file(&whole[..2 * BLOCK + 5]), MAX_DIGESTS).unwrap();
         assert_eq!(cut.all(false).count(), EACH);
         assert!(DigestFile::open(file(&whole), 199).is_none());
         assert!(DigestFile::open(file(b"junk"), MAX_DIGESTS).is_none());

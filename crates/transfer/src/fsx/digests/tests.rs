@@ -17,7 +17,7 @@ fn settled() -> (tempfile::TempDir, Dir, Digests) {
     std::thread::sleep(Duration::from_millis(150));
     assert_eq!(digests.known(&top.meta("f".into()).unwrap()), None);
     assert!(of(&digests, &top).settled);
-    assert_eq!(digests.lock().known.len(), 1);
+    assert_eq!(digests.lock().known.all().len(), 1);
     assert_eq!(
         digests.known(&top.meta("f".into()).unwrap()),
         Some(dsau_base::digest::blake3(b"one"))
@@ -60,7 +60,7 @@ fn immediate_change_is_noticed() {
 }
 
 /// Writes a file under another name, renames it `wait` later, and learns its digest.
-fn install(digests: &Digests, top: &Dir, path: &std::path::Path, text: &str, wait: u64) {
+fn install(digests: &Digests, top: &Dir, path: &Path, text: &str, wait: u64) {
     std::fs::write(path.join("new"), text).unwrap();
     std::thread::sleep(Duration::from_millis(wait));
     top.rename("new".into(), top, "f".into()).unwrap();
@@ -102,13 +102,13 @@ fn change_right_after_the_install_is_noticed() {
         install(&digests, &top, dir.path(), "one", round % 7);
         let times = std::fs::metadata(&path).unwrap().modified().unwrap();
         // The run ends here.
-        let saved = digests.unsaved();
+        let saved = saved(&digests);
         let mut changed = File::options().write(true).open(&path).unwrap();
         io::Write::write_all(&mut changed, b"two").unwrap();
         if round % 2 == 0 {
             changed.set_times(FileTimes::new().set_modified(times)).unwrap();
         }
-        if let Some(UnsavedDigests::All(bytes)) = saved {
+        if let Some((true, bytes)) = saved {
             let later = Digests::from_files(file(&bytes), None);
             assert_eq!(later.known(&top.meta("f".into()).unwrap()), None, "{round}");
         }
@@ -121,16 +121,25 @@ fn file(bytes: &[u8]) -> Option<File> {
     Some(file)
 }
 
+/// Whether the whole cache is replaced, and the bytes of the file.
+fn saved(digests: &Digests) -> Option<(bool, Vec<u8>)> {
+    let unsaved = digests.unsaved()?;
+    let (mut file, mut bytes) = (tempfile::tempfile().unwrap(), Vec::new());
+    unsaved.write_to(&file).unwrap();
+    file.read_to_end(&mut bytes).unwrap();
+    Some((unsaved.is_whole, bytes))
+}
+
 fn all(digests: &Digests) -> Vec<u8> {
-    match digests.unsaved() {
-        Some(UnsavedDigests::All(bytes)) => bytes,
+    match saved(digests) {
+        Some((true, bytes)) => bytes,
         other => panic!("{other:?}"),
     }
 }
 
 fn recent(digests: &Digests) -> Vec<u8> {
-    match digests.unsaved() {
-        Some(UnsavedDigests::Recent(bytes)) => bytes,
+    match saved(digests) {
+        Some((false, bytes)) => bytes,
         other => panic!("{other:?}"),
     }
 }
@@ -145,13 +154,14 @@ fn clock_set_back_empties_the_cache() {
     let bytes = all(&digests);
     let again = Digests::from_files(file(&bytes), None);
     assert!(of(&again, &top).settled);
-    assert_eq!(again.unsaved(), None, "nothing is new");
+    assert_eq!(saved(&again), None, "nothing is new");
     // As if the clock had been ten seconds ahead when the file was written.
     let mut then = Moment::now().to_bytes();
     let real = i128::from_be_bytes(then[36..52].try_into().unwrap()) + 10_000_000_000;
     then[36..52].copy_from_slice(&real.to_be_bytes());
-    let late = file::write(&[], &Moment::from_bytes(&then).unwrap());
-    assert!(Digests::from_files(file(&late), None).lock().kept.is_empty());
+    let late = tempfile::tempfile().unwrap();
+    file::write(std::iter::empty(), &Moment::from_bytes(&then).unwrap(), &late).unwrap();
+    assert!(Digests::from_files(Some(late), None).lock().kept.is_empty());
     assert_eq!(Digests::from_files(file(&bytes), None).lock().kept.len(), 1);
 }
 
@@ -215,6 +225,35 @@ fn unused_digests_are_dropped_first() {
         count(&Digests::from_files(file(&all(&second)), None)),
         MAX_DIGESTS / 2 + 100
     );
+}
+
+#[test]
+fn spilled_digests_are_found_and_saved() {
+    let top = tempfile::tempdir().unwrap();
+    let stamp = |ctime| Stamp {
+        size: 1,
+        mtime: 1,
+        ctime,
+    };
+    let (inodes, future) = (MAX_UNSPILLED as u64 * 3 / 2, i64::MAX.into());
+    for (dir, files) in [(top.path().to_path_buf(), 2), (top.path().join("missing"), 0)] {
+        let first = Digests::default();
+        first.spill_into(&dir);
+        first.learn((2, 0), stamp(future), [0; 32]);
+        for version in [1, 2] {
+            for inode in 0..inodes - 1 {
+                first.spill_if_large();
+                first.learn((1, inode), stamp(version.into()), [version; 32]);
+            }
+        }
+        assert_eq!(first.lock().spilled.len(), files);
+        assert_eq!(top.path().read_dir().unwrap().count(), 0);
+        let second = Digests::from_files(file(&all(&first)), None);
+        assert_eq!(second.lock().find((2, 0), &stamp(future)), None, "it had not settled");
+        for digests in [&first, &second] {
+            assert!((0..inodes - 1).all(|inode| digests.lock().find((1, inode), &stamp(2)) == Some([2; 32])));
+        }
+    }
 }
 
 #[test]
