@@ -339,6 +339,7 @@ impl Bench {
                 let Listing::Entries(entries, _) = remote.list(&tree, &all(), None).unwrap() else {
                     panic!("there is nothing to compare with");
                 };
+                let entries = entries.to_vec();
                 let wanted: Vec<&Entry> = entries.iter().filter(|entry| entry.kind == Kind::File).collect();
                 let mut bytes = 0;
                 let mut take = |_: &Entry, content: Result<&mut dyn ContentReader, SourceError>| {

@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use bstr::{BStr, BString, ByteSlice};
 use dsau::fsx::Kind;
 use dsau::serve::{Config, Session, SessionAction};
-use dsau::sync::{Listing, Manifest};
+use dsau::sync::{Listing, ManifestReceiver};
 use dsau::wire::{self, HEADER, MAX_REPLY, MAX_REQUEST, Reply, Request};
 
 /// The clock of the server.
@@ -50,9 +50,9 @@ pub fn frames(input: &[u8]) {
         }
     }
     // The client reads stored manifests from disk.
-    if let Ok(entries) = wire::take_entries(input) {
+    if let Ok(entries) = wire::take_manifest(input.to_vec()) {
         let mut again = Vec::new();
-        for entry in &entries {
+        for entry in &entries.to_vec() {
             assert!(wire::relative(entry.path.as_bstr()));
             wire::put_entry(entry, &mut again).expect("what was read can be kept");
         }
@@ -228,18 +228,9 @@ pub fn manifest(input: &[u8]) {
     // A real server computes the digest of what it sends; random bytes have none.
     let (mut count, mut body) = (0, Vec::new());
     for reply in &mut replies {
+        add_digested(reply, &mut body);
         match reply {
-            Reply::Entries(entries) => {
-                count += entries.len() as u64;
-                for entry in entries {
-                    wire::put_entry(entry, &mut body).expect("what was read can be kept");
-                }
-            }
-            Reply::Unread { .. } => {
-                let mut frame = Vec::new();
-                reply.encode(0, &mut frame).expect("what was read can be sent");
-                body.extend_from_slice(&frame[HEADER..]);
-            }
+            Reply::Entries(entries) => count += entries.len() as u64,
             Reply::ManifestEnd { .. } => {
                 let digest = dsau::digest::blake3(&body);
                 *reply = Reply::ManifestEnd { count, digest };
@@ -250,19 +241,39 @@ pub fn manifest(input: &[u8]) {
     read(known, replies);
 }
 
+/// Appends what a reply adds to the digest of a manifest.
+fn add_digested(reply: &Reply, body: &mut Vec<u8>) {
+    match reply {
+        Reply::Entries(entries) => {
+            for entry in entries {
+                wire::put_entry(entry, body).expect("what was read can be kept");
+            }
+        }
+        Reply::Unread { .. } => {
+            let mut frame = Vec::new();
+            reply.encode(0, &mut frame).expect("what was read can be sent");
+            body.extend_from_slice(&frame[HEADER..]);
+        }
+        _ => {}
+    }
+}
+
 fn read(known: bool, replies: Vec<Reply>) {
-    let mut manifest = Manifest::new(known);
+    let mut manifest = ManifestReceiver::new(known);
+    let mut body = Vec::new();
     for reply in replies {
         let last = reply.clone();
+        add_digested(&last, &mut body);
         match manifest.take(reply) {
             Err(_) => return,
             Ok(None) => {}
             Ok(Some(Listing::Unchanged)) => {
-                assert!(known && last == Reply::Unchanged && manifest.body.is_empty());
+                assert!(known && last == Reply::Unchanged && manifest.is_empty());
                 return;
             }
             Ok(Some(Listing::Entries(entries, digest))) => {
-                assert_eq!(digest, dsau::digest::blake3(&manifest.body));
+                assert_eq!(digest, dsau::digest::blake3(&body));
+                let (stored, entries) = (entries.as_bytes().to_vec(), entries.to_vec());
                 assert!(entries.first().is_none_or(|root| root.path.is_empty()));
                 let mut kinds: HashMap<&BStr, Kind> = HashMap::new();
                 for entry in &entries {
@@ -278,8 +289,8 @@ fn read(known: bool, replies: Vec<Reply>) {
                     assert!(wire::relative(path.as_bstr()) && !why.chars().any(|c| c.is_control() && c != '\t'));
                 }
                 if manifest.unread.is_empty() {
-                    let kept = wire::take_entries(&manifest.body).expect("what was believed is read back");
-                    assert_eq!(kept, entries);
+                    let kept = wire::take_manifest(stored).expect("what was believed is read back");
+                    assert_eq!(kept.to_vec(), entries);
                 }
                 return;
             }

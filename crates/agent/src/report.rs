@@ -13,7 +13,7 @@ use crate::lastgood::PolicyFile;
 use dsau_base::diag::plain;
 use dsau_base::log::clean;
 use dsau_policy::{Phase, PolicyError};
-use dsau_transfer::fsx::{Entry, Revision, Select};
+use dsau_transfer::fsx::{Manifest, Revision, Select};
 
 pub use super::level::{Level, Levels, RuleSwitches};
 
@@ -74,7 +74,7 @@ pub struct Listing<'a> {
     pub root: &'a Path,
     pub select: &'a Select,
     /// None if the root does not exist.
-    pub entries: &'a [Entry],
+    pub entries: &'a Manifest,
     /// For the top of `classdirs=true`: the classes that select its directories.
     pub classes: Option<&'a [BString]>,
     pub revision: Option<&'a Revision>,

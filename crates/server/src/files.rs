@@ -23,7 +23,7 @@ use super::trees::{self, TreeCache, TreeSnapshot};
 use dsau_master::pushes::is_work_file;
 use dsau_master::staging::RevisionView;
 use dsau_transfer::fsx::WORK_FILES;
-use dsau_transfer::fsx::{Digests, Dir, Entry, PERSON, Select};
+use dsau_transfer::fsx::{Digests, Dir, EntryRef, Manifest, PERSON, Select};
 use dsau_transfer::wire::{Code, FileRequest, WireError};
 
 pub use send::{check_sent, copy_checked};
@@ -85,7 +85,7 @@ pub struct ClientManifest {
 }
 
 /// Entries, and what could not be read: path below the root and cause.
-type VisiblePart = (Vec<Entry>, Vec<(BString, String)>);
+type VisiblePart = (Manifest, Vec<(BString, String)>);
 
 impl ClientManifest {
     /// Whether it comes from a revision.
@@ -93,7 +93,7 @@ impl ClientManifest {
         self.is_staged
     }
 
-    pub fn entries(&self) -> &[Entry] {
+    pub fn entries(&self) -> &Manifest {
         self.own.as_ref().map_or(&self.tree.entries, |(entries, _)| entries)
     }
 
@@ -231,7 +231,7 @@ impl<'a> AccessView<'a> {
     ) -> Result<ClientManifest, Refusal> {
         let mut select = select.clone();
         let tree = match (root, self.revision) {
-            (Root::Staged { path, .. }, Some(revision)) => match staged::listing(revision, path.as_ref(), &select) {
+            (Root::Staged { path, .. }, Some(revision)) => match staged::listing(revision, (path.as_ref(), asked), &select) {
                 (Some(key), list) => trees.fixed((key, &select), list, tick)?,
                 (None, list) => Arc::new(list()?),
             },
@@ -273,14 +273,15 @@ impl<'a> AccessView<'a> {
             }
             seen
         };
-        let seen = tree.entries.iter().filter(|entry| visible(entry.path.as_ref()));
-        let mut entries: Vec<Entry> = seen.cloned().collect();
-        for entry in entries.iter_mut().filter(|entry| entry.digest.is_some()) {
-            let whole = join(root.real(), entry.path.as_ref());
-            let (_, map_root) = self.granted(whole.as_ref(), asked)?;
-            if !self.shown(map_root, entry) {
-                entry.digest = None;
+        let mut entries = Manifest::default();
+        for mut entry in tree.entries.iter().filter(|entry| visible(entry.path)) {
+            if entry.digest.is_some() {
+                let (_, map_root) = self.granted(join(root.real(), entry.path).as_ref(), asked)?;
+                if !self.shown(map_root, &entry) {
+                    entry.digest = None;
+                }
             }
+            entries.push(entry).map_err(|error| failed(asked, &error))?;
         }
         let unread = tree.unread.iter();
         let unread = unread.filter(|(path, _)| self.visible(root, path.as_ref())).cloned();
@@ -289,7 +290,7 @@ impl<'a> AccessView<'a> {
 
     /// Whether the client may see the digest. The digest of a file that it may not read would confirm a guess at the
     /// content.
-    fn shown(&self, map_root: bool, entry: &Entry) -> bool {
+    fn shown(&self, map_root: bool, entry: &EntryRef<'_>) -> bool {
         !trees::is_private(entry) || self.readable(map_root, entry.mode, entry.uid)
     }
 

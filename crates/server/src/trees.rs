@@ -18,10 +18,10 @@ use bstr::{BStr, BString, ByteSlice};
 use super::session::Refusal;
 use super::single_flight::{Capacity, Lookup, SingleFlightCache};
 use dsau_base::sys::clock::Moment;
-use dsau_transfer::fsx::{Dir, Entry, Kind, Meta, Select, Stamp};
+use dsau_transfer::fsx::{Dir, EntryRef, Kind, Manifest, Meta, Select, Stamp};
 use dsau_transfer::wire::{self, Reply};
 
-/// Entries of all cached trees: about 60 MB.
+/// Entries of all cached trees: about 40 MB.
 const MAX_ENTRIES: usize = 250_000;
 const MAX_TREES: usize = 256;
 /// How long a request waits for another client's scan before it makes its own.
@@ -30,7 +30,7 @@ const MAX_WAIT: Duration = Duration::from_secs(2);
 /// The result of one scan.
 pub struct TreeSnapshot {
     /// All entries, whoever may see them.
-    pub entries: Vec<Entry>,
+    pub entries: Manifest,
     /// What could not be read: path below the root and cause.
     pub unread: Vec<(BString, String)>,
     /// The owners of files that have a digest and are not world-readable. Whoever may read their files may see all entries.
@@ -43,28 +43,26 @@ pub struct TreeSnapshot {
 }
 
 /// Whether an entry reveals something about content that not everybody may read.
-pub fn is_private(entry: &Entry) -> bool {
+pub fn is_private(entry: &EntryRef<'_>) -> bool {
     entry.digest.is_some() && entry.kind == Kind::File && entry.mode & 0o004 == 0
 }
 
 impl TreeSnapshot {
     /// The result of a scan that began at `clock`. `stable`: every digest is valid as long as the stamp of its file.
     pub fn new(
-        entries: Vec<Entry>,
+        mut entries: Manifest,
         unread: Vec<(BString, String)>,
         select: &Select,
         clock: Moment,
         stable: bool,
     ) -> Self {
+        entries.shrink_to_fit();
         let began = clock.real();
-        let settled =
-            |entry: &Entry| !matches!(entry.kind, Kind::Dir | Kind::Link) || Stamp::of_entry(entry).settled(began);
+        let settled = |entry: EntryRef<'_>| {
+            !matches!(entry.kind, Kind::Dir | Kind::Link) || Stamp::of_entry(&entry).settled(began)
+        };
         TreeSnapshot {
-            private_owners: entries
-                .iter()
-                .filter(|entry| is_private(entry))
-                .map(|entry| entry.uid)
-                .collect(),
+            private_owners: entries.iter().filter(is_private).map(|entry| entry.uid).collect(),
             stable: stable && unread.is_empty() && entries.iter().all(settled),
             entries,
             unread,
@@ -85,7 +83,8 @@ impl TreeSnapshot {
     }
 
     fn matches(&self, dir: &Dir, name: Option<&BStr>) -> std::io::Result<bool> {
-        let Some((root, rest)) = self.entries.split_first() else {
+        let mut rest = self.entries.iter().peekable();
+        let Some(root) = &rest.next() else {
             return Ok(false);
         };
         let meta = match name {
@@ -95,18 +94,19 @@ impl TreeSnapshot {
         if !is_same(root, &meta) {
             return Ok(false);
         }
-        if rest.is_empty() && (root.kind != Kind::Dir || self.select.recurse == 0) {
+        if rest.peek().is_none() && (root.kind != Kind::Dir || self.select.recurse == 0) {
             return Ok(true);
         }
         // Stat the opened directory, not its name: the stamp then belongs to the names that are read from it.
-        let open = |dir: Dir, entry: &Entry| Ok::<_, std::io::Error>(is_same(entry, &dir.self_meta()?).then_some(dir));
+        let open =
+            |dir: Dir, entry: &EntryRef<'_>| Ok::<_, std::io::Error>(is_same(entry, &dir.self_meta()?).then_some(dir));
         let top = match name {
             None => dir.try_clone()?,
             Some(name) => dir.dir(name)?,
         };
         let Some(top) = open(top, root)? else { return Ok(false) };
         let mut dirs: Vec<(&[u8], Dir)> = vec![(b"", top)];
-        for (at, entry) in rest.iter().enumerate() {
+        while let Some(entry) = &rest.next() {
             let path = entry.path.as_bytes();
             let (parent, name) = match path.rfind_byte(b'/') {
                 Some(at) => (&path[..at], &path[at + 1..]),
@@ -120,7 +120,7 @@ impl TreeSnapshot {
                 return Ok(false);
             }
             // A directory that was empty need not be opened: a new name would have changed its stamp.
-            let entered = rest.get(at + 1).is_some_and(|next| {
+            let entered = rest.peek().is_some_and(|next| {
                 next.path.len() > path.len() && next.path.starts_with(path) && next.path.get(path.len()) == Some(&b'/')
             });
             if entry.kind == Kind::Dir && entered {
@@ -134,7 +134,7 @@ impl TreeSnapshot {
     }
 }
 
-fn is_same(entry: &Entry, meta: &Meta) -> bool {
+fn is_same(entry: &EntryRef<'_>, meta: &Meta) -> bool {
     let size = if entry.kind == Kind::File { meta.size() } else { 0 };
     Kind::of(meta) == entry.kind
         && meta.ctime() == entry.ctime
@@ -144,20 +144,11 @@ fn is_same(entry: &Entry, meta: &Meta) -> bool {
         && (meta.mode(), meta.uid(), meta.gid(), meta.nlink()) == (entry.mode, entry.uid, entry.gid, entry.nlink)
 }
 
-/// The digest of a manifest: over the encoded entries, then over what could not be read.
-pub fn digest(entries: &[Entry], unread: &[(BString, String)]) -> Result<[u8; 32], wire::WireError> {
-    /// BLAKE3 is much faster on large inputs than on single entries.
-    const PIECE: usize = 256 * 1024;
-    let mut hasher = dsau_base::digest::Blake3::new();
-    let mut piece = Vec::with_capacity(PIECE + 2 * wire::MAX_PATH);
-    for entry in entries {
-        wire::put_entry(entry, &mut piece)?;
-        if piece.len() >= PIECE {
-            hasher.update(&piece);
-            piece.clear();
-        }
-    }
-    hasher.update(&piece);
+/// The digest of a manifest: over the encoded entries, then over what could not be read. An error if it cannot be sent.
+pub fn digest(entries: &Manifest, unread: &[(BString, String)]) -> Result<[u8; 32], wire::WireError> {
+    entries.iter().try_for_each(|entry| wire::check_entry(&entry))?;
+    let (mut hasher, mut piece) = (dsau_base::digest::Blake3::new(), Vec::new());
+    hasher.update(entries.as_bytes());
     for (path, why) in unread {
         piece.clear();
         unread_reply(path, why).encode(0, &mut piece)?;

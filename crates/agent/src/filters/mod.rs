@@ -13,7 +13,7 @@ use bstr::{BStr, BString, ByteSlice};
 use crate::mode::ModeChange;
 use crate::{Job, Query, Run, owner};
 use dsau_policy::{Body, ClassExpr, Criterion, Ere, Section};
-use dsau_transfer::fsx::{Dir, Entry, Kind, Meta};
+use dsau_transfer::fsx::{Dir, EntryRef, Kind, Meta};
 use facts::{Facts, file};
 
 /// The filters of a rule. An object must match all of them.
@@ -182,8 +182,8 @@ impl Filters {
     }
 
     /// For an object of a copy source. What the source does not tell, such as access times, does not match.
-    pub fn pass_entry(&self, run: &mut Run<'_>, entry: &Entry, path: &Path, local: bool) -> bool {
-        let target = || Some(entry.target.clone());
+    pub fn pass_entry(&self, run: &mut Run<'_>, entry: &EntryRef<'_>, path: &Path, local: bool) -> bool {
+        let target = || Some(entry.target.to_owned());
         let facts = Facts {
             kind: entry.kind,
             mode: entry.mode,

@@ -7,7 +7,9 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::{Node, Planned};
 use crate::job::BytesPath;
-use dsau_transfer::fsx::{ContentReader, Deliver, Entry, Kind, Local, Select, Source, SourceError, any_matches};
+use dsau_transfer::fsx::{
+    ContentReader, Deliver, Entry, Kind, Local, Manifest, Select, Source, SourceError, any_matches,
+};
 
 /// Levels of directories that are entered.
 const MAX_DEPTH: u32 = 250;
@@ -91,6 +93,18 @@ impl Source for PlannedSource {
             _ if all.is_empty() => Err(SourceError::Missing),
             _ => Ok(all),
         }
+    }
+
+    fn manifest_while(
+        &mut self,
+        root: &Path,
+        select: &Select,
+        meanwhile: &mut dyn FnMut(&Manifest),
+    ) -> Result<Manifest, SourceError> {
+        if !self.planned.affects(root) {
+            return self.local.manifest_while(root, select, meanwhile);
+        }
+        Ok(Manifest::of(&self.manifest(root, select)?)?)
     }
 
     fn unread(&self) -> &[(BString, String)] {

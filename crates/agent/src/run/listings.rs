@@ -5,7 +5,7 @@ use std::path::Path;
 use bstr::BString;
 
 use crate::report::{Listing, ListingObserver};
-use dsau_transfer::fsx::{BasisFiles, Deliver, Entry, Select, Source, SourceError};
+use dsau_transfer::fsx::{BasisFiles, Deliver, Entry, FileList, Manifest, Select, Source, SourceError};
 
 /// A source whose manifests are observed.
 pub(super) struct Observed<'s> {
@@ -19,19 +19,19 @@ impl Source for Observed<'_> {
     dsau_transfer::forward_source!(self, self.source);
 
     fn manifest(&mut self, root: &Path, select: &Select) -> Result<Vec<Entry>, SourceError> {
-        self.manifest_while(root, select, &mut |_| ())
+        Ok(self.manifest_while(root, select, &mut |_| ())?.to_vec())
     }
 
     fn manifest_while(
         &mut self,
         root: &Path,
         select: &Select,
-        meanwhile: &mut dyn FnMut(&[Entry]),
-    ) -> Result<Vec<Entry>, SourceError> {
+        meanwhile: &mut dyn FnMut(&Manifest),
+    ) -> Result<Manifest, SourceError> {
         let result = self.source.manifest_while(root, select, meanwhile);
         let entries = match &result {
-            Ok(entries) => entries.as_slice(),
-            Err(SourceError::Missing) => &[],
+            Ok(entries) => entries,
+            Err(SourceError::Missing) => &Manifest::default(),
             Err(_) => return result,
         };
         (self.observer)(&Listing {
@@ -55,7 +55,7 @@ impl Source for Observed<'_> {
     fn fetch_over(
         &mut self,
         root: &Path,
-        wanted: &[&Entry],
+        wanted: FileList<'_>,
         basis: &mut BasisFiles<'_>,
         deliver: &mut Deliver<'_>,
     ) -> Result<(), SourceError> {

@@ -7,7 +7,7 @@ use bstr::BString;
 use serde::{Deserialize, Serialize};
 
 use crate::pushes::is_work_file;
-use dsau_transfer::fsx::{Entry, Kind, Select};
+use dsau_transfer::fsx::{EntryRef, Kind, Select};
 
 /// The list of hosts is copied with the policy, but means nothing to a client.
 pub(super) const HOST_LIST: &[u8] = b"cfrun.hosts";
@@ -65,7 +65,12 @@ pub struct SourceDigest {
 
 impl SourceDigest {
     /// Of the entries that a server listed; there are none for a missing root. With `classes`, only their directories count.
-    pub fn of(root: &Path, select: &Select, entries: &[Entry], classes: Option<&[String]>) -> SourceDigest {
+    pub fn of<'e>(
+        root: &Path,
+        select: &Select,
+        entries: impl IntoIterator<Item = impl Into<EntryRef<'e>> + Copy>,
+        classes: Option<&[String]>,
+    ) -> SourceDigest {
         let texts = |patterns: &[BString]| patterns.iter().map(ToString::to_string).collect();
         let (objects, digest) = digest(entries, classes);
         SourceDigest {
@@ -86,10 +91,14 @@ impl SourceDigest {
 }
 
 /// The entries whose change matters to a client.
-pub(super) fn relevant<'e>(entries: &'e [Entry], classes: Option<&'e [String]>) -> impl Iterator<Item = &'e Entry> {
+pub(super) fn relevant<'e, E: Into<EntryRef<'e>> + Copy>(
+    entries: impl IntoIterator<Item = E>,
+    classes: Option<&[String]>,
+) -> impl Iterator<Item = E> {
     // Entries follow their directory.
     let mut ignored: Option<&[u8]> = None;
-    entries.iter().filter(move |entry| {
+    entries.into_iter().filter(move |entry| {
+        let entry: EntryRef<'e> = (*entry).into();
         if let Some(classes) = classes {
             let canonical = |byte: &u8| if byte.is_ascii_alphanumeric() { *byte } else { b'_' };
             let class: Vec<u8> = entry.path.iter().map(canonical).collect();
@@ -102,7 +111,7 @@ pub(super) fn relevant<'e>(entries: &'e [Entry], classes: Option<&'e [String]>) 
         let name = entry.path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
         let is_ignored = name == HOST_LIST || is_work_file(name) || entry.kind == Kind::Socket;
         if is_ignored {
-            ignored = Some(&entry.path);
+            ignored = Some(entry.path);
         }
         !is_ignored
     })
@@ -112,15 +121,18 @@ pub(super) fn relevant<'e>(entries: &'e [Entry], classes: Option<&'e [String]>) 
 const PIECE: usize = 64 * 1024;
 
 /// The number of entries that count, and their digest.
-pub(super) fn digest(entries: &[Entry], classes: Option<&[String]>) -> (u64, String) {
+pub(super) fn digest<'e>(
+    entries: impl IntoIterator<Item = impl Into<EntryRef<'e>> + Copy>,
+    classes: Option<&[String]>,
+) -> (u64, String) {
     let (mut objects, mut bytes, mut hasher) = (0, Vec::new(), blake3::Hasher::new());
-    for entry in relevant(entries, classes) {
+    for entry in relevant(entries, classes).map(Into::<EntryRef<'e>>::into) {
         if bytes.len() >= PIECE {
             hasher.update(&bytes[..PIECE]);
             bytes.drain(..PIECE);
         }
         objects += 1;
-        for text in [&entry.path, &entry.target] {
+        for text in [entry.path, entry.target] {
             bytes.extend_from_slice(text);
             bytes.push(0);
         }
@@ -148,6 +160,7 @@ pub(super) fn digest(entries: &[Entry], classes: Option<&[String]>) -> (u64, Str
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dsau_transfer::fsx::Entry;
 
     #[test]
     fn every_entry_of_a_long_listing_counts() {

@@ -11,7 +11,7 @@ use crate::files::{AccessView, ClientManifest};
 use crate::session::Refusal;
 use dsau_base::sys::Paths;
 use dsau_master::staging::{Assignment, Client, RevisionView, StagingError};
-use dsau_transfer::fsx::{Entry, Revision, Select};
+use dsau_transfer::fsx::{Manifest, Revision, Select};
 use dsau_transfer::keys::Machine;
 use dsau_transfer::wire::{self, Code, Delta, Reply};
 
@@ -169,13 +169,11 @@ impl Connection<'_> {
     }
 
     /// Sends what has changed in a manifest. False if that would not be shorter; nothing is sent then.
-    pub(super) fn send_delta(&mut self, id: u32, old: &[Entry], new: &[Entry]) -> io::Result<bool> {
-        let delta = Delta::between(old, new);
-        let changes = delta.removed.len() + delta.changed.len();
-        if changes > wire::MAX_DELTA.min(new.len() / 2) {
+    pub(super) fn send_delta(&mut self, id: u32, old: &Manifest, new: &Manifest) -> io::Result<bool> {
+        let Some(delta) = Delta::between(old, new, wire::MAX_DELTA.min(new.len() / 2)) else {
             return Ok(false);
-        }
-        ::log::debug!("{}: sent {changes} manifest changes", self.client);
+        };
+        ::log::debug!("{}: sent {} manifest changes", self.client, delta.len());
         self.reply(id, &Reply::Delta(Vec::new()))?;
         for removed in delta.removed.chunks(wire::MAX_REMOVED) {
             self.reply(id, &Reply::Delta(removed.to_vec()))?;

@@ -10,7 +10,7 @@ use crate::config::Config;
 use crate::files::{AccessView, TreeReader, check_sent, copy_checked};
 use crate::session::Refusal;
 use crate::trees::unread_reply;
-use dsau_transfer::fsx::{Entry, Select};
+use dsau_transfer::fsx::{Manifest, Select};
 use dsau_transfer::wire::{self, Code, FileRequest, Reply};
 
 /// Files of this size or more are sent by the network process from a descriptor: the monitor does not read them, but
@@ -67,11 +67,12 @@ impl Connection<'_> {
         self.reply(id, &Reply::ManifestEnd { count, digest })
     }
 
-    pub(super) fn send_entries(&mut self, id: u32, mut entries: &[Entry]) -> io::Result<()> {
-        while !entries.is_empty() {
-            let put = wire::put_entries(self.channel.buffer(), id, entries, &mut |_| ())
+    /// The entries must be those of a manifest whose digest is known: that checks their limits.
+    pub(super) fn send_entries(&mut self, id: u32, entries: &Manifest) -> io::Result<()> {
+        let mut sent = 0;
+        while sent < entries.len() {
+            sent += wire::put_entries(self.channel.buffer(), id, entries, sent)
                 .map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
-            entries = entries.get(put..).unwrap_or_default();
             self.flush_when_large()?;
         }
         Ok(())

@@ -1,8 +1,9 @@
 //! Reads a tree for its manifest. Digests that are not cached are computed on several threads.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bstr::{BStr, BString, ByteSlice};
 
@@ -11,12 +12,17 @@ use crate::session::Refusal;
 use crate::trees::{TreeCache, TreeSnapshot};
 use dsau_base::sys::clock::Moment;
 use dsau_base::sys::threads::{Tick, for_each};
-use dsau_transfer::fsx::{Bounds, Digested, Digests, Dir, Entry, Kind, Meta, Select, Stamp, scan_in};
+use dsau_transfer::fsx::{Bounds, Digests, Dir, Entry, EntryRef, Kind, Manifest, Select, Stamp, scan_in};
 
 /// The most entries of one manifest; cfservd(8) gives the number.
 const MAX_ENTRIES: usize = 1_000_000;
 /// Files of one directory that a thread reads at a time.
 const GROUP: usize = 64;
+/// Reserves the place of a digest in an entry, from the walk until [`OpenedPath::add_digests`].
+const PLACEHOLDER: [u8; 32] = [0; 32];
+
+/// By their numbers, the files that are no longer as they were listed: their new entries, or why they cannot be read.
+type Corrections = BTreeMap<usize, io::Result<Entry>>;
 
 impl OpenedPath {
     /// The tree as it is now, from the cache if nothing has changed.
@@ -56,20 +62,15 @@ impl OpenedPath {
         let clock = Moment::now();
         let mut unread: Vec<(BString, String)> = Vec::new();
         let mut trouble = |path: &BStr, error: io::Error| unread.push((path.to_owned(), error.to_string()));
-        let without_digests = Select {
-            digest: false,
-            ..select.clone()
-        };
         let scanned = scan_in(
             &self.dir,
             self.name.as_ref().map(|name| name.as_bstr()),
-            &without_digests,
+            select,
             Bounds {
                 limit: MAX_ENTRIES,
                 tick,
             },
-            // Never called.
-            &mut |_, _, _| Err(io::ErrorKind::Unsupported.into()),
+            &mut |_, _, _| Ok(PLACEHOLDER),
             &mut trouble,
         );
         let with_digests = scanned.and_then(|mut entries| {
@@ -83,76 +84,93 @@ impl OpenedPath {
         }
     }
 
-    /// Adds the digests of plain files. The metadata of files that have changed since they were listed is read again, because
-    /// the mode decides who may see the digest. False: the entries are valid only for this request.
+    /// Replaces the placeholder of each plain file. The metadata of files that have changed since they were listed is read again,
+    /// because the mode decides who may see the digest. False: the entries are valid only for this request.
     fn add_digests(
         &self,
-        entries: &mut Vec<Entry>,
+        entries: &mut Manifest,
         digests: &Digests,
         tick: &mut Tick<'_>,
         trouble: &mut dyn FnMut(&BStr, io::Error),
     ) -> io::Result<bool> {
         let mut unknown = Vec::new();
-        for (number, entry) in entries.iter_mut().enumerate() {
-            if entry.kind == Kind::File {
-                entry.digest = digests.known_entry(entry);
-                if entry.digest.is_none() {
-                    unknown.push(number);
-                }
+        for number in 0..entries.len() {
+            let file = entries.get(number).filter(|entry| entry.kind == Kind::File);
+            match file.map(|file| digests.known_entry(&file)) {
+                Some(Some(digest)) => entries.replace_digest(number, &digest),
+                Some(None) => unknown.push(number),
+                None => {}
             }
         }
-        let path = |number: &usize| entries.get(*number).map_or(b"".as_bstr(), |entry| entry.path.as_bstr());
+        let dir_of = |number: &usize| entries.get(*number).map(|entry| split(entry.path).0);
         let groups: Vec<&[usize]> = unknown
-            .chunk_by(|one, next| split(path(one)).0 == split(path(next)).0)
+            .chunk_by(|one, next| dir_of(one) == dir_of(next))
             .flat_map(|files| files.chunks(GROUP))
             .collect();
-        let read = |group: usize, tick: &mut Tick<'_>| {
-            let group = groups.get(group).copied().unwrap_or_default();
-            let dir = self.parent_of(group.first().map(path).unwrap_or_default());
-            let mut found = Vec::with_capacity(group.len());
-            for number in group {
-                tick()?;
-                found.push(dir.as_ref().map_err(copy_of).and_then(|dir| {
-                    let name = match (path(number), &self.name) {
-                        (path, Some(name)) if path.is_empty() => name.as_bstr(),
-                        (path, _) => split(path).1,
-                    };
-                    let meta = dir.meta(name)?;
-                    let digested = digests.of(dir, name, &meta, tick)?;
-                    let listed = entries.get(*number);
-                    let same = listed
-                        .is_some_and(|entry| (meta.inode(), Stamp::of(&meta)) == (entry.inode, Stamp::of_entry(entry)));
-                    // Boxed: with 100,000 files the metadata of all would take 15 MB.
-                    Ok((digested, (!same).then(|| Box::new(meta))))
-                }));
-            }
-            Ok(found)
-        };
-        let found: Vec<io::Result<(Digested, Option<Box<Meta>>)>> =
-            for_each(groups.len(), &read, tick)?.into_iter().flatten().collect();
-        let (mut stable, mut vanished) = (true, Vec::new());
-        for (number, found) in unknown.into_iter().zip(found) {
-            let Some(entry) = entries.get_mut(number) else { continue };
-            match found {
-                Ok((found, changed)) => {
-                    if let Some(meta) = changed {
-                        *entry = Entry::of(std::mem::take(&mut entry.path), &meta);
-                        stable = false;
-                    }
-                    stable &= found.settled;
-                    entry.digest = Some(found.digest);
+        let shared = Mutex::new(&mut *entries);
+        let read = |group: usize, tick: &mut Tick<'_>| self.read_group(&shared, groups[group], digests, tick);
+        let (mut settled, mut corrections) = (true, Corrections::new());
+        for (is_settled, more) in for_each(groups.len(), &read, tick)? {
+            settled &= is_settled;
+            corrections.extend(more);
+        }
+        if corrections.is_empty() {
+            return Ok(settled);
+        }
+        let listed = std::mem::take(entries);
+        for (number, entry) in listed.iter().enumerate() {
+            match corrections.remove(&number) {
+                None => entries.push(entry)?,
+                Some(Ok(changed)) => entries.push(changed.as_ref())?,
+                Some(Err(error)) if error.kind() == io::ErrorKind::NotFound => {}
+                Some(Err(error)) => {
+                    trouble(entry.path, error);
+                    entries.push(Entry { digest: None, ..entry })?;
                 }
-                Err(error) if error.kind() == io::ErrorKind::NotFound => vanished.push(number),
-                Err(error) => trouble(entry.path.as_bstr(), error),
             }
         }
-        let mut number = 0..;
-        entries.retain(|_| {
-            number
-                .next()
-                .is_none_or(|number| vanished.binary_search(&number).is_err())
-        });
-        Ok(stable && vanished.is_empty())
+        Ok(false)
+    }
+
+    /// Reads files of one directory, and gives the unchanged ones their digests. Also returns whether all of these may be cached.
+    fn read_group(
+        &self,
+        entries: &Mutex<&mut Manifest>,
+        numbers: &[usize],
+        digests: &Digests,
+        tick: &mut Tick<'_>,
+    ) -> io::Result<(bool, Corrections)> {
+        let entries = || entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let (mut dir, mut settled, mut corrections) = (None, true, Corrections::new());
+        for &number in numbers {
+            tick()?;
+            let Some(listed) = entries().get(number).map(EntryRef::to_entry) else {
+                continue;
+            };
+            let name = match &self.name {
+                Some(name) if listed.path.is_empty() => name.as_bstr(),
+                _ => split(listed.path.as_bstr()).1,
+            };
+            let dir = dir.get_or_insert_with(|| self.parent_of(listed.path.as_bstr()));
+            let read = dir.as_ref().map_err(copy_of).and_then(|dir| {
+                let meta = dir.meta(name)?;
+                Ok((meta, digests.of(dir, name, &meta, tick)?))
+            });
+            match read {
+                Ok((meta, found)) if (meta.inode(), Stamp::of(&meta)) == (listed.inode, Stamp::of_entry(&listed)) => {
+                    entries().replace_digest(number, &found.digest);
+                    settled &= found.settled;
+                }
+                other => {
+                    let changed = other.map(|(meta, found)| Entry {
+                        digest: Some(found.digest),
+                        ..Entry::of(listed.path, &meta)
+                    });
+                    corrections.insert(number, changed);
+                }
+            }
+        }
+        Ok((settled, corrections))
     }
 
     /// The directory that holds an entry of the tree.
@@ -184,16 +202,16 @@ mod tests {
         }
     }
 
-    fn select(digest: bool) -> Select {
+    fn select() -> Select {
         Select {
             recurse: u32::MAX,
-            digest,
+            digest: true,
             ..Select::default()
         }
     }
 
-    fn scanned(root: &OpenedPath, digest: bool) -> TreeSnapshot {
-        let scanned = root.scan("/x".into(), &select(digest), &Digests::default(), &mut || Ok(()));
+    fn scanned(root: &OpenedPath) -> TreeSnapshot {
+        let scanned = root.scan("/x".into(), &select(), &Digests::default(), &mut || Ok(()));
         scanned.unwrap()
     }
 
@@ -212,9 +230,9 @@ mod tests {
             (top.path(), Some("tree"), 600),
             (&*tree, Some("f7"), 1),
         ] {
-            let found = scanned(&root(dir, name), true);
+            let found = scanned(&root(dir, name));
             assert!(found.unread.is_empty());
-            let files: Vec<&Entry> = found.entries.iter().filter(|entry| entry.kind == Kind::File).collect();
+            let files: Vec<EntryRef<'_>> = found.entries.iter().filter(|entry| entry.kind == Kind::File).collect();
             assert_eq!(files.len(), count);
             for file in files {
                 let path = if file.path.is_empty() {
@@ -235,7 +253,7 @@ mod tests {
             std::fs::write(top.path().join(name), name).unwrap();
         }
         let root = root(top.path(), None);
-        let mut entries = scanned(&root, false).entries;
+        let mut entries = scanned(&root).entries;
         let secret = top.path().join("new");
         std::fs::write(&secret, "secret").unwrap();
         std::fs::set_permissions(&secret, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
@@ -244,6 +262,7 @@ mod tests {
         let mut trouble = |path: &BStr, error: io::Error| panic!("{path}: {error}");
         let stable = root.add_digests(&mut entries, &Digests::default(), &mut || Ok(()), &mut trouble);
         assert!(!stable.unwrap(), "the entries are not cached");
+        let entries = entries.to_vec();
         let found: Vec<_> = entries[1..]
             .iter()
             .map(|entry| (entry.path.to_string(), entry.size, entry.mode & 0o777))
@@ -252,5 +271,21 @@ mod tests {
         assert_eq!(found[0], ("changed".into(), 6, 0o600));
         assert_eq!(entries[1].digest, Some(dsau_base::digest::blake3(b"secret")));
         assert_eq!(found[1].0, "kept");
+    }
+
+    #[test]
+    fn unreadable_file_has_no_digest() {
+        let top = tempfile::tempdir().unwrap();
+        std::fs::write(top.path().join("f"), "x").unwrap();
+        let root = root(top.path(), None);
+        let mut entries = scanned(&root).entries;
+        std::fs::remove_file(top.path().join("f")).unwrap();
+        std::fs::create_dir(top.path().join("f")).unwrap();
+        let mut unread = Vec::new();
+        let mut trouble = |path: &BStr, _| unread.push(path.to_string());
+        let stable = root.add_digests(&mut entries, &Digests::default(), &mut || Ok(()), &mut trouble);
+        assert!(!stable.unwrap());
+        assert_eq!(unread, ["f"]);
+        assert_eq!(entries.get(1).map(|entry| entry.digest), Some(None));
     }
 }

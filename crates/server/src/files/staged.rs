@@ -12,7 +12,7 @@ use crate::session::Refusal;
 use crate::trees::TreeSnapshot;
 use dsau_base::sys::clock::Moment;
 use dsau_master::staging::{LookupError, Resolved, RevisionView};
-use dsau_transfer::fsx::Select;
+use dsau_transfer::fsx::{Manifest, Select};
 use dsau_transfer::wire::FileRequest;
 
 fn refusal(path: &BStr, error: LookupError) -> Refusal {
@@ -104,11 +104,12 @@ impl AccessView<'_> {
 /// The key of a listing in the cache of trees, unless it is small, and how to make it. It never changes.
 pub(super) fn listing<'a>(
     revision: &'a RevisionView,
-    root: &'a BStr,
+    (root, asked): (&'a BStr, &'a BStr),
     select: &'a Select,
 ) -> (Option<BString>, impl FnOnce() -> Result<TreeSnapshot, Refusal> + 'a) {
     let list = move || {
         let (entries, unread) = revision.list(root, select);
+        let entries = Manifest::of(&entries).map_err(|error| failed(asked, &error))?;
         Ok(TreeSnapshot::new(entries, unread, select, Moment::now(), true))
     };
     (revision.listing_key(root, select), list)

@@ -61,7 +61,7 @@ impl Stamp {
     }
 
     /// That of an entry.
-    pub fn of_entry(entry: &Entry) -> Self {
+    pub fn of_entry<Text>(entry: &Entry<Text>) -> Self {
         Stamp {
             size: entry.size,
             mtime: entry.mtime,
@@ -326,7 +326,7 @@ impl Digests {
     }
 
     /// As [`Digests::known`] for an entry of a scan.
-    pub fn known_entry(&self, entry: &Entry) -> Option<[u8; 32]> {
+    pub fn known_entry<Text>(&self, entry: &Entry<Text>) -> Option<[u8; 32]> {
         self.lock().find(entry.inode, &Stamp::of_entry(entry))
     }
 

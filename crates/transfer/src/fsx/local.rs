@@ -8,8 +8,8 @@ use std::rc::Rc;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::scan::scan_with;
-use super::{ContentReader, Deliver, Digests, Entry, Place, Select, Source, SourceError, scan};
+use super::scan::{digest_in, scan_with};
+use super::{ContentReader, Deliver, Digests, Entry, Manifest, Place, Select, Source, SourceError};
 use dsau_base::sys::at::{self, Dir, Meta};
 
 /// Trees of this machine.
@@ -44,10 +44,19 @@ impl Source for Local {
     }
 
     fn manifest(&mut self, root: &Path, select: &Select) -> Result<Vec<Entry>, SourceError> {
+        Ok(self.manifest_while(root, select, &mut |_| ())?.to_vec())
+    }
+
+    fn manifest_while(
+        &mut self,
+        root: &Path,
+        select: &Select,
+        _meanwhile: &mut dyn FnMut(&Manifest),
+    ) -> Result<Manifest, SourceError> {
         let mut unread = Vec::new();
         let mut trouble = |path: &BStr, error: io::Error| unread.push((path.to_owned(), error.to_string()));
         let result = match &self.digests {
-            None => scan(root, select, &mut trouble),
+            None => scan_with(root, select, &mut digest_in, &mut trouble),
             Some(digests) => {
                 digests.invalidate_if_clock_stepped_back();
                 let mut digest = |dir: &Dir, name: &BStr, meta: &Meta| {

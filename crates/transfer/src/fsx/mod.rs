@@ -3,6 +3,7 @@
 //! | file | owns |
 //! |---|---|
 //! | `tree` | the entries of a tree, [`Entry`], and where trees come from, [`Source`] |
+//! | `manifest` | many entries in their encoded form: [`Manifest`] |
 //! | `place` | an object by its name in an open directory: [`Place`] |
 //! | `scan` | walking a tree: [`scan()`] |
 //! | `digests` | a cache of file digests: [`Digests`] |
@@ -20,6 +21,7 @@ mod create;
 mod digests;
 mod link;
 mod local;
+mod manifest;
 mod pipelined_write;
 mod place;
 mod remove;
@@ -36,12 +38,14 @@ pub use dsau_base::sys::at::{Dir, Meta, Node, Object};
 pub use dsau_base::text::wildcard::{any_matches, matches};
 pub use link::{SavedLink, place_hard_link, place_symlink};
 pub use local::Local;
+pub(crate) use manifest::{MIN_ENTRY, encode as encode_entry, encode_time};
+pub use manifest::{Manifest, manifest_order};
 pub use place::Place;
 pub use remove::remove_tree;
 pub use replace::{StagedFile, Sync, Wanted, rename_or_overwrite, sync_staged, write_staged, write_whole};
 pub use scan::{Bounds, DigestOf, WORK_FILES, digest_of, scan, scan_in};
 pub use temp_files::{drop_parts, is_temporary, parts, sweep, temp_name};
 pub use tree::{
-    BasisFiles, ContentReader, Deliver, Entry, Kind, LARGE, OwnerNames, PERSON, RefetchWhole, Revision, Select, Source,
-    SourceError, WriteAt,
+    BasisFiles, ContentReader, Deliver, Entry, EntryRef, FileList, Kind, LARGE, OwnerNames, PERSON, RefetchWhole,
+    Revision, Select, Source, SourceError, WriteAt,
 };

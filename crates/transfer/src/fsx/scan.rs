@@ -4,9 +4,9 @@ use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use bstr::{BStr, BString};
+use bstr::{BStr, ByteSlice};
 
-use super::{Entry, Kind, Place, Select, any_matches};
+use super::{Entry, Kind, Manifest, Place, Select, any_matches};
 use dsau_base::sys::at::{Dir, Meta};
 
 /// Version control directories, and the backup, swap and lock files of editors. No recorded tree has them.
@@ -21,7 +21,7 @@ const MAX_DEPTH: usize = 250;
 /// read below the root is handed to `trouble` with its path below the root, and the walk goes on; what vanishes
 /// meanwhile is left out. Only a failure at the root itself is an error.
 pub fn scan(root: &Path, select: &Select, trouble: &mut dyn FnMut(&BStr, io::Error)) -> io::Result<Vec<Entry>> {
-    scan_with(root, select, &mut digest_in, trouble)
+    Ok(scan_with(root, select, &mut digest_in, trouble)?.to_vec())
 }
 
 /// As [`scan`], with another way to get digests: from a cache.
@@ -30,7 +30,7 @@ pub(super) fn scan_with(
     select: &Select,
     digest: &mut DigestOf<'_>,
     trouble: &mut dyn FnMut(&BStr, io::Error),
-) -> io::Result<Vec<Entry>> {
+) -> io::Result<Manifest> {
     let bytes = root.as_os_str().as_bytes();
     let bounds = Bounds {
         limit: usize::MAX,
@@ -60,11 +60,11 @@ pub fn scan_in(
     bounds: Bounds<'_>,
     digest: &mut DigestOf<'_>,
     trouble: &mut dyn FnMut(&BStr, io::Error),
-) -> io::Result<Vec<Entry>> {
+) -> io::Result<Manifest> {
     let mut walk = Walk {
         select,
         device: 0,
-        entries: Vec::new(),
+        entries: Manifest::default(),
         bounds,
         over: None,
         digest,
@@ -74,13 +74,13 @@ pub fn scan_in(
         None => {
             let meta = dir.self_meta()?;
             walk.device = meta.inode().0;
-            walk.entries.push(Entry::of(BString::default(), &meta));
-            walk.enter(dir, &BString::default(), 0);
+            walk.entries.push(Entry::of("".into(), &meta))?;
+            walk.enter(dir, "".into(), 0);
         }
         Some(name) => {
             let meta = dir.meta(name)?;
             walk.device = meta.inode().0;
-            walk.add(dir, name, BString::default(), &meta, 0)?;
+            walk.add(dir, name, "".into(), &meta, 0)?;
         }
     }
     match walk.over {
@@ -92,7 +92,7 @@ pub fn scan_in(
 /// Gives the digest of a plain file in a directory.
 pub type DigestOf<'a> = dyn FnMut(&Dir, &BStr, &Meta) -> io::Result<[u8; 32]> + 'a;
 
-fn digest_in(dir: &Dir, name: &BStr, meta: &Meta) -> io::Result<[u8; 32]> {
+pub(super) fn digest_in(dir: &Dir, name: &BStr, meta: &Meta) -> io::Result<[u8; 32]> {
     digest_sized(dir.read(name)?, meta.size())
 }
 
@@ -124,7 +124,7 @@ pub(super) fn digest_sized(mut reader: impl Read, size: u64) -> io::Result<[u8; 
 struct Walk<'a, 'd, 't> {
     select: &'a Select,
     device: u64,
-    entries: Vec<Entry>,
+    entries: Manifest,
     bounds: Bounds<'t>,
     /// Why the walk ended early.
     over: Option<io::Error>,
@@ -134,20 +134,24 @@ struct Walk<'a, 'd, 't> {
 
 impl Walk<'_, '_, '_> {
     /// Adds an object, and what is in it.
-    fn add(&mut self, dir: &Dir, name: &BStr, path: BString, meta: &Meta, depth: usize) -> io::Result<()> {
+    fn add(&mut self, dir: &Dir, name: &BStr, path: &BStr, meta: &Meta, depth: usize) -> io::Result<()> {
         if self.entries.len() >= self.bounds.limit {
             let text = format!("more than {} files and directories", self.bounds.limit);
             self.over = Some(io::Error::other(text));
             return Ok(());
         }
         let mut found = Entry::of(path, meta);
+        let target;
         match found.kind {
-            Kind::Link => found.target = dir.read_link(name)?,
+            Kind::Link => {
+                target = dir.read_link(name)?;
+                found.target = target.as_bstr();
+            }
             Kind::File if self.select.digest => {
                 found.digest = match (self.digest)(dir, name, meta) {
                     Ok(digest) => Some(digest),
                     Err(error) => {
-                        (self.trouble)(found.path.as_ref(), error);
+                        (self.trouble)(path, error);
                         None
                     }
                 }
@@ -155,32 +159,34 @@ impl Walk<'_, '_, '_> {
             _ => {}
         }
         let enter = found.kind == Kind::Dir && !(self.select.xdev && meta.inode().0 != self.device);
-        let path = enter.then(|| found.path.clone());
-        self.entries.push(found);
-        if let Some(path) = path
-            && u32::try_from(depth).is_ok_and(|depth| depth < self.select.recurse)
-        {
+        self.entries.push(found)?;
+        if enter && u32::try_from(depth).is_ok_and(|depth| depth < self.select.recurse) {
             match dir.dir(name) {
-                Ok(inner) => self.enter(&inner, &path, depth),
+                Ok(inner) => self.enter(&inner, path, depth),
                 // Reported, because the directory is in the list and would look empty.
-                Err(error) => (self.trouble)(path.as_ref(), error),
+                Err(error) => (self.trouble)(path, error),
             }
         }
         Ok(())
     }
 
-    fn enter(&mut self, dir: &Dir, path: &BString, depth: usize) {
+    fn enter(&mut self, dir: &Dir, path: &BStr, depth: usize) {
         if self.select.recurse == 0 {
             return;
         }
         if depth >= MAX_DEPTH {
             let error = io::Error::other(format!("more than {MAX_DEPTH} levels of directories"));
-            return (self.trouble)(path.as_ref(), error);
+            return (self.trouble)(path, error);
         }
         let names = match dir.names() {
             Ok(names) => names,
-            Err(error) => return (self.trouble)(path.as_ref(), error),
+            Err(error) => return (self.trouble)(path, error),
         };
+        let mut below = path.to_vec();
+        if !below.is_empty() {
+            below.push(b'/');
+        }
+        let prefix = below.len();
         for name in names {
             if self.over.is_some() {
                 return;
@@ -189,22 +195,18 @@ impl Walk<'_, '_, '_> {
                 self.over = Some(error);
                 return;
             }
-            let mut below = path.clone();
-            if !below.is_empty() {
-                below.push(b'/');
-            }
+            below.truncate(prefix);
             below.extend_from_slice(&name);
-            if any_matches(&self.select.ignore, below.as_ref()) {
+            let below = below.as_bstr();
+            if any_matches(&self.select.ignore, below) {
                 continue;
             }
             let result = dir.look(name.as_ref()).and_then(|meta| match meta {
-                Some(meta) if self.wanted(below.as_ref(), &meta) => {
-                    self.add(dir, name.as_ref(), below.clone(), &meta, depth + 1)
-                }
+                Some(meta) if self.wanted(below, &meta) => self.add(dir, name.as_ref(), below, &meta, depth + 1),
                 _ => Ok(()),
             });
             if let Err(error) = result {
-                self.unread(&below, error);
+                self.unread(below, error);
             }
         }
     }
@@ -218,9 +220,9 @@ impl Walk<'_, '_, '_> {
         included && !any_matches(&self.select.exclude, path)
     }
 
-    fn unread(&mut self, path: &BString, error: io::Error) {
+    fn unread(&mut self, path: &BStr, error: io::Error) {
         if error.kind() != io::ErrorKind::NotFound {
-            (self.trouble)(path.as_ref(), error);
+            (self.trouble)(path, error);
         }
     }
 }
@@ -228,6 +230,7 @@ impl Walk<'_, '_, '_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use bstr::BString;
     use std::ffi::OsStr;
     use std::fs;
 

@@ -2,10 +2,12 @@
 
 use std::fs::File;
 use std::io::{self, Read};
+use std::ops::Range;
 use std::path::Path;
 
-use bstr::BString;
+use bstr::{BStr, BString};
 
+use super::Manifest;
 use dsau_base::digest::{Blake3, Digest};
 use dsau_base::sys::at::Meta;
 
@@ -45,10 +47,10 @@ impl Kind {
 }
 
 /// One object of a tree. Links are not followed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Entry<Text = BString> {
     /// Path below the root, without a leading slash; empty for the root.
-    pub path: BString,
+    pub path: Text,
     /// What it is.
     pub kind: Kind,
     /// Permission bits, `mode & 07777`.
@@ -68,10 +70,13 @@ pub struct Entry {
     /// Number of hard links.
     pub nlink: u64,
     /// Where a symbolic link points; empty otherwise.
-    pub target: BString,
+    pub target: Text,
     /// blake3 of a plain file, if [`Select::digest`] asked for it.
     pub digest: Option<[u8; 32]>,
 }
+
+/// An entry that borrows its path and target.
+pub type EntryRef<'a> = Entry<&'a BStr>;
 
 /// The device of an entry whose content is decrypted, or made from a secret. No file system has this number.
 const SECRET_DEVICE: u64 = u64::MAX;
@@ -79,7 +84,7 @@ const SECRET_DEVICE: u64 = u64::MAX;
 /// In a strict revision, the owner and group of an object that belongs to a person on the master. No account has this ID.
 pub const PERSON: u32 = u32::MAX;
 
-impl Entry {
+impl<Text> Entry<Text> {
     /// Whether neither its content nor its digest may be shown, whatever its mode.
     pub fn is_secret(&self) -> bool {
         self.inode.0 == SECRET_DEVICE
@@ -106,7 +111,10 @@ impl Entry {
     }
 
     /// That of an object, without the target of a link and without a digest.
-    pub fn of(path: BString, meta: &Meta) -> Entry {
+    pub fn of(path: Text, meta: &Meta) -> Self
+    where
+        Text: Default,
+    {
         let kind = Kind::of(meta);
         Entry {
             path,
@@ -119,9 +127,44 @@ impl Entry {
             ctime: meta.ctime(),
             inode: meta.inode(),
             nlink: meta.nlink(),
-            target: BString::default(),
+            target: Text::default(),
             digest: None,
         }
+    }
+
+    fn with_texts<Other>(&self, path: Other, target: Other) -> Entry<Other> {
+        Entry {
+            path,
+            kind: self.kind,
+            mode: self.mode,
+            uid: self.uid,
+            gid: self.gid,
+            size: self.size,
+            mtime: self.mtime,
+            ctime: self.ctime,
+            inode: self.inode,
+            nlink: self.nlink,
+            target,
+            digest: self.digest,
+        }
+    }
+}
+
+impl EntryRef<'_> {
+    pub fn to_entry(self) -> Entry {
+        self.with_texts(self.path.into(), self.target.into())
+    }
+}
+
+impl<'a> From<&'a Entry> for EntryRef<'a> {
+    fn from(entry: &'a Entry) -> Self {
+        entry.as_ref()
+    }
+}
+
+impl Entry {
+    pub fn as_ref(&self) -> EntryRef<'_> {
+        self.with_texts(self.path.as_ref(), self.target.as_ref())
     }
 
     /// An entry of which only path and kind matter.
@@ -206,6 +249,56 @@ impl RefetchWhole {
     }
 }
 
+/// Files to be fetched. Their entries stay where the caller has them, and are decoded when they are needed.
+#[derive(Clone, Copy)]
+pub struct FileList<'a> {
+    entry: &'a dyn Fn(usize) -> EntryRef<'a>,
+    start: usize,
+    end: usize,
+}
+
+impl<'a> FileList<'a> {
+    /// `entry` is called with numbers below `count`.
+    pub fn new(count: usize, entry: &'a dyn Fn(usize) -> EntryRef<'a>) -> Self {
+        FileList {
+            entry,
+            start: 0,
+            end: count,
+        }
+    }
+
+    pub fn len(self) -> usize {
+        self.end - self.start
+    }
+
+    pub fn is_empty(self) -> bool {
+        self.start == self.end
+    }
+
+    pub fn get(self, number: usize) -> Option<EntryRef<'a>> {
+        (number < self.len()).then(|| (self.entry)(self.start + number))
+    }
+
+    pub fn iter(self) -> impl Iterator<Item = EntryRef<'a>> {
+        (self.start..self.end).map(self.entry)
+    }
+
+    /// The files with these numbers, as far as there are any.
+    pub fn slice(self, numbers: Range<usize>) -> Self {
+        let end = self.start + numbers.end.min(self.len());
+        FileList {
+            start: end.min(self.start + numbers.start),
+            end,
+            ..self
+        }
+    }
+
+    /// The files from this number on.
+    pub fn skip(self, count: usize) -> Self {
+        self.slice(count..self.len())
+    }
+}
+
 /// Gives the basis files (rsync's term) of a wanted file, by its index: open files that may have much of its content.
 pub type BasisFiles<'a> = dyn FnMut(usize) -> Vec<File> + 'a;
 
@@ -264,7 +357,7 @@ pub struct Revision {
 impl Revision {
     /// The generations that tell the order of pushes. They are microseconds since the epoch; those of version 0.4 are random, and
     /// larger. All are exact as numbers of JSON.
-    pub const ORDERED: std::ops::Range<u64> = 1 << 50..1 << 52;
+    pub const ORDERED: Range<u64> = 1 << 50..1 << 52;
 
     /// Whether this revision was pushed before the one of that generation. False if that is not known.
     pub fn precedes(&self, generation: u64) -> bool {
@@ -282,15 +375,15 @@ pub trait Source {
     /// The entries at `root`: the root first, parents before children, names sorted as bytes.
     fn manifest(&mut self, root: &Path, select: &Select) -> Result<Vec<Entry>, SourceError>;
 
-    /// As [`Source::manifest`]. `meanwhile` gets the manifest of an earlier run, if one is cached, while the source checks
-    /// whether it still holds: the caller can look at its own files in that time.
+    /// As [`Source::manifest`], in the compact form for a tree of any size. `meanwhile` gets the manifest of an earlier run, if
+    /// one is cached, while the source checks whether it still holds: the caller can look at its own files in that time.
     fn manifest_while(
         &mut self,
         root: &Path,
         select: &Select,
-        _meanwhile: &mut dyn FnMut(&[Entry]),
-    ) -> Result<Vec<Entry>, SourceError> {
-        self.manifest(root, select)
+        _meanwhile: &mut dyn FnMut(&Manifest),
+    ) -> Result<Manifest, SourceError> {
+        Ok(Manifest::of(&self.manifest(root, select)?)?)
     }
 
     /// The revision from which the master's files come, for as long as this source exists. `None` without staging.
@@ -336,11 +429,16 @@ pub trait Source {
     fn fetch_over(
         &mut self,
         root: &Path,
-        wanted: &[&Entry],
+        wanted: FileList<'_>,
         _basis: &mut BasisFiles<'_>,
         deliver: &mut Deliver<'_>,
     ) -> Result<(), SourceError> {
-        self.fetch(root, wanted, deliver)
+        /// Entries that are decoded at a time.
+        const STEP: usize = 1024;
+        (0..wanted.len()).step_by(STEP).try_for_each(|start| {
+            let entries = Vec::from_iter(wanted.slice(start..start + STEP).iter().map(EntryRef::to_entry));
+            self.fetch(root, &Vec::from_iter(&entries), deliver)
+        })
     }
 }
 
@@ -370,8 +468,8 @@ impl<S: Source + ?Sized> Source for &mut S {
         &mut self,
         root: &Path,
         select: &Select,
-        meanwhile: &mut dyn FnMut(&[Entry]),
-    ) -> Result<Vec<Entry>, SourceError> {
+        meanwhile: &mut dyn FnMut(&Manifest),
+    ) -> Result<Manifest, SourceError> {
         (**self).manifest_while(root, select, meanwhile)
     }
 
@@ -386,7 +484,7 @@ impl<S: Source + ?Sized> Source for &mut S {
     fn fetch_over(
         &mut self,
         root: &Path,
-        wanted: &[&Entry],
+        wanted: FileList<'_>,
         basis: &mut BasisFiles<'_>,
         deliver: &mut Deliver<'_>,
     ) -> Result<(), SourceError> {

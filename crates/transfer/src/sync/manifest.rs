@@ -3,8 +3,9 @@
 use bstr::BString;
 
 use super::order::EntryOrder;
-use crate::fsx::Entry;
-use crate::wire::{self, Reply};
+use crate::fsx::Manifest;
+use crate::wire::{self, Delta, Reply};
+use dsau_base::digest::Blake3;
 
 /// The limit of the protocol, see share/doc/protocol.md.
 const MAX_ENTRIES: usize = 1_000_000;
@@ -17,7 +18,7 @@ pub enum Listing {
     /// It still has the digest that the client sent.
     Unchanged,
     /// Its entries and their digest.
-    Entries(Vec<Entry>, [u8; 32]),
+    Entries(Manifest, [u8; 32]),
 }
 
 /// What a server sent instead of a valid manifest.
@@ -37,53 +38,73 @@ pub enum ManifestError {
 
 /// A manifest that is being received.
 #[derive(Default)]
-pub struct Manifest {
+pub struct ManifestReceiver {
     /// The client sent a digest, so [`Reply::Unchanged`] is allowed.
     known: bool,
-    entries: Vec<Entry>,
-    /// The encoded entries, then what could not be read. Digested at the end as a whole, which is much faster than entry by
-    /// entry.
-    pub body: Vec<u8>,
+    entries: Manifest,
+    /// The payloads of the UNREAD frames, for the digest.
+    unread_bytes: Vec<u8>,
     order: EntryOrder,
     /// What the server could not read: path below the root and cause. Control characters are escaped.
     pub unread: Vec<(BString, String)>,
 }
 
-impl Manifest {
+impl ManifestReceiver {
     /// `known`: the request had the digest of a cached manifest.
     pub fn new(known: bool) -> Self {
-        Manifest {
+        ManifestReceiver {
             known,
-            ..Manifest::default()
+            ..ManifestReceiver::default()
         }
+    }
+
+    /// A receiver that lacks only the end of the manifest, because a delta has given its entries.
+    pub(super) fn patched(mut entries: Manifest, delta: &Delta) -> Result<Self, ManifestError> {
+        let mut receiver = ManifestReceiver::default();
+        if delta.apply(&mut entries).is_err() || entries.len() > MAX_ENTRIES || entries.as_bytes().len() > MAX_BYTES {
+            return Err(ManifestError::TooLong);
+        }
+        if !entries.iter().all(|entry| receiver.order.takes(&entry)) {
+            return Err(ManifestError::Order);
+        }
+        receiver.entries = entries;
+        Ok(receiver)
+    }
+
+    /// Whether no part of a manifest has come yet.
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty() && self.unread.is_empty()
+    }
+
+    fn is_too_long(&self) -> bool {
+        self.entries.as_bytes().len() + self.unread_bytes.len() > MAX_BYTES
     }
 
     /// Takes the next reply; the last one gives the manifest. After an error all of it must be dropped.
     pub fn take(&mut self, reply: Reply) -> Result<Option<Listing>, ManifestError> {
         match reply {
             Reply::Alive => {}
-            Reply::Unchanged if self.known && self.entries.is_empty() && self.unread.is_empty() => {
+            Reply::Unchanged if self.known && self.is_empty() => {
                 return Ok(Some(Listing::Unchanged));
             }
             Reply::Entries(more) => {
                 if self.entries.len() + more.len() > MAX_ENTRIES || !self.unread.is_empty() {
                     return Err(ManifestError::TooLong);
                 }
-                for entry in more {
+                for entry in more.iter().map(|entry| entry.as_ref()) {
                     if !self.order.takes(&entry) {
                         return Err(ManifestError::Order);
                     }
-                    if wire::put_entry(&entry, &mut self.body).is_err() {
+                    if wire::check_entry(&entry).is_err() || self.entries.push(entry).is_err() {
                         return Err(ManifestError::Entry);
                     }
-                    if self.body.len() > MAX_BYTES {
+                    if self.is_too_long() {
                         return Err(ManifestError::TooLong);
                     }
-                    self.entries.push(entry);
                 }
             }
             Reply::Unread { path, text } => {
-                if self.unread.len() >= MAX_ENTRIES || self.body.len() > MAX_BYTES {
+                if self.unread.len() >= MAX_ENTRIES || self.is_too_long() {
                     return Err(ManifestError::TooLong);
                 }
                 let mut scratch = Vec::new();
@@ -93,13 +114,17 @@ impl Manifest {
                     text,
                 };
                 if reply.encode(0, &mut scratch).is_ok() {
-                    self.body
+                    self.unread_bytes
                         .extend_from_slice(scratch.get(wire::HEADER..).unwrap_or_default());
                 }
                 self.unread.push((path, why));
             }
             Reply::ManifestEnd { count, digest } => {
-                if count != self.entries.len() as u64 || digest != dsau_base::digest::blake3(&self.body) {
+                // As a whole, which is much faster than entry by entry.
+                let mut hasher = Blake3::new();
+                hasher.update(self.entries.as_bytes());
+                hasher.update(&self.unread_bytes);
+                if count != self.entries.len() as u64 || digest != hasher.finish() {
                     return Err(ManifestError::Digest);
                 }
                 return Ok(Some(Listing::Entries(std::mem::take(&mut self.entries), digest)));

@@ -38,7 +38,7 @@ mod tcp;
 pub use assembly::{Assembly, RangeSource};
 pub use connect::{Compress, Options, addresses_of_server, connect, is_disconnect, ping, port, resolve};
 pub use credentials::CredentialsCache;
-pub use manifest::{Listing, Manifest, ManifestError};
+pub use manifest::{Listing, ManifestError, ManifestReceiver};
 pub use manifest_cache::ManifestCache;
 pub use master_address::MasterAddress;
 pub use plan::Plan;

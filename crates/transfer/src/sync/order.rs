@@ -1,42 +1,36 @@
 //! The order of the entries in a manifest.
 
-use bstr::{BString, ByteSlice};
+use bstr::ByteSlice;
 
-use crate::fsx::{Entry, Kind};
+use crate::fsx::{EntryRef, Kind, manifest_order};
 
 /// Checks the order: the root first, then each directory before its entries, which are sorted as bytes. So no path comes
 /// twice, and no entry lies in anything but a directory.
 #[derive(Default)]
 pub(super) struct EntryOrder {
-    last: Option<BString>,
-    /// The directories that hold the last entry, and the entry itself if it is one.
-    dirs: Vec<BString>,
+    last: Option<Vec<u8>>,
+    /// The directories that hold the last entry, and the entry itself if it is one, as lengths of prefixes of its path.
+    dirs: Vec<usize>,
 }
 
 impl EntryOrder {
     /// Takes the next entry; false where it must not come here.
-    pub fn takes(&mut self, entry: &Entry) -> bool {
-        let path = entry.path.as_bstr();
+    pub fn takes(&mut self, entry: &EntryRef<'_>) -> bool {
+        let path = entry.path.as_bytes();
         let fits = match &self.last {
             None => path.is_empty(),
-            Some(last) => last.split(|b| *b == b'/').lt(path.split(|b| *b == b'/')),
-        };
-        let parent = match path.rfind_byte(b'/') {
-            Some(at) => path.get(..at).unwrap_or_default(),
-            None => b"",
-        };
-        if self.last.is_some() {
-            while self.dirs.last().is_some_and(|dir| dir.as_slice() != parent) {
-                self.dirs.pop();
+            Some(last) => {
+                let parent = &path[..path.rfind_byte(b'/').unwrap_or(0)];
+                while self.dirs.last().is_some_and(|end| last.get(..*end) != Some(parent)) {
+                    self.dirs.pop();
+                }
+                !self.dirs.is_empty() && manifest_order(last, path).is_lt()
             }
-            if self.dirs.is_empty() {
-                return false;
-            }
-        }
+        };
         if entry.kind == Kind::Dir {
-            self.dirs.push(entry.path.clone());
+            self.dirs.push(path.len());
         }
-        self.last = Some(entry.path.clone());
+        path.clone_into(self.last.get_or_insert_default());
         fits
     }
 }
@@ -44,6 +38,7 @@ impl EntryOrder {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fsx::Entry;
 
     fn taken(paths: &[&str]) -> bool {
         let mut order = EntryOrder::default();
@@ -53,7 +48,7 @@ mod tests {
             } else {
                 Kind::Link
             };
-            order.takes(&Entry::bare(path.trim_end_matches('/'), kind))
+            order.takes(&Entry::bare(path.trim_end_matches('/'), kind).as_ref())
         })
     }
 

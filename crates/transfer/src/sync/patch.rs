@@ -11,32 +11,32 @@ use super::Remote;
 use super::assembly::{Assembly, RangeSource};
 use super::plan::Plan;
 use super::remote::want_of;
-use crate::fsx::{BasisFiles, ContentReader, Deliver, Entry, LARGE, RefetchWhole, Source, SourceError, WriteAt};
+use crate::fsx::{BasisFiles, ContentReader, Deliver, Entry, FileList, LARGE, RefetchWhole, SourceError, WriteAt};
 use crate::wire::{ByteRange, FileRequest, Reply, Request};
 use dsau_base::digest::{Blake3, Chunk, Digest, MAX_CHUNKED_SIZE, MAX_FILE_CHUNKS};
 
 impl Remote {
-    /// As [`Source::fetch_over`].
+    /// As [`crate::fsx::Source::fetch_over`].
     pub(super) fn fetch_with(
         &mut self,
         root: &Path,
-        wanted: &[&Entry],
+        wanted: FileList<'_>,
         olds: &mut BasisFiles<'_>,
         deliver: &mut Deliver<'_>,
     ) -> Result<(), SourceError> {
         let mut begin = 0;
         while begin < wanted.len() {
             // All files before the next one with a basis file come in one stream.
-            let rest = wanted.iter().enumerate().skip(begin);
+            let rest = (begin..).zip(wanted.skip(begin).iter());
             let next =
                 rest.filter(|(_, entry)| self.supports_chunks() && (LARGE..=MAX_CHUNKED_SIZE).contains(&entry.size));
             let found = next.map(|(at, _)| (at, olds(at))).find(|(_, files)| !files.is_empty());
             let (end, files) = found.unwrap_or((wanted.len(), Vec::new()));
-            self.fetch(root, wanted.get(begin..end).unwrap_or_default(), deliver)?;
+            self.fetch_whole(root, wanted.slice(begin..end), deliver)?;
             begin = end;
-            if let Some(&entry) = wanted.get(end) {
-                if !self.patch(root, entry, &files, deliver)? {
-                    self.fetch(root, &[entry], deliver)?;
+            if let Some(entry) = wanted.get(end) {
+                if !self.patch(root, &entry.to_entry(), &files, deliver)? {
+                    self.fetch_whole(root, wanted.slice(end..end + 1), deliver)?;
                 }
                 begin += 1;
             }
@@ -69,7 +69,7 @@ impl Remote {
         let Some(plan) = Plan::new(entry.size, chunks) else {
             return Err(self.broken("chunks that do not add up to the file"));
         };
-        let want = want_of(entry);
+        let want = want_of(entry.as_ref());
         let parts = Parts {
             remote: self,
             root: &root,
@@ -102,7 +102,7 @@ impl Remote {
     fn chunks(&mut self, root: &BString, entry: &Entry) -> Result<Option<(Vec<Chunk>, [u8; 32])>, SourceError> {
         let id = self.send(Request::Cut {
             root: root.clone(),
-            file: want_of(entry),
+            file: want_of(entry.as_ref()),
         })?;
         let (mut chunks, mut sum) = (Vec::new(), 0);
         loop {

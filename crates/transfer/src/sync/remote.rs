@@ -11,9 +11,11 @@ use bstr::{BStr, BString, ByteSlice};
 use super::connect::{ConnectParams, Session};
 use super::content::Content;
 use super::frames::FrameStream;
-use super::manifest::{Listing, Manifest};
+use super::manifest::{Listing, ManifestReceiver};
 use super::manifest_cache::{self, ManifestCache};
-use crate::fsx::{BasisFiles, Deliver, Entry, OwnerNames, Revision, Select, Source, SourceError};
+use crate::fsx::{
+    BasisFiles, Deliver, Entry, EntryRef, FileList, Manifest, OwnerNames, Revision, Select, Source, SourceError,
+};
 use crate::tls::Deadline;
 use crate::wire::{self, Delta, FileRequest, Reply, Request, RunCounts, RunningPolicy, WANT_SIZE, WANT_WINDOW};
 
@@ -81,12 +83,12 @@ impl Remote {
     pub fn list(&mut self, root: &Path, select: &Select, known: Option<[u8; 32]>) -> Result<Listing, SourceError> {
         let id = self.request_manifest(root, select, known)?;
         match self.receive_manifest(id, known.is_some(), &mut None)? {
-            Some((listing, _)) => Ok(listing),
-            None => self.whole_manifest(root, select).map(|(listing, _)| listing),
+            Some(listing) => Ok(listing),
+            None => self.whole_manifest(root, select),
         }
     }
 
-    fn whole_manifest(&mut self, root: &Path, select: &Select) -> Result<(Listing, Vec<u8>), SourceError> {
+    fn whole_manifest(&mut self, root: &Path, select: &Select) -> Result<Listing, SourceError> {
         let id = self.request_manifest(root, select, None)?;
         let received = self.receive_manifest(id, false, &mut None)?;
         received.ok_or_else(|| self.broken("an unrequested delta"))
@@ -108,21 +110,21 @@ impl Remote {
         Ok(id)
     }
 
-    /// Receives the manifest, and its entries as they were encoded. `cached`: the entries of an earlier run, which are dropped as
-    /// soon as new ones arrive. `None`: a delta came that they do not complete.
+    /// Receives the manifest. `cached`: the entries of an earlier run, which are dropped as soon as new ones arrive.
+    /// `None`: a delta came that they do not complete.
     fn receive_manifest(
         &mut self,
         id: u32,
         known: bool,
-        cached: &mut Option<Vec<Entry>>,
-    ) -> Result<Option<(Listing, Vec<u8>)>, SourceError> {
-        let mut manifest = Manifest::new(known);
+        cached: &mut Option<Manifest>,
+    ) -> Result<Option<Listing>, SourceError> {
+        let mut manifest = ManifestReceiver::new(known);
         loop {
             let reply = self.reply(id)?;
             if let Reply::Error { code, text } = reply {
                 return Err(self.params.server_error(code, &text));
             }
-            if let (Reply::Delta(removed), true) = (&reply, known && manifest.body.is_empty()) {
+            if let (Reply::Delta(removed), true) = (&reply, known && manifest.is_empty()) {
                 return self.receive_delta(id, removed.clone(), cached.take());
             }
             if matches!(reply, Reply::Entries(_)) {
@@ -132,7 +134,7 @@ impl Remote {
                 Ok(None) => {}
                 Ok(Some(listing)) => {
                     self.unread = manifest.unread;
-                    return Ok(Some((listing, manifest.body)));
+                    return Ok(Some(listing));
                 }
                 Err(what) => return Err(self.broken(&what.to_string())),
             }
@@ -143,29 +145,26 @@ impl Remote {
         &mut self,
         id: u32,
         removed: Vec<BString>,
-        base: Option<Vec<Entry>>,
-    ) -> Result<Option<(Listing, Vec<u8>)>, SourceError> {
+        base: Option<Manifest>,
+    ) -> Result<Option<Listing>, SourceError> {
         let mut delta = Delta {
             removed,
-            changed: Vec::new(),
+            changed: Manifest::default(),
         };
         let end = loop {
             match self.reply(id)? {
                 Reply::Delta(removed) => delta.removed.extend(removed),
-                Reply::Entries(entries) => delta.changed.extend(entries),
+                Reply::Entries(entries) => entries
+                    .iter()
+                    .try_for_each(|entry| delta.changed.push(entry.as_ref()))?,
                 end @ Reply::ManifestEnd { .. } => break end,
                 _ => return Err(self.broken("an unexpected reply during a delta transfer")),
             }
-            if delta.removed.len() + delta.changed.len() > wire::MAX_DELTA {
+            if delta.len() > wire::MAX_DELTA {
                 return Err(self.broken("a delta that is too long"));
             }
         };
-        let mut manifest = Manifest::new(false);
-        let listing = base.and_then(|base| {
-            manifest.take(Reply::Entries(delta.apply(base))).ok()?;
-            manifest.take(end).ok()?
-        });
-        Ok(listing.map(|listing| (listing, manifest.body)))
+        Ok(base.and_then(|base| ManifestReceiver::patched(base, &delta).ok()?.take(end).ok()?))
     }
 
     /// Starts the agent of the server if one of these classes is defined there, or if there are none. Calls `line` for each
@@ -320,11 +319,44 @@ impl Remote {
         SourceError::Protocol(format!("{} sent {what}", self.params.server))
     }
 
+    /// As [`Source::fetch`].
+    pub(super) fn fetch_whole(
+        &mut self,
+        root: &Path,
+        wanted: FileList<'_>,
+        deliver: &mut Deliver<'_>,
+    ) -> Result<(), SourceError> {
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        let id = self.send(Request::Fetch {
+            root: root.as_os_str().as_bytes().into(),
+        })?;
+        // A few lists are sent ahead of the files: the server never waits for one, and the lists never fill the sockets.
+        let mut asked = 0;
+        let mut lists = std::collections::VecDeque::new();
+        for (i, entry) in wanted.iter().enumerate() {
+            while asked < wanted.len() && lists.len() < WANT_WINDOW {
+                asked += self.send_want(id, wanted.skip(asked))?;
+                lists.push_back(asked);
+            }
+            self.receive_file(id, &entry.to_entry(), deliver)?;
+            if lists.front() == Some(&(i + 1)) {
+                lists.pop_front();
+            }
+        }
+        match self.reply(id)? {
+            Reply::FetchEnd => Ok(()),
+            Reply::Error { code, text } => Err(self.params.server_error(code, &text)),
+            _ => Err(self.broken("an unexpected reply during a fetch")),
+        }
+    }
+
     /// Sends the next list of wanted files, up to [`WANT_SIZE`] bytes; gives how many files.
-    fn send_want(&mut self, id: u32, wanted: &[&Entry]) -> Result<usize, SourceError> {
+    fn send_want(&mut self, id: u32, wanted: FileList<'_>) -> Result<usize, SourceError> {
         let mut files = Vec::new();
         let mut size = 0;
-        for entry in wanted {
+        for entry in wanted.iter() {
             let want = want_of(entry);
             size += want.encoded_len();
             if size > WANT_SIZE && !files.is_empty() {
@@ -409,9 +441,9 @@ fn pin(params: &ConnectParams, session: &mut Session, wanted: Option<&Revision>)
 }
 
 /// A file as its manifest says it is.
-pub(super) fn want_of(entry: &Entry) -> FileRequest {
+pub(super) fn want_of(entry: EntryRef<'_>) -> FileRequest {
     FileRequest {
-        path: entry.path.clone(),
+        path: entry.path.into(),
         size: entry.size,
         mtime: entry.mtime,
         digest: entry.digest,
@@ -433,15 +465,15 @@ impl Source for Remote {
     }
 
     fn manifest(&mut self, root: &Path, select: &Select) -> Result<Vec<Entry>, SourceError> {
-        self.manifest_while(root, select, &mut |_| ())
+        Ok(self.manifest_while(root, select, &mut |_| ())?.to_vec())
     }
 
     fn manifest_while(
         &mut self,
         root: &Path,
         select: &Select,
-        meanwhile: &mut dyn FnMut(&[Entry]),
-    ) -> Result<Vec<Entry>, SourceError> {
+        meanwhile: &mut dyn FnMut(&Manifest),
+    ) -> Result<Manifest, SourceError> {
         let name = manifest_cache::name(&self.params.server, self.params.address.port(), root, select);
         let kept = self
             .manifest_cache
@@ -449,26 +481,26 @@ impl Source for Remote {
             .and_then(|manifest_cache| manifest_cache.find(&name));
         let id = self.request_manifest(root, select, kept.as_ref().map(|(_, digest)| *digest))?;
         let known = kept.is_some();
-        // Decoded while the server compares: most trees are unchanged.
-        let mut cached = kept.and_then(|(body, _)| wire::take_entries(&body).ok());
+        // Checked while the server compares: most trees are unchanged.
+        let mut cached = kept.and_then(|(body, _)| wire::take_manifest(body).ok());
         if let Some(entries) = &cached {
             meanwhile(entries);
         }
         let received = match (self.receive_manifest(id, known, &mut cached)?, cached) {
-            (Some((Listing::Unchanged, _)), Some(entries)) => return Ok(entries),
+            (Some(Listing::Unchanged), Some(entries)) => return Ok(entries),
             // The cached manifest is damaged.
-            (Some((Listing::Unchanged, _)) | None, _) => self.whole_manifest(root, select)?,
+            (Some(Listing::Unchanged) | None, _) => self.whole_manifest(root, select)?,
             (Some(received), _) => received,
         };
         match received {
-            (Listing::Unchanged, _) => Err(self.broken("an unrequested reply")),
-            (Listing::Entries(entries, digest), body) => {
+            Listing::Unchanged => Err(self.broken("an unrequested reply")),
+            Listing::Entries(entries, digest) => {
                 // Caches only complete manifests that are long enough to save time.
                 if let Some(manifest_cache) = &self.manifest_cache
                     && self.unread.is_empty()
                     && entries.len() >= manifest_cache::LEAST
                 {
-                    manifest_cache.keep(&name, &body, &digest);
+                    manifest_cache.keep(&name, entries.as_bytes(), &digest);
                 }
                 Ok(entries)
             }
@@ -531,36 +563,17 @@ impl Source for Remote {
     }
 
     fn fetch(&mut self, root: &Path, wanted: &[&Entry], deliver: &mut Deliver<'_>) -> Result<(), SourceError> {
-        if wanted.is_empty() {
-            return Ok(());
-        }
-        let id = self.send(Request::Fetch {
-            root: root.as_os_str().as_bytes().into(),
-        })?;
-        // A few lists are sent ahead of the files: the server never waits for one, and the lists never fill the sockets.
-        let mut asked = 0;
-        let mut lists = std::collections::VecDeque::new();
-        for (i, entry) in wanted.iter().enumerate() {
-            while asked < wanted.len() && lists.len() < WANT_WINDOW {
-                asked += self.send_want(id, wanted.get(asked..).unwrap_or_default())?;
-                lists.push_back(asked);
-            }
-            self.receive_file(id, entry, deliver)?;
-            if lists.front() == Some(&(i + 1)) {
-                lists.pop_front();
-            }
-        }
-        match self.reply(id)? {
-            Reply::FetchEnd => Ok(()),
-            Reply::Error { code, text } => Err(self.params.server_error(code, &text)),
-            _ => Err(self.broken("an unexpected reply during a fetch")),
-        }
+        self.fetch_whole(
+            root,
+            FileList::new(wanted.len(), &|number| wanted[number].as_ref()),
+            deliver,
+        )
     }
 
     fn fetch_over(
         &mut self,
         root: &Path,
-        wanted: &[&Entry],
+        wanted: FileList<'_>,
         olds: &mut BasisFiles<'_>,
         deliver: &mut Deliver<'_>,
     ) -> Result<(), SourceError> {

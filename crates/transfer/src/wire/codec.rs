@@ -1,6 +1,6 @@
 //! Numbers, strings and lists in the encoding of share/doc/protocol.md, "Frames".
 
-use bstr::BString;
+use bstr::{BStr, BString};
 
 use super::WireError;
 
@@ -79,6 +79,10 @@ impl<'a> PayloadReader<'a> {
 
     /// A string of at most `limit` bytes.
     pub fn text(&mut self, what: &'static str, limit: usize) -> Result<BString, WireError> {
+        self.borrowed_text(what, limit).map(BString::from)
+    }
+
+    pub fn borrowed_text(&mut self, what: &'static str, limit: usize) -> Result<&'a BStr, WireError> {
         let size = usize::from(self.u16()?);
         check(what, size, limit)?;
         Ok(self.raw(size)?.into())
@@ -98,6 +102,11 @@ impl<'a> PayloadReader<'a> {
     pub fn texts(&mut self, what: &'static str, count: usize, limit: usize) -> Result<Vec<BString>, WireError> {
         let count = self.count(what, count, 2)?;
         (0..count).map(|_| self.text(what, limit)).collect()
+    }
+
+    /// The bytes that are left.
+    pub fn len(&self) -> usize {
+        self.0.len()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -164,11 +173,7 @@ impl PayloadWriter<'_> {
 
     /// Clamps a time that does not fit in 64 bits of seconds.
     pub fn time(&mut self, nanos: i128) {
-        let seconds = nanos.div_euclid(1_000_000_000);
-        let rest = nanos.rem_euclid(1_000_000_000);
-        let clamped = seconds.clamp(i128::from(i64::MIN), i128::from(i64::MAX));
-        self.i64(i64::try_from(clamped).unwrap_or_default());
-        self.u32(u32::try_from(rest).unwrap_or_default());
+        crate::fsx::encode_time(nanos, self.0);
     }
 
     pub fn text(&mut self, what: &'static str, text: &[u8], limit: usize) -> Result<(), WireError> {

@@ -1,53 +1,52 @@
 //! The difference between two manifests of a tree.
 
-use std::cmp::Ordering;
 use std::collections::HashSet;
+use std::io;
 
-use bstr::BString;
+use bstr::{BStr, BString, ByteSlice};
 
-use crate::fsx::Entry;
-
-/// The order of the paths in a manifest: by components, each as bytes.
-pub fn manifest_order(one: &[u8], other: &[u8]) -> Ordering {
-    let rank = |byte: &u8| if *byte == b'/' { 0 } else { u16::from(*byte) + 1 };
-    one.iter().map(rank).cmp(other.iter().map(rank))
-}
+use crate::fsx::{Manifest, manifest_order};
 
 /// What makes one manifest of another.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Delta {
     pub removed: Vec<BString>,
     /// New and changed entries, in the order of the manifest.
-    pub changed: Vec<Entry>,
+    pub changed: Manifest,
 }
 
 impl Delta {
-    pub fn between(old: &[Entry], new: &[Entry]) -> Delta {
+    /// `None` if there are more than `limit` changes.
+    pub fn between(old: &Manifest, new: &Manifest, limit: usize) -> Option<Delta> {
         let (mut delta, mut old) = (Delta::default(), old.iter().peekable());
-        for entry in new {
-            while let Some(gone) = old.next_if(|old| manifest_order(&old.path, &entry.path).is_lt()) {
-                delta.removed.push(gone.path.clone());
+        for entry in new.iter() {
+            while let Some(gone) =
+                old.next_if(|old| old.path != entry.path && manifest_order(old.path, entry.path).is_lt())
+            {
+                delta.removed.push(gone.path.into());
             }
             if old.next_if(|old| old.path == entry.path) != Some(entry) {
-                delta.changed.push(entry.clone());
+                delta.changed.push(entry).ok()?;
+            }
+            if delta.len() > limit {
+                return None;
             }
         }
-        delta.removed.extend(old.map(|gone| gone.path.clone()));
-        delta
+        delta.removed.extend(old.map(|gone| gone.path.into()));
+        (delta.len() <= limit).then_some(delta)
     }
 
-    /// The new manifest. The caller must check its order and digest.
-    pub fn apply(self, old: Vec<Entry>) -> Vec<Entry> {
-        let removed: HashSet<BString> = self.removed.into_iter().collect();
-        let (mut new, mut changed) = (Vec::with_capacity(old.len()), self.changed.into_iter().peekable());
-        for entry in old.into_iter().filter(|entry| !removed.contains(&entry.path)) {
-            while let Some(added) = changed.next_if(|added| manifest_order(&added.path, &entry.path).is_lt()) {
-                new.push(added);
-            }
-            new.push(changed.next_if(|other| other.path == entry.path).unwrap_or(entry));
-        }
-        new.extend(changed);
-        new
+    /// The number of changes.
+    pub fn len(&self) -> usize {
+        self.removed.len() + self.changed.len()
+    }
+
+    /// Makes the new manifest of the old one, in place. The caller must check its order and digest.
+    pub fn apply(&self, manifest: &mut Manifest) -> io::Result<()> {
+        let removed = self.removed.iter().map(|path| path.as_bstr());
+        let outdated: HashSet<&BStr> = removed.chain(self.changed.iter().map(|entry| entry.path)).collect();
+        manifest.retain(|entry| !outdated.contains(entry.path));
+        manifest.merge(&self.changed)
     }
 }
 
@@ -56,9 +55,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::fsx::Kind;
+    use crate::fsx::{Entry, Kind};
 
-    fn manifest() -> impl Strategy<Value = Vec<Entry>> {
+    fn manifest() -> impl Strategy<Value = Manifest> {
         proptest::collection::btree_map("[ab.]{1,2}(/[ab]){0,2}", 0..3u64, 0..12).prop_map(|files| {
             let entry = |(path, size): (String, u64)| Entry {
                 size,
@@ -70,16 +69,23 @@ mod tests {
                     .split(|byte| *byte == b'/')
                     .cmp(b.path.split(|byte| *byte == b'/'))
             });
-            entries
+            Manifest::of(&entries).unwrap()
         })
     }
 
     proptest! {
         #[test]
-        fn delta_gives_the_new_manifest(old in manifest(), new in manifest()) {
-            let delta = Delta::between(&old, &new);
-            prop_assert!(delta.changed.iter().all(|entry| !old.contains(entry)));
-            prop_assert_eq!(delta.apply(old), new);
+        fn delta_gives_the_new_manifest(mut old in manifest(), new in manifest()) {
+            let delta = Delta::between(&old, &new, usize::MAX).unwrap();
+            prop_assert!(delta.changed.iter().all(|entry| old.iter().all(|known| known != entry)));
+            delta.apply(&mut old).unwrap();
+            prop_assert_eq!(old, new);
+        }
+
+        #[test]
+        fn delta_keeps_its_limit(old in manifest(), new in manifest(), limit in 0..20usize) {
+            let delta = Delta::between(&old, &new, usize::MAX).filter(|delta| delta.len() <= limit);
+            prop_assert_eq!(Delta::between(&old, &new, limit), delta);
         }
     }
 }

@@ -2,16 +2,14 @@
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::codec::{PayloadReader, PayloadWriter};
+use super::codec::{PayloadReader, PayloadWriter, check};
 use super::{MAX_PATH, WireError};
-use crate::fsx::{Entry, Kind, Select};
+use crate::fsx::{Entry, EntryRef, Kind, MIN_ENTRY, Manifest, Select, encode_entry};
 
 /// Patterns in one list of a selection.
 pub const MAX_PATTERNS: usize = 1024;
 /// The longest pattern, in bytes.
 const MAX_PATTERN: usize = 4096;
-/// The size of an entry with empty path and target and without a digest.
-pub(super) const MIN_ENTRY: usize = 2 + 1 + 12 + 8 + 12 + 12 + 16 + 8 + 2 + 1;
 
 /// Whether a path stays below its root: it is relative and has no empty component, no `.`, `..` or NUL. The empty path
 /// is the root itself.
@@ -22,43 +20,22 @@ pub fn relative(path: &BStr) -> bool {
             .all(|part| !part.is_empty() && part != b"." && part != b".." && !part.contains(&0))
 }
 
+/// Whether an entry is within the limits of the protocol.
+pub fn check_entry(entry: &EntryRef<'_>) -> Result<(), WireError> {
+    check("a path", entry.path.len(), MAX_PATH)?;
+    check("a link target", entry.target.len(), MAX_PATH)
+}
+
 /// Appends one entry of a manifest.
 pub fn put_entry(entry: &Entry, out: &mut Vec<u8>) -> Result<(), WireError> {
-    let mut put = PayloadWriter(out);
-    put.text("a path", &entry.path, MAX_PATH)?;
-    match entry.kind {
-        Kind::File => put.u8(0),
-        Kind::Dir => put.u8(1),
-        Kind::Link => put.u8(2),
-        Kind::Fifo => put.u8(3),
-        Kind::Socket => put.u8(4),
-        Kind::Char(device) => {
-            put.u8(5);
-            put.u64(device);
-        }
-        Kind::Block(device) => {
-            put.u8(6);
-            put.u64(device);
-        }
-    }
-    put.u32(entry.mode);
-    put.u32(entry.uid);
-    put.u32(entry.gid);
-    put.u64(entry.size);
-    put.time(entry.mtime);
-    put.time(entry.ctime);
-    put.u64(entry.inode.0);
-    put.u64(entry.inode.1);
-    put.u64(entry.nlink);
-    put.text("a link target", &entry.target, MAX_PATH)?;
-    put.maybe_digest(entry.digest.as_ref());
-    Ok(())
+    let entry = entry.as_ref();
+    check_entry(&entry).map(|()| encode_entry(&entry, out))
 }
 
 /// Reads one entry. Its path is [`relative`].
-pub(super) fn take_entry(take: &mut PayloadReader<'_>) -> Result<Entry, WireError> {
-    let path = take.text("a path", MAX_PATH)?;
-    if !relative(path.as_ref()) {
+pub(super) fn take_entry<'a>(take: &mut PayloadReader<'a>) -> Result<EntryRef<'a>, WireError> {
+    let path = take.borrowed_text("a path", MAX_PATH)?;
+    if !relative(path) {
         return Err(WireError::Value("a path"));
     }
     let kind = match take.u8()? {
@@ -86,19 +63,21 @@ pub(super) fn take_entry(take: &mut PayloadReader<'_>) -> Result<Entry, WireErro
         ctime: take.time()?,
         inode: (take.u64()?, take.u64()?),
         nlink: take.u64()?,
-        target: take.text("a link target", MAX_PATH)?,
+        target: take.borrowed_text("a link target", MAX_PATH)?,
         digest: take.maybe_digest()?,
     })
 }
 
-/// Reads entries that [`put_entry`] has written one after another.
-pub fn take_entries(bytes: &[u8]) -> Result<Vec<Entry>, WireError> {
-    let mut take = PayloadReader::new(bytes);
-    let mut entries = Vec::with_capacity(bytes.len() / (2 * MIN_ENTRY));
+/// Checks entries that [`put_entry`] has written one after another, and keeps their bytes.
+pub fn take_manifest(bytes: Vec<u8>) -> Result<Manifest, WireError> {
+    check("a manifest", bytes.len(), u32::MAX as usize)?;
+    let mut take = PayloadReader::new(&bytes);
+    let mut starts = Vec::with_capacity(bytes.len() / MIN_ENTRY);
     while !take.is_empty() {
-        entries.push(take_entry(&mut take)?);
+        starts.push((bytes.len() - take.len()) as u32);
+        take_entry(&mut take)?;
     }
-    Ok(entries)
+    Ok(Manifest::from_encoded(bytes, starts))
 }
 
 /// The encoding of a selection. Equal selections have equal bytes.

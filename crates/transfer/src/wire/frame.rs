@@ -4,8 +4,7 @@ use std::io::{self, Read};
 
 use super::WireError;
 use super::codec::check;
-use super::put_entry;
-use crate::fsx::Entry;
+use crate::fsx::Manifest;
 
 /// Bytes of a frame header.
 pub const HEADER: usize = 9;
@@ -96,20 +95,15 @@ pub fn put_data(out: &mut Vec<u8>, id: u32, bytes: &[u8]) {
     }
 }
 
-/// Appends one ENTRIES frame with as many entries as fit, and returns their number: at least one unless the list is
-/// empty. `seen` gets the encoded entries, for the digest of the manifest.
-pub fn put_entries(
-    out: &mut Vec<u8>,
-    id: u32,
-    entries: &[Entry],
-    seen: &mut dyn FnMut(&[u8]),
-) -> Result<usize, WireError> {
+/// Appends one ENTRIES frame with as many entries from `first` on as fit, and returns their number: at least one unless there
+/// are none. The entries must have passed [`super::check_entry`].
+pub fn put_entries(out: &mut Vec<u8>, id: u32, entries: &Manifest, first: usize) -> Result<usize, WireError> {
     let mut count = 0u32;
     put_frame(out, ENTRIES, id, super::MAX_REPLY, |out| {
         let start = out.len();
         out.extend_from_slice(&[0; 4]);
-        for entry in entries {
-            put_entry(entry, out)?;
+        for number in first..entries.len() {
+            out.extend_from_slice(entries.encoded(number));
             count += 1;
             if out.len() - start >= super::MAX_DATA {
                 break;
@@ -118,7 +112,6 @@ pub fn put_entries(
         if let Some(place) = out.get_mut(start..start + 4) {
             place.copy_from_slice(&count.to_be_bytes());
         }
-        seen(out.get(start + 4..).unwrap_or_default());
         Ok(())
     })?;
     Ok(count as usize)

@@ -23,8 +23,9 @@ mod request;
 #[cfg(test)]
 mod tests;
 
-pub use delta::{Delta, manifest_order};
-pub use entry::{put_entry, relative, take_entries};
+pub use crate::fsx::manifest_order;
+pub use delta::Delta;
+pub use entry::{check_entry, put_entry, relative, take_manifest};
 pub use frame::{HEADER, Header, read_frame};
 pub use pack::{MAX_UNPACKED, Packer, unpack};
 pub use reply::{Code, Reply, RunCounts};

@@ -6,12 +6,12 @@ use bstr::BString;
 
 use super::MAX_WITHDRAWN;
 use super::codec::{PayloadReader, PayloadWriter};
-use super::entry::{MIN_ENTRY, put_entry, relative, take_entry};
+use super::entry::{put_entry, relative, take_entry};
 use super::frame::{DATA, ENTRIES, Header, put_frame};
 use super::{
     MAX_CHUNKS, MAX_DATA, MAX_NAME, MAX_OWNERS, MAX_PATH, MAX_REMOVED, MAX_REPLY, MAX_REPORT, MAX_TEXT, WireError,
 };
-use crate::fsx::{Entry, Revision};
+use crate::fsx::{Entry, EntryRef, MIN_ENTRY, Revision};
 use dsau_base::digest::Chunk;
 
 const WELCOME: u8 = 0x81;
@@ -286,7 +286,9 @@ impl Reply {
             DELTA => Reply::Delta(take.texts("a path", MAX_REMOVED, MAX_PATH)?),
             ENTRIES => {
                 let count = take.count("a list of entries", MAX_REPLY, MIN_ENTRY)?;
-                let entries = (0..count).map(|_| take_entry(&mut take)).collect::<Result<_, _>>()?;
+                let entries = (0..count)
+                    .map(|_| take_entry(&mut take).map(EntryRef::to_entry))
+                    .collect::<Result<_, _>>()?;
                 Reply::Entries(entries)
             }
             UNREAD => {

@@ -17,7 +17,7 @@ use super::templates::Rendered;
 use super::tree::{self, Layers, Listing};
 use crate::{BytesPath, Job, Outcome, Query, Run};
 use dsau_policy::data::Rank;
-use dsau_transfer::fsx::{Entry, Kind, Select, Source, SourceError};
+use dsau_transfer::fsx::{Kind, Manifest, Select, Source, SourceError};
 use dsau_transfer::state::{Store, key_of};
 
 /// Copies the directories for this machine, the most specific one first. What cannot be read fails the rule, and is
@@ -141,21 +141,24 @@ fn block_ties(
     if dirs.windows(2).all(|pair| pair[0].0 != pair[1].0) {
         return;
     }
-    let mut by_path = BTreeMap::<&BString, Vec<(&(Rank, BString), &Entry)>>::new();
+    let mut by_path = BTreeMap::<&BStr, Vec<(&(Rank, BString), (&Manifest, usize))>>::new();
     for (dir, listing) in dirs
         .iter()
         .zip(listings.iter().rev())
         .filter(|((rank, _), _)| *rank != Rank::All)
     {
-        for entry in listing.iter().flat_map(|listing| &listing.entries) {
-            by_path.entry(&entry.path).or_default().push((dir, entry));
+        let Ok(Listing { entries, .. }) = listing else { continue };
+        for (number, entry) in entries.iter().enumerate() {
+            by_path.entry(entry.path).or_default().push((dir, (entries, number)));
         }
     }
     for (path, candidates) in by_path {
-        let Some(((_, winner), entry)) = candidates.last() else {
+        let Some(((_, winner), (entries, number))) = candidates.last() else {
             continue;
         };
-        let differs = |other: &Entry| {
+        let entry = entries.at(*number);
+        let differs = |(entries, number): &(&Manifest, usize)| {
+            let other = entries.at(*number);
             other.kind != entry.kind
                 || entry.kind != Kind::Dir
                     && (other.mode, other.digest, &other.target) != (entry.mode, entry.digest, &entry.target)

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::destination::{Destination, LastSwept, PrefetchedMetadata};
+use super::items::Item;
 use super::options::LinkType;
 use super::options::{Compare, CopyOptions};
 use crate::ledger::Ledger;
@@ -19,17 +20,7 @@ use crate::perms::DesiredPerms;
 use crate::run::Planned;
 use crate::{BytesPath, Job, Level, Outcome, Run};
 use dsau_policy::{ClassExpr, Phase};
-use dsau_transfer::fsx::{self, Backup, Digests, Dir, Entry, Kind, Meta, Place, Source};
-
-/// An object of the source, and where it goes.
-pub(super) struct Item {
-    /// Path below the destination; empty for the destination itself.
-    pub rel: BString,
-    /// As the manifest of the source has it.
-    pub entry: Entry,
-    /// The index of the root it is fetched from.
-    pub root: usize,
-}
+use dsau_transfer::fsx::{self, Backup, Digests, Dir, EntryRef, Kind, Meta, Place, Source};
 
 /// One copy, from one server.
 pub(super) struct CopyContext<'c> {
@@ -51,8 +42,8 @@ pub(super) struct CopyContext<'c> {
     pub is_verified: bool,
     /// As the rule says, but by content where the source is a revision: an older one has older times.
     pub compare: Compare,
-    /// `classdirs=true`: the objects that did not exist.
-    pub created: RefCell<Vec<BString>>,
+    /// By the number of an item: it did not exist. Ends with the last such item.
+    pub created: RefCell<Vec<bool>>,
     /// The paths at which something of another type stays.
     pub refused: RefCell<Vec<BString>>,
     /// Only for `classdirs=true`, which replaces what it has copied before.
@@ -129,19 +120,22 @@ impl<'c> CopyContext<'c> {
     }
 
     /// Whether neither the content of an object nor its digest may be shown.
-    pub fn is_secret(&self, item: &Item) -> bool {
+    pub fn is_secret(&self, item: &Item<'_>) -> bool {
         item.entry.is_secret() || self.options.is_values && item.rel.contains(&b'/')
     }
 
     /// For [`super::provider`].
-    pub fn note_created(&self, item: &Item) {
-        self.created.borrow_mut().push(item.rel.clone());
+    pub fn note_created(&self, item: &Item<'_>) {
+        let mut created = self.created.borrow_mut();
+        let count = created.len().max(item.number + 1);
+        created.resize(count, false);
+        created[item.number] = true;
     }
 
     /// The target that the copy of a link gets.
-    pub fn link_target(&self, item: &Item) -> BString {
+    pub fn link_target(&self, item: &Item<'_>) -> BString {
         let source = self.source_path(item);
-        let target = &item.entry.target;
+        let target = item.entry.target;
         match self.options.link_type {
             LinkType::Absolute => {
                 let whole = normalize(&source.parent().unwrap_or(Path::new("/")).join(target.as_path()));
@@ -149,8 +143,8 @@ impl<'c> CopyContext<'c> {
             }
             LinkType::Relative => relative(&source, target.as_path()),
             // cfengine 2 writes a bare name with `./` before it.
-            _ if !target.starts_with(b"/") && !target.starts_with(b".") => [b"./", target.as_slice()].concat().into(),
-            _ => target.clone(),
+            _ if !target.starts_with(b"/") && !target.starts_with(b".") => [b"./", target.as_bytes()].concat().into(),
+            _ => target.into(),
         }
     }
 
@@ -160,13 +154,13 @@ impl<'c> CopyContext<'c> {
     }
 
     /// The path of an object at the source, for messages.
-    pub fn source_path(&self, item: &Item) -> PathBuf {
-        join(&self.roots[item.root], item.entry.path.as_bstr())
+    pub fn source_path(&self, item: &Item<'_>) -> PathBuf {
+        join(&self.roots[item.root], item.entry.path)
     }
 
     /// The name of an object at the source.
-    pub fn source_name<'i>(&'i self, item: &'i Item) -> &'i BStr {
-        let path = &item.entry.path;
+    pub fn source_name<'i>(&'i self, item: &'i Item<'_>) -> &'i BStr {
+        let path = item.entry.path;
         if path.is_empty() {
             let name = self.roots[item.root].file_name();
             return name.map_or(b"".as_bstr(), |name| name.as_bytes().as_bstr());
@@ -223,7 +217,7 @@ impl<'c> CopyContext<'c> {
     }
 
     /// Mode and owner an object should have. The last answer is remembered: mostly the next object has the same.
-    pub fn desired_perms(&self, entry: &Entry) -> Rc<DesiredPerms> {
+    pub fn desired_perms(&self, entry: &EntryRef<'_>) -> Rc<DesiredPerms> {
         let key = (entry.mode, entry.uid, entry.gid, entry.kind == Kind::Dir);
         let mut last = self.last_desired.borrow_mut();
         match &*last {
@@ -275,7 +269,7 @@ impl<'c> CopyContext<'c> {
     }
 
     /// As [`CopyContext::report_needed`], of an object that does not exist.
-    pub fn report_missing(&self, run: &mut Run<'_>, item: &Item, path: &Path) {
+    pub fn report_missing(&self, run: &mut Run<'_>, item: &Item<'_>, path: &Path) {
         if !run.effects.dry {
             let source = self.source_path(item);
             let text = format_args!("Image file {} is non-existent", path.display());
@@ -289,7 +283,7 @@ impl<'c> CopyContext<'c> {
     }
 
     /// Reports that something of another type is in the way, and may not be replaced.
-    pub fn report_type_mismatch(&self, run: &mut Run<'_>, item: &Item, to: &Path, why: Option<&str>) {
+    pub fn report_type_mismatch(&self, run: &mut Run<'_>, item: &Item<'_>, to: &Path, why: Option<&str>) {
         run.effects.report.error(format_args!(
             "Image exists but src/dest type mismatch source={}, dest={}{}",
             self.source_path(item).display(),

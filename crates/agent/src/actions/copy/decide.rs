@@ -5,7 +5,8 @@ use std::path::Path;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::context::{CopyContext, Item};
+use super::context::CopyContext;
+use super::items::Item;
 use super::options::Compare;
 use super::{held, preview, special, type_change};
 use crate::Run;
@@ -16,9 +17,9 @@ use dsau_transfer::fsx::{Dir, Meta, any_matches};
 /// A file that is to be fetched or linked.
 pub(super) struct Fetch {
     /// The index of its item.
-    pub item: usize,
+    pub item: u32,
     /// The index of the item it is a hard link to.
-    pub link_to: Option<usize>,
+    pub link_to: Option<u32>,
     /// A file with its name exists.
     pub is_update: bool,
 }
@@ -27,22 +28,16 @@ impl Fetch {
     /// A second name of a file of the same tree.
     pub fn hard_link(item: usize, first: usize) -> Fetch {
         Fetch {
-            item,
-            link_to: Some(first),
+            item: item as u32,
+            link_to: Some(first as u32),
             is_update: false,
         }
     }
 }
 
 /// Whether a plain file has to be fetched. If not, its mode and owner are repaired here.
-pub(super) fn decide(
-    run: &mut Run<'_>,
-    copy: &CopyContext<'_>,
-    items: &[Item],
-    number: usize,
-) -> io::Result<Option<Fetch>> {
-    let item = &items[number];
-    let rel = item.rel.as_bstr();
+pub(super) fn decide(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> io::Result<Option<Fetch>> {
+    let rel = item.rel;
     let name = copy.source_name(item);
     // A closure: most files are as they should be and need no path.
     let shown = || copy.target_path(rel);
@@ -74,7 +69,7 @@ pub(super) fn decide(
         return Ok(None);
     }
     let Some((dir, name)) = copy.parent_of(rel)? else {
-        return fetch(run, copy, items, number, None);
+        return fetch(run, copy, item, None);
     };
     let services = &run.effects.state.services;
     let is_reverted = services.has_rejections() && services.has_reverted_below(&shown());
@@ -84,7 +79,7 @@ pub(super) fn decide(
             run.effects
                 .report
                 .verbose(format_args!("{} wasn't at destination (copying)", shown().display()));
-            fetch(run, copy, items, number, None)
+            fetch(run, copy, item, None)
         }
         // A dangling link at the destination itself may be replaced by a file.
         Some(meta)
@@ -100,7 +95,7 @@ pub(super) fn decide(
                     old_digest(copy, rel, (&dir, name), &meta)
                 })? =>
         {
-            fetch(run, copy, items, number, Some(meta))
+            fetch(run, copy, item, Some(meta))
         }
         Some(meta) => {
             let desired = copy.desired_perms(&item.entry);
@@ -141,15 +136,9 @@ fn is_dead_link(copy: &CopyContext<'_>, dir: &Dir, name: &BStr, meta: &Meta) -> 
 
 /// In a dry run content is fetched only for its diff, for its digest in an event, for an edit that follows, to be validated, or
 /// as the new policy.
-fn fetch(
-    run: &mut Run<'_>,
-    copy: &CopyContext<'_>,
-    items: &[Item],
-    number: usize,
-    old: Option<Meta>,
-) -> io::Result<Option<Fetch>> {
-    let (item, is_update) = (&items[number], old.is_some());
-    let path = copy.target_path(item.rel.as_bstr());
+fn fetch(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, old: Option<Meta>) -> io::Result<Option<Fetch>> {
+    let is_update = old.is_some();
+    let path = copy.target_path(item.rel);
     let promise = run
         .effects
         .begun
@@ -177,15 +166,15 @@ fn fetch(
         return preview::plan_file(run, copy, item, None, Default::default()).map(|()| None);
     }
     Ok(Some(Fetch {
-        item: number,
+        item: item.number as u32,
         link_to: None,
         is_update,
     }))
 }
 
 /// Reports a file that a dry run would copy, or that a rule only warns about.
-pub(super) fn report_needed(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, is_update: bool) {
-    let path = copy.target_path(item.rel.as_bstr());
+pub(super) fn report_needed(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, is_update: bool) {
+    let path = copy.target_path(item.rel);
     if is_update {
         let (source, host) = (copy.source_path(item), &copy.host);
         let text = format!(

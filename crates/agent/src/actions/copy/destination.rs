@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use dsau_transfer::fsx::{Dir, Entry, Kind, Meta, Place};
+use dsau_transfer::fsx::{Dir, Kind, Manifest, Meta, Place};
 
 /// The destination of a copy.
 pub(super) enum Destination {
@@ -121,11 +121,10 @@ pub(super) struct EarlyTop {
 /// Metadata of the destination, read while the source still checks its own tree.
 #[derive(Default)]
 pub(super) struct PrefetchedMetadata {
-    /// For each object: its path, and its packed metadata if it exists.
+    /// For each object: the length of its path (2 bytes) and of its metadata (1), the path, and the packed metadata if it exists.
     bytes: Vec<u8>,
-    /// Where each of these begins and ends.
-    found: Vec<[u32; 3]>,
     top: Option<Meta>,
+    /// Where the next object begins.
     at: Cell<usize>,
 }
 
@@ -138,36 +137,42 @@ impl EarlyTop {
     }
 
     /// Reads the metadata of everything that the source had the last time.
-    pub fn prefetch(&self, entries: &[Entry]) -> PrefetchedMetadata {
+    pub fn prefetch(&self, entries: &Manifest) -> PrefetchedMetadata {
         let Ok(top) = self.dir.try_clone() else {
             return PrefetchedMetadata::default();
         };
         let dirs = OpenDirs::new(top);
-        let (mut bytes, mut found) = (Vec::new(), Vec::with_capacity(entries.len()));
-        let mut missing: Option<&BString> = None;
-        for entry in entries {
-            let path = &entry.path;
-            let below = |top: &BString| {
-                path.strip_prefix(top.as_slice())
+        // Packed metadata is usually smaller than an entry, so this does not grow. Pages that are never written cost nothing.
+        let mut bytes = Vec::with_capacity(entries.as_bytes().len());
+        let mut missing: Option<&BStr> = None;
+        for entry in entries.iter() {
+            let path = entry.path;
+            let below = |top: &BStr| {
+                path.strip_prefix(top.as_bytes())
                     .is_some_and(|rest| rest.starts_with(b"/"))
             };
             if path.is_empty() || missing.is_some_and(below) {
                 continue;
             }
-            let meta = dirs.parent_of(path.as_bstr()).and_then(|(dir, name)| dir.look(name));
+            let meta = dirs.parent_of(path).and_then(|(dir, name)| dir.look(name));
             let Ok(meta) = meta else { continue };
             if entry.kind == Kind::Dir && !meta.is_some_and(|meta| meta.is_dir()) {
                 missing = Some(path);
             }
             let start = bytes.len();
+            let [low, high] = (path.len() as u16).to_le_bytes();
+            bytes.extend_from_slice(&[low, high, 0]);
             bytes.extend_from_slice(path);
+            let packed = bytes.len();
             meta.inspect(|meta| meta.pack(&mut bytes));
-            let Ok(end) = u32::try_from(bytes.len()) else { break };
-            found.push([start as u32, (start + path.len()) as u32, end]);
+            let Ok(size) = u8::try_from(bytes.len() - packed) else {
+                bytes.truncate(start);
+                break;
+            };
+            bytes[start + 2] = size;
         }
         PrefetchedMetadata {
             bytes,
-            found,
             top: self.dir.self_meta().ok(),
             at: Cell::new(0),
         }
@@ -179,15 +184,19 @@ impl PrefetchedMetadata {
     pub fn of(&self, rel: &BStr) -> Option<Option<Meta>> {
         /// The manifest may have changed meanwhile, so a few objects are skipped to find one.
         const MAX_SKIPPED: usize = 256;
-        let at = self.at.get();
-        let next = self.found.get(at..)?.iter().take(MAX_SKIPPED);
-        let part = |from: u32, to: u32| &self.bytes[from as usize..to as usize];
-        let (skip, [_, start, end]) = next
-            .enumerate()
-            .find(|(_, [start, end, _])| part(*start, *end) == rel)?;
-        self.at.set(at + skip + 1);
-        let top = self.top?;
-        Some((start < end).then(|| top.unpacked(part(*start, *end))))
+        let mut rest = self.bytes.get(self.at.get()..)?;
+        for _ in 0..MAX_SKIPPED {
+            let (&[low, high, size], body) = rest.split_first_chunk()?;
+            let (path, body) = body.split_at_checked(u16::from_le_bytes([low, high]).into())?;
+            let packed;
+            (packed, rest) = body.split_at_checked(size.into())?;
+            if path == rel {
+                self.at.set(self.bytes.len() - rest.len());
+                let top = self.top?;
+                return Some((size > 0).then(|| top.unpacked(packed)));
+            }
+        }
+        None
     }
 }
 
@@ -195,6 +204,24 @@ impl PrefetchedMetadata {
 mod tests {
     use super::*;
     use std::fs;
+
+    #[test]
+    fn prefetched_objects_are_found_in_order() {
+        let top = tempfile::tempdir().unwrap();
+        for name in ["a", "bb", "dddd"] {
+            fs::write(top.path().join(name), name).unwrap();
+        }
+        let entries = ["", "a", "bb", "c", "dddd"].map(|path| dsau_transfer::fsx::Entry::bare(path, Kind::File));
+        let prefetched = EarlyTop::open(top.path())
+            .unwrap()
+            .prefetch(&Manifest::of(&entries).unwrap());
+        let size = |rel: &str| prefetched.of(rel.into()).map(|meta| meta.map(|meta| meta.size()));
+        assert_eq!(size("bb"), Some(Some(2)));
+        assert_eq!(size("a"), None, "it was skipped");
+        assert_eq!(size("c"), Some(None));
+        assert_eq!(size("dddd"), Some(Some(4)));
+        assert_eq!(size("e"), None);
+    }
 
     #[test]
     fn open_dirs_follow_no_link() {

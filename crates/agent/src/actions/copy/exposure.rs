@@ -6,7 +6,8 @@ use std::path::Path;
 
 use bstr::{BStr, ByteSlice};
 
-use super::context::{CopyContext, Item};
+use super::context::CopyContext;
+use super::items::Items;
 use super::owners::Refusals;
 use crate::file_rules::FileRules;
 use crate::{Level, Run};
@@ -17,7 +18,7 @@ pub(super) fn check(
     run: &mut Run<'_>,
     copy: &CopyContext<'_>,
     rules: &FileRules,
-    items: &[Item],
+    items: &Items,
     refusals: &mut Refusals,
 ) {
     let is_open_here = |dir: &Path| {
@@ -32,7 +33,7 @@ pub(super) fn check(
         .iter()
         .skip(1)
         .filter(|item| item.entry.kind == Kind::Dir && item.entry.mode & 0o001 == 0);
-    let closed = closed.map(|item| item.rel.as_bstr());
+    let closed = closed.map(|item| item.rel);
     let is_open: HashMap<&BStr, bool> = closed.map(|rel| (rel, is_open_here(&copy.target_path(rel)))).collect();
     if !is_open.values().any(|is_open| *is_open) {
         return;
@@ -41,7 +42,7 @@ pub(super) fn check(
         .iter()
         .filter(|item| item.entry.kind == Kind::File && item.entry.mode & 0o004 != 0)
     {
-        let path = copy.target_path(item.rel.as_bstr());
+        let path = copy.target_path(item.rel);
         let innermost = item
             .rel
             .rfind_iter("/")
@@ -56,7 +57,7 @@ pub(super) fn check(
             copy.target_path(dir).display()
         );
         if run.query.is_strict() {
-            refusals.insert(item.rel.clone(), format!("it would be {why}"));
+            refusals.insert(item.rel.to_owned(), format!("it would be {why}"));
         } else if run.is_pushed() || !path.exists() {
             run.effects
                 .report

@@ -6,14 +6,15 @@ use bstr::ByteSlice;
 use nix::libc::{S_IFDIR, S_IFIFO};
 use nix::unistd::{getegid, geteuid};
 
-use super::context::{CopyContext, Item};
+use super::context::CopyContext;
+use super::items::{Item, Items};
 use crate::services::Intent;
 use crate::undo::Perms;
 use crate::{BytesPath, Run};
 use dsau_transfer::fsx::{Kind, any_matches};
 
 /// Calls `ask` with the intent to install an item. `None` for an item that the copy omits.
-fn with_intent<T>(copy: &CopyContext<'_>, item: &Item, ask: impl FnOnce(Intent<'_>) -> T) -> Option<T> {
+fn with_intent<T>(copy: &CopyContext<'_>, item: &Item<'_>, ask: impl FnOnce(Intent<'_>) -> T) -> Option<T> {
     let (entry, desired) = (&item.entry, copy.desired_perms(&item.entry));
     let mode = desired.mode_for(entry.mode, entry.kind == Kind::Dir);
     Some(match entry.kind {
@@ -35,34 +36,34 @@ fn with_intent<T>(copy: &CopyContext<'_>, item: &Item, ask: impl FnOnce(Intent<'
 
 /// For an item that would be created or replaced; see `Effects::is_held`. Items below a held directory are asked too, so that
 /// the service learns whether they are still the rejected ones.
-pub(super) fn is_held(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item) -> bool {
+pub(super) fn is_held(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> bool {
     if copy.options.warn || run.effects.state.services.by_key.is_empty() {
         return false;
     }
-    let path = copy.target_path(item.rel.as_bstr());
+    let path = copy.target_path(item.rel);
     with_intent(copy, item, |intent| run.effects.is_held(&path, intent)) == Some(true)
 }
 
-/// As [`is_held`], for a directory. `later` are the items that follow it in the manifest.
-pub(super) fn is_dir_held(run: &mut Run<'_>, copy: &CopyContext<'_>, dir: &Item, later: &[Item]) -> bool {
+/// As [`is_held`], for a directory.
+pub(super) fn is_dir_held(run: &mut Run<'_>, copy: &CopyContext<'_>, dir: &Item<'_>, items: &Items) -> bool {
     if !copy.options.warn && run.effects.state.services.has_rejections() {
-        let top = copy.target_path(dir.rel.as_bstr());
+        let top = copy.target_path(dir.rel);
         // Another rule may have created it when the change was rejected.
         if run.effects.awaits_held(&top) {
             return true;
         }
-        let is_below = |item: &&Item| item.rel.as_path().starts_with(dir.rel.as_path());
-        for item in later.iter().take_while(is_below) {
-            let (services, path) = (&mut run.effects.state.services, copy.target_path(item.rel.as_bstr()));
-            with_intent(copy, item, |intent| services.announce_below(&top, &path, intent));
+        let is_below = |item: &Item<'_>| item.rel.as_path().starts_with(dir.rel.as_path());
+        for item in items.after(dir).take_while(is_below) {
+            let (services, path) = (&mut run.effects.state.services, copy.target_path(item.rel));
+            with_intent(copy, &item, |intent| services.announce_below(&top, &path, intent));
         }
     }
     is_held(run, copy, dir)
 }
 
 /// Whether the destination is missing and stays so. To be asked before its parents are created.
-pub(super) fn is_top_held(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item]) -> bool {
-    let Some((top, below)) = items.split_first() else {
+pub(super) fn is_top_held(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) -> bool {
+    let Some(top) = &items.iter().next() else {
         return false;
     };
     if run.effects.state.services.by_key.is_empty() || matches!(copy.files.node(copy.destination.path()), Ok(Some(_))) {
@@ -71,11 +72,11 @@ pub(super) fn is_top_held(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[It
     if top.entry.kind != Kind::Dir {
         return is_held(run, copy, top);
     }
-    if !is_dir_held(run, copy, top, below) {
+    if !is_dir_held(run, copy, top, items) {
         return false;
     }
-    for item in below {
-        is_held(run, copy, item);
+    for item in items.after(top) {
+        is_held(run, copy, &item);
     }
     true
 }

@@ -5,9 +5,10 @@ use std::io::{self, Read};
 
 use bstr::ByteSlice;
 
-use super::context::{CopyContext, Item};
+use super::context::CopyContext;
 use super::decide::{Fetch, report_needed};
 use super::install_batch::{InstallBatch, InstallReport};
+use super::items::{Item, Items};
 use super::options::{Compare, is_in_future};
 use super::preview::{diff_with_old, old_digest, preview};
 use super::{held, type_change, validate};
@@ -16,7 +17,8 @@ use crate::perms::acl;
 use crate::undo::ExpectedFile;
 use crate::{Level, Outcome, Run, diff};
 use dsau_transfer::fsx::{
-    self, ContentReader, LARGE, Meta, Place, RefetchWhole, Source, SourceError, StagedFile, Wanted, place_hard_link,
+    self, ContentReader, FileList, LARGE, Meta, Place, RefetchWhole, Source, SourceError, StagedFile, Wanted,
+    place_hard_link,
 };
 use dsau_transfer::sync::is_disconnect;
 
@@ -28,25 +30,27 @@ pub(super) fn install(
     run: &mut Run<'_>,
     copy: &CopyContext<'_>,
     source: &mut dyn Source,
-    items: &[Item],
+    items: &Items,
     wanted: &[Fetch],
 ) -> Result<(), SourceError> {
     let mut batch = InstallBatch::for_copy(run, &copy.target_path("".into()));
+    let item_of = |fetch: &Fetch| items.at(fetch.item as usize);
     for (root, path) in copy.roots.iter().enumerate() {
         let fetches: Vec<&Fetch> = wanted
             .iter()
-            .filter(|fetch| fetch.link_to.is_none() && items[fetch.item].root == root)
+            .filter(|fetch| fetch.link_to.is_none() && item_of(fetch).root == root)
             .collect();
         if fetches.is_empty() {
             continue;
         }
-        let entries: Vec<_> = fetches.iter().map(|fetch| &items[fetch.item].entry).collect();
+        let entry = |number: usize| item_of(fetches[number]).entry;
+        let entries = FileList::new(fetches.len(), &entry);
         let mut at = 0;
         let mut basis = |number: usize| match fetches.get(number) {
-            Some(fetch) => basis_files(copy, &items[fetch.item], fetch.is_update),
+            Some(fetch) => basis_files(copy, &item_of(fetch), fetch.is_update),
             None => Vec::new(),
         };
-        let fetched = source.fetch_over(path, &entries, &mut basis, &mut |_, content| {
+        let fetched = source.fetch_over(path, entries, &mut basis, &mut |_, content| {
             // Files come in the order they were asked for.
             let Some(fetch) = fetches.get(at) else {
                 return Err(io::Error::new(
@@ -54,7 +58,7 @@ pub(super) fn install(
                     "received more files than were requested",
                 ));
             };
-            if receive(run, copy, &items[fetch.item], fetch.is_update, content, &mut batch) {
+            if receive(run, copy, &item_of(fetch), fetch.is_update, content, &mut batch) {
                 at += 1;
             }
             if batch.is_full() {
@@ -74,9 +78,9 @@ pub(super) fn install(
     batch.commit(run, copy.job)?;
     for fetch in wanted {
         if let Some(first) = fetch.link_to
-            && let Err(error) = hard_link(run, copy, &items[fetch.item], &items[first])
+            && let Err(error) = hard_link(run, copy, &item_of(fetch), &items.at(first as usize))
         {
-            let shown = copy.target_path(items[fetch.item].rel.as_bstr());
+            let shown = copy.target_path(item_of(fetch).rel);
             run.effects
                 .report
                 .error(format_args!("Cannot link {}: {error}", shown.display()));
@@ -87,8 +91,8 @@ pub(super) fn install(
 }
 
 /// Files of this machine that may have much of the new content: the old file, and parts that an interrupted run left.
-fn basis_files(copy: &CopyContext<'_>, item: &Item, is_update: bool) -> Vec<File> {
-    let Ok(Some((dir, name))) = copy.parent_of(item.rel.as_bstr()) else {
+fn basis_files(copy: &CopyContext<'_>, item: &Item<'_>, is_update: bool) -> Vec<File> {
+    let Ok(Some((dir, name))) = copy.parent_of(item.rel) else {
         return Vec::new();
     };
     let old = is_update.then(|| dir.read(name).ok()).flatten();
@@ -100,7 +104,7 @@ fn basis_files(copy: &CopyContext<'_>, item: &Item, is_update: bool) -> Vec<File
 fn receive(
     run: &mut Run<'_>,
     copy: &CopyContext<'_>,
-    item: &Item,
+    item: &Item<'_>,
     is_update: bool,
     content: Result<&mut dyn ContentReader, SourceError>,
     batch: &mut InstallBatch,
@@ -123,7 +127,7 @@ fn receive(
         // The connection is lost. That is reported once for all files, or the copy is tried again.
         Err(error) if is_disconnect(&error) && !run.query.options.copies_locally(copy.host.as_str().into()) => {}
         Err(error) => {
-            let (source, to) = (source.display(), copy.target_path(item.rel.as_bstr()));
+            let (source, to) = (source.display(), copy.target_path(item.rel));
             let host = &copy.host;
             run.effects.report.error(format_args!(
                 "Cannot copy {host}:{source} to {}: {error}; the old file is unchanged",
@@ -147,13 +151,13 @@ enum Received<'a> {
 fn stage(
     run: &mut Run<'_>,
     copy: &CopyContext<'_>,
-    item: &Item,
+    item: &Item<'_>,
     is_update: bool,
     reader: &mut dyn ContentReader,
     batch: &mut InstallBatch,
 ) -> io::Result<()> {
-    let place = copy.place_of(item.rel.as_bstr())?;
-    let shown = copy.target_path(item.rel.as_bstr());
+    let place = copy.place_of(item.rel)?;
+    let shown = copy.target_path(item.rel);
     if copy.validates_preview(run) {
         let Some(mut content) = validate::preview(run, copy, &shown, reader)? else {
             return Ok(());
@@ -284,7 +288,7 @@ fn stage(
 fn wanted(
     run: &Run<'_>,
     copy: &CopyContext<'_>,
-    item: &Item,
+    item: &Item<'_>,
     is_update: bool,
     place: &Place,
     old: Option<Meta>,
@@ -315,9 +319,9 @@ fn wanted(
 }
 
 /// Makes a file a hard link to another one of the tree, as at the source.
-fn hard_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, first: &Item) -> io::Result<()> {
-    let (Some(to), Some(from)) = (copy.place_of(item.rel.as_bstr())?, copy.place_of(first.rel.as_bstr())?) else {
-        copy.report_missing(run, item, &copy.target_path(item.rel.as_bstr()));
+fn hard_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, first: &Item<'_>) -> io::Result<()> {
+    let (Some(to), Some(from)) = (copy.place_of(item.rel)?, copy.place_of(first.rel)?) else {
+        copy.report_missing(run, item, &copy.target_path(item.rel));
         return Ok(());
     };
     let Some(first) = copy.files.look_at(&from)? else {

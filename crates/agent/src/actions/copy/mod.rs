@@ -33,6 +33,7 @@
 //! | `templates` | golden files with values of the host |
 //! | `values` | the values that come with the policy |
 //! | `elements` | a file for each element of a list: removing that of a former one |
+//! | `items` | the objects of a copy, over its encoded manifests |
 //! | `context` | what the steps of a copy share |
 //! | `owners`, `exposure` | owners and modes on this host; private files that it would leave readable |
 //! | `destination` | the directories of the destination, each opened once |
@@ -57,6 +58,7 @@ mod held;
 mod host_links;
 mod install;
 mod install_batch;
+mod items;
 mod options;
 mod overlay;
 mod owners;

@@ -9,7 +9,7 @@ use crate::perms::DesiredPerms;
 use crate::run::Part;
 use crate::{BadAttr, BytesPath, Job, Query, Run, filters, job, prerequisites};
 use dsau_policy::data::TEMPLATE_SUFFIX;
-use dsau_transfer::fsx::{Backup, BackupsMade, Entry, Kind, Meta, Select};
+use dsau_transfer::fsx::{Backup, BackupsMade, EntryRef, Kind, Meta, Select};
 
 /// Backups, locks and swap files of vim and Emacs, which `classdirs=true` leaves out.
 const EDITOR_FILES: [&str; 4] = ["*~", "#*#", ".#*", ".*.sw[l-p]"];
@@ -242,7 +242,7 @@ impl CopyOptions {
 
     /// Mode and owner an object should have: those of the source, changed by what the rule says. Only root can give files
     /// away, so others leave the owner alone.
-    pub fn desired_perms(&self, entry: &Entry) -> DesiredPerms {
+    pub fn desired_perms(&self, entry: &EntryRef<'_>) -> DesiredPerms {
         let root = nix::unistd::geteuid().is_root();
         let mut desired = self.desired.clone();
         let is_dir = entry.kind == Kind::Dir;
@@ -278,7 +278,7 @@ impl CopyOptions {
     pub fn differs(
         &self,
         compare: Compare,
-        entry: &Entry,
+        entry: &EntryRef<'_>,
         meta: &Meta,
         old_digest: impl Fn() -> std::io::Result<Option<[u8; 32]>>,
     ) -> std::io::Result<bool> {
@@ -322,7 +322,7 @@ impl CopyOptions {
 }
 
 /// Whether a file was saved by a clock that is ahead of ours. Its times then say nothing about which file is newer.
-pub(super) fn is_in_future(entry: &Entry) -> bool {
+pub(super) fn is_in_future(entry: &EntryRef<'_>) -> bool {
     entry.mtime.max(entry.ctime) > jiff::Timestamp::now().as_nanosecond()
 }
 

@@ -8,13 +8,14 @@ use std::path::{Path, PathBuf};
 use bstr::{BStr, BString, ByteSlice};
 use nix::unistd::{Uid, User};
 
-use super::context::{CopyContext, Item};
+use super::context::CopyContext;
+use super::items::{Item, Items};
 use super::options::CopyOptions;
 use crate::file_rules::{FileRule, FileRules};
 use crate::sources::is_local;
 use crate::{Level, Run, owner};
 use dsau_base::sys::accounts::PersonalIds;
-use dsau_transfer::fsx::{Entry, Kind, OwnerNames, PERSON, Source, SourceError};
+use dsau_transfer::fsx::{EntryRef, Kind, OwnerNames, PERSON, Source, SourceError};
 
 /// Why objects must not be installed, by their paths below the destination.
 pub(super) type Refusals = HashMap<BString, String>;
@@ -43,9 +44,9 @@ struct Accounts {
 }
 
 impl Accounts {
-    fn of(source: &mut dyn Source, options: &CopyOptions, items: &[Item]) -> Result<[Accounts; 2], SourceError> {
+    fn of(source: &mut dyn Source, options: &CopyOptions, items: &Items) -> Result<[Accounts; 2], SourceError> {
         let is_root = nix::unistd::geteuid().is_root();
-        let ids = |of: fn(&Entry) -> u32| -> Vec<u32> {
+        let ids = |of: fn(&EntryRef<'_>) -> u32| -> Vec<u32> {
             let ids = items
                 .iter()
                 .map(|item| of(&item.entry))
@@ -120,13 +121,14 @@ pub(super) fn assign(
     copy: &CopyContext<'_>,
     source: &mut dyn Source,
     file_rules: &FileRules,
-    items: &mut [Item],
+    items: &mut Items,
 ) -> Result<Refusals, SourceError> {
     let accounts = Accounts::of(source, copy.options, items)?;
     let is_strict = run.query.is_strict();
     let needs_names = is_strict && !is_local(copy.host.as_str().into());
     let (mut refusals, mut homes) = (Refusals::new(), None);
-    for Item { rel, entry, .. } in items {
+    for number in 0..items.len() {
+        let Item { rel, mut entry, .. } = items.at(number);
         let (is_dir, is_private) = (entry.kind == Kind::Dir, entry.mode & 0o004 == 0);
         let is_roots = (entry.uid, entry.gid) == (0, 0);
         // In a home directory, these would keep its user out.
@@ -134,7 +136,7 @@ pub(super) fn assign(
         if is_roots && !may_obstruct && file_rules.is_empty() {
             continue;
         }
-        let path = copy.target_path(rel.as_bstr());
+        let path = copy.target_path(rel);
         let has_rules = is_dir || entry.kind == Kind::File;
         let rules = Vec::from_iter(file_rules.naming(&path, is_dir).filter(|_| has_rules));
         let mut resident = [0; 2];
@@ -153,7 +155,7 @@ pub(super) fn assign(
         } else if entry.uid == PERSON {
             if entry.mode & 0o6000 != 0 && copy.options.desired.mode.is_none() && !file_rules.sets_mode(&path) {
                 let why = "it has a set-ID bit and belongs to a person on the master; set mode= in 'files:'";
-                refusals.insert(rel.clone(), why.into());
+                refusals.insert(rel.into(), why.into());
             }
             entry.mode &= !0o6000;
         }
@@ -179,7 +181,7 @@ pub(super) fn assign(
                             .effects
                             .may_follow(path.display(), format_args!("{} changed", accounts.attribute))
                     {
-                        refusals.entry(rel.clone()).or_insert(why);
+                        refusals.entry(rel.into()).or_insert(why);
                     }
                     0
                 }
@@ -191,6 +193,7 @@ pub(super) fn assign(
         if !rules.is_empty() {
             entry.mode = file_rules.mode_for(&path, entry.mode, is_dir);
         }
+        items.set_perms(number, entry.mode, entry.uid, entry.gid);
     }
     Ok(refusals)
 }

@@ -4,23 +4,25 @@
 use std::collections::HashMap;
 use std::io;
 
-use bstr::{BString, ByteSlice};
+use bstr::BString;
 
-use super::context::{CopyContext, Item};
+use super::context::CopyContext;
 use super::decide::{Fetch, decide};
+use super::items::{Item, Items};
 use super::{held, preview, special, type_change};
 use crate::Run;
 use crate::perms::Enforcement;
 use dsau_transfer::fsx::{Kind, Node};
 
 /// The files to be fetched, in the order of the manifest.
-pub(super) fn plan(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item]) -> Vec<Fetch> {
+pub(super) fn plan(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) -> Vec<Fetch> {
     let mut wanted = Vec::new();
     // Directories that cannot be made: what is below them is left out.
     let mut barred: Vec<BString> = Vec::new();
     let mut held_dirs: Vec<BString> = Vec::new();
     let mut first_names: HashMap<(usize, (u64, u64)), usize> = HashMap::new();
-    for (number, item) in items.iter().enumerate() {
+    for item in items.iter() {
+        let (number, item) = (item.number, &item);
         let is_below = |bar: &BString| {
             item.rel
                 .strip_prefix(bar.as_slice())
@@ -34,23 +36,23 @@ pub(super) fn plan(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item]) ->
             continue;
         }
         let result = match item.entry.kind {
-            Kind::Dir => directory(run, copy, item, &items[number + 1..]).map(|state| match state {
+            Kind::Dir => directory(run, copy, item, items).map(|state| match state {
                 Directory::Open => {}
-                Directory::Barred => barred.push(item.rel.clone()),
-                Directory::Held => held_dirs.push(item.rel.clone()),
+                Directory::Barred => barred.push(item.rel.to_owned()),
+                Directory::Held => held_dirs.push(item.rel.to_owned()),
             }),
             Kind::File => {
                 let key = (item.root, item.entry.inode);
                 let first = (item.entry.nlink > 1).then(|| *first_names.entry(key).or_insert(number));
                 match first {
                     Some(first) if first != number => {
-                        if copy.options.class_dirs && copy.target_path(item.rel.as_bstr()).symlink_metadata().is_err() {
+                        if copy.options.class_dirs && copy.target_path(item.rel).symlink_metadata().is_err() {
                             copy.note_created(item);
                         }
                         wanted.push(Fetch::hard_link(number, first));
                         Ok(())
                     }
-                    _ => decide(run, copy, items, number).map(|fetch| wanted.extend(fetch)),
+                    _ => decide(run, copy, item).map(|fetch| wanted.extend(fetch)),
                 }
             }
             Kind::Link => special::link(run, copy, item),
@@ -60,7 +62,7 @@ pub(super) fn plan(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item]) ->
             Kind::Block(device) => special::node(run, copy, item, Node::Block(device)),
         };
         if let Err(error) = result {
-            let shown = copy.target_path(item.rel.as_bstr());
+            let shown = copy.target_path(item.rel);
             run.effects
                 .report
                 .error(format_args!("Cannot write {}: {error}", shown.display()));
@@ -78,15 +80,15 @@ enum Directory {
     Held,
 }
 
-/// A directory of the tree. `later` are the items that follow it.
-fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, later: &[Item]) -> io::Result<Directory> {
-    let Some(place) = copy.place_of(item.rel.as_bstr())? else {
-        copy.report_missing(run, item, &copy.target_path(item.rel.as_bstr()));
+/// A directory of the tree.
+fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, items: &Items) -> io::Result<Directory> {
+    let Some(place) = copy.place_of(item.rel)? else {
+        copy.report_missing(run, item, &copy.target_path(item.rel));
         return Ok(Directory::Open);
     };
     let (dir, name) = (&place.dir, place.name());
     let desired = copy.desired_perms(&item.entry);
-    match copy.look(item.rel.as_bstr(), dir, name)? {
+    match copy.look(item.rel, dir, name)? {
         // The mode of a directory such as /etc must not be taken from the master.
         Some(meta) if meta.is_dir() && copy.options.class_dirs => Ok(Directory::Open),
         Some(meta) if meta.is_dir() => {
@@ -99,9 +101,9 @@ fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, later: &[It
             }
             Ok(Directory::Open)
         }
-        Some(_) if copy.followed.contains(&item.rel) => Ok(Directory::Open),
+        Some(_) if copy.followed.iter().any(|link| link == item.rel) => Ok(Directory::Open),
         Some(meta) if !type_change::is_allowed(run, copy, item, &meta)? => Ok(Directory::Barred),
-        _ if held::is_dir_held(run, copy, item, later) => Ok(Directory::Held),
+        _ if held::is_dir_held(run, copy, item, items) => Ok(Directory::Held),
         other => {
             if copy.dry && !copy.plans(run) {
                 copy.report_missing(run, item, &place.path);

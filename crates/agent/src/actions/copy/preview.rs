@@ -6,7 +6,8 @@ use std::path::Path;
 
 use bstr::ByteSlice;
 
-use super::context::{CopyContext, Item};
+use super::context::CopyContext;
+use super::items::Item;
 use super::type_change;
 use crate::event::Digest;
 use crate::run::{NewObject, ShownDiff};
@@ -26,7 +27,7 @@ pub(super) fn old_digest(place: Option<&Place>) -> Option<Digest> {
 pub(super) fn preview(
     run: &mut Run<'_>,
     copy: &CopyContext<'_>,
-    item: &Item,
+    item: &Item<'_>,
     place: Option<&Place>,
     shown: &Path,
     reader: &mut dyn Read,
@@ -68,18 +69,18 @@ pub(super) fn preview(
     plan_file(run, copy, item, is_read.then_some(new), diff)
 }
 
-fn new_mode(copy: &CopyContext<'_>, item: &Item) -> u32 {
+fn new_mode(copy: &CopyContext<'_>, item: &Item<'_>) -> u32 {
     copy.desired_perms(&item.entry).mode_for(item.entry.mode, false)
 }
 
 pub(super) fn diff_with_old(
     run: &mut Run<'_>,
     copy: &CopyContext<'_>,
-    item: &Item,
+    item: &Item<'_>,
     place: Option<&Place>,
     new: &[u8],
 ) -> ShownDiff {
-    let (files, shown) = (&run.effects.files, copy.target_path(item.rel.as_ref()));
+    let (files, shown) = (&run.effects.files, copy.target_path(item.rel));
     let old = place.and_then(|place| files.look_at(place).ok()?.filter(Meta::is_file));
     let content = place
         .filter(|_| old.is_some())
@@ -98,11 +99,11 @@ pub(super) fn diff_with_old(
 pub(super) fn plan_file(
     run: &mut Run<'_>,
     copy: &CopyContext<'_>,
-    item: &Item,
+    item: &Item<'_>,
     content: Option<Vec<u8>>,
     diff: ShownDiff,
 ) -> io::Result<()> {
-    let Some(place) = copy.place_of(item.rel.as_ref())?.filter(|_| copy.plans(run)) else {
+    let Some(place) = copy.place_of(item.rel)?.filter(|_| copy.plans(run)) else {
         return Ok(());
     };
     let backup = copy.options.backup(&place.path, &run.effects.backups_made);

@@ -1,12 +1,10 @@
 //! Records in the ledger what one copy provides.
 
-use std::collections::HashSet;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 
-use bstr::{BString, ByteSlice};
-
-use super::context::{CopyContext, Item};
+use super::context::CopyContext;
+use super::items::{Item, Items};
 use crate::ledger::{OF_ELEMENTS, provider_of};
 use crate::{BytesPath, Job, Run};
 use dsau_policy::{Phase, Rule};
@@ -53,7 +51,7 @@ impl Provider {
     }
 
     /// Before the items are installed. `has_work`: some of them are.
-    pub fn record(&self, run: &Run<'_>, copy: &CopyContext<'_>, items: &[Item], has_work: bool) -> io::Result<()> {
+    pub fn record(&self, run: &Run<'_>, copy: &CopyContext<'_>, items: &Items, has_work: bool) -> io::Result<()> {
         let (ledger, created, refused) = (&run.effects.ledger, copy.created.borrow(), copy.refused.borrow());
         let (is_class_dirs, is_set) = (copy.options.class_dirs, self.name.ends_with(OF_ELEMENTS));
         let is_kept = self.revision.is_some() || is_class_dirs || is_set;
@@ -64,21 +62,20 @@ impl Provider {
         {
             return Ok(());
         }
-        let created: HashSet<&BString> = created.iter().collect();
         let class = copy.roots[0].file_name().filter(|_| is_class_dirs);
         let from = key_of(class.unwrap_or_default().as_bytes());
-        let is_recorded = |item: &&Item| {
+        let is_recorded = |item: &Item<'_>| {
             (item.root == 0 || !is_class_dirs)
                 && (!item.rel.is_empty() || item.entry.kind != Kind::Dir)
                 && !refused.iter().any(|top| item.rel.as_path().starts_with(top.as_path()))
         };
         let mut has_changed = false;
         for item in items.iter().filter(is_recorded) {
-            let (path, is_new) = (copy.target_path(item.rel.as_bstr()), created.contains(&item.rel));
+            let (path, is_new) = (copy.target_path(item.rel), created.get(item.number) == Some(&true));
             let old = ledger.get(&path)?;
             let digest = match item.entry.kind {
                 Kind::File => item.entry.digest,
-                Kind::Link => Some(*blake3::hash(&copy.link_target(item)).as_bytes()),
+                Kind::Link => Some(*blake3::hash(&copy.link_target(&item)).as_bytes()),
                 Kind::Dir if is_new || old.is_some() => None,
                 _ => continue,
             };

@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::context::{CopyContext, Item};
+use super::context::CopyContext;
 use super::destination::Destination;
+use super::items::Items;
 use crate::event::ChangeKind;
 use crate::services::Intent;
 use crate::sources::is_local;
@@ -22,7 +23,7 @@ pub(super) const BACKUP_SUFFIX: &[u8] = b".cfsaved";
 const MAX_DEPTH: usize = 250;
 
 /// Removes what the source does not have.
-pub(super) fn purge(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item], unread: &[BString]) {
+pub(super) fn purge(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items, unread: &[BString]) {
     let Destination::Tree(open, _) = &copy.destination else {
         return;
     };
@@ -40,12 +41,12 @@ pub(super) fn purge(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item], u
         run.effects.failed(to, cause, &[] as &[&str]);
         return run.copy_failed(copy.job);
     }
-    let mut known = HashSet::new();
+    let mut known = HashSet::with_capacity(items.len());
     let mut dirs = HashSet::new();
-    for item in items {
-        known.insert(item.rel.as_bstr());
+    for item in items.iter() {
+        known.insert(item.rel);
         if item.entry.kind == Kind::Dir {
-            dirs.insert(item.rel.as_bstr());
+            dirs.insert(item.rel);
         }
     }
     let local = copy.roots.iter().filter(|_| is_local(copy.host.as_str().into()));

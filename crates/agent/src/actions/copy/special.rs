@@ -4,7 +4,8 @@ use std::io;
 
 use bstr::{BStr, ByteSlice};
 
-use super::context::{CopyContext, Item};
+use super::context::CopyContext;
+use super::items::Item;
 use super::{held, type_change};
 use crate::perms::Enforcement;
 use crate::run::NewObject;
@@ -13,16 +14,16 @@ use crate::{Outcome, Run};
 use dsau_transfer::fsx::{self, Node};
 
 /// A symbolic link of the source.
-pub(super) fn link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item) -> io::Result<()> {
+pub(super) fn link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> io::Result<()> {
     make_link(run, copy, item, copy.link_target(item).as_bstr())
 }
 
 /// Makes a symbolic link where the item goes.
-pub(super) fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, target: &BStr) -> io::Result<()> {
-    let shown = copy.target_path(item.rel.as_bstr());
-    let place = copy.place_of(item.rel.as_bstr())?;
+pub(super) fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, target: &BStr) -> io::Result<()> {
+    let shown = copy.target_path(item.rel);
+    let place = copy.place_of(item.rel)?;
     let old = match &place {
-        Some(place) => copy.look(item.rel.as_bstr(), &place.dir, place.name())?,
+        Some(place) => copy.look(item.rel, &place.dir, place.name())?,
         None => None,
     };
     let old_target = match (&place, &old) {
@@ -78,14 +79,14 @@ pub(super) fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, 
 }
 
 /// A pipe or device of the source.
-pub(super) fn node(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, node: Node) -> io::Result<()> {
-    let shown = copy.target_path(item.rel.as_bstr());
-    let Some(place) = copy.place_of(item.rel.as_bstr())? else {
+pub(super) fn node(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, node: Node) -> io::Result<()> {
+    let shown = copy.target_path(item.rel);
+    let Some(place) = copy.place_of(item.rel)? else {
         return Ok(());
     };
     let (dir, name) = (&place.dir, place.name());
     let desired = copy.options.desired_perms(&item.entry);
-    if let Some(meta) = copy.look(item.rel.as_bstr(), dir, name)? {
+    if let Some(meta) = copy.look(item.rel, dir, name)? {
         let same = match node {
             Node::Fifo => meta.is_fifo(),
             Node::Socket => meta.is_socket(),

@@ -13,7 +13,10 @@ use crate::{BytesPath, Job};
 use dsau_base::template::{self, GoldenTemplate};
 use dsau_policy::data::{Origin, Rendering, TEMPLATE_SUFFIX, TemplateInput};
 use dsau_policy::{Context, inert, variables_in};
-use dsau_transfer::fsx::{BasisFiles, ContentReader, Deliver, Entry, Kind, Select, Source, SourceError};
+use dsau_transfer::fsx::{
+    BasisFiles, ContentReader, Deliver, Entry, EntryRef, FileList, Kind, Manifest, Select, Source, SourceError,
+    manifest_order,
+};
 
 /// A source whose templates are rendered.
 pub(super) struct Rendered<'s> {
@@ -75,7 +78,7 @@ impl<'s> Rendered<'s> {
         }
     }
 
-    fn content(&self, root: &Path, entry: &Entry) -> Option<&Vec<u8>> {
+    fn content(&self, root: &Path, entry: &EntryRef<'_>) -> Option<&Vec<u8>> {
         if self.contents.is_empty() {
             None
         } else {
@@ -98,19 +101,19 @@ impl Source for Rendered<'_> {
     dsau_transfer::forward_source!(self, self.source);
 
     fn manifest(&mut self, root: &Path, select: &Select) -> Result<Vec<Entry>, SourceError> {
-        self.manifest_while(root, select, &mut |_| ())
+        Ok(self.manifest_while(root, select, &mut |_| ())?.to_vec())
     }
 
     fn manifest_while(
         &mut self,
         root: &Path,
         select: &Select,
-        meanwhile: &mut dyn FnMut(&[Entry]),
-    ) -> Result<Vec<Entry>, SourceError> {
+        meanwhile: &mut dyn FnMut(&Manifest),
+    ) -> Result<Manifest, SourceError> {
         let mut entries = self.source.manifest_while(root, select, meanwhile)?;
         self.unread = self.source.unread().to_vec();
         let is_single = self.is_single;
-        let is_template = |entry: &Entry| {
+        let is_template = |entry: &EntryRef<'_>| {
             entry.kind == Kind::File
                 && if is_single {
                     entry.path.is_empty()
@@ -118,8 +121,13 @@ impl Source for Rendered<'_> {
                     entry.path.ends_with(TEMPLATE_SUFFIX)
                 }
         };
-        let templates = entries.extract_if(.., |entry| is_template(entry));
-        let templates: Vec<Entry> = templates.filter(|entry| (self.is_needed)(&entry.path)).collect();
+        let mut templates = Vec::new();
+        entries.retain(|entry| {
+            if is_template(&entry) && (self.is_needed)(entry.path) {
+                templates.push(entry.to_entry());
+            }
+            !is_template(&entry)
+        });
         if templates.is_empty() {
             return Ok(entries);
         }
@@ -128,7 +136,7 @@ impl Source for Rendered<'_> {
                 .iter()
                 .filter_map(|entry| entry.path.strip_suffix(TEMPLATE_SUFFIX)),
         );
-        entries.retain(|entry| entry.kind == Kind::Dir || !rendered.contains(entry.path.as_slice()));
+        entries.retain(|entry| entry.kind == Kind::Dir || !rendered.contains(entry.path.as_bytes()));
         let mut texts: Vec<(Entry, Result<Vec<u8>, String>)> = Vec::new();
         let wanted: Vec<&Entry> = templates.iter().collect();
         self.source.fetch(root, &wanted, &mut |entry, content| {
@@ -144,6 +152,7 @@ impl Source for Rendered<'_> {
             texts.push((entry.clone(), text));
             Ok(())
         })?;
+        let mut files = Vec::new();
         for (mut entry, text) in texts {
             let name = join(root, entry.path.as_bstr()).display().to_string();
             match text.and_then(|text| self.render(&name, &text)) {
@@ -157,7 +166,7 @@ impl Source for Rendered<'_> {
                     entry.size = content.len() as u64;
                     entry.digest = Some(dsau_base::digest::blake3(&content));
                     self.contents.insert(root.join(entry.path.as_path()), content);
-                    entries.push(entry);
+                    files.push(entry);
                 }
                 Err(why) if is_single => return Err(std::io::Error::other(why).into()),
                 Err(why) => self
@@ -165,8 +174,8 @@ impl Source for Rendered<'_> {
                     .push((entry.path, format!("{why}; the old file is unchanged"))),
             }
         }
-        // Parents come before their children, and names of one directory are sorted.
-        entries.sort_by(|a, b| a.path.split_str("/").cmp(b.path.split_str("/")));
+        files.sort_by(|one, other| manifest_order(&one.path, &other.path));
+        entries.merge(&Manifest::of(&files)?)?;
         Ok(entries)
     }
 
@@ -175,28 +184,31 @@ impl Source for Rendered<'_> {
     }
 
     fn fetch(&mut self, root: &Path, wanted: &[&Entry], deliver: &mut Deliver<'_>) -> Result<(), SourceError> {
-        self.fetch_over(root, wanted, &mut |_| Vec::new(), deliver)
+        let entry = |number: usize| wanted[number].as_ref();
+        self.fetch_over(root, FileList::new(wanted.len(), &entry), &mut |_| Vec::new(), deliver)
     }
 
     fn fetch_over(
         &mut self,
         root: &Path,
-        wanted: &[&Entry],
+        wanted: FileList<'_>,
         basis: &mut BasisFiles<'_>,
         deliver: &mut Deliver<'_>,
     ) -> Result<(), SourceError> {
         let mut at = 0;
         while let Some(entry) = wanted.get(at) {
-            if let Some(content) = self.content(root, entry) {
-                deliver(entry, Ok(&mut InMemory(content)))?;
+            if let Some(content) = self.content(root, &entry) {
+                deliver(&entry.to_entry(), Ok(&mut InMemory(content)))?;
                 at += 1;
                 continue;
             }
-            let rest = &wanted[at..];
-            let plain = rest.iter().take_while(|entry| self.content(root, entry).is_none());
+            let plain = wanted
+                .skip(at)
+                .iter()
+                .take_while(|entry| self.content(root, entry).is_none());
             let end = at + plain.count();
             self.source
-                .fetch_over(root, &wanted[at..end], &mut |number| basis(at + number), deliver)?;
+                .fetch_over(root, wanted.slice(at..end), &mut |number| basis(at + number), deliver)?;
             at = end;
         }
         Ok(())

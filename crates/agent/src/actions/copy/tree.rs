@@ -4,11 +4,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use bstr::{BString, ByteSlice};
+use bstr::{BStr, BString, ByteSlice};
 
-use super::context::{CopyContext, Item, join};
+use super::context::{CopyContext, join};
 use super::destination::{Destination, EarlyTop, PrefetchedMetadata};
 use super::host_links::HostLinks;
+use super::items::{Item, Items};
 use super::options::{CopyOptions, LinkType};
 use super::owners::Refusals;
 use super::plan::plan;
@@ -21,7 +22,7 @@ use crate::sources::is_local;
 use crate::{BytesPath, Job, Level, Outcome, Run};
 use dsau_policy::Phase;
 use dsau_policy::data::TEMPLATE_SUFFIX;
-use dsau_transfer::fsx::{Dir, Entry, Kind, Select, Source, SourceError, any_matches};
+use dsau_transfer::fsx::{Dir, Kind, Manifest, Select, Source, SourceError, any_matches};
 
 /// Links that lead to links are followed this far.
 const MAX_LINKS: usize = 16;
@@ -70,12 +71,12 @@ pub(super) struct Layers {
 
 impl Layers {
     /// Drops the items that a more specific directory has provided, and keeps less specific ones away from the others.
-    fn take<'u>(&mut self, items: &mut Vec<Item>, unread: impl Iterator<Item = &'u BString>) -> io::Result<()> {
+    fn take<'u>(&mut self, items: &mut Items, unread: impl Iterator<Item = &'u BString>) -> io::Result<()> {
         for item in items.iter().filter(|item| item.entry.kind == Kind::Dir) {
-            self.links.inspect(item.rel.as_bstr())?;
+            self.links.inspect(item.rel)?;
         }
         items.retain(|item| {
-            let rel = item.rel.as_bstr();
+            let rel = item.rel;
             self.taken
                 .take(rel, &self.links.resolve(rel), item.entry.kind == Kind::Dir)
         });
@@ -90,7 +91,7 @@ impl Layers {
 
 /// What a source has for one copy.
 pub(super) struct Listing {
-    pub entries: Vec<Entry>,
+    pub entries: Manifest,
     /// The paths that could not be read, which has failed the rule.
     unread: Vec<BString>,
     select: Select,
@@ -127,18 +128,18 @@ pub(super) fn list(
         prefetched = early.as_ref().map(|top| top.prefetch(entries)).unwrap_or_default();
     })?;
     if let Some(inside) = path_inside(&*source, from, &to, early.as_ref().map(|top| &top.dir)) {
-        let ours = |path: &BString| {
+        let ours = |path: &BStr| {
             path.strip_prefix(inside.as_slice())
                 .is_some_and(|rest| matches!(rest, [] | [b'/', ..]))
         };
-        entries.retain(|entry| !ours(&entry.path));
+        entries.retain(|entry| !ours(entry.path));
         run.effects.report.verbose(format_args!(
             "{} is inside the source and is excluded from the copy",
             to.display()
         ));
     }
     let mut unread = source.unread().to_vec();
-    entries.retain(|entry| options.has_turn(&to, &entry.path));
+    entries.retain(|entry| options.has_turn(&to, entry.path));
     unread.retain(|(path, _)| options.has_turn(&to, path));
     report_unread(run, job, &unread, from);
     Ok(Listing {
@@ -171,7 +172,7 @@ pub(super) fn apply(
     }
     let to: PathBuf = to.components().collect();
     let mut copy = CopyContext::new(run, job, options, &*source, (from, to), prefetched);
-    let mut items = items_of(entries);
+    let mut items = Items::new(entries);
     let unfollowed = follow_links(run, source, &select, &mut copy, &mut items)?;
     let file_rules = owners::file_rules(run, options);
     let mut refusals = owners::assign(run, &copy, source, &file_rules, &mut items)?;
@@ -195,7 +196,7 @@ pub(super) fn apply(
     if items.is_empty() && !refusals.is_empty() {
         return Ok(());
     }
-    let Some(top) = items.first() else {
+    let Some(top) = &items.iter().next() else {
         return Err(SourceError::Missing);
     };
     let is_tree = top.entry.kind == Kind::Dir;
@@ -214,18 +215,19 @@ pub(super) fn apply(
     }
     let (inputs, to) = (run.query.paths.inputs(), copy.destination.path());
     if run.query.phase == Phase::Update && (to.starts_with(&inputs) || inputs.starts_with(to)) {
-        let paths = items.iter().map(|item| join(to, item.rel.as_bstr()));
+        let paths = items.iter().map(|item| join(to, item.rel));
         for path in paths.filter(|path| path.starts_with(&inputs)) {
             run.effects.state.trial.note_fetched(path);
         }
     }
     note_secrets(run, &copy, &items)?;
     if run.query.options.diff {
-        let is_closed = |item: &&Item| item.entry.kind == Kind::Dir && item.entry.mode & 0o001 == 0;
+        let is_closed = |item: &Item<'_>| item.entry.kind == Kind::Dir && item.entry.mode & 0o001 == 0;
         let below_top = items.iter().skip(1);
-        copy.closed_directories = below_top.filter(is_closed).map(|item| item.rel.clone()).collect();
+        copy.closed_directories = below_top.filter(is_closed).map(|item| item.rel.to_owned()).collect();
     }
     let wanted = plan(run, &copy, &items);
+    copy.prefetched = PrefetchedMetadata::default();
     if let Some(layers) = layers {
         layers.has_errors |= !copy.refused.borrow().is_empty();
         layers.provider.record(run, &copy, &items, !wanted.is_empty())?;
@@ -240,7 +242,7 @@ pub(super) fn apply(
 }
 
 /// Fails the rule for the items that have a refusal, and drops them with all below them. Returns their paths.
-fn refuse(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &mut Vec<Item>, refusals: &Refusals) -> Vec<BString> {
+fn refuse(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &mut Items, refusals: &Refusals) -> Vec<BString> {
     let mut refused: Vec<BString> = Vec::new();
     if refusals.is_empty() {
         return refused;
@@ -252,46 +254,31 @@ fn refuse(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &mut Vec<Item>, refu
         {
             return false;
         }
-        let Some(why) = refusals.get(&item.rel) else {
+        let Some(why) = refusals.get(item.rel) else {
             return true;
         };
         // The rest of the promise judges it again, when packages and accounts are there.
         if run.effects.part_of(copy.job).is_none() {
-            let path = copy.target_path(item.rel.as_bstr());
+            let path = copy.target_path(item.rel);
             run.effects
                 .report
                 .error(format_args!("Cannot install {}: {why}", path.display()));
             run.record(copy.job, Outcome::Failed);
         }
-        refused.push(item.rel.clone());
+        refused.push(item.rel.to_owned());
         false
     });
     refused
 }
 
-/// Frees a long manifest while it is converted, so that it is not in memory twice.
-fn items_of(mut entries: Vec<Entry>) -> Vec<Item> {
-    const STEP: usize = 4096;
-    let mut items = Vec::with_capacity(entries.len());
-    while let Some(entry) = entries.pop() {
-        let rel = entry.path.clone();
-        items.push(Item { rel, entry, root: 0 });
-        if entries.len().is_multiple_of(STEP) {
-            entries.shrink_to_fit();
-        }
-    }
-    items.reverse();
-    items
-}
-
 /// Records the files that get a secret, from the master or from a file of this host that has one.
-fn note_secrets(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item]) -> io::Result<()> {
+fn note_secrets(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) -> io::Result<()> {
     let is_local = !run.effects.report.redaction.files().is_empty() && is_local(copy.host.as_str().into());
     for item in items.iter().filter(|item| item.entry.kind == Kind::File) {
         let redaction = &run.effects.report.redaction;
-        if copy.is_secret(item) || (is_local && redaction.has_file(&copy.source_path(item))) {
+        if copy.is_secret(&item) || (is_local && redaction.has_file(&copy.source_path(&item))) {
             let store = run.effects.state.store().filter(|_| !run.effects.dry);
-            let path = copy.target_path(item.rel.as_ref());
+            let path = copy.target_path(item.rel);
             run.effects.report.redaction.add_file(&path, store)?;
         }
     }
@@ -320,7 +307,7 @@ fn path_inside(source: &dyn Source, from: &Path, to: &Path, open: Option<&Dir>) 
 fn open_destination(
     run: &mut Run<'_>,
     copy: &mut CopyContext<'_>,
-    top: &Item,
+    top: &Item<'_>,
     early: Option<EarlyTop>,
 ) -> Result<bool, SourceError> {
     let is_tree = top.entry.kind == Kind::Dir;
@@ -381,7 +368,7 @@ fn open_destination(
 
 /// Whether the rule itself names a link (`current -> releases/42`) that would be dangling at the destination. Its target is
 /// copied then, unless `linktype=` says otherwise.
-fn is_dead_end(copy: &CopyContext<'_>, item: &Item) -> bool {
+fn is_dead_end(copy: &CopyContext<'_>, item: &Item<'_>) -> bool {
     let holder = copy.destination.path().parent().unwrap_or(Path::new("/"));
     item.rel.is_empty()
         && copy.job.rule.attrs.get("linktype").is_none()
@@ -394,34 +381,31 @@ fn follow_links(
     source: &mut dyn Source,
     select: &Select,
     copy: &mut CopyContext<'_>,
-    items: &mut Vec<Item>,
+    items: &mut Items,
 ) -> Result<Vec<BString>, SourceError> {
     let options = copy.options;
-    let is_followed = |copy: &CopyContext<'_>, item: &Item| {
+    let is_followed = |copy: &CopyContext<'_>, item: &Item<'_>| {
         item.entry.kind == Kind::Link
             && (options.link_type == LinkType::Copy
                 || any_matches(&options.copy_links, copy.source_name(item))
                 || is_dead_end(copy, item))
     };
-    if !items.iter().any(|item| is_followed(copy, item)) {
+    let links = Vec::from_iter(items.iter().filter(|item| is_followed(copy, item)));
+    if links.is_empty() {
         return Ok(Vec::new());
     }
-    let (mut out, mut unread) = (Vec::new(), Vec::new());
-    for item in std::mem::take(items) {
-        if !is_followed(copy, &item) {
-            out.push(item);
-            continue;
-        }
+    let (mut replaced, mut unread) = (Vec::new(), Vec::new());
+    for item in links {
         let mut path = copy.source_path(&item);
-        let mut target = item.entry.target.clone();
+        let mut target = item.entry.target.to_owned();
         let mut found = None;
         for _ in 0..MAX_LINKS {
             path = normalize(&path.parent().unwrap_or(Path::new("/")).join(target.as_path()));
             let mut select = select.clone();
             select.include.clear();
-            match source.manifest(&path, &select) {
-                Ok(entries) if entries.first().is_some_and(|entry| entry.kind == Kind::Link) => {
-                    target = entries.into_iter().next().map(|entry| entry.target).unwrap_or_default();
+            match source.manifest_while(&path, &select, &mut |_| ()) {
+                Ok(entries) if entries.get(0).is_some_and(|entry| entry.kind == Kind::Link) => {
+                    target = entries.at(0).target.into();
                 }
                 Ok(entries) => {
                     found = Some(entries);
@@ -435,7 +419,6 @@ fn follow_links(
         }
         let Some(entries) = found else {
             if item.rel.is_empty() && options.link_type != LinkType::Copy {
-                out.push(item);
                 continue;
             }
             let shown = copy.source_path(&item);
@@ -443,24 +426,17 @@ fn follow_links(
                 .report
                 .error(format_args!("Cannot copy {}: dangling symbolic link", shown.display()));
             run.record(copy.job, Outcome::Failed);
-            unread.push(item.rel);
+            unread.push(item.rel.to_owned());
+            replaced.push((item.number, None));
             continue;
         };
         if options.class_dirs && !source.unread().is_empty() {
             report_unread(run, copy.job, source.unread(), &path);
-            unread.push(item.rel.clone());
+            unread.push(item.rel.to_owned());
         }
         copy.roots.push(path);
-        let root = copy.roots.len() - 1;
-        for entry in entries {
-            let mut rel = item.rel.clone();
-            if !rel.is_empty() && !entry.path.is_empty() {
-                rel.push(b'/');
-            }
-            rel.extend_from_slice(&entry.path);
-            out.push(Item { rel, entry, root });
-        }
+        replaced.push((item.number, Some(entries)));
     }
-    *items = out;
+    items.replace_links(replaced);
     Ok(unread)
 }

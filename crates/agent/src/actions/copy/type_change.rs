@@ -6,7 +6,8 @@ use std::path::PathBuf;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::context::{CopyContext, Item};
+use super::context::CopyContext;
+use super::items::Item;
 use super::purge;
 use crate::Run;
 use crate::event::ChangeKind;
@@ -14,14 +15,14 @@ use crate::ledger::Ledger;
 use dsau_transfer::fsx::{Dir, Kind, Meta, Place};
 
 /// Whether the attributes of the rule have the old object moved aside, whatever it is.
-fn is_forced(copy: &CopyContext<'_>, item: &Item) -> bool {
+fn is_forced(copy: &CopyContext<'_>, item: &Item<'_>) -> bool {
     !copy.options.typecheck || copy.options.forcedirs && item.entry.kind == Kind::Dir
 }
 
 /// Whether `old` may be replaced by the item. If not, the rule has failed.
-pub(super) fn is_allowed(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, old: &Meta) -> io::Result<bool> {
-    let path = copy.target_path(item.rel.as_bstr());
-    let obstacle = match (&copy.ledger, copy.place_of(item.rel.as_bstr())?) {
+pub(super) fn is_allowed(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, old: &Meta) -> io::Result<bool> {
+    let path = copy.target_path(item.rel);
+    let obstacle = match (&copy.ledger, copy.place_of(item.rel)?) {
         (Some(ledger), Some(place)) => obstacle(copy, ledger, item, &place, old)?,
         _ => None,
     };
@@ -32,7 +33,7 @@ pub(super) fn is_allowed(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item,
         }
         return Ok(true);
     }
-    copy.refused.borrow_mut().push(item.rel.clone());
+    copy.refused.borrow_mut().push(item.rel.to_owned());
     copy.report_type_mismatch(run, item, &path, obstacle.as_deref());
     Ok(false)
 }
@@ -41,14 +42,11 @@ pub(super) fn is_allowed(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item,
 fn obstacle(
     copy: &CopyContext<'_>,
     ledger: &Ledger,
-    item: &Item,
+    item: &Item<'_>,
     place: &Place,
     old: &Meta,
 ) -> io::Result<Option<String>> {
-    let (entry, needs_dir) = (
-        ledger.get(&copy.target_path(item.rel.as_bstr()))?,
-        item.entry.kind == Kind::Dir,
-    );
+    let (entry, needs_dir) = (ledger.get(&copy.target_path(item.rel))?, item.entry.kind == Kind::Dir);
     if old.is_link() {
         let target = copy.files.read_link(place)?;
         let is_own = entry.is_some_and(|entry| entry.created && entry.has_target(&target));
@@ -71,7 +69,7 @@ fn obstacle(
             copy,
             ledger,
             &copy.files.enter(&place.dir, place.name(), &place.path)?,
-            item.rel.as_bstr(),
+            item.rel,
         )?
     } else {
         let is_replaceable = old.is_file() && (!needs_dir || entry.is_some_and(|entry| !entry.is_blank()));
@@ -106,7 +104,7 @@ fn first_foreign(copy: &CopyContext<'_>, ledger: &Ledger, dir: &Dir, rel: &BStr)
 }
 
 /// Frees the name for the item, after [`is_allowed`]. A file or link stays until a new file or link is renamed over it.
-pub(super) fn make_way(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, place: &Place) -> io::Result<()> {
+pub(super) fn make_way(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, place: &Place) -> io::Result<()> {
     let is_renamed = matches!(item.entry.kind, Kind::File | Kind::Link);
     if is_forced(copy, item) {
         return copy.set_aside(run, place, is_renamed);

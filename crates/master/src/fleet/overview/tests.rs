@@ -218,7 +218,12 @@ fn report_of_the_other_mode_is_compared_with_the_tree() {
         .target
         .clone_from(&sources.reports[0].report.revision);
     assert_eq!(states(&sources), "c in sync");
-    let unstaged = crate::fleet::SourceDigest::of(&tree.join("master_files"), &Default::default(), &[], None);
+    let unstaged = crate::fleet::SourceDigest::of(
+        &tree.join("master_files"),
+        &Default::default(),
+        dsau_transfer::fsx::Manifest::default().iter(),
+        None,
+    );
     sources.reports[0].report.sources = Some(vec![unstaged]);
     assert_eq!(states(&sources), "c behind");
 }

@@ -111,7 +111,7 @@ impl Notes {
         let classes: Option<Vec<String>> = listing
             .classes
             .map(|classes| classes.iter().map(ToString::to_string).collect());
-        let source = SourceDigest::of(listing.root, listing.select, listing.entries, classes.as_deref());
+        let source = SourceDigest::of(listing.root, listing.select, listing.entries.iter(), classes.as_deref());
         // After a lost connection a copy lists its source again.
         self.open_sources.retain(|known| known.selection != source.selection);
         self.open_sources.push(source);
