@@ -9,6 +9,8 @@ WORK = "/var/opt/dsau/cfengine"
 # cf-serverd beside cfservd: the two have the same port of their own accord.
 PORTS = {"cfagent": 5308, "cf-agent": 5309, "rsync": 873}
 SSH = "ssh -i /root/.ssh/bench -o BatchMode=yes"
+# A second installation of dsau on both hosts, which is also the DSAU_ROOT of its programs.
+BASELINE = "/var/opt/baseline"
 PEERS = {"rsync": "rsync", "cf-agent": "cfengine3", "strace": "strace"}
 
 # Runs a command in a host; the clock starts inside, so that entering costs nothing.
@@ -65,18 +67,24 @@ while True:
         threading.Thread(target=pump, args=(*ends, *line), daemon=True).start()"""
 
 # What the processes of a server have used, its network process among them: processor seconds with those that ended, the
-# memory of all in MiB, and the most that each has had so far.
+# memory of all in MiB, and the most that each has had since the last look. Arguments: the name of the processes, and how the
+# path of their program begins.
 USED = """import os, sys
 ticks, used, memory, peak = os.sysconf('SC_CLK_TCK'), 0, 0, 0
 for pid in filter(str.isdigit, os.listdir('/proc')):
     try:
         if open(f'/proc/{pid}/comm').read().strip().removesuffix('-net') != sys.argv[1]:
             continue
+        if not os.readlink(f'/proc/{pid}/exe').startswith(sys.argv[2]):
+            continue
         fields = open(f'/proc/{pid}/stat').read().rpartition(')')[2].split()
         # Ended children are counted at their parent, those that run by themselves.
         used += sum(map(int, fields[11:15])) / ticks
         memory += next(int(line.split()[1]) for line in open(f'/proc/{pid}/smaps_rollup') if line.startswith('Pss:'))
         peak += next(int(line.split()[1]) for line in open(f'/proc/{pid}/status') if line.startswith('VmHWM:'))
+        # Resets VmHWM, see proc(5).
+        with open(f'/proc/{pid}/clear_refs', 'w') as refs:
+            refs.write('5')
     except (OSError, StopIteration):
         pass
 print(used, memory / 1024, peak / 1024)"""
@@ -96,13 +104,14 @@ def install_peers():
 
 
 class Lab:
-    def __init__(self, build):
+    def __init__(self, build, installation=None):
         self.words = [os.path.join(ROOT, "tests/lab/lab"), "-n", f"bench{os.getpid()}"]
-        if build:
-            subprocess.run(["make", "-s", "-C", ROOT, "dist"], check=True)
-        built = os.path.join(ROOT, "target/bench-root")
-        shutil.rmtree(built, ignore_errors=True)
-        subprocess.run(["make", "-s", "-C", ROOT, "install", f"DESTDIR={built}"], check=True, stdout=subprocess.DEVNULL)
+        built = installation or os.path.join(ROOT, "target/bench-root")
+        if not installation:
+            if build:
+                subprocess.run(["make", "-s", "-C", ROOT, "dist"], check=True)
+            shutil.rmtree(built, ignore_errors=True)
+            subprocess.run(["make", "-s", "-C", ROOT, "install", f"DESTDIR={built}"], check=True, stdout=subprocess.DEVNULL)
         subprocess.run([*self.words, "-r", built, "up", "3"], check=True, stdout=subprocess.DEVNULL)
         self.background = []
 
@@ -128,6 +137,11 @@ class Lab:
     def write(self, host, path, text, mode="600"):
         self.sh(host, 'mkdir -p "${1%/*}" && umask 077 && cat >"$1" && chmod "$2" "$1"', path, mode, given=text)
 
+    def put_programs(self, host, installation, root):
+        """Copies the programs of an installation below a directory of a host."""
+        archive = subprocess.run(["tar", "-C", installation, "-c", "opt/dsau/bin", "opt/dsau/sbin"], check=True, stdout=subprocess.PIPE).stdout
+        subprocess.run([*self.words, "sh", host, "sh", "-c", 'mkdir -p "$1" && tar -C "$1" -x', "sh", root], input=archive, check=True)
+
     def start(self, host, *words):
         """A process that runs beside all else."""
         process = subprocess.Popen([*self.words, "sh", host, *words], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
@@ -149,8 +163,9 @@ class Lab:
         return wall
 
     def server(self, name):
-        """Processor seconds, memory and the most memory in MiB that a server and its children have used up to now."""
-        return tuple(map(float, self.python(MASTER, USED, name)[0].split()))
+        """Processor seconds that a server and its children have used up to now, their memory in MiB, and its peak since the last call."""
+        process = {"cfservd": ("cfservd", "/opt/"), "baseline": ("cfservd", BASELINE)}.get(name, (name, "/"))
+        return tuple(map(float, self.python(MASTER, USED, *process)[0].split()))
 
     def wire(self):
         """Bytes and packets that the client has received and sent."""
@@ -161,7 +176,7 @@ class Lab:
 class Tools:
     """Servers on the master and, for each tree, the command of each tool that brings the copy up to date."""
 
-    def __init__(self, lab, clients):
+    def __init__(self, lab, clients, baseline=None):
         self.lab = lab
         self.proxied = False
         address = {host: lab.sh(host, "hostname -i").split()[0] for host in (MASTER, CLIENT, BETWEEN)}
@@ -174,9 +189,17 @@ class Tools:
         for host, peer in ((MASTER, CLIENT), (CLIENT, MASTER)):
             for other in (address[peer], self.far):
                 lab.write(host, f"{WORK}/ppkeys/root-{other}.pub", public[peer], "644")
-        lab.write(MASTER, f"{WORK}/inputs/cfservd.conf",
-                  f"control:\n  MaxConnections = ( 500 )\n  AllowMultipleConnectionsFrom = ( 0.0.0.0/0 )\nadmit:\n  {TREES} {address[CLIENT]} {self.far}\n")
-        lab.sh(MASTER, f"mkdir -p {TREES}; /opt/dsau/sbin/cfservd")
+        lab.sh(MASTER, f"mkdir -p {TREES}")
+        self.serve("", self.near, address[CLIENT])
+        # cfagent knows only one port, so the second cfservd has an address of its own.
+        self.second = baseline and self.near.rpartition(".")[0] + ".250"
+        if baseline:
+            lab.sh(MASTER, f"ip address add {self.second}/32 dev eth0")
+            lab.write(CLIENT, f"{WORK}/ppkeys/root-{self.second}.pub", public[MASTER], "644")
+            for host in (MASTER, CLIENT):
+                lab.put_programs(host, baseline, BASELINE)
+                lab.sh(host, f"mkdir -p {BASELINE}{WORK} && cp -a {WORK}/ppkeys {BASELINE}{WORK}/")
+            self.serve(BASELINE, self.second, address[CLIENT])
         lab.write(MASTER, "/etc/rsyncd.conf", f"uid = root\ngid = root\nuse chroot = no\n[trees]\npath = {TREES}\n")
         lab.sh(MASTER, "rsync --daemon")
         key = lab.sh(CLIENT, "ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/bench && cat /root/.ssh/bench.pub")
@@ -197,6 +220,17 @@ bundle server access_rules {{ access: "{TREES}" admit_ips => {{ "0.0.0.0/0" }}; 
             self.theirs(CLIENT, self.work(n))
             if n:
                 lab.sh(CLIENT, f"mkdir -p /var/opt/root{n}{WORK} && cp -a {WORK}/ppkeys /var/opt/root{n}{WORK}/")
+
+    def serve(self, root, address, client):
+        """Starts the cfservd below a root."""
+        self.lab.write(MASTER, f"{root}{WORK}/inputs/cfservd.conf", f"""control:
+  BindToInterface = ( {address} )
+  MaxConnections = ( 500 )
+  AllowMultipleConnectionsFrom = ( 0.0.0.0/0 )
+admit:
+  {TREES} {client} {self.far}
+""")
+        self.lab.sh(MASTER, (f"DSAU_ROOT={root} " if root else "") + f"{root}/opt/dsau/sbin/cfservd")
 
     def work(self, n):
         return f"/var/opt/cf3.{n}"
@@ -221,12 +255,17 @@ bundle server access_rules {{ access: "{TREES}" admit_ips => {{ "0.0.0.0/0" }}; 
     def commands(self, tree, server=None, purge=False):
         """Writes the policies for one tree, and gives the command of each tool: environment by number of the client, words."""
         server, stem = server or self.near, f"/var/opt/{tree}-{'far' if server else 'near'}"
-        self.lab.write(CLIENT, f"{stem}.cf", f"""control:
+        policy = lambda server: f"""control:
   actionsequence = ( copy )
   IfElapsed = ( 0 )
 copy:
   {TREES}/{tree} dest={COPY} recurse=inf type=checksum server={server} backup=false purge={str(purge).lower()}
-""")
+"""
+        self.lab.write(CLIENT, f"{stem}.cf", policy(server))
+        baseline = {}
+        if self.second and server == self.near:
+            self.lab.write(CLIENT, f"{stem}.baseline.cf", policy(self.second))
+            baseline["baseline"] = (lambda n: {"DSAU_ROOT": BASELINE}, [f"{BASELINE}/opt/dsau/sbin/cfagent", "-q", "-f", f"{stem}.baseline.cf"])
         self.lab.write(CLIENT, f"{stem}.cf3", f"""body common control {{ bundlesequence => {{ "main" }}; }}
 body agent control {{ ifelapsed => "0"; }}
 body copy_from tree {{
@@ -243,6 +282,7 @@ bundle agent main {{ files: "{COPY}" copy_from => tree, depth_search => all; }}
         none = lambda n: {}
         return {
             "cfagent": (ours, ["/opt/dsau/sbin/cfagent", "-q", "-f", f"{stem}.cf"]),
+            **baseline,
             "cf-agent": (theirs, ["cf-agent", "-K", "-f", f"{stem}.cf3"]),
             "rsync -a": (none, ["rsync", *delete, "-a", source, f"{COPY}/"]),
             "rsync -ac": (none, ["rsync", *delete, "-ac", source, f"{COPY}/"]),
