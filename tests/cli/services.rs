@@ -8,6 +8,7 @@ mod methods;
 mod removal;
 mod revisions;
 mod shared;
+mod unsynced;
 mod validate;
 mod withdrawal;
 

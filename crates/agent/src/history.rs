@@ -12,8 +12,8 @@ use super::run::{Query, Run, RunParts};
 use super::run_record::FRIEND_DAYS;
 use super::run_state::RunState;
 use dsau_policy::facts::{MEASURES, Measure, measure};
-use dsau_policy::{Context, Phase};
-use dsau_transfer::state::{Audit, AuditEntry, DamagedFile, History, Hosts, RunningAverage, Store, key_of};
+use dsau_policy::{Context, Phase, Section};
+use dsau_transfer::state::{Audit, AuditEntry, DamagedFile, Durability, History, Hosts, RunningAverage, Store, key_of};
 
 /// Shorter promises are recorded only if they were slow before.
 const WORTH: Duration = Duration::from_millis(10);
@@ -118,7 +118,13 @@ pub(super) fn note_phase(run: &mut Run<'_>) {
     let days = days.and_then(|days| days.to_str().ok()?.trim().parse().ok());
     let wanted = run.query.get("LastSeen").and_then(|value| boolean(&value)) != Some(false);
     let classes = run.query.classes();
+    // With an older time of a contact, the alert would be false.
+    let alerts = run.query.rules(Section::Alerts);
+    let has_friend_alert = alerts.iter().any(|rule| rule.promiser.contains_str("FriendStatus"));
     let record = &mut run.effects.state.history;
+    if has_friend_alert {
+        record.hosts_durability = Durability::Synced;
+    }
     record.friends = wanted.then(|| days.unwrap_or(FRIEND_DAYS));
     record.classes = classes.iter().map(|class| key_of(class)).collect();
 }
@@ -140,22 +146,26 @@ pub(super) fn keep(parts: &mut RunParts<'_>) {
         )),
     };
     if let Some(values) = record.measures {
-        tell(store.update(History::FILE, |history: &mut History| {
-            history.add_classes(record.classes, now);
-            for (promise, seconds) in &record.times {
-                history.add_time(promise, *seconds, now);
-            }
-            history.forget_times(now);
-            for (measure, value) in MEASURES.iter().zip(values) {
-                history.measures.entry(measure.name.to_string()).or_default().add(value);
-            }
-        }));
+        tell(
+            store.update_as(History::FILE, Durability::Unsynced, |history: &mut History| {
+                history.add_classes(record.classes, now);
+                for (promise, seconds) in &record.times {
+                    history.add_time(promise, *seconds, now);
+                }
+                history.forget_times(now);
+                for (measure, value) in MEASURES.iter().zip(values) {
+                    history.measures.entry(measure.name.to_string()).or_default().add(value);
+                }
+            }),
+        );
     }
     if let Some(days) = record.friends.filter(|_| !sightings.is_empty()) {
-        tell(store.update(Hosts::FILE, |hosts: &mut Hosts| {
-            sightings.iter().for_each(|seen| hosts.add(seen));
-            hosts.forget(now.saturating_sub(days.saturating_mul(24 * 3600)));
-        }));
+        tell(
+            store.update_as(Hosts::FILE, record.hosts_durability, |hosts: &mut Hosts| {
+                sightings.iter().for_each(|seen| hosts.add(seen));
+                hosts.forget(now.saturating_sub(days.saturating_mul(24 * 3600)));
+            }),
+        );
     }
     if !record.audit.is_empty() {
         tell(store.update(Audit::FILE, |audit: &mut Audit| audit.add(record.audit)));

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::leftovers::{self, Leftover};
 use dsau_transfer::fsx::{self, Dir, Meta};
-use dsau_transfer::state::{Store, key_of};
+use dsau_transfer::state::{Durability, Store, key_of};
 pub use progress::{Progress, Promised};
 
 /// In the state directory. A generation saves it, and its withdrawal restores it.
@@ -234,8 +234,12 @@ impl Ledger {
     /// At the end of a phase.
     pub fn save(&self) -> io::Result<()> {
         self.save_entries()?;
-        if let Some((_, new)) = self.progress.borrow().as_ref().filter(|(old, new)| old != new) {
-            Store::open(self.dir())?.update(Progress::FILE, |stored: &mut Progress| stored.clone_from(new))?;
+        if let Some((old, new)) = self.progress.borrow().as_ref().filter(|(old, new)| old != new) {
+            let (store, lasting) = (Store::open(self.dir())?, new.without_revision());
+            if lasting != old.without_revision() {
+                store.update(Progress::FILE, |stored| *stored = lasting)?;
+            }
+            store.update_as(Progress::FILE, Durability::Unsynced, |stored| *stored = new.clone())?;
         }
         Ok(())
     }

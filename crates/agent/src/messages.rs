@@ -6,7 +6,7 @@ use super::event::{Event, SummaryEvent};
 use super::report::{Level, Report};
 use super::run::{Run, RunParts};
 use dsau_policy::{self as policy, Context, PolicyError};
-use dsau_transfer::state::{RunSummary, Runs};
+use dsau_transfer::state::{Durability, RunSummary, Runs};
 
 /// Errors in a policy: first the message of cfengine 2, which tools look for, then the position and a hint on lines of their
 /// own.
@@ -91,7 +91,7 @@ pub(super) fn conclude(parts: &mut RunParts<'_>, run: RunSummary, keeps: bool) {
     let Some(store) = parts.state.store().filter(|_| keeps) else {
         return;
     };
-    match store.update(Runs::FILE, |runs: &mut Runs| runs.add(run)) {
+    match store.update_as(Runs::FILE, Durability::Unsynced, |runs: &mut Runs| runs.add(run)) {
         Ok(None) => {}
         Ok(Some(damage)) => parts.report.error(damage),
         Err(error) => parts.report.error(format_args!(

@@ -20,6 +20,7 @@ pub fn run(run: &mut Run<'_>, entry: &BStr) {
     }
     let classes = all_classes(run);
     run.effects.report.redaction.expire();
+    run.effects.state.trial.begin_irreversible();
     match run.query.machine.run_module(name, args, classes.as_bstr()) {
         None => run.effects.report.verbose(format_args!("Module {name} not found")),
         Some(Err(error)) => run

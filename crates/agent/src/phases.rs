@@ -240,6 +240,9 @@ impl<'a> AgentRun<'a> {
             let _ = Pause::remove_if(&parts.paths.state(), clock::seconds(), |pause| pause.is_over);
         }
         messages::conclude(parts, run, keeps);
+        if keeps {
+            parts.state.checkpoint();
+        }
     }
 
     fn execute(&mut self) -> Result<(), EarlyExit> {

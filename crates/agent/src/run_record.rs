@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use dsau_policy::facts::MEASURES;
-use dsau_transfer::state::AuditEntry;
+use dsau_transfer::state::{AuditEntry, Durability};
 
 /// The default of `LastSeenExpireAfter`, in days.
 pub const FRIEND_DAYS: i64 = 60;
@@ -20,6 +20,7 @@ pub struct RunRecord {
     pub measures: Option<[f64; MEASURES.len()]>,
     /// Days for which hosts are kept; `None`: they are not recorded.
     pub friends: Option<i64>,
+    pub hosts_durability: Durability,
 }
 
 impl Default for RunRecord {
@@ -32,6 +33,7 @@ impl Default for RunRecord {
             audits: false,
             measures: None,
             friends: Some(FRIEND_DAYS),
+            hosts_durability: Durability::Unsynced,
         }
     }
 }

@@ -14,10 +14,14 @@ use super::triggers::Triggers;
 use super::undo::Undo;
 use dsau_policy::Phase;
 use dsau_transfer::fsx::Digests;
-use dsau_transfer::state::{DamagedFile, Digests as FileDigests, Promises, Store, key_of};
+use dsau_transfer::state::{DamagedFile, Digests as FileDigests, Durability, Promises, Store, key_of};
 
-/// How long locks may stay unwritten. Writing them costs a sync, which takes longer than checking a thousand promises.
+/// How long locks may stay unwritten. Writing them all takes longer than checking many promises.
 const UNWRITTEN: Duration = Duration::from_secs(1);
+
+/// The age of a state file at which a run syncs its latest version. One that has changed files has made enough syncs already.
+const CHECKPOINT_AGE: Duration = Duration::from_secs(3600);
+const CHECKPOINT_AGE_AFTER_CHANGES: Duration = Duration::from_secs(24 * 3600);
 
 /// Seconds after which an unused lock is dropped: 90 days.
 const FORGET: i64 = 90 * 24 * 3600;
@@ -28,6 +32,8 @@ pub struct RunState {
     store: Option<Store>,
     known: Promises,
     fresh: Promises,
+    /// The highest durability that one of the fresh locks needs.
+    durability: Durability,
     /// Locks to remove.
     released: Vec<String>,
     /// The locks that would hide a failure since the last [`RunState::save`].
@@ -67,6 +73,7 @@ impl RunState {
             store: None,
             known: Promises::default(),
             fresh: Promises::default(),
+            durability: Durability::Unsynced,
             released: Vec::new(),
             failed: Vec::new(),
             watched: WatchedDigests::default(),
@@ -208,8 +215,9 @@ impl RunState {
     }
 
     /// Locks a promise.
-    pub fn record(&mut self, key: String, now: i64) {
+    pub fn record(&mut self, key: String, now: i64, durability: Durability) {
         self.fresh.last.insert(key, now);
+        self.durability = self.durability.max(durability);
     }
 
     /// Lets the next run check a promise.
@@ -244,7 +252,11 @@ impl RunState {
         let newest = self.fresh.last.values().max().copied().unwrap_or(0);
         self.written = Instant::now();
         let (fresh, released) = (std::mem::take(&mut self.fresh), std::mem::take(&mut self.released));
-        let result = store.update(Promises::FILE, |promises: &mut Promises| {
+        let mut durability = std::mem::replace(&mut self.durability, Durability::Unsynced);
+        if !released.is_empty() {
+            durability = Durability::Synced;
+        }
+        let result = store.update_as(Promises::FILE, durability, |promises: &mut Promises| {
             for key in &released {
                 promises.last.remove(key);
             }
@@ -259,6 +271,17 @@ impl RunState {
             )),
         }
         self.known.merge(&fresh, newest - FORGET);
+    }
+
+    /// At the end of a run: limits what a power cut can take of the unsynced state. After an error the next run tries again.
+    pub fn checkpoint(&self) {
+        let max_age = match self.undo.changes() {
+            0 => CHECKPOINT_AGE,
+            _ => CHECKPOINT_AGE_AFTER_CHANGES,
+        };
+        if let Some(store) = &self.store {
+            let _ = store.checkpoint(max_age);
+        }
     }
 }
 

@@ -146,8 +146,12 @@ fn the_summary_counts_every_promise_once_and_is_remembered() {
         (ran.status, &summary["status"], &summary["kept"]),
         (1, &1.into(), &5.into())
     );
-    let state = fs::read(lab.work().join("state/runs")).unwrap();
-    let record: Value = serde_json::from_slice(state.splitn(2, |byte| *byte == b'\n').last().unwrap()).unwrap();
+    let read = || -> Value {
+        dsau::state::Store::peek(&lab.work().join("state/runs"))
+            .unwrap()
+            .unwrap()
+    };
+    let record = read();
     let runs = record["runs"].as_array().unwrap();
     assert_eq!(runs.len(), 2);
     assert_eq!((&runs[0]["repaired"], &runs[1]["repaired"]), (&4.into(), &0.into()));
@@ -155,7 +159,7 @@ fn the_summary_counts_every_promise_once_and_is_remembered() {
     for args in [&["-p"][..], &["-n"], &["-z"], &["-a"], &["-Q", "domain"]] {
         lab.run(args);
     }
-    assert_eq!(fs::read(lab.work().join("state/runs")).unwrap(), state);
+    assert_eq!(read(), record);
 }
 
 #[test]

@@ -9,14 +9,14 @@ use super::revisions::{TREE, golden, is_pending, master, push, staged};
 use super::*;
 
 /// Makes `rules` the policy besides the copy of the golden files, and pushes a revision with it.
-fn push_rules(client: &Client, rules: &str) -> Ran {
+pub(super) fn push_rules(client: &Client, rules: &str) -> Ran {
     set_rules(client, rules);
     golden(client, "inputs/rules", Some(rules));
     push(client, None, || ());
     run(client)
 }
 
-fn set_rules(client: &Client, rules: &str) {
+pub(super) fn set_rules(client: &Client, rules: &str) {
     let files = client.root().join(TREE).join("master_files");
     let copy = format!(
         "copy: any:: {} dest=W/etc classdirs=true server=127.0.0.2",
@@ -26,7 +26,7 @@ fn set_rules(client: &Client, rules: &str) {
 }
 
 /// Withdraws the last revision on the master. The policy, which is local here, becomes `rules`.
-fn withdraw(client: &Client, rules: &str) {
+pub(super) fn withdraw(client: &Client, rules: &str) {
     let master = master(client);
     let lock = PushLock::acquire(&master, "test", &mut |_| true).unwrap();
     let mut staging = Staging::open(&master, &lock).unwrap().unwrap();
@@ -111,7 +111,7 @@ fn what_stays_is_listed() {
 }
 
 /// The option with which cfrun names the withdrawn generations.
-fn withdrawn(client: &Client) -> String {
+pub(super) fn withdrawn(client: &Client) -> String {
     let targets = dsau::master::staging::Targets::read(&master(client)).unwrap().unwrap();
     format!("--withdraw={}", targets.revision_of("").withdrawn[0])
 }

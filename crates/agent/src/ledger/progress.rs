@@ -47,6 +47,13 @@ impl Progress {
         self
     }
 
+    /// Without what only saves work: a run that lacks it compares the ledger with its revision again.
+    pub(super) fn without_revision(&self) -> Progress {
+        let mut lasting = self.clone();
+        lasting.of("");
+        lasting
+    }
+
     /// Whether a run in which a provider changes nothing need not read the entries.
     pub fn is_current(&self, provider: &str) -> bool {
         self.is_swept && self.settled.contains(provider)

@@ -17,7 +17,8 @@ use crate::outcome::{Outcome, PromiseOutcome, Tally};
 use crate::run::{OpenPromise, Part, Run};
 use crate::run_state::RunState;
 use crate::{owed_commands, trial};
-use dsau_policy::{ClassExpr, Phase, Section};
+use dsau_policy::{Body, ClassExpr, Phase, Section};
+use dsau_transfer::state::Durability;
 
 /// See [`Promises::suspend`].
 pub(super) struct Suspended {
@@ -211,7 +212,7 @@ impl Schedule {
         let is_retried = run.query.options.method.is_some() || run.effects.state.trial.is_first_run();
         if let Some(key) = begun.key.take() {
             let now = run.query.now.timestamp().as_second();
-            run.effects.state.record(key, now);
+            run.effects.state.record(key, now, durability_of(job, &begun));
         }
         if begun.objects.failed > 0 && !run.effects.dry {
             let mut keys = self.locks_of_definers(&job.rule);
@@ -254,11 +255,8 @@ impl Schedule {
     /// Whether a run that cfrun(8) started ignores the lock of a promise. An interval that is set for a command, an alert or a
     /// method still applies, so that a daily command remains daily.
     fn is_due_when_pushed(&self, run: &Run<'_>, action: &Action, job: &Job) -> bool {
-        let acts_each_time = matches!(
-            action.section,
-            Section::ShellCommands | Section::Alerts | Section::Methods
-        );
-        !(acts_each_time && (run.query.value(job, "ifelapsed").is_some() || self.entry_minutes.if_elapsed.is_some()))
+        let has_interval = || run.query.value(job, "ifelapsed").is_some() || self.entry_minutes.if_elapsed.is_some();
+        !(acts_each_time(action.section) && has_interval())
     }
 
     /// The minutes that a lock holds, from the rule, the entry of the action sequence, `control:`, or 1.
@@ -272,6 +270,26 @@ impl Schedule {
             .or(self.entry_minutes.if_elapsed)
             .or_else(|| query.get("IfElapsed").and_then(minutes))
             .unwrap_or(1)
+    }
+}
+
+fn acts_each_time(section: Section) -> bool {
+    matches!(section, Section::ShellCommands | Section::Alerts | Section::Methods)
+}
+
+fn has_script(job: &Job) -> bool {
+    matches!(&job.rule.body, Body::Edit(edits) if edits.iter().any(|edit| edit.name.starts_with("RunScript")))
+}
+
+/// What the records of a promise need, so that it does nothing twice after a power cut. Without them it is checked again too early.
+/// That does no harm if it has only looked, or if it acts only on a difference that it has removed, as a copy and a service do.
+fn durability_of(job: &Job, begun: &OpenPromise) -> Durability {
+    let has_acted =
+        acts_each_time(job.rule.section) || has_script(job) || begun.objects.repaired + begun.objects.failed > 0;
+    if has_acted && !begun.locked && !matches!(job.rule.section, Section::Copy | Section::Services) {
+        Durability::Synced
+    } else {
+        Durability::Unsynced
     }
 }
 
@@ -290,6 +308,9 @@ fn enter(run: &mut Run<'_>, action: &Action, job: &Job) {
     let key = || RunState::key(run.query.phase, action.name, job);
     effects.state.undo().set_cause(key);
     effects.state.trial.begin_promise(key, is_routine(job));
+    if !action.is_reversible || has_script(job) {
+        effects.state.trial.begin_irreversible();
+    }
     effects.report.forget_heard();
     effects.report.take_errors();
     effects.report.doing(&RunState::shown(action.operator, job));
@@ -342,6 +363,7 @@ fn tell_trial(run: &mut Run<'_>, job: &Job, begun: &OpenPromise, outcome: Promis
         has_acted: begun.objects.repaired > 0 || is_command && begun.objects.failed > 0,
         has_changed: begun.objects.repaired > 0 && run.query.phase == Phase::Main,
         is_routine: is_routine(job),
+        durability: durability_of(job, begun),
         triggers: owed_commands::triggers_of(run, &job.rule),
         defined: if begun.objects.repaired > 0 {
             run.query.class_list(job, "define")

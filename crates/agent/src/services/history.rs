@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::unit::Unit;
 use dsau_base::sys::Paths;
-use dsau_transfer::state::Store;
+use dsau_transfer::state::{Durability, Store};
 
 const DIR: &str = "/run/dsau-services";
 /// A process that lives longer may end by design, as a worker with a time limit does.
@@ -96,8 +96,10 @@ impl History {
     }
 
     pub fn write(&self, dir: &Path, key: &str) -> io::Result<()> {
-        let updated = Store::open(dir)?.update(key, |history: &mut History| history.clone_from(self));
-        updated.map(drop)
+        let replace = |history: &mut History| history.clone_from(self);
+        Store::open(dir)?
+            .update_as(key, Durability::Unsynced, replace)
+            .map(drop)
     }
 
     pub fn restarts_of(&self, unit: &Unit, now: Duration) -> Option<Restarts> {

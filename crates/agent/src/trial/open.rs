@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bstr::BString;
 
@@ -16,6 +17,7 @@ use crate::undo::Journal;
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::{self, Argv, Command};
 use dsau_transfer::fsx::Revision;
+use dsau_transfer::state::{Durability, Store};
 
 /// Runs whose changes one journal records.
 const MAX_RUNS: usize = 50;
@@ -41,6 +43,8 @@ pub(super) struct Open {
     /// The digests of the parts of the current promise; they settle with it.
     pub parts: Vec<u64>,
     pub ran_programs: bool,
+    /// The highest durability that a promise of this run needs.
+    pub durability: Durability,
     pub objection: Option<String>,
     /// [`Undo::changes`] when the main phase began.
     pub changes_before: u64,
@@ -115,6 +119,7 @@ impl Open {
             is_recording: false,
             parts: Vec::new(),
             ran_programs: false,
+            durability: Durability::Unsynced,
             objection: None,
             changes_before: 0,
         }))
@@ -132,28 +137,40 @@ impl Open {
             return Err(io::Error::other("it was not confirmed in time and has been reverted"));
         }
         stack.leftovers.retain(|left| left.generation != name);
-        let earlier = stack.generations.last().map(|top| generations.record(top));
         let generation = Generation {
             slot: 0,
             name,
             number: revision.number,
             id: revision.id.clone(),
             state: State::first(revision.confirm_timeout),
+            is_trimmed: false,
         };
         let generation = generations.push(stack, generation)?;
         save_ledgers(&generations.state, &generations.dir_of(&generation))?;
-        let record = Record {
-            objection: Some(INTERRUPTED.into()),
-            ..earlier.unwrap_or_default().successor()
-        };
-        generations.save_record(&generation, &record)?;
+        // No generation below implies its record.
+        if stack.generations.len() == 1 {
+            let record = Record {
+                objection: Some(INTERRUPTED.into()),
+                ..Record::default()
+            };
+            generations.save_record(&generation, &record)?;
+        }
         Ok(generation)
     }
 
     /// Writes the record, if it has changed.
     pub fn save(&mut self) -> io::Result<()> {
+        self.save_as(Durability::Synced)
+    }
+
+    fn save_as(&mut self, durability: Durability) -> io::Result<()> {
         if self.record != self.saved {
-            let written = self.generations.save_record(&self.generation, &self.record);
+            if self.record.is_implied() {
+                self.record.objection = Some(INTERRUPTED.into());
+            }
+            let written = self
+                .generations
+                .save_record_as(&self.generation, &self.record, durability);
             written.inspect_err(|_| self.generations.set_incomplete(Some(&self.generation)))?;
             self.saved = self.record.clone();
         }
@@ -202,7 +219,7 @@ impl Open {
         if record.fetched.is_empty() {
             record.fetched = fetched;
         }
-        let saved = self.save();
+        let saved = self.save_at_end();
         if self.is_locked {
             let before = self.generations.lock()?;
             let mut stack = before.clone();
@@ -214,11 +231,22 @@ impl Open {
                 top.state = top.state.after(Event::Idle(jiff::Timestamp::now().as_millisecond()));
             }
             stack.follow_up.take_if(|_| is_whole);
-            self.generations.trim(&mut stack)?;
+            self.generations.trim(&stack)?;
             if stack != before {
                 self.generations.save(&stack)?;
             }
         }
         journaled.and(saved)
+    }
+
+    fn save_at_end(&mut self) -> io::Result<()> {
+        if self.record.only_completes(&self.saved, &self.journal.touched()) && !self.generation.state.is_on_trial() {
+            return self.save_as(self.durability);
+        }
+        self.save()?;
+        // The first run may have left it unsynced. After an error the next run tries again.
+        let _ =
+            Store::open(&self.generations.dir_of(&self.generation)).and_then(|store| store.checkpoint(Duration::ZERO));
+        Ok(())
     }
 }

@@ -8,10 +8,11 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::Trial;
 use super::open::Open;
+use super::record::INTERRUPTED;
 use crate::outcome::PromiseOutcome;
 use crate::undo::Scope;
 use dsau_base::text::stable_words;
-use dsau_transfer::state::key_of;
+use dsau_transfer::state::{Durability, key_of};
 
 /// Promises whose digests a record keeps.
 const MAX_PROMISES: usize = 200_000;
@@ -46,6 +47,8 @@ pub struct PromiseEnd<'a> {
     pub has_changed: bool,
     /// Its action makes changes on any ordinary day, as `tidy` does.
     pub is_routine: bool,
+    /// What its records need, so that it does nothing twice.
+    pub durability: Durability,
 }
 
 fn digest(key: &[u8]) -> u64 {
@@ -146,6 +149,15 @@ impl Trial {
         }
     }
 
+    /// Before something may run that no revert takes back. If the run is killed, its record must say so.
+    pub fn begin_irreversible(&mut self) {
+        if let Some(open) = self.open.as_mut().filter(|open| open.record.is_implied()) {
+            open.record.objection = Some(INTERRUPTED.into());
+            // An error marks the generation as incomplete.
+            let _ = open.save();
+        }
+    }
+
     /// The current promise has a part that depends on a class. With a new part it counts as one that has never succeeded.
     pub fn note_part(&mut self, name: &[u8]) {
         let Some(open) = &mut self.open else { return };
@@ -168,6 +180,7 @@ impl Trial {
         let Some(open) = &mut self.open else { return };
         let (is_new, is_triggered) = (!open.record.inherited.contains(&promise), !end.triggers.is_empty());
         let records = open.records(promise, end.is_routine);
+        open.durability = open.durability.max(end.durability);
         open.note_sources(end);
         if end.has_changed && records && !open.record.has_effect {
             open.record.has_effect = is_new || !end.is_routine || open.has_changed_input(end);

@@ -9,10 +9,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::event::program_of;
 use crate::services::{Change, Neighbours, Spec};
+use crate::triggers::changed_class;
 use dsau_base::sys::process::{Argv, Command};
+use dsau_transfer::state::key_of;
 
 /// The objection until a run has ended.
 pub(super) const INTERRUPTED: &str = "its run was interrupted";
+/// The objection of a generation without a stored record. Unlike [`INTERRUPTED`], it means that only files have changed.
+const UNRECORDED: &str = "the end of its run was not recorded";
 /// The limit of a repeated command that has none of its own.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -145,9 +149,18 @@ impl SavedCommand {
     }
 }
 
+fn classes_of(changed: &BTreeSet<PathBuf>) -> BTreeSet<String> {
+    changed.iter().map(|path| key_of(&changed_class(path))).collect()
+}
+
 impl Record {
     pub fn is_interrupted(&self) -> bool {
         self.objection.as_deref() == Some(INTERRUPTED)
+    }
+
+    /// See [`Record::implied_successor`].
+    pub fn is_implied(&self) -> bool {
+        self.objection.as_deref() == Some(UNRECORDED)
     }
 
     /// Whether it has the earlier state of a service by its rule.
@@ -166,6 +179,31 @@ impl Record {
     pub fn classes_restored(&self, staying: &BTreeSet<PathBuf>) -> BTreeSet<String> {
         let is_restored = |class: &&String| self.sources.get(*class).is_none_or(|files| !files.is_subset(staying));
         self.classes.iter().filter(is_restored).cloned().collect()
+    }
+
+    /// Whether it adds no more to an implied record than that a run has ended without a failure. Without that, the next run counts as
+    /// the first one, and a revert is the same.
+    pub fn only_completes(&self, earlier: &Record, journaled: &BTreeSet<PathBuf>) -> bool {
+        let implied = &earlier.classes | &classes_of(journaled);
+        let completed = Record {
+            is_applied: true,
+            objection: None,
+            has_effect: self.has_effect,
+            settled: self.settled.clone(),
+            fetched: self.fetched.clone(),
+            classes: &self.classes & &implied,
+            ..earlier.clone()
+        };
+        earlier.is_implied() && *self == completed
+    }
+
+    /// The record of the next generation as long as none is stored; with the paths in its journal.
+    pub fn implied_successor(&self, journaled: &BTreeSet<PathBuf>) -> Record {
+        Record {
+            objection: Some(UNRECORDED.into()),
+            classes: classes_of(journaled),
+            ..self.successor()
+        }
     }
 
     /// The record with which the next generation begins.

@@ -13,7 +13,7 @@ use super::shortcut::Promised;
 use super::stack::{FollowUp, Generations, Leftovers};
 use crate::check::Failed;
 use crate::options::RunOptions;
-use crate::services::{Spec, Status, Survey, manager_of};
+use crate::services::{Neighbours, Spec, Status, Survey, manager_of};
 use crate::undo::Undo;
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::Command;
@@ -191,11 +191,15 @@ impl Trial {
         self.fetched.insert(path);
     }
 
-    /// Before the files of a service change.
-    pub fn watch_service(&mut self, spec: Spec) -> io::Result<()> {
-        self.watched.push(spec.clone());
-        let Some(open) = &mut self.open else { return Ok(()) };
-        open.watch(spec);
+    /// Before the files of these services change.
+    pub fn watch_services(&mut self, specs: Vec<Spec>) -> io::Result<()> {
+        self.watched.extend_from_slice(&specs);
+        let Some(open) = self.open.as_mut().filter(|_| !specs.is_empty()) else {
+            return Ok(());
+        };
+        for spec in specs {
+            open.watch(spec);
+        }
         open.save()
     }
 
@@ -258,8 +262,14 @@ impl Trial {
         };
         let mut neighbours = survey.changes(spec, paths).map_err(unlisted)?;
         neighbours.forget(|key| open.record.has_acted_on(key));
+        let has_none = neighbours == Neighbours::default();
         open.record.neighbours.add_later(neighbours);
-        open.watch(spec.clone()).has_neighbours = true;
+        let service = open.watch(spec.clone());
+        service.has_neighbours = true;
+        // That there are none matters only to a revert that stops the service, so it can wait for the next write.
+        if has_none && service.before.is_some_and(|(was_running, _)| was_running) {
+            return Ok(());
+        }
         open.save()
     }
 

@@ -5,14 +5,13 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::record::Record;
 use super::state::{Event, State};
 use crate::undo::{Journal, Scope};
 use dsau_transfer::fsx::{Dir, Revision, remove_tree};
-use dsau_transfer::state::Store;
+use dsau_transfer::state::{Durability, Store};
 
 const DIR: &str = "revisions";
 const STACK: &str = "stack";
@@ -39,6 +38,9 @@ pub(super) struct Generation {
     pub number: u64,
     pub id: String,
     pub state: State,
+    /// It is too old to keep its journal, of which any part may be gone. Unlike [`INCOMPLETE`] this is synced with the stack.
+    #[serde(default)]
+    pub is_trimmed: bool,
 }
 
 /// What is left of a generation that was reverted.
@@ -132,15 +134,6 @@ pub(super) struct Generations {
     lock: Journal,
 }
 
-pub(super) fn write<T: Clone + Default + Serialize + DeserializeOwned>(
-    dir: &Path,
-    name: &str,
-    value: &T,
-) -> io::Result<()> {
-    let store = Store::open(dir)?;
-    store.update(name, |old: &mut T| old.clone_from(value)).map(drop)
-}
-
 impl Generations {
     pub fn of(state: &Path) -> Generations {
         Generations {
@@ -174,7 +167,7 @@ impl Generations {
 
     /// Writes the stack, and then removes the directories that it no longer names.
     pub fn save(&self, stack: &Stack) -> io::Result<()> {
-        write(self.dir(), STACK, stack)?;
+        Store::open(self.dir())?.update(STACK, |old| *old = stack.clone())?;
         let dir = Dir::open(self.dir())?;
         for name in dir.names()? {
             let slot = name.to_string().parse::<u64>();
@@ -185,7 +178,7 @@ impl Generations {
         Ok(())
     }
 
-    /// Puts a generation on top, with an empty directory. The caller saves the stack.
+    /// Puts a generation on top, with an empty directory, and drops the oldest beyond the limit. The caller saves the stack.
     pub fn push(&self, stack: &mut Stack, mut generation: Generation) -> io::Result<Generation> {
         generation.slot = stack.next_slot;
         stack.next_slot += 1;
@@ -200,6 +193,11 @@ impl Generations {
             )?;
         }
         stack.generations.push(generation.clone());
+        let surplus = stack.generations.len().saturating_sub(MAX_JOURNALS + 1);
+        stack.generations.drain(..surplus);
+        for old in stack.generations.iter_mut().rev().skip(MAX_JOURNALS) {
+            old.is_trimmed |= old.state == State::Kept;
+        }
         Ok(generation)
     }
 
@@ -207,15 +205,33 @@ impl Generations {
         Journal::new(self.dir_of(generation), Scope::Everything)
     }
 
-    /// A damaged record counts as an empty one of an incomplete generation.
+    /// A damaged record counts as an empty one of an incomplete generation. A missing one follows from its journal and the generation below.
     pub fn record(&self, generation: &Generation) -> Record {
         let read = Store::peek(&self.dir_of(generation).join(RECORD));
         let read = read.inspect_err(|_| self.set_incomplete(Some(generation)));
-        read.ok().flatten().unwrap_or_default()
+        let from_below = || {
+            let below = self
+                .peek()
+                .generations
+                .into_iter()
+                .rfind(|one| one.slot < generation.slot)?;
+            let journaled = self.journal(generation).earlier_paths().unwrap_or_default();
+            Some(self.record(&below).implied_successor(&journaled))
+        };
+        read.ok()
+            .and_then(|record| record.or_else(from_below))
+            .unwrap_or_default()
     }
 
     pub fn save_record(&self, generation: &Generation, record: &Record) -> io::Result<()> {
-        write(&self.dir_of(generation), RECORD, record)
+        self.save_record_as(generation, record, Durability::Synced)
+    }
+
+    pub fn save_record_as(&self, generation: &Generation, record: &Record, durability: Durability) -> io::Result<()> {
+        let store = Store::open(&self.dir_of(generation))?;
+        store
+            .update_as(RECORD, durability, |old| *old = record.clone())
+            .map(drop)
     }
 
     /// Notes that reverting a generation, or the next one that begins, does not take back all that it has done.
@@ -225,20 +241,22 @@ impl Generations {
     }
 
     pub fn is_incomplete(&self, generation: &Generation) -> bool {
-        self.dir_of(generation).join(INCOMPLETE).exists()
+        generation.is_trimmed || self.dir_of(generation).join(INCOMPLETE).exists()
     }
 
-    /// Drops the oldest generations and journals beyond the limits. The caller saves the stack.
-    pub fn trim(&self, stack: &mut Stack) -> io::Result<()> {
-        let surplus = stack.generations.len().saturating_sub(MAX_JOURNALS + 1);
-        stack.generations.drain(..surplus);
+    /// Removes the oldest journals beyond the limits.
+    pub fn trim(&self, stack: &Stack) -> io::Result<()> {
         let mut bytes = 0;
         for (depth, generation) in stack.generations.iter().rev().enumerate() {
             let journal = self.journal(generation);
             bytes += journal.size()?.1;
             if (depth >= MAX_JOURNALS || bytes > MAX_BYTES) && generation.state == State::Kept {
                 self.set_incomplete(Some(generation));
-                journal.clear()?;
+                if generation.is_trimmed {
+                    journal.clear_as(Durability::Unsynced)?;
+                } else {
+                    journal.clear()?;
+                }
             }
         }
         Ok(())

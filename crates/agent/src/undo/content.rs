@@ -23,6 +23,8 @@ const MAX_SMALL: u64 = 1 << 20;
 pub enum KeepMethod<'p> {
     /// A hard link: the object is replaced or removed.
     Link,
+    /// As `Link`, for a backup that the next one replaces.
+    Backup,
     /// As `Link`, for small files only.
     Small,
     /// A copy: the object is changed in place.

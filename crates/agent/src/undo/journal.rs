@@ -18,7 +18,7 @@ use super::{
 };
 use dsau_base::sys::lock;
 use dsau_transfer::fsx::Dir;
-use dsau_transfer::state::Store;
+use dsau_transfer::state::{Durability, Store};
 
 /// How long another agent may hold a journal.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(120);
@@ -402,6 +402,11 @@ impl Journal {
 
     /// Forgets all changes, in one step.
     pub fn clear(&self) -> io::Result<()> {
+        self.clear_as(Durability::Synced)
+    }
+
+    /// As [`Journal::clear`]. Without a sync, a power cut may bring any part of it back.
+    pub fn clear_as(&self, durability: Durability) -> io::Result<()> {
         let mut state = self.0.state.borrow_mut();
         *state = State {
             lock: state.lock.take(),
@@ -409,7 +414,7 @@ impl Journal {
             is_contested: state.is_contested,
             ..State::default()
         };
-        UndoStore::discard(self.dir())
+        UndoStore::discard(self.dir(), durability)
     }
 }
 

@@ -33,14 +33,19 @@ pub(super) struct OpenLog {
     pub notes_real_paths: bool,
     /// Saved contents that are not synced yet.
     unsynced: Vec<BString>,
+    /// Its directory has names that are not synced yet.
+    has_new_names: bool,
+    /// The directories above its own, until the first sync.
+    unsynced_parents: Vec<Dir>,
 }
 
 impl OpenLog {
     pub fn create(state: &Path, header: &RunHeader, limits: Limits, is_durable: bool) -> io::Result<OpenLog> {
         let store = UndoStore::make(state)?;
         let (run, dir) = store.begin()?;
+        let mut unsynced_parents = Vec::new();
         if is_durable {
-            store.sync(state)?;
+            unsynced_parents = store.into_dirs(state)?;
         } else if header.undo_of.is_none() {
             // Only runs of a policy prune: an undo must not remove what it restores from.
             let _ = store.prune(run, header.at, limits);
@@ -58,6 +63,8 @@ impl OpenLog {
             is_durable,
             notes_real_paths: false,
             unsynced: Vec::new(),
+            has_new_names: true,
+            unsynced_parents,
         };
         open.line(&LogLine::Run(header.clone()));
         Ok(open)
@@ -117,9 +124,19 @@ impl OpenLog {
             return Ok(OldContent::Lost("the size limit of the journal was reached".into()));
         }
         let any_size = self.is_durable && !is_limited;
-        self.kept(plain.size, |number, run| {
+        let kept = self.kept(plain.size, |number, run| {
             content::keep((dir, name, meta), (run, number), way, any_size)
-        })
+        })?;
+        // Nothing syncs a backup, so a further name for it is as durable as it has ever been.
+        if way == KeepMethod::Backup {
+            let is_link = |saved: &mut BString| {
+                self.dir
+                    .meta(saved.as_bstr())
+                    .is_ok_and(|saved| saved.inode() == meta.inode())
+            };
+            self.unsynced.pop_if(is_link);
+        }
+        Ok(kept)
     }
 
     fn is_full(&self, size: u64) -> bool {
@@ -138,6 +155,7 @@ impl OpenLog {
                 self.bytes += size;
                 if self.is_durable {
                     self.unsynced.push(number.to_string().into());
+                    self.has_new_names = true;
                 }
                 Ok(OldContent::Content(number))
             }
@@ -162,7 +180,11 @@ impl OpenLog {
         // The content first: a line must not refer to content that a power cut has lost.
         let contents = std::mem::take(&mut self.unsynced);
         fsx::sync_staged(contents.iter().map(|name| (&self.dir, name.as_bstr())))?;
-        self.dir.sync()?;
+        if std::mem::take(&mut self.has_new_names) {
+            self.dir.sync()?;
+        }
+        // These come last, because the syncs before have usually committed them too.
+        self.unsynced_parents.drain(..).try_for_each(|parent| parent.sync())?;
         self.log.write_all(&lines)?;
         self.log.sync_data()
     }

@@ -51,6 +51,12 @@ impl PendingChange {
         Ok(())
     }
 
+    /// Whether a journal has the old state, synced by [`Undo::flush`].
+    pub fn is_journaled(&self) -> bool {
+        let has_it = |(log, n): &(Undo, Option<u32>)| n.is_some() && log.0.borrow().trouble.is_none();
+        self.journaled.iter().any(has_it)
+    }
+
     /// The object that had the name before. The outer option is `None` if it was not looked up.
     pub fn seen(&self) -> Option<Option<Meta>> {
         self.n.map(|_| self.was)
@@ -69,7 +75,7 @@ impl Undo {
         let concerns = |journal: &&Journal| matches!(*journal.scope(), Scope::Everything) && journal.admits(&path);
         for journal in inner.journals.iter().filter(concerns) {
             if let Some(log) = journal.log_for(&path, &inner.cause) {
-                let _ = log.begin(dir, name, &path, KeepMethod::Link, None, false);
+                let _ = log.begin(dir, name, &path, KeepMethod::Backup, None, false);
             }
         }
     }

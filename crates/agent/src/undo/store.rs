@@ -9,6 +9,7 @@ use bstr::{BString, ByteSlice};
 
 use super::record::{After, RunRecord};
 use dsau_transfer::fsx::{Dir, remove_tree};
+use dsau_transfer::state::Durability;
 
 const FOLDER: &str = "undo";
 /// Holds the bytes that a run saved; written at its end.
@@ -70,7 +71,7 @@ impl UndoStore {
     }
 
     /// Removes all logs. A crash leaves all of them or none.
-    pub(super) fn discard(state: &Path) -> io::Result<()> {
+    pub(super) fn discard(state: &Path, durability: Durability) -> io::Result<()> {
         const DISCARDED: &str = "undo.discarded";
         if UndoStore::open(state)?.is_none() {
             return Ok(());
@@ -78,14 +79,15 @@ impl UndoStore {
         let state = Dir::open(state)?;
         remove_tree(&state, DISCARDED.into(), &mut |_, _, _| ())?;
         state.rename(FOLDER.into(), &state, DISCARDED.into())?;
-        state.sync()?;
+        if durability == Durability::Synced {
+            state.sync()?;
+        }
         remove_tree(&state, DISCARDED.into(), &mut |_, _, _| ())
     }
 
-    /// Makes the directories of the runs durable.
-    pub(super) fn sync(&self, state: &Path) -> io::Result<()> {
-        self.dir.sync()?;
-        Dir::open(state)?.sync()
+    /// The directories on the way from `state` to those of the runs.
+    pub(super) fn into_dirs(self, state: &Path) -> io::Result<Vec<Dir>> {
+        Ok(vec![self.dir, Dir::open(state)?])
     }
 
     /// The numbers of the logged runs, oldest first.

@@ -78,6 +78,11 @@ pub struct Saved {
 }
 
 impl Saved {
+    /// The directory that it was moved to.
+    pub fn repository(&self) -> Option<&Path> {
+        self.moved.as_deref()?.parent()
+    }
+
     /// Removes a backup with a time stamp, because the file was not changed after all: each run would leave one more.
     pub fn take_back(&self) {
         let path = self.moved.as_ref().unwrap_or(&self.beside);
@@ -102,11 +107,14 @@ pub fn canonical(path: &Path, rep_char: u8) -> BString {
 /// Gives an object a second name; where there are no hard links, a copy. The caller then renames the new object over it.
 pub fn save(dir: &Dir, name: &BStr, keep: &Backup) -> io::Result<Saved> {
     let saved = save_unsynced(dir, name, keep)?;
-    dir.sync()?;
+    match saved.repository() {
+        Some(repository) => Dir::open(repository)?.sync()?,
+        None => dir.sync()?,
+    }
     Ok(saved)
 }
 
-/// As [`save`], without syncing the directory: the caller does that once for many files.
+/// As [`save`], without syncing the directory or the repository: the caller does that once for many files.
 pub fn save_unsynced(dir: &Dir, name: &BStr, keep: &Backup) -> io::Result<Saved> {
     let saved = keep.name_of(name);
     let beside = keep.path.with_file_name(std::ffi::OsStr::from_bytes(&saved));
@@ -127,7 +135,6 @@ pub fn save_unsynced(dir: &Dir, name: &BStr, keep: &Backup) -> io::Result<Saved>
         Some(target) => {
             let (target, _) = Place::with_parents(target, 0o700)?;
             link_or_copy(dir, name, &target.dir, target.name())?;
-            target.dir.sync()?;
         }
     }
     keep.made.0.borrow_mut().insert(place.clone());

@@ -240,6 +240,17 @@ impl<'a> StagedFile<'a> {
         Ok(saved)
     }
 
+    /// As [`StagedFile::commit`], without a backup, and only as durable as `sync` says.
+    pub fn install(mut self, name: &BStr, wanted: &Wanted, sync: Sync) -> io::Result<()> {
+        self.finish(name, wanted)?;
+        if sync != Sync::Off {
+            self.file.sync_all()?;
+        }
+        self.dir.rename(self.temp.as_ref(), self.dir, name)?;
+        self.live = false;
+        if sync == Sync::Full { self.dir.sync() } else { Ok(()) }
+    }
+
     /// Checks the content and sets the metadata, but keeps the temporary name, which is returned. The caller syncs several
     /// files together ([`sync_staged`]) and renames or removes them.
     pub fn stage(mut self, name: &BStr, wanted: &Wanted) -> io::Result<BString> {

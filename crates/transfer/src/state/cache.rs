@@ -9,8 +9,9 @@ use std::path::Path;
 use bstr::{BString, ByteSlice};
 
 use super::Store;
-use super::store::{bytes_of, replace};
-use crate::fsx::{Dir, StagedFile, Wanted, sweep};
+use super::durability::{self, Durability};
+use super::store::with_checksum;
+use crate::fsx::{Dir, Sync};
 
 const MAGIC: &str = "dsau-cache 1 ";
 /// Files in one folder.
@@ -21,7 +22,7 @@ const MAX_BYTES: u64 = 64 << 20;
 impl Store {
     /// The content of a cache file and its BLAKE3; `None` if it is damaged or missing.
     pub fn cached(&self, name: &str) -> Option<(Vec<u8>, [u8; 32])> {
-        let mut bytes = bytes_of(&self.dir().join(name)).ok()??;
+        let mut bytes = durability::read(&self.dir().join(name)).ok()??;
         let (head, body) = bytes.split_once_str("\n")?;
         let said = head.strip_prefix(MAGIC.as_bytes())?;
         let sum = blake3::hash(body);
@@ -39,10 +40,9 @@ impl Store {
         self.keep(name, &[head.as_bytes(), body])
     }
 
-    /// As [`Store::cache`], but the file survives a power cut.
-    pub fn cache_synced(&self, name: &str, body: &[u8]) -> io::Result<()> {
-        self.may_write()?;
-        replace(&Dir::open(self.dir())?, name, MAGIC, body)
+    /// As [`Store::cache`], for a file that a power cut must not damage. The caller holds its lock.
+    pub fn cache_as(&self, name: &str, durability: Durability, body: &[u8]) -> io::Result<()> {
+        self.write(name, &with_checksum(MAGIC, body), durability)
     }
 
     /// Opens a file whose format has its own checksum.
@@ -66,13 +66,7 @@ impl Store {
         if parent != self.dir() && !parent.is_dir() {
             fs::DirBuilder::new().mode(0o700).create(parent)?;
         }
-        let dir = Dir::open(parent)?;
-        let _ = sweep(&dir);
-        let fresh = StagedFile::new(&dir)?.vouched();
-        fill(fresh.file())?;
-        let temp = fresh.stage(file.as_bstr(), &Wanted::default())?;
-        dir.rename(temp.as_bstr(), &dir, file.as_bstr())
-            .inspect_err(|_| drop(dir.unlink(temp.as_bstr())))
+        durability::install_with(&Dir::open(parent)?, file.as_bstr(), Sync::Off, fill)
     }
 
     /// As [`Store::cache`], in a folder of limited size: the files that were written first are evicted.

@@ -4,6 +4,7 @@
 //! | file | owns |
 //! |---|---|
 //! | `store` | [`Store`]: reads, updates and locks state files |
+//! | `durability` | which of them survive a power cut: [`Durability`] |
 //! | `cache` | cache files |
 //! | `records` | what is in them: [`Promises`], [`Digests`], [`Classes`], [`Runs`], [`CurrentPolicy`] |
 //! | `history` | statistics of past runs: [`History`] |
@@ -17,6 +18,7 @@
 mod agent_lock;
 mod audit;
 mod cache;
+mod durability;
 mod history;
 mod hosts;
 mod pause;
@@ -27,6 +29,7 @@ mod transcript;
 
 pub use agent_lock::{AgentLock, LockHolder, lock_holder};
 pub use audit::{Audit, AuditEntry};
+pub use durability::Durability;
 pub use history::{ClassSeen, History, Timing};
 pub use hosts::{Contact, Direction, Hosts, Sighting};
 pub use pause::Pause;

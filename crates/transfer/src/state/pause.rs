@@ -7,8 +7,8 @@ use std::path::Path;
 use bstr::ByteSlice;
 use serde::{Deserialize, Serialize};
 
-use super::Store;
-use super::store::overwrite;
+use super::store::encode;
+use super::{Durability, Store};
 use crate::fsx::Dir;
 use dsau_base::log::clean;
 
@@ -49,8 +49,9 @@ impl Pause {
 
     /// Replaces the record.
     pub fn write(&self, state: &Path) -> io::Result<()> {
-        let (dir, _lock) = Store::open(state)?.lock(FILE)?;
-        overwrite(&dir, FILE, self)
+        let store = Store::open(state)?;
+        let _lock = store.lock(FILE)?;
+        store.write(FILE, &encode(self)?, Durability::Synced)
     }
 
     /// Pauses without a reason or an end, by an empty file, which even a full disk takes.

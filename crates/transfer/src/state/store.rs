@@ -1,7 +1,7 @@
 //! State files: a first line `dsau-state 1 BLAKE3`, then JSON.
 
 use std::fs::{self, File};
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
@@ -9,11 +9,10 @@ use bstr::ByteSlice;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::fsx::{Dir, Wanted, sweep, write_whole};
+use super::durability::{self, Durability, MAX_BYTES};
+use crate::fsx::Dir;
 use dsau_base::sys::lock;
 
-/// The largest state file; a larger one counts as damaged.
-const MAX_BYTES: u64 = 256 << 20;
 const MAGIC: &str = "dsau-state 1 ";
 
 /// A directory of state files.
@@ -72,7 +71,7 @@ impl Store {
 
     /// Reads a file; a missing one gives the default. A damaged one is renamed.
     pub fn read<T: DeserializeOwned + Default>(&self, name: &str) -> io::Result<(T, Option<DamagedFile>)> {
-        let Some(bytes) = bytes_of(&self.dir.join(name))? else {
+        let Some(bytes) = durability::read(&self.dir.join(name))? else {
             return Ok((T::default(), None));
         };
         match decode(&bytes) {
@@ -94,33 +93,43 @@ impl Store {
 
     /// Reads a file without a store: a damaged one is an error and stays in place. `None` if it is missing.
     pub fn peek<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
-        let Some(bytes) = bytes_of(path)? else {
+        let Some(bytes) = durability::read(path)? else {
             return Ok(None);
         };
         let damaged = |why| io::Error::new(io::ErrorKind::InvalidData, format!("it is damaged: {why}"));
         decode(&bytes).map(Some).map_err(damaged)
     }
 
-    /// Reads, changes and replaces a file under a lock.
+    /// Reads, changes and replaces a file under a lock, durably.
     pub fn update<T: Serialize + DeserializeOwned + Default>(
         &self,
         name: &str,
         change: impl FnOnce(&mut T),
     ) -> io::Result<Option<DamagedFile>> {
-        let (dir, _lock) = self.lock(name)?;
+        self.update_as(name, Durability::Synced, change)
+    }
+
+    /// As [`Store::update`], with this durability.
+    pub fn update_as<T: Serialize + DeserializeOwned + Default>(
+        &self,
+        name: &str,
+        durability: Durability,
+        change: impl FnOnce(&mut T),
+    ) -> io::Result<Option<DamagedFile>> {
+        let _lock = self.lock(name)?;
         let (mut value, damage) = self.read::<T>(name)?;
         change(&mut value);
-        overwrite(&dir, name, &value)?;
+        self.write(name, &encode(&value)?, durability)?;
         Ok(damage)
     }
 
     /// Replaces a file without decoding its old content. One with a wrong checksum is renamed first.
     pub fn put<T: Serialize>(&self, name: &str, value: &T) -> io::Result<()> {
-        let (dir, _lock) = self.lock(name)?;
-        if let Some(why) = bytes_of(&self.dir.join(name))?.and_then(|old| checked_body(&old).err()) {
+        let _lock = self.lock(name)?;
+        if let Some(why) = durability::read(&self.dir.join(name))?.and_then(|old| checked_body(&old).err()) {
             self.set_aside(name, why)?;
         }
-        overwrite(&dir, name, value)
+        self.write(name, &encode(value)?, Durability::Synced)
     }
 
     /// The directory, and the lock of a file in it.
@@ -142,39 +151,17 @@ impl Store {
             Ok(())
         }
     }
-
-    /// Removes a file if it exists.
-    pub fn remove(&self, name: &str) -> io::Result<()> {
-        self.may_write()?;
-        match fs::remove_file(self.dir.join(name)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        }
-    }
 }
 
-/// The content of a file, cut one byte above [`MAX_BYTES`]; `None` if it is missing.
-pub(super) fn bytes_of(path: &Path) -> io::Result<Option<Vec<u8>>> {
-    let mut bytes = Vec::new();
-    match File::open(path) {
-        Ok(file) => file.take(MAX_BYTES + 1).read_to_end(&mut bytes)?,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error),
-    };
-    Ok(Some(bytes))
+pub(super) fn encode<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
+    Ok(with_checksum(
+        MAGIC,
+        &serde_json::to_vec(value).map_err(io::Error::other)?,
+    ))
 }
 
-/// Replaces a state file. The caller holds its lock.
-pub(super) fn overwrite<T: Serialize>(dir: &Dir, name: &str, value: &T) -> io::Result<()> {
-    replace(dir, name, MAGIC, &serde_json::to_vec(value).map_err(io::Error::other)?)
-}
-
-pub(super) fn replace(dir: &Dir, name: &str, magic: &str, body: &[u8]) -> io::Result<()> {
-    let mut bytes = format!("{magic}{}\n", blake3::hash(body).to_hex()).into_bytes();
-    bytes.extend_from_slice(body);
-    sweep(dir)?;
-    write_whole(dir, name.as_bytes().as_bstr(), &bytes, &Wanted::default(), None)?;
-    Ok(())
+pub(super) fn with_checksum(magic: &str, body: &[u8]) -> Vec<u8> {
+    [format!("{magic}{}\n", blake3::hash(body).to_hex()).as_bytes(), body].concat()
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {

@@ -180,7 +180,7 @@ impl Recorder {
         }
         let results = self.notes.results_over(&latest, is_whole_run);
         if results != latest {
-            store.cache_synced(Promises::RESULTS, &results.encode()?)?;
+            store.cache_as(Promises::RESULTS, results.durability_after(&latest), &results.encode()?)?;
         }
         self.stored = Some(results);
         Ok(())

@@ -1,7 +1,7 @@
 //! Installs the files of a copy together. Each is written under a temporary name first; then many are made durable at once,
 //! which costs what one costs, and renamed. Policy files come all or none: see [`crate::policy_journal`].
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
@@ -176,6 +176,7 @@ impl InstallBatch {
 
     fn commit_each(&mut self, run: &mut Run<'_>, job: &Job) -> io::Result<()> {
         let backed_up: Vec<io::Result<()>> = self.files.iter_mut().map(BatchFile::back_up).collect();
+        self.sync_repositories()?;
         let installed = self.rename_all(&backed_up)?;
         for ((file, backed_up), installed) in self.files.drain(..).zip(backed_up).zip(installed) {
             match backed_up.and(installed) {
@@ -202,6 +203,17 @@ impl InstallBatch {
             Sync::Full => self.dirs.iter().try_for_each(|dir| dir.sync()),
             Sync::Off | Sync::Rename => Ok(()),
         }
+    }
+
+    /// Old content must be safe from a power cut before it is replaced. That in a journal already is.
+    fn sync_repositories(&self) -> io::Result<()> {
+        let is_safe =
+            |file: &BatchFile| self.sync != Sync::Full && file.logged.as_ref().is_some_and(PendingChange::is_journaled);
+        let files = self.files.iter().filter(|file| !is_safe(file));
+        let repositories = BTreeSet::from_iter(files.filter_map(|file| file.saved.as_ref()?.repository()));
+        repositories
+            .into_iter()
+            .try_for_each(|repository| Dir::open(repository)?.sync())
     }
 
     /// Renames all files except those whose backup failed, on several threads if there are many. Returns the new metadata of
@@ -241,6 +253,7 @@ impl InstallBatch {
         for file in &mut self.files {
             file.back_up()?;
         }
+        self.sync_repositories()?;
         let mut held = Vec::new();
         for file in &self.files {
             match SavedLink::save(&file.place.dir, file.place.name()) {

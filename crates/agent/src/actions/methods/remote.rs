@@ -10,6 +10,7 @@ use crate::method_call::bundle::{Call, Reply, RunAs};
 use crate::method_call::spool::SpoolDir;
 use crate::method_call::{bundle, spool};
 use crate::{Job, Promises, Query, Run};
+use dsau_transfer::state::Durability;
 
 /// Minutes for the answer, unless `expireafter=` is set. Both hosts must run in that time.
 const EXPIRE_AFTER: i64 = 24 * 60;
@@ -35,7 +36,7 @@ pub fn call_remote(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job, as
         Ok(Some(reply)) => {
             if run.query.options.uses_locks() {
                 let now = run.query.now.timestamp().as_second();
-                run.effects.state.record(asked.key.clone(), now);
+                run.effects.state.record(asked.key.clone(), now, Durability::Synced);
             }
             super::take(run, job, asked, &reply).map_err(|why| format!("{host}: {why}"))
         }

@@ -41,7 +41,7 @@ pub static ACTION: Action = Action {
 /// Attaches the journals of the watched paths. Called before the first change of a phase, and again after a module, which may
 /// have set classes and variables, and after packages and commands, which may have installed units.
 pub fn watch(run: &mut Run<'_>) {
-    let paths = run.query.paths;
+    let (paths, mut specs) = (run.query.paths, Vec::new());
     for (key, spec) in rules::candidates(&run.query) {
         let watch = run.effects.state.services.by_key.remove(&key);
         let watch = watch.inspect(|watch| watch.journal.widen_scope(spec.scope(paths)));
@@ -77,11 +77,11 @@ pub fn watch(run: &mut Run<'_>) {
             watch.hold_rejected(&spec, || digest_of_causes(run, &spec, &others));
         }
         watch.warn_methods();
-        let state = &mut run.effects.state;
-        state.services.by_key.insert(key, watch);
-        if let Err(error) = state.trial.watch_service(spec) {
-            run.effects.report.error(error);
-        }
+        run.effects.state.services.by_key.insert(key, watch);
+        specs.push(spec);
+    }
+    if let Err(error) = run.effects.state.trial.watch_services(specs) {
+        run.effects.report.error(error);
     }
     run.effects.state.services.retiring = queue::retiring(run);
     publish_rules(run);

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use serde::{Deserialize, Serialize};
 
 use dsau_master::fleet::{MAX_NOTES, PromiseNote, ReportedRevision, SourceDigest};
+use dsau_transfer::state::Durability;
 
 /// Promises that keep their results while no run meets them. Most have been removed from the policy.
 const MAX_UNMET: usize = 500;
@@ -68,6 +69,21 @@ impl Results {
         };
         let by_lock = Some(self.clone());
         serde_json::to_vec(&Stored { former, by_lock })
+    }
+
+    /// What these results need when they replace others. No lock depends on a revision, because none skips a copy from it.
+    pub fn durability_after(&self, earlier: &Results) -> Durability {
+        let revisions = earlier.revisions.clone();
+        if *earlier
+            == (Results {
+                revisions,
+                ..self.clone()
+            })
+        {
+            Durability::Unsynced
+        } else {
+            Durability::Synced
+        }
     }
 
     pub fn has(&self, name: &str) -> bool {

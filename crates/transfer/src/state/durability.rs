@@ -1,0 +1,253 @@
+//! What of the state survives a power cut. Every file with a checksum is read and replaced here.
+//!
+//! **A record is synced if a change of the machine, its revert, or an action that must not be repeated depends on it.** All others
+//! are not: statistics, and what a run has only observed, which the next run observes again.
+//!
+//! An unsynced version never replaces a synced one. It is written beside it, as `NAME.unsynced`, with a checksum over both. So it is
+//! ignored without a message if it is torn, or if the synced file has been replaced or removed since, also by an earlier release.
+//! After a power cut a file thus has at least all that was synced. [`Store::checkpoint`] limits how old that can be.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bstr::{BStr, ByteSlice};
+
+use super::Store;
+use crate::fsx::{Dir, StagedFile, Sync, Wanted, sweep};
+
+/// The largest state file; a larger one counts as damaged.
+pub(super) const MAX_BYTES: u64 = 256 << 20;
+const SUFFIX: &str = ".unsynced";
+const MAGIC: &str = "dsau-unsynced 1 ";
+
+/// How a new version of a state file is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Durability {
+    /// A power cut may bring an earlier version back. It costs no sync.
+    Unsynced,
+    /// Content and name are on the disk when the write returns. It costs two syncs.
+    Synced,
+}
+
+/// The versions of a file; `None` for one that is missing or invalid.
+struct Versions {
+    synced: Option<Vec<u8>>,
+    unsynced: Option<Vec<u8>>,
+}
+
+impl Versions {
+    fn read(path: &Path) -> io::Result<Versions> {
+        // In this order, a reader without the lock gets no older version than the one that was current when it began.
+        let unsynced = bytes_of(&unsynced_path(path)).ok().flatten();
+        let synced = bytes_of(path)?;
+        let unsynced = unsynced.and_then(|bytes| {
+            let content = bytes.get(bytes.find_byte(b'\n')? + 1..)?;
+            let is_valid = bytes.starts_with(header(synced.as_deref(), content).as_bytes());
+            is_valid.then(|| content.to_vec())
+        });
+        Ok(Versions { synced, unsynced })
+    }
+}
+
+fn unsynced_path(path: &Path) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(SUFFIX);
+    name.into()
+}
+
+/// The first line of an unsynced version.
+fn header(synced: Option<&[u8]>, content: &[u8]) -> String {
+    let mut hasher = blake3::Hasher::new();
+    hasher.update(synced.map_or([0; 32], |bytes| blake3::hash(bytes).into()).as_slice());
+    format!("{MAGIC}{}\n", hasher.update(content).finalize().to_hex())
+}
+
+/// The content of a file, cut one byte above [`MAX_BYTES`]; `None` if it is missing.
+fn bytes_of(path: &Path) -> io::Result<Option<Vec<u8>>> {
+    let file = match File::open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        file => file?,
+    };
+    // Without room for all of it, the reads would begin with 32 bytes.
+    let mut bytes = Vec::with_capacity(usize::try_from(file.metadata()?.len().min(MAX_BYTES)).unwrap_or(0) + 1);
+    file.take(MAX_BYTES + 1).read_to_end(&mut bytes)?;
+    Ok(Some(bytes))
+}
+
+/// The latest version of a file; `None` if it is missing.
+pub(super) fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
+    Versions::read(path).map(|versions| versions.unsynced.or(versions.synced))
+}
+
+/// Replaces a file atomically. Only the content is synced, and that not with [`Sync::Off`].
+fn install(dir: &Dir, name: &BStr, parts: &[&[u8]], sync: Sync) -> io::Result<()> {
+    let fill = |mut file: &File| parts.iter().try_for_each(|part| file.write_all(part));
+    install_with(dir, name, sync, fill)
+}
+
+/// As [`install`], with the content that `fill` writes to an empty file.
+pub(super) fn install_with(
+    dir: &Dir,
+    name: &BStr,
+    sync: Sync,
+    fill: impl FnOnce(&File) -> io::Result<()>,
+) -> io::Result<()> {
+    let _ = sweep(dir);
+    let staged = StagedFile::new(dir)?.vouched();
+    fill(staged.file())?;
+    staged.install(name, &Wanted::default(), sync)
+}
+
+fn remove_if_present(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+impl Store {
+    /// Writes a new version of a file. The caller holds its lock.
+    pub(super) fn write(&self, name: &str, content: &[u8], durability: Durability) -> io::Result<()> {
+        self.may_write()?;
+        let (dir, path) = (Dir::open(self.dir())?, self.dir().join(name));
+        match durability {
+            Durability::Synced => {
+                install(&dir, name.into(), &[content], Sync::Rename)?;
+                // It would stay valid if the content is the same as before.
+                remove_if_present(&unsynced_path(&path))?;
+                dir.sync()
+            }
+            Durability::Unsynced => {
+                let Versions { synced, unsynced } = Versions::read(&path)?;
+                if unsynced.as_deref().or(synced.as_deref()) == Some(content) {
+                    return Ok(());
+                }
+                let (name, header) = (format!("{name}{SUFFIX}"), header(synced.as_deref(), content));
+                install(&dir, name.as_str().into(), &[header.as_bytes(), content], Sync::Off)
+            }
+        }
+    }
+
+    /// Removes a file if it exists.
+    pub fn remove(&self, name: &str) -> io::Result<()> {
+        self.may_write()?;
+        let path = self.dir().join(name);
+        remove_if_present(&unsynced_path(&path))?;
+        remove_if_present(&path)
+    }
+
+    /// Syncs the files that have never been synced. If there are none, it syncs the one that has waited longest, provided that this
+    /// is more than `max_age`. Each costs one sync.
+    pub fn checkpoint(&self, max_age: Duration) -> io::Result<()> {
+        let mut due = Vec::new();
+        for entry in fs::read_dir(self.dir())? {
+            let file_name = entry?.file_name();
+            if let Some(name) = file_name.to_str().and_then(|name| name.strip_suffix(SUFFIX)) {
+                let synced_at = fs::metadata(self.dir().join(name)).and_then(|meta| meta.modified());
+                due.push((synced_at.ok(), name.to_string()));
+            }
+        }
+        // A time in the future says nothing.
+        due.retain(|(at, _)| at.and_then(|at| at.elapsed().ok()).is_none_or(|age| age > max_age));
+        due.sort_unstable();
+        let count = due.iter().filter(|(at, _)| at.is_none()).count().max(1);
+        for (_, name) in due.iter().take(count) {
+            let (path, (dir, _lock)) = (self.dir().join(name), self.lock(name)?);
+            // The directory needs no sync: the version that is replaced has all that had to be synced.
+            if let Some(content) = Versions::read(&path)?.unsynced {
+                install(&dir, name.as_str().into(), &[&content], Sync::Rename)?;
+            }
+            remove_if_present(&unsynced_path(&path))?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Durability::{Synced, Unsynced};
+    use super::*;
+
+    fn set(store: &Store, name: &str, value: u32, durability: Durability) {
+        let damage = store.update_as(name, durability, |old: &mut u32| *old = value);
+        assert_eq!(damage.unwrap(), None);
+    }
+
+    fn get(store: &Store, name: &str) -> u32 {
+        let (value, damage) = store.read(name).unwrap();
+        assert_eq!(damage, None);
+        value
+    }
+
+    #[test]
+    fn torn_unsynced_version_gives_the_synced_one() {
+        let top = tempfile::tempdir().unwrap();
+        let (store, path) = (Store::open(top.path()).unwrap(), top.path().join("a.unsynced"));
+        set(&store, "a", 1, Synced);
+        set(&store, "a", 2, Unsynced);
+        assert_eq!(get(&store, "a"), 2);
+        let whole = fs::read(&path).unwrap();
+        for length in 0..whole.len() {
+            let zeroed = [&whole[..length], &vec![0; whole.len() - length]].concat();
+            for torn in [&whole[..length], &zeroed] {
+                fs::write(&path, torn).unwrap();
+                assert_eq!(get(&store, "a"), 1);
+            }
+        }
+    }
+
+    #[test]
+    fn unsynced_version_ends_with_the_synced_one() {
+        let top = tempfile::tempdir().unwrap();
+        let (store, path) = (Store::open(top.path()).unwrap(), top.path().join("a"));
+        set(&store, "other", 3, Synced);
+        let changes: [(&dyn Fn(), u32); 4] = [
+            (&|| set(&store, "a", 1, Synced), 1),
+            (&|| store.remove("a").unwrap(), 0),
+            // As an administrator and an earlier release do it.
+            (&|| fs::remove_file(&path).unwrap(), 0),
+            (&|| fs::rename(top.path().join("other"), &path).unwrap(), 3),
+        ];
+        for (change, expected) in changes {
+            set(&store, "a", 1, Synced);
+            set(&store, "a", 2, Unsynced);
+            change();
+            assert_eq!(get(&store, "a"), expected);
+        }
+    }
+
+    #[test]
+    fn damage_of_the_synced_version_is_reported() {
+        let top = tempfile::tempdir().unwrap();
+        let store = Store::open(top.path()).unwrap();
+        set(&store, "a", 1, Synced);
+        set(&store, "a", 2, Unsynced);
+        fs::write(top.path().join("a"), "").unwrap();
+        assert!(store.read::<u32>("a").unwrap().1.is_some());
+    }
+
+    #[test]
+    fn checkpoint_takes_new_files_or_the_oldest() {
+        let top = tempfile::tempdir().unwrap();
+        let store = Store::open(top.path()).unwrap();
+        let (names, hour) = (["a", "b", "c"], Duration::from_secs(3600));
+        let checkpoint = || {
+            store.checkpoint(hour).unwrap();
+            names.map(|name| unsynced_path(&top.path().join(name)).exists())
+        };
+        names.iter().for_each(|name| set(&store, name, 1, Unsynced));
+        assert_eq!(checkpoint(), [false; 3]);
+        names.iter().for_each(|name| set(&store, name, 2, Unsynced));
+        for (name, hours) in [("a", 2), ("b", 3)] {
+            let file = File::open(top.path().join(name)).unwrap();
+            let modified = file.metadata().unwrap().modified().unwrap();
+            file.set_modified(modified - hour * hours).unwrap();
+        }
+        assert_eq!(checkpoint(), [true, false, true]);
+        assert_eq!(checkpoint(), [false, false, true]);
+        assert_eq!(checkpoint(), [false, false, true]);
+        assert_eq!(names.map(|name| get(&store, name)), [2; 3]);
+    }
+}
