@@ -19,8 +19,8 @@ pub enum Change {
 
 impl Change {
     pub fn of(spec: &Spec, paths: &Paths, changed: &BTreeSet<PathBuf>) -> Option<Change> {
-        let has_unit = spec.has_unit_file(paths, changed);
-        (!changed.is_empty()).then_some(if has_unit { Change::Unit } else { Change::Files })
+        let has_unit = || spec.has_unit_file(paths, changed);
+        (!changed.is_empty()).then(|| if has_unit() { Change::Unit } else { Change::Files })
     }
 }
 
