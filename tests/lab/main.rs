@@ -40,6 +40,7 @@ mod sixteen;
 mod ssh_config;
 mod stdin;
 mod strict;
+mod syncs;
 mod system;
 mod trust;
 mod wizard;
