@@ -42,7 +42,7 @@ impl Store {
 
     /// As [`Store::cache`], for a file that a power cut must not damage. The caller holds its lock.
     pub fn cache_as(&self, name: &str, durability: Durability, body: &[u8]) -> io::Result<()> {
-        self.write(name, &with_checksum(MAGIC, body), durability)
+        self.write(&Dir::open(self.dir())?, name, &with_checksum(MAGIC, body), durability)
     }
 
     /// Opens a file whose format has its own checksum.

@@ -16,6 +16,7 @@ use bstr::{BStr, ByteSlice};
 
 use super::Store;
 use crate::fsx::{Dir, StagedFile, Sync, Wanted, sweep};
+use dsau_base::sys::clock;
 
 /// The largest state file; a larger one counts as damaged.
 pub(super) const MAX_BYTES: u64 = 256 << 20;
@@ -38,10 +39,14 @@ struct Versions {
 }
 
 impl Versions {
-    fn read(path: &Path) -> io::Result<Versions> {
+    fn read(dir: &Dir, path: &Path) -> io::Result<Versions> {
+        let name = path.file_name().unwrap_or_default().as_encoded_bytes();
         // In this order, a reader without the lock gets no older version than the one that was current when it began.
-        let unsynced = bytes_of(&unsynced_path(path)).ok().flatten();
-        let synced = bytes_of(path)?;
+        let unsynced = bytes_of(dir.read([name, SUFFIX.as_bytes()].concat().as_bstr()))
+            .ok()
+            .flatten();
+        // The second try follows a link.
+        let synced = bytes_of(dir.read(name.into())).or_else(|_| bytes_of(File::open(path)))?;
         let unsynced = unsynced.and_then(|bytes| {
             let content = bytes.get(bytes.find_byte(b'\n')? + 1..)?;
             let is_valid = bytes.starts_with(header(synced.as_deref(), content).as_bytes());
@@ -65,8 +70,8 @@ fn header(synced: Option<&[u8]>, content: &[u8]) -> String {
 }
 
 /// The content of a file, cut one byte above [`MAX_BYTES`]; `None` if it is missing.
-fn bytes_of(path: &Path) -> io::Result<Option<Vec<u8>>> {
-    let file = match File::open(path) {
+fn bytes_of(file: io::Result<File>) -> io::Result<Option<Vec<u8>>> {
+    let file = match file {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         file => file?,
     };
@@ -78,7 +83,11 @@ fn bytes_of(path: &Path) -> io::Result<Option<Vec<u8>>> {
 
 /// The latest version of a file; `None` if it is missing.
 pub(super) fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
-    Versions::read(path).map(|versions| versions.unsynced.or(versions.synced))
+    match Dir::open(Path::new(".").join(path).parent().unwrap_or(path)) {
+        Ok(dir) => Versions::read(&dir, path).map(|versions| versions.unsynced.or(versions.synced)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(_) => bytes_of(File::open(path)),
+    }
 }
 
 /// Replaces a file atomically. Only the content is synced, and that not with [`Sync::Off`].
@@ -108,24 +117,24 @@ fn remove_if_present(path: &Path) -> io::Result<()> {
 }
 
 impl Store {
-    /// Writes a new version of a file. The caller holds its lock.
-    pub(super) fn write(&self, name: &str, content: &[u8], durability: Durability) -> io::Result<()> {
+    /// Writes a new version of a file. The caller holds its lock, which has given it `dir`.
+    pub(super) fn write(&self, dir: &Dir, name: &str, content: &[u8], durability: Durability) -> io::Result<()> {
         self.may_write()?;
-        let (dir, path) = (Dir::open(self.dir())?, self.dir().join(name));
+        let path = self.dir().join(name);
         match durability {
             Durability::Synced => {
-                install(&dir, name.into(), &[content], Sync::Rename)?;
+                install(dir, name.into(), &[content], Sync::Rename)?;
                 // It would stay valid if the content is the same as before.
                 remove_if_present(&unsynced_path(&path))?;
                 dir.sync()
             }
             Durability::Unsynced => {
-                let Versions { synced, unsynced } = Versions::read(&path)?;
+                let Versions { synced, unsynced } = Versions::read(dir, &path)?;
                 if unsynced.as_deref().or(synced.as_deref()) == Some(content) {
                     return Ok(());
                 }
                 let (name, header) = (format!("{name}{SUFFIX}"), header(synced.as_deref(), content));
-                install(&dir, name.as_str().into(), &[header.as_bytes(), content], Sync::Off)
+                install(dir, name.as_str().into(), &[header.as_bytes(), content], Sync::Off)
             }
         }
     }
@@ -141,22 +150,21 @@ impl Store {
     /// Syncs the files that have never been synced. If there are none, it syncs the one that has waited longest, provided that this
     /// is more than `max_age`. Each costs one sync.
     pub fn checkpoint(&self, max_age: Duration) -> io::Result<()> {
-        let mut due = Vec::new();
-        for entry in fs::read_dir(self.dir())? {
-            let file_name = entry?.file_name();
-            if let Some(name) = file_name.to_str().and_then(|name| name.strip_suffix(SUFFIX)) {
-                let synced_at = fs::metadata(self.dir().join(name)).and_then(|meta| meta.modified());
-                due.push((synced_at.ok(), name.to_string()));
+        let (dir, mut due) = (Dir::open(self.dir())?, Vec::new());
+        for file_name in dir.names()? {
+            if let Some(name) = file_name.to_str().ok().and_then(|name| name.strip_suffix(SUFFIX)) {
+                due.push((dir.look(name.into())?.map(|meta| meta.mtime()), name.to_string()));
             }
         }
         // A time in the future says nothing.
-        due.retain(|(at, _)| at.and_then(|at| at.elapsed().ok()).is_none_or(|age| age > max_age));
+        let age = |at: i128| u128::try_from(clock::now() - at).ok();
+        due.retain(|(at, _)| at.and_then(age).is_none_or(|age| age > max_age.as_nanos()));
         due.sort_unstable();
         let count = due.iter().filter(|(at, _)| at.is_none()).count().max(1);
         for (_, name) in due.iter().take(count) {
             let (path, (dir, _lock)) = (self.dir().join(name), self.lock(name)?);
             // The directory needs no sync: the version that is replaced has all that had to be synced.
-            if let Some(content) = Versions::read(&path)?.unsynced {
+            if let Some(content) = Versions::read(&dir, &path)?.unsynced {
                 install(&dir, name.as_str().into(), &[&content], Sync::Rename)?;
             }
             remove_if_present(&unsynced_path(&path))?;

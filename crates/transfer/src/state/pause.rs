@@ -50,8 +50,8 @@ impl Pause {
     /// Replaces the record.
     pub fn write(&self, state: &Path) -> io::Result<()> {
         let store = Store::open(state)?;
-        let _lock = store.lock(FILE)?;
-        store.write(FILE, &encode(self)?, Durability::Synced)
+        let (dir, _lock) = store.lock(FILE)?;
+        store.write(&dir, FILE, &encode(self)?, Durability::Synced)
     }
 
     /// Pauses without a reason or an end, by an empty file, which even a full disk takes.

@@ -116,20 +116,20 @@ impl Store {
         durability: Durability,
         change: impl FnOnce(&mut T),
     ) -> io::Result<Option<DamagedFile>> {
-        let _lock = self.lock(name)?;
+        let (dir, _lock) = self.lock(name)?;
         let (mut value, damage) = self.read::<T>(name)?;
         change(&mut value);
-        self.write(name, &encode(&value)?, durability)?;
+        self.write(&dir, name, &encode(&value)?, durability)?;
         Ok(damage)
     }
 
     /// Replaces a file without decoding its old content. One with a wrong checksum is renamed first.
     pub fn put<T: Serialize>(&self, name: &str, value: &T) -> io::Result<()> {
-        let _lock = self.lock(name)?;
+        let (dir, _lock) = self.lock(name)?;
         if let Some(why) = durability::read(&self.dir.join(name))?.and_then(|old| checked_body(&old).err()) {
             self.set_aside(name, why)?;
         }
-        self.write(name, &encode(value)?, Durability::Synced)
+        self.write(&dir, name, &encode(value)?, Durability::Synced)
     }
 
     /// The directory, and the lock of a file in it.
