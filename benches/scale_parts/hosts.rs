@@ -190,7 +190,10 @@ impl Hosts {
             }),
             ..RunReport::clone(&self.report)
         };
-        report.add_change(|| PromiseNote::new("cf.main:1", "copy /etc/motd", "Updated /etc/motd"));
+        report.add_change(|| PromiseNote {
+            object: "/etc/motd".into(),
+            ..PromiseNote::new("cf.main:1", "copy /etc/motd", "Updated /etc/motd")
+        });
         let report = report.encode();
         if !dry {
             assert!(remote.send_report(&report));
