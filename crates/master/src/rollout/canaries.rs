@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use crate::calls::CallResult;
 use crate::fleet::PromiseNote;
 use crate::staging::changes::{Changes, Evidence};
+use dsau_base::hosts::BatchSizes;
 
 /// A change may have no effect on any host. For each this many hosts on which it had none, a batch may try it on one more.
 const MISSES_PER_HOST: usize = 10;
@@ -29,6 +30,16 @@ pub(super) struct Canaries<'a> {
     /// The hosts of a batch that may get something which is not proved.
     limit: usize,
     good: Vec<usize>,
+}
+
+/// The size of the batch with this index, after `done` of all `hosts`. The first batch goes on until a host has tested something, which
+/// for some revisions none does. Meanwhile it grows like the trial of a change, up to the size of the second.
+pub(super) fn batch_size(sizes: &BatchSizes, index: usize, hosts: usize, done: usize) -> usize {
+    let size = sizes.size(index, hosts);
+    match index {
+        0 => size.max(sizes.size(1, hosts).min(size + done / MISSES_PER_HOST)),
+        _ => size,
+    }
 }
 
 /// Whether a run shows a change. A report that is incomplete, or of an older agent, tells only whether the revision had any effect.
@@ -143,5 +154,19 @@ impl<'a> Canaries<'a> {
             }
         }
         untested
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn first_batch_grows_while_nothing_is_tested() {
+        for (sizes, expected) in [("1,25%", [1, 1, 2, 25]), ("1", [1; 4]), ("5,2", [5; 4])] {
+            let sizes = sizes.parse().unwrap();
+            assert_eq!([0, 9, 10, 900].map(|done| batch_size(&sizes, 0, 100, done)), expected);
+            assert_eq!(batch_size(&sizes, 1, 100, 900), sizes.size(1, 100));
+        }
     }
 }

@@ -25,7 +25,7 @@ use crate::calls::{CallResult, FailureKind, Progress, Run};
 use crate::fleet::NewestReports;
 use crate::staging::changes::Changes;
 use crate::staging::{Plan, Staging, StagingError};
-use canaries::Canaries;
+use canaries::{Canaries, batch_size};
 use dsau_base::hosts::BatchSizes;
 use proof::Proofs;
 
@@ -122,7 +122,7 @@ impl Rollout<'_> {
             let mut batch = if rest.is_empty() {
                 Vec::from_iter(master.take())
             } else {
-                canaries.next_batch(&mut rest, sizes.size(index, clients))
+                canaries.next_batch(&mut rest, batch_size(sizes, index, clients, touched.len()))
             };
             staging.try_out(self.plan, &self.names(&batch), self.batches.confirm_timeout)?;
             observe(Event::Batch(index + 1, count, &batch));
