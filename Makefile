@@ -55,9 +55,13 @@ CARGO_FLAGS = --locked $(if $(filter dist,$@),--profile dist --package dsau) $(i
 
 build_system = $(CARGO) build $(CARGO_FLAGS) --bin dsau --bin cfservd
 
+# Crates that are built apart have copies of the same generic functions. LLD can fold them; rustup's toolchain uses it on x86_64.
+HAS_LLD = $(and $(filter x86_64,$(MACHINE)),$(wildcard $(shell rustc --print sysroot)/lib/rustlib/x86_64-*/bin/gcc-ld/ld.lld))
+FOLD_FLAGS = $(if $(HAS_LLD),-C link-arg=-Xlinker -C link-arg=--icf=all)
+
 # Only the last link differs, so both kinds share all compiled crates. With --sysroot alone, gcc prefers the files of this machine.
-LINK_FLAGS := $(if $(CROSS),-C linker=$(CROSS)-linux-gnu-gcc) -C 'link-arg=--sysroot=$(SYSROOT)' -C 'link-arg=-B$(SYSROOT)/usr/lib64' \
-	-L 'native=$(SYSROOT)/usr/lib64' -L 'native=$(SYSROOT)/lib64'
+LINK_FLAGS = $(if $(CROSS),-C linker=$(CROSS)-linux-gnu-gcc) -C 'link-arg=--sysroot=$(SYSROOT)' -C 'link-arg=-B$(SYSROOT)/usr/lib64' \
+	-L 'native=$(SYSROOT)/usr/lib64' -L 'native=$(SYSROOT)/lib64' $(FOLD_FLAGS)
 define build_2.28
 pkg/sysroot $(MACHINE) '$(SYSROOT)'
 $(CARGO) rustc $(CARGO_FLAGS) --bin dsau -- $(LINK_FLAGS)
