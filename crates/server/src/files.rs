@@ -9,6 +9,7 @@ mod send;
 mod staged;
 
 use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
@@ -35,7 +36,7 @@ pub struct AccessView<'a> {
     peer: &'a Peer,
     user: &'a str,
     /// The user id on this host of the client's user.
-    uid: Option<u32>,
+    uid: OnceCell<Option<u32>>,
     exclude_work_files: bool,
     /// With staging: what the client gets in place of the master's tree.
     revision: Option<&'a RevisionView>,
@@ -119,7 +120,7 @@ impl<'a> AccessView<'a> {
             revision,
             peer,
             user,
-            uid: User::from_name(user).ok().flatten().map(|user| user.uid.as_raw()),
+            uid: OnceCell::new(),
         }
     }
 
@@ -231,10 +232,12 @@ impl<'a> AccessView<'a> {
     ) -> Result<ClientManifest, Refusal> {
         let mut select = select.clone();
         let tree = match (root, self.revision) {
-            (Root::Staged { path, .. }, Some(revision)) => match staged::listing(revision, (path.as_ref(), asked), &select) {
-                (Some(key), list) => trees.fixed((key, &select), list, tick)?,
-                (None, list) => Arc::new(list()?),
-            },
+            (Root::Staged { path, .. }, Some(revision)) => {
+                match staged::listing(revision, (path.as_ref(), asked), &select) {
+                    (Some(key), list) => trees.fixed((key, &select), list, tick)?,
+                    (None, list) => Arc::new(list()?),
+                }
+            }
             (Root::Staged { .. }, None) => return Err(missing(asked)),
             (Root::Live(root), _) => {
                 if self.exclude_work_files {
@@ -340,7 +343,10 @@ impl<'a> AccessView<'a> {
     /// Whether the client may read a file: it is world-readable, belongs to the user of the same name, or the client is
     /// root and `root=` names its host.
     fn readable(&self, map_root: bool, mode: u32, uid: u32) -> bool {
-        map_root && self.user == "root" || mode & 0o004 != 0 || self.uid == Some(if uid == PERSON { 0 } else { uid })
+        let look_up = || User::from_name(self.user).ok().flatten().map(|user| user.uid.as_raw());
+        map_root && self.user == "root"
+            || mode & 0o004 != 0
+            || *self.uid.get_or_init(look_up) == Some(if uid == PERSON { 0 } else { uid })
     }
 }
 

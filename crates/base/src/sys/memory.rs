@@ -1,4 +1,4 @@
-//! Returns memory that only the start of a program needed.
+//! Returns memory that is no longer needed to the kernel.
 
 #![allow(unsafe_code)] // madvise, over the segments that the loader names
 
@@ -26,6 +26,12 @@ pub fn release_unused_pages() {
     }
     // SAFETY: the function keeps nothing of what it is given.
     unsafe { libc::dl_iterate_phdr(Some(each), std::ptr::null_mut()) };
+    release_free_heap();
+}
+
+/// The C library has a heap for each of several threads, and keeps what was freed in one for that heap alone. Without this call, work
+/// that needs much memory for a moment leaves that amount in each of them.
+pub fn release_free_heap() {
     #[cfg(target_env = "gnu")]
     // SAFETY: no memory that is in use is touched.
     unsafe {

@@ -1,4 +1,4 @@
-//! One push from its source to the history: check, freeze, plan, call, record. The caller holds the [`PushLock`].
+//! One push from its source to the history: freeze, check, plan, call, record. The caller holds the [`PushLock`].
 //!
 //! A checkout or a stored revision is first copied to a snapshot, and the later steps read only that. The same is done with the working
 //! tree if a push with staging has to wait for the lock. The caller checks the policy through the trait `Operator`, which also answers
@@ -38,6 +38,7 @@ use crate::pushes::{Contents, DRAFT, Push, TreeState};
 use crate::rollout::{Batches, Event, Rollout, RolloutError, Stopped};
 use crate::staging::{NewHosts, Plan, Review, RollbackError, Staging, StagingError, StoppedChange};
 use crate::{Master, PushLock};
+use dsau_base::sys::memory::release_free_heap;
 use dsau_policy::data::ValueNames;
 use dsau_transfer::fsx::Revision;
 
@@ -239,6 +240,8 @@ impl<'a> Prepared<'a> {
         }
         prepared?;
         push.staging = Some(staging);
+        // The threads that call the hosts would not reuse what the preparation has freed.
+        release_free_heap();
         Ok(push)
     }
 

@@ -166,7 +166,7 @@ fn histories_of_members_are_merged() {
     // As the first releases wrote it: a real tree on a single master, an empty one behind the link of a package.
     let member = |pushes: &[(i64, bool)]| {
         Store::open(&state).unwrap();
-        let old = PushLog::open(&state, site.master.tree()).unwrap();
+        let old = PushLog::open(&state, site.master.tree(), Default::default()).unwrap();
         for (at, has_tree) in pushes {
             let tree = if *has_tree {
                 old.freeze(Retention::History).unwrap()

@@ -16,6 +16,7 @@ use crate::Master;
 use crate::pushes::{FileStamp, stamp_of};
 use crate::records::TARGETS;
 use dsau_base::sys::Paths;
+use dsau_base::sys::memory::release_free_heap;
 use dsau_policy::facts::HostFacts;
 use dsau_transfer::fsx::Revision;
 use dsau_transfer::state::Store;
@@ -255,6 +256,7 @@ impl Catalog {
             by_key,
             value_indexes: Mutex::default(),
         }));
+        release_free_heap();
         Ok(cached.clone())
     }
 
@@ -274,7 +276,11 @@ impl Catalog {
         let cached = trees.iter().position(|known| (&known.0, &known.1) == (number, id));
         let tree = match cached.and_then(|at| trees.remove(at)) {
             Some((_, _, tree)) if !tree.is_stale() => tree,
-            _ => Arc::new(FrozenTree::load(&assignment.snapshot.master, &assignment.revision)?),
+            _ => {
+                let tree = FrozenTree::load(&assignment.snapshot.master, &assignment.revision)?;
+                release_free_heap();
+                Arc::new(tree)
+            }
         };
         trees.push_front((*number, id.clone(), Arc::clone(&tree)));
         while trees.len() > MAX_TREES

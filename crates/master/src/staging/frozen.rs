@@ -216,7 +216,8 @@ fn entries(state: &TreeState) -> Vec<Entry> {
         path: VALUES.into(),
         ..top.clone()
     });
-    let mut entries: Vec<Entry> = objects.chain([top]).chain(values).collect();
-    entries.sort_by(|one, other| manifest_order(&one.path, &other.path));
+    let mut entries = Vec::with_capacity(state.objects.len() + 4);
+    entries.extend(objects.chain([top]).chain(values));
+    entries.sort_unstable_by(|one, other| manifest_order(&one.path, &other.path));
     entries
 }

@@ -1,5 +1,6 @@
 //! Private files that become readable. Git keeps no modes, so any checkout can open one.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashSet};
 use std::io;
 
@@ -138,17 +139,20 @@ impl Review {
         // Git also loses the mode of a file that was renamed, copied for another class, or made a template.
         let private = || before.iter().filter(|(path, _)| is_private(path));
         let ever = || private().chain(earlier.iter().map(|(path, digest)| (path, digest)));
-        let places: HashSet<_> = ever().map(|(path, _)| place_of(path)).collect();
+        // Only a new path needs these.
+        let places = LazyCell::new(|| HashSet::<_>::from_iter(ever().map(|(path, _)| place_of(path))));
         let empty = blake3::hash(b"").to_hex();
-        let digests: HashSet<_> = ever()
-            .map(|(_, digest)| *digest)
-            .filter(|digest| *digest != empty.as_str())
-            .collect();
-        let gone = private().filter(|(path, _)| !after.contains_key(*path));
-        let (directories, names): (HashSet<_>, HashSet<_>) =
-            gone.map(|(path, _)| (directory_of(path), name_of(path))).unzip();
-        let public = before.iter().filter(|(path, _)| !is_private(path));
-        let public: HashSet<_> = public.map(|(path, digest)| (name_of(path), *digest)).collect();
+        let digests = || {
+            ever()
+                .map(|(_, digest)| *digest)
+                .filter(|digest| *digest != empty.as_str())
+        };
+        let digests = LazyCell::new(|| HashSet::<_>::from_iter(digests()));
+        let gone = || private().filter(|(path, _)| !after.contains_key(*path));
+        let directories = LazyCell::new(|| HashSet::<_>::from_iter(gone().map(|(path, _)| directory_of(path))));
+        let names = LazyCell::new(|| HashSet::<_>::from_iter(gone().map(|(path, _)| name_of(path))));
+        let public = || before.iter().filter(|(path, _)| !is_private(path));
+        let public = LazyCell::new(|| HashSet::<_>::from_iter(public().map(|(path, digest)| (name_of(path), *digest))));
         let was_private = |path: &BString, digest: &str| match before.get(path) {
             Some(_) => is_closed(old, path) || known.get(path).is_some_and(|file| !file.is_only_ruled),
             None => {
