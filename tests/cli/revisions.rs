@@ -3,6 +3,7 @@
 
 mod canaries;
 mod checkouts;
+mod checks;
 mod new_hosts;
 mod private;
 mod rollbacks;
