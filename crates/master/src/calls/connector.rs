@@ -14,7 +14,7 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// Gets names of `cfrun.hosts`, each with the addresses that the registry has just recorded for it.
+    /// Gets names of `cfrun.hosts`, each with the addresses to which it has just resolved.
     pub fn new<'a>(hosts: impl IntoIterator<Item = (&'a str, &'a [IpAddr])>) -> Connector {
         let hosts = hosts.into_iter();
         Connector {

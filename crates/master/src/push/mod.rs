@@ -262,13 +262,10 @@ impl<'a> Prepared<'a> {
         }
     }
 
-    /// For the calls of these hosts, whose addresses the preparation has brought up to date.
+    /// For the calls of these hosts. With staging, the preparation has resolved their names.
     pub fn connector(&self, hosts: &[&str]) -> Connector {
-        let targets = self.staging.as_ref().map(Staging::targets);
-        let hosts = hosts
-            .iter()
-            .filter_map(|host| Some((*host, targets?.addresses_of(host))));
-        Connector::new(hosts)
+        let resolved = |host| Some(self.staging.as_ref()?.resolved_addresses(host));
+        Connector::new(hosts.iter().filter_map(|host| Some((*host, resolved(host)?))))
     }
 
     /// Calls the hosts, all at once or in batches. `Some`: a rollout was stopped.

@@ -116,7 +116,11 @@ impl Targets {
         let is_former = |name: &String| self.former.iter().any(|host| host.name == *name);
         self.hosts
             .retain(|name, _| self.identities.contains_key(name) || is_former(name));
-        Findings { new_hosts, ..findings }
+        Findings {
+            new_hosts,
+            resolved: observed.resolved,
+            ..findings
+        }
     }
 
     fn retire(&mut self, is_gone: impl Fn(&String) -> bool) {
@@ -253,6 +257,14 @@ impl Staging<'_> {
         let listed = names.map(|name| (name.clone(), lines.get(&name).cloned().unwrap_or_default()));
         self.register_as(&listed.collect(), called)?;
         self.place_new_hosts(is_dry)
+    }
+
+    /// What the name servers have answered for a host during [`Staging::register`]; empty if they were not asked.
+    pub(crate) fn resolved_addresses(&self, host: &str) -> &[IpAddr] {
+        self.findings
+            .resolved
+            .get(&*normalized_host_name(host))
+            .map_or(&[], Vec::as_slice)
     }
 
     fn register_as(&mut self, listed: &Listed, called: &[&str]) -> Result<(), StagingError> {

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -123,12 +122,6 @@ impl Targets {
     /// Whether a new host has no revision of the site yet, and waits for a push.
     pub fn is_waiting(&self, host: &str) -> bool {
         self.target_of(host).is_waiting()
-    }
-
-    /// The addresses of a host at which its key has been seen.
-    pub(crate) fn addresses_of(&self, host: &str) -> &[IpAddr] {
-        let record = self.identities.get(&*normalized_host_name(host));
-        record.map_or(&[], |record| &record.addresses)
     }
 
     pub(super) fn target_of(&self, host: &str) -> &Target {

@@ -81,7 +81,8 @@ pub struct Options {
     pub ipv4_only: bool,
     /// The name of the program, for the log of the server.
     pub program: String,
-    /// Where a server whose key is stored by name is tried first. Its name is resolved only if it is not there.
+    /// For a server whose key is stored by name: the addresses to which that has just resolved. It is resolved again only if the
+    /// server is at none of them.
     pub known_addresses: Vec<IpAddr>,
     pub credentials: CredentialsCache,
 }

@@ -67,6 +67,8 @@ pub(in crate::staging) struct Findings {
     pub changed_names: BTreeMap<String, Vec<String>>,
     /// The added hosts that were never listed before.
     pub new_hosts: Vec<String>,
+    /// The addresses of the names that were resolved.
+    pub resolved: BTreeMap<String, Vec<IpAddr>>,
 }
 
 impl Record {

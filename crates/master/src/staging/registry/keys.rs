@@ -26,6 +26,8 @@ pub(super) struct Found {
 #[derive(Debug, Default)]
 pub(super) struct Observed {
     pub hosts: BTreeMap<String, Found>,
+    /// What the name servers have answered for each name.
+    pub resolved: BTreeMap<String, Vec<IpAddr>>,
     /// The listed names that have passed from one machine to another, together with a key file.
     pub renamed: BTreeSet<String>,
     /// The fingerprint of the master's key, which the members of its cluster share.
@@ -55,6 +57,7 @@ impl Targets {
         });
         let mut observed = Observed {
             hosts: BTreeMap::new(),
+            resolved: BTreeMap::from_iter(lines.iter().map(|(name, resolved, _)| (name.clone(), resolved.clone()))),
             renamed,
             shared_key: store.load_local().ok().map(|key| key.public().fingerprint()),
         };
