@@ -148,7 +148,7 @@ impl Site {
     pub fn depends_on_contents(&self) -> bool {
         let mut inputs = Tree::below(&self.tree.entries, b"inputs");
         self.has_compared_files.get()
-            || self.tree.has_outside_import
+            || self.tree.has_outside_import.get()
             || inputs.any(|(.., entry)| entry.kind == Kind::Link)
     }
 

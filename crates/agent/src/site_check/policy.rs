@@ -144,7 +144,7 @@ impl World for Nowhere<'_> {
         if let Some(text) = shortened.get(&path).filter(|_| self.is_shortened) {
             return Ok((shown, text.clone()));
         }
-        match std::fs::read(tree.dir.join(&path)) {
+        match tree.read_policy(name.as_ref()) {
             Ok(text) if self.is_shortened => {
                 let text = self.site.outline.without_host_lists(text);
                 Ok((shown, shortened.entry(path).or_insert(text).clone()))

@@ -1,6 +1,6 @@
 //! The files of a site, each read and parsed once.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs;
 use std::io;
@@ -37,8 +37,8 @@ pub(super) struct Tree {
     pub has_secrets: bool,
     /// The policy has a reference such as `$(ids[$(host)])`.
     pub has_variable_index: bool,
-    /// The policy imports a file outside of `inputs`.
-    pub has_outside_import: bool,
+    /// A file outside of `inputs` was read as policy.
+    pub has_outside_import: Cell<bool>,
     /// The words of the lines of the policy that may define classes during a run.
     pub defined_words: HashSet<BString>,
     pub needs_staging: Option<(String, &'static str)>,
@@ -87,7 +87,7 @@ impl Tree {
             member_groups: BTreeMap::new(),
             has_secrets: dir.join("recipients").exists(),
             has_variable_index: false,
-            has_outside_import: false,
+            has_outside_import: Cell::new(false),
             defined_words: HashSet::new(),
             needs_staging: None,
             directory_classes: HashSet::new(),
@@ -303,6 +303,14 @@ impl Tree {
         content.map_err(|error| self.error(path, format!("cannot read the file: {}", error_text(&error))))
     }
 
+    /// Reads a policy file by its name in `inputs`.
+    pub fn read_policy(&self, name: &BStr) -> io::Result<Vec<u8>> {
+        if name.starts_with(b"/") || name.split_str("/").any(|part| part == b"..") {
+            self.has_outside_import.set(true);
+        }
+        fs::read(self.dir.join("inputs").join(name.as_path()))
+    }
+
     /// For messages.
     pub fn name(&self, path: &[u8]) -> String {
         path.to_str_lossy().into_owned()
@@ -386,8 +394,7 @@ fn is_of_site(path: &[u8]) -> bool {
 
 impl PolicyFiles for Tree {
     fn read(&mut self, name: &BStr) -> Option<Vec<u8>> {
-        self.has_outside_import |= name.starts_with(b"/") || name.split_str("/").any(|part| part == b"..");
-        fs::read(self.dir.join("inputs").join(name.as_path())).ok()
+        self.read_policy(name).ok()
     }
 
     fn names(&mut self) -> Vec<BString> {

@@ -8,7 +8,7 @@ use crate::pushes::{Retention, TreeState};
 use crate::staging::{Staging, StagingError};
 
 impl Prepared<'_> {
-    /// Returns the stored tree of the source, and [`Operator::closed_by_rules`]. A tree that fails leaves no contents behind.
+    /// Returns the stored tree of the source, and [`Operator::closed_by_rules`]. If the check fails, the new contents are removed.
     pub(super) fn freeze_checked(
         &self,
         staging: &Staging<'_>,

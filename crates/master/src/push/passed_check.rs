@@ -3,6 +3,7 @@
 //! The check reads the policy, the values, the templates, the secrets, and the name, type and mode of every other file. In the content
 //! of such a plain file it only looks for stray text, so a new content matters only if it may have some.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
@@ -14,6 +15,7 @@ use crate::Master;
 use crate::pushes::{Contents, MEMBERS, ObjectKind, TreeState, path_of, stamp_of};
 use crate::secrets::SUFFIX;
 use dsau_policy::data::TEMPLATE_SUFFIX;
+use dsau_policy::facts::HostFacts;
 use dsau_policy::{LINTED_BYTES, may_have_stray_text};
 use dsau_transfer::state::{Store, key_of};
 
@@ -63,9 +65,11 @@ impl<'a> CheckInput<'a> {
             env!("CARGO_PKG_VERSION"),
             stamp_of(Path::new("/proc/self/exe")).ok()
         );
-        let former_values = std::collections::BTreeSet::from_iter(replaced.map(|tree| tree.below("values").id()));
+        // The hosts are taken to run the system of this machine.
+        let system = HostFacts::of_system();
+        let former_values = BTreeSet::from_iter(replaced.map(|tree| tree.below("values").id()));
         let digest = digest_of(|add| {
-            add(format!("{program} {former_values:?} {}", hosts.len()).as_bytes());
+            add(format!("{program} {system:?} {former_values:?} {}", hosts.len()).as_bytes());
             hosts.iter().for_each(|host| add(host.as_bytes()));
             for (key, object) in tree.objects.iter().filter(|(key, _)| *key != MEMBERS) {
                 let content = if is_plain(key) { "" } else { &object.digest };
@@ -145,7 +149,8 @@ mod tests {
         let input = CheckInput::new(&old, &["web1"], [old.clone()].into_iter());
         input.remember(&site.master, &closed).unwrap();
         edit(&site);
-        let (newest, new) = (site.master.push_log().unwrap().newest().unwrap(), pushed());
+        let newest = site.master.push_log().unwrap().newest().unwrap();
+        let new = pushed();
         let passed = CheckInput::new(&new, hosts, [old].into_iter()).passed(&site.master, &newest);
         passed.inspect(|passed| assert_eq!(*passed, closed)).is_some()
     }
