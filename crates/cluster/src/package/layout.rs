@@ -33,7 +33,7 @@ pub(super) fn resolve(directory: &str, table: &[Mount]) -> PathBuf {
 }
 
 /// The file systems in the package file, or in the control script of a legacy package.
-fn configured(package: &PackageConfig) -> Vec<FileSystem> {
+pub(super) fn configured(package: &PackageConfig) -> Vec<FileSystem> {
     if package.is_modular() {
         file_systems(&package.parts(None)).cloned().collect()
     } else {

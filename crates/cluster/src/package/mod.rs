@@ -10,7 +10,7 @@
 //!
 //! The agent records what the run script has taken (`holdings`). At a halt it releases whatever the halt script leaves of that, and fails
 //! if it cannot (`release`). While a package is up, the monitor action checks its mounts (`storage`). No mount may hide a mount of another
-//! package (`layout`).
+//! package (`layout`). clog_tail(8) closes its files before an unmount (`text_logs`).
 //!
 //! A systemd unit of a package has a drop-in that lets it start only while the package permits it (`units`). cfagent(8) locks that permit
 //! while it tries a change on the unit, and the watchers report no failure during that time (`watch`).
@@ -41,6 +41,7 @@ mod settings;
 mod state;
 mod storage;
 pub mod supervisor;
+pub mod text_logs;
 mod tool;
 mod units;
 mod users;

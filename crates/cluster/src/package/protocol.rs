@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::limits::Limits;
 
-/// Bytes of one line; the kernel takes no longer command line either.
-const MAX_LINE: u64 = 2 * 1024 * 1024;
+/// Bytes of one line. The longest is that of [`Request::SaveLogPositions`].
+const MAX_LINE: u64 = 32 * 1024 * 1024;
 
 /// A request.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,6 +66,13 @@ pub enum Request {
         /// The reason.
         why: String,
     },
+    /// Replace the positions of clog_tail(8) on a file system of the package.
+    SaveLogPositions {
+        /// The mount point.
+        point: PathBuf,
+        /// The content of the file.
+        text: String,
+    },
     /// Kill what is left and end.
     End,
 }
@@ -117,6 +124,7 @@ pub enum ServiceStatus {
 pub fn ask(socket: &Path, request: &Request, timeout: Option<Duration>) -> io::Result<Reply> {
     let mut stream = UnixStream::connect(socket)?;
     stream.set_read_timeout(timeout)?;
+    stream.set_write_timeout(timeout)?;
     write_line(&mut stream, request)?;
     read_line(&stream)
 }

@@ -15,6 +15,9 @@ use dsau_base::sys::{Paths, lock, replace};
 /// The file that says why the package has failed.
 pub(super) const FAILURE: &str = "failure";
 
+/// The file that asks clog_tail(8) to keep no files open on the file systems of the package.
+pub(super) const UNMOUNTING: &str = "unmounting";
+
 /// The file that limits the next start to some modules.
 pub(super) const SELECTION: &str = "selection";
 
@@ -174,6 +177,7 @@ impl StateDir {
             ENVIRONMENT,
             "control",
             FAILURE,
+            UNMOUNTING,
             "state",
         ];
         names.into_iter().try_for_each(|name| self.remove(name))

@@ -24,11 +24,12 @@ use super::protocol::{Reply, Request, read_line, write_line};
 use super::services::{Package, Restart, ServiceCommand, Services, Verdict};
 use super::state::{Phase, StateDir};
 use super::watch::{Observed, WatchedService};
-use super::{report, storage};
+use super::{report, storage, text_logs};
 use crate::configuration::Configuration;
 use crate::history::Recorder;
 use dsau_base::sys::Paths;
 use dsau_base::sys::session::{self, ProcessId};
+use dsau_base::text::error_text;
 
 /// The arguments with which the agent's program becomes one of the two.
 pub const GUARD: &str = "guard";
@@ -93,7 +94,8 @@ pub fn supervise(parameters: &Parameters, paths: &Paths) -> io::Result<()> {
         }
     });
     let serving = Arc::clone(&services);
-    std::thread::spawn(move || accept(&serving, &listener, &sender));
+    let state = StateDir::new(paths, &parameters.package);
+    std::thread::spawn(move || accept(&serving, &state, &listener, &sender));
     match ended.recv() {
         Ok(End::Asked) => Ok(()),
         Ok(End::Terminated) | Err(_) => {
@@ -155,12 +157,12 @@ enum End {
     Socket(io::Error),
 }
 
-fn accept(services: &Arc<Services>, listener: &UnixListener, end: &Sender<End>) {
+fn accept(services: &Arc<Services>, state: &StateDir, listener: &UnixListener, end: &Sender<End>) {
     loop {
         match listener.accept() {
             Ok((stream, _)) => {
-                let (services, end) = (Arc::clone(services), end.clone());
-                std::thread::spawn(move || serve(&services, stream, &end));
+                let (services, state, end) = (Arc::clone(services), state.clone(), end.clone());
+                std::thread::spawn(move || serve(&services, &state, stream, &end));
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => {
@@ -172,7 +174,7 @@ fn accept(services: &Arc<Services>, listener: &UnixListener, end: &Sender<End>) 
 }
 
 /// Answers one request. A client that has gone away needs no answer.
-fn serve(services: &Arc<Services>, mut stream: UnixStream, end: &Sender<End>) {
+fn serve(services: &Arc<Services>, state: &StateDir, mut stream: UnixStream, end: &Sender<End>) {
     let request = stream
         .set_read_timeout(Some(REQUEST_TIMEOUT))
         .and_then(|()| read_line(&stream));
@@ -219,6 +221,9 @@ fn serve(services: &Arc<Services>, mut stream: UnixStream, end: &Sender<End>) {
         Ok(Request::Fail { why }) => {
             services.fail(&why);
             Reply::Done
+        }
+        Ok(Request::SaveLogPositions { point, text }) => {
+            done(text_logs::write_positions(state, &point, &text).map_err(|error| error_text(&error)))
         }
         Ok(Request::End) => {
             services.kill();

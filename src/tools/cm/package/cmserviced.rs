@@ -11,7 +11,7 @@ use dsau_agent::cluster::{ANSWER_STANDBY, ASK_OWNER, AWAIT_HEALTH};
 use dsau_base::diag::{Exit, Fail, Out, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_cluster::package::{
-    Agent, Parameters, Refusal, Status, WatchError, WatchedService, keeper, metadata, supervisor,
+    Agent, Parameters, Refusal, Status, WatchError, WatchedService, keeper, metadata, supervisor, text_logs,
 };
 use dsau_cluster::{control, readiness};
 
@@ -30,7 +30,8 @@ const VOTES: &str = "votes";
 /// What is done before dsau is removed.
 const UNGUARD: &str = "unguard";
 const SHARES_MOUNT: &str = "shares-mount";
-const ACTIONS: [&str; 20] = [
+const RELEASE_LOGS: &str = "release-logs";
+const ACTIONS: [&str; 21] = [
     "start",
     "stop",
     "monitor",
@@ -48,6 +49,7 @@ const ACTIONS: [&str; 20] = [
     "stop-service",
     "watch",
     SHARES_MOUNT,
+    RELEASE_LOGS,
     AWAIT_HEALTH,
     ASK_OWNER,
     ANSWER_STANDBY,
@@ -93,6 +95,10 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         let package = std::env::var("SG_PACKAGE").unwrap_or_default();
         let is_shared = dsau_cluster::package::is_shared_mount(&paths, &package, directory);
         return Ok(if is_shared { Exit::Done } else { Exit::Failed });
+    }
+    if action == RELEASE_LOGS {
+        text_logs::release(&paths, &std::env::var("SG_PACKAGE").unwrap_or_default());
+        return Ok(Exit::Done);
     }
     if let Some(package) = service.as_ref().filter(|_| action == ASK_OWNER) {
         return super::standby::ask_owner(package);

@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::holdings::StartRecord;
+use super::holdings::{Claim, StartRecord};
 use super::log::PackageLog;
 use super::parameters::Parameters;
 use super::protocol::{Reply, Request, ServiceStatus, ask};
@@ -17,7 +17,7 @@ use super::running::Running;
 use super::script::{self, HaltReason, ScriptEnd, Verb};
 use super::settings::Settings;
 use super::state::{FAILURE, Phase, Record, StateDir};
-use super::{address, evidence, report, resources, storage, supervisor, tool, units};
+use super::{address, evidence, report, resources, storage, supervisor, text_logs, tool, units};
 use crate::model::Part;
 use dsau_base::sys::Paths;
 use dsau_base::sys::session;
@@ -320,6 +320,10 @@ impl Agent {
         }
         // Without room for the record, the package must halt all the same.
         let _ = holdings.save(&self.state);
+        // A generated script releases the logs just before its own unmounts, when the services have written their last lines.
+        if !self.parameters.modular || holdings.mounts.iter().any(|(_, claim)| *claim != Claim::Logged) {
+            text_logs::release(&self.paths, &self.parameters.package);
+        }
         let mut release = Release::new(&self.paths, &self.parameters.package, &log, holdings);
         let (script, verb) = (&self.parameters.halt_script, Verb::Stop(reason));
         let begun = Instant::now();

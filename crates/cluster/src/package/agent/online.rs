@@ -10,7 +10,7 @@ use crate::package::log::PackageLog;
 use crate::package::protocol::{Reply, Request, ServiceStatus};
 use crate::package::running::{Running, Selection};
 use crate::package::script::{HaltReason, ScriptEnd, Verb};
-use crate::package::state::{Phase, Record};
+use crate::package::state::{Phase, Record, UNMOUNTING};
 use crate::package::{WatchedService, layout, mounts, report, settings, storage, units};
 use dsau_base::sys::replace;
 
@@ -189,6 +189,7 @@ impl Change<'_> {
         holdings.save(state)?;
         let end = self.agent.run(&script, verb, &self.log, &mut self.record);
         holdings.settled(paths).save(state)?;
+        state.remove(UNMOUNTING)?;
         state.remove("change")?;
         end
     }
