@@ -37,7 +37,7 @@ impl Entry {
         self.log.as_ref().is_some_and(|log| log.path == self.path)
     }
 
-    /// Whether it is the compressed form of a rotation that still exists.
+    /// Whether it is the compressed form of a rotation that still exists. Only the plain form is read then, whatever their inodes are.
     fn is_second_form(&self, entries: &[Entry]) -> bool {
         packer(&self.path).is_some() && {
             let plain = self.path.with_extension("");
@@ -126,7 +126,7 @@ impl Scan<'_> {
                 // It continues here when it is configured again.
                 self.files[index].content = None;
             } else if is_listed {
-                match self.locate(index, same_inode) {
+                match self.locate(index, same_inode, &entries) {
                     Ok(true) => {}
                     Ok(false) => lost.push(index),
                     Err(changed) => result = Err(changed),
@@ -226,7 +226,7 @@ impl Scan<'_> {
     }
 
     /// Finds a file by its inode, under whatever name it has now. A deleted file that is still open counts as not found.
-    fn locate(&mut self, index: usize, same_inode: &[&Entry]) -> Result<bool, Changed> {
+    fn locate(&mut self, index: usize, same_inode: &[&Entry], entries: &[Entry]) -> Result<bool, Changed> {
         let file = &mut self.files[index];
         if let Some(metadata) = file.metadata() {
             if metadata.nlink() == 0 {
@@ -261,6 +261,9 @@ impl Scan<'_> {
             }
             // Inodes are reused, so without content to compare the name must agree.
             if progress.mark.offset == 0 && !is_unchanged && entry.path != progress.log.path {
+                continue;
+            }
+            if entry.is_second_form(entries) {
                 continue;
             }
             let Some(mut content) = self.open(entry)? else {

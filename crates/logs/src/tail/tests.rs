@@ -244,6 +244,16 @@ fn start_in_the_middle_of_a_rotation_doubles_nothing() {
 }
 
 #[test]
+fn compressed_copy_in_a_reused_inode_doubles_nothing() {
+    let mut host = started();
+    host.tailer = None;
+    host.after("echo two >>app.log; cp app.log app.log.1; mv app.log app.log.1.gz; gzip <app.log.1 >app.log.1.gz; touch app.log");
+    host.after("rm app.log.1; echo three >>app.log");
+    host.wait();
+    assert_eq!((host.lines.join(" "), host.losses), ("one two three".into(), 0));
+}
+
+#[test]
 fn log_that_is_rewritten_with_more_lines_continues() {
     let mut host = Host::new("logs");
     for text in ["one\ntwo\n", "", "one\n", "one\ntwo\nthree\n"] {
