@@ -20,6 +20,9 @@ const MAX_VARIANTS: usize = 3;
 /// Bytes of diffs that are held. Later changes keep only their titles.
 const MAX_HELD: usize = 256 << 20;
 
+/// Stands for a diff that was printed for an earlier batch.
+const REPEATED: &str = "(same diff as above)";
+
 /// The hosts of a change, and its position in the run of the first.
 #[derive(Clone, Debug, Default)]
 struct Seen {
@@ -31,6 +34,8 @@ struct Seen {
 pub(super) struct Preview {
     changes: HashMap<Block, Seen>,
     size: usize,
+    /// For each title, the diff that was printed last.
+    printed: HashMap<String, Vec<BString>>,
     /// The changes were made.
     is_real: bool,
     private_names: OnceCell<HashSet<BString>>,
@@ -88,7 +93,8 @@ impl Preview {
         for (numbers, mut blocks) in groups {
             out.extend(format!("{} {verb}:\n", names(hosts, &numbers)).bytes());
             blocks.sort_by(|(one, a), (other, b)| (one, &a.title, &a.lines).cmp(&(other, &b.title, &b.lines)));
-            for (_, block) in blocks {
+            for (_, mut block) in blocks {
+                self.shorten_repeated(&mut block);
                 let title = Some(("  ", block.title.as_bytes())).filter(|_| !block.title.is_empty());
                 let indent = if title.is_some() { "    " } else { "  " };
                 for (indent, line) in title
@@ -100,6 +106,14 @@ impl Preview {
             }
         }
         out
+    }
+
+    /// Only the last diff under a title is referred to, so that the reference is not ambiguous.
+    fn shorten_repeated(&mut self, block: &mut Block) {
+        let is_diff = block.lines.iter().any(|line| line.starts_with(b"@@ -"));
+        if is_diff && self.printed.insert(block.title.clone(), block.lines.clone()).as_ref() == Some(&block.lines) {
+            block.lines = vec![REPEATED.into()];
+        }
     }
 }
 
@@ -202,6 +216,24 @@ mod tests {
             .rev()
             .for_each(|number| preview.add(number, &output(number + 1), false));
         String::from_utf8(preview.text(&list.hosts.iter().collect::<Vec<_>>())).unwrap()
+    }
+
+    #[test]
+    fn later_batch_does_not_repeat_a_diff() {
+        let list = CfrunHosts::parse("f".as_ref(), b"c1.x.y\n", &mut |_, _| unreachable!()).unwrap();
+        let mut preview = Preview::new(true);
+        for (line, expected) in [
+            ("+a", "+a"),
+            ("+a", REPEATED),
+            ("+a", REPEATED),
+            ("+b", "+b"),
+            ("+a", "+a"),
+        ] {
+            preview.add(0, &change("/f", &format!("@@ -0,0 +1 @@\n{line}")), true);
+            let text = String::from_utf8(preview.text(&[&list.hosts[0]])).unwrap();
+            assert!(text.starts_with("c1.x.y changed:\n  /f: content updated\n"), "{text}");
+            assert!(text.ends_with(&format!("    {expected}\n")), "{text}");
+        }
     }
 
     #[test]
