@@ -16,7 +16,7 @@ use dsau_base::sys::pid_file::{PidFile, PidFileError};
 use dsau_logs::report::Report;
 use dsau_logs::settings::{self, Settings, TextLogSetting};
 use dsau_logs::tail::status::StatusFile;
-use dsau_logs::tail::{Found, Tailer};
+use dsau_logs::tail::{Tailer, check_settings};
 use dsau_logs::{Error, source};
 
 pub static TOOL: Tool = Tool {
@@ -73,9 +73,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         let add: Vec<TextLogSetting> = options.add.iter().map(setting).collect();
         let remove: Vec<PathBuf> = options.remove.iter().map(PathBuf::from).collect();
         settings::change_text_logs(&paths, &add, &remove).map_err(failed)?;
-        let mut found = Found::default();
-        found.add_settings(&paths, &add);
-        print(&Report::new(Vec::new(), found.problems));
+        print(&Report::new(Vec::new(), check_settings(&paths, &add)));
     }
     Ok(Exit::Done)
 }

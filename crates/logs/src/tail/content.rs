@@ -127,6 +127,10 @@ impl Content {
         self.file.metadata()
     }
 
+    pub fn sync(&self) -> io::Result<()> {
+        self.file.sync_data()
+    }
+
     /// The directory that it is in now, without links.
     pub fn directory(&self) -> Option<PathBuf> {
         let path = std::fs::read_link(format!("/proc/self/fd/{}", self.file.as_raw_fd())).ok()?;

@@ -78,6 +78,9 @@ pub struct Progress {
     /// An earlier mark, which a power cut does not take from the file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub durable: Option<Mark>,
+    /// The mount point, if it is on a file system of a cluster package.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<PathBuf>,
     /// Only in the state of 0.3.0: the ID of its lines in the journal, and the time after which rotations are unread.
     #[serde(skip_serializing)]
     pub id: Option<String>,
@@ -104,6 +107,8 @@ pub struct Followed {
     checkpoint: Option<(Mark, Instant)>,
     /// The last read found nothing new.
     is_idle: bool,
+    /// The offset at the last [`Followed::sync`].
+    synced: u64,
 }
 
 impl Followed {
@@ -119,6 +124,7 @@ impl Followed {
             deleted: None,
             checkpoint: None,
             is_idle: false,
+            synced: 0,
         }
     }
 
@@ -134,6 +140,7 @@ impl Followed {
             mount: None,
             directory: None,
             durable: None,
+            disk: None,
             id: None,
             since: None,
         })
@@ -159,6 +166,19 @@ impl Followed {
 
     pub fn metadata(&self) -> Option<Metadata> {
         self.content.as_ref()?.metadata().ok()
+    }
+
+    /// Makes the lines that have been read durable.
+    pub fn sync(&mut self) -> io::Result<()> {
+        if let Some(content) = self
+            .content
+            .as_ref()
+            .filter(|_| self.synced != self.progress.mark.offset)
+        {
+            content.sync()?;
+            self.synced = self.progress.mark.offset;
+        }
+        Ok(())
     }
 
     /// Whether it is open, and has not changed since its end was reached.

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use dsau_base::sys::Paths;
 use dsau_base::text::{error_text, wildcard};
+use dsau_cluster::package::text_logs;
 use serde::{Deserialize, Serialize};
 
 use super::content::packer;
@@ -44,11 +45,21 @@ pub struct Found {
     pub problems: Vec<String>,
     /// The device and inode of each log, so that a file with several names is one log.
     files: HashSet<(u64, u64)>,
+    /// The mount points of packages that are not on this node. A setting below them is expected to match nothing.
+    unmounted: Vec<PathBuf>,
 }
 
 /// The logs of packages and those of the settings. `directories`: those in which a log has been seen; updated.
-pub fn find(paths: &Paths, settings: &[TextLogSetting], directories: &mut BTreeSet<PathBuf>) -> Found {
-    let mut found = Found::default();
+pub fn find(
+    paths: &Paths,
+    settings: &[TextLogSetting],
+    unmounted: Vec<PathBuf>,
+    directories: &mut BTreeSet<PathBuf>,
+) -> Found {
+    let mut found = Found {
+        unmounted,
+        ..Found::default()
+    };
     let packages = TextLogSetting {
         path: PACKAGES.into(),
         from_end: false,
@@ -76,8 +87,18 @@ fn is_syslog(paths: &Paths, path: &Path) -> bool {
     path.file_name().is_some_and(is_named) && path.parent() == Some(&paths.at("/var/log"))
 }
 
+/// Why these settings cannot be collected on this host.
+pub fn check_settings(paths: &Paths, settings: &[TextLogSetting]) -> Vec<String> {
+    let mut found = Found {
+        unmounted: text_logs::unmounted(paths),
+        ..Found::default()
+    };
+    found.add_settings(paths, settings);
+    found.problems
+}
+
 impl Found {
-    pub fn add_settings(&mut self, paths: &Paths, settings: &[TextLogSetting]) {
+    fn add_settings(&mut self, paths: &Paths, settings: &[TextLogSetting]) {
         let mut links = Vec::new();
         let is_syslog = |path: &Path| is_syslog(paths, path);
         for setting in settings {
@@ -92,7 +113,7 @@ impl Found {
                 packer(path).is_none() && !former_names(path, false).iter().any(is_listed)
             };
             let logs: Vec<&PathBuf> = files.iter().filter(is_log).collect();
-            if logs.is_empty() && self.problems.len() == before {
+            if logs.is_empty() && self.problems.len() == before && !self.is_unmounted(&setting.path) {
                 let name = setting.path.display();
                 self.problems.push(if setting.path.is_dir() {
                     format!("{name} has no *.log files (name others with a wildcard)")
@@ -123,6 +144,18 @@ impl Found {
                 (self.problems).push(format!("{link} is a symbolic link (name its target instead)"));
             }
         }
+    }
+
+    fn is_unmounted(&self, pattern: &Path) -> bool {
+        self.unmounted.iter().any(|point| {
+            let pattern = resolve(pattern);
+            let mut parts = pattern.iter();
+            point.iter().all(|name| {
+                parts
+                    .next()
+                    .is_some_and(|part| wildcard::matches(part.as_bytes(), name.as_bytes()))
+            })
+        })
     }
 
     /// A log with a date in its name can be created and compressed while clog_tail is stopped.
@@ -231,6 +264,20 @@ impl Found {
         }
         paths
     }
+}
+
+/// A path without links. Its end need not exist, and may be a link into a file system that is not mounted.
+pub(super) fn resolve(path: &Path) -> PathBuf {
+    let real = |start: &Path| {
+        let target = || Some(fs::canonicalize(start.parent()?).ok()?.join(fs::read_link(start).ok()?));
+        Some(
+            fs::canonicalize(start)
+                .ok()
+                .or_else(target)?
+                .join(path.strip_prefix(start).ok()?),
+        )
+    };
+    path.ancestors().find_map(real).unwrap_or_default()
 }
 
 pub(super) fn unreadable(path: &Path, error: &io::Error) -> String {

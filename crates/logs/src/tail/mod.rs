@@ -4,6 +4,7 @@
 //! the spool, replaces the state, and only then shows the new lines to readers. After a crash the rest is discarded and read again.
 
 mod content;
+mod disks;
 mod file;
 mod logs;
 mod scan;
@@ -20,11 +21,13 @@ use crate::Error;
 use crate::report::Report;
 use crate::settings::Settings;
 use crate::spool;
+use disks::Disks;
 use file::{Followed, Stamp};
+use logs::Found;
 use scan::Scan;
 use state::{State, StateFile};
 
-pub use logs::Found;
+pub use logs::check_settings;
 
 const STATE_FILE: &str = "/var/opt/dsau/clog/clog_tail.state";
 /// The shortest time between two commits of a few lines.
@@ -37,6 +40,7 @@ pub struct Tailer {
     spool: spool::Writer,
     /// Rotations come before current files.
     files: Vec<Followed>,
+    disks: Disks,
     /// See [`State`] for these four.
     settings: BTreeMap<PathBuf, SystemTime>,
     copies: BTreeSet<(u64, Stamp)>,
@@ -77,6 +81,7 @@ impl Tailer {
             paths: paths.clone(),
             spool,
             files: state.files.into_iter().map(Followed::new).collect(),
+            disks: Disks::new(paths, state.disks),
             settings: state.settings,
             copies: state.copies,
             directories: state.directories,
@@ -99,7 +104,13 @@ impl Tailer {
         room.map_err(Error::io("write to", &dir))?;
         // File times come from a clock that lags by up to a tick.
         let now = SystemTime::now() - Duration::from_millis(50);
-        let mut found = logs::find(&self.paths, &settings.text_logs, &mut self.directories);
+        let mut found = logs::find(
+            &self.paths,
+            &settings.text_logs,
+            self.disks.refresh(),
+            &mut self.directories,
+        );
+        self.open_disks(&mut found);
         let mut problems = std::mem::take(&mut found.problems);
         // The second scan follows up on what the first one found changed.
         if (0..3).any(|_| self.scan(&found, &mut problems)) {
@@ -110,6 +121,7 @@ impl Tailer {
         } else if self.scanned.elapsed() > MAX_DELAY {
             problems.push("the files of text logs change too fast to be followed".to_string());
         }
+        self.disks.assign(&mut self.files);
         let has_more = self.read(&mut problems);
         for file in &mut self.files {
             file.close_if_idle(&mut self.spool.pending);
@@ -127,6 +139,8 @@ impl Tailer {
         if self.spool.is_due() || self.committed.is_none_or(|time| time.elapsed() >= COMMIT_INTERVAL) {
             self.commit()?;
         }
+        self.close_disks()?;
+        problems.extend(self.disks.problems());
         let followed = found.logs.keys().map(|path| path.display().to_string());
         self.report = Report::new(followed.collect(), problems);
         Ok(has_more)
@@ -136,6 +150,7 @@ impl Tailer {
         let scan = Scan {
             files: &mut self.files,
             found,
+            disks: &self.disks,
             known: &self.settings,
             copies: &mut self.copies,
             unread: HashSet::new(),
@@ -182,9 +197,11 @@ impl Tailer {
             return Ok(());
         }
         let dir = self.paths.at(spool::DIR);
+        let files = self.files.iter().map(|file| &file.progress);
         let state = State {
             spool: Some(self.spool.sync().map_err(Error::io("write to", &dir))?),
-            files: self.files.iter().map(|file| file.progress.clone()).collect(),
+            files: files.chain(&self.disks.parked).cloned().collect(),
+            disks: self.disks.digests.clone(),
             settings: self.settings.clone(),
             copies: self.copies.clone(),
             directories: self.directories.clone(),
@@ -195,6 +212,7 @@ impl Tailer {
             self.spool.publish().map_err(Error::io("write to", &dir))?;
             (self.saved, self.committed) = (state, Some(Instant::now()));
         }
+        self.save_positions();
         Ok(())
     }
 }

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use super::content::{Content, HEAD, Mark, packer};
+use super::disks::Disks;
 use super::file::{Followed, Progress, Stamp, identity, mount_depth, put_line, stamp};
 use super::logs::{Found, TextLog, former_names, unreadable};
 use crate::spool::put_loss;
@@ -50,12 +51,13 @@ impl Entry {
     }
 }
 
-/// Files were renamed or truncated during the scan; the next one continues.
+/// Files were renamed, truncated or mounted during the scan; the next one continues.
 pub struct Changed;
 
 pub struct Scan<'a> {
     pub files: &'a mut Vec<Followed>,
     pub found: &'a Found,
+    pub disks: &'a Disks,
     /// The settings of earlier scans, and when each was new. The rotations that existed then are not read.
     pub known: &'a BTreeMap<PathBuf, SystemTime>,
     /// See [`super::state::State::copies`].
@@ -98,6 +100,9 @@ impl Scan<'_> {
             logs.remove(&path);
         }
         let (entries, unlisted) = self.list(&logs)?;
+        if self.disks.have_changed() {
+            return Err(Changed);
+        }
         let progress = self.files.iter().map(|file| &file.progress);
         let since: HashMap<PathBuf, SystemTime> = progress
             .filter_map(|file| Some((file.log.path.clone(), file.since?)))

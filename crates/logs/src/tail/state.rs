@@ -31,6 +31,9 @@ pub struct State {
     /// The directories in which a log has been seen, as long as they exist.
     #[serde(default)]
     pub directories: BTreeSet<PathBuf>,
+    /// The mount points of packages that have had logs, each with the digest of the positions that this host last read or wrote there.
+    #[serde(default)]
+    pub disks: BTreeMap<PathBuf, Option<String>>,
     pub spool: Option<Position>,
     /// When version 0.3.0 saved this state.
     #[serde(skip)]

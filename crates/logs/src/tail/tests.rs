@@ -1,3 +1,5 @@
+mod failover;
+
 use std::fs::{self, File};
 use std::io::Write;
 
@@ -347,14 +349,18 @@ fn started() -> Host {
 }
 
 impl Host {
-    /// Runs a shell line in the log directory, and collects. `old FILE` dates a file back.
-    fn after(&mut self, line: &str) {
+    /// Runs a shell line in the log directory. `old FILE` dates a file back.
+    fn shell(&self, line: &str) {
         let line = format!("set -e; old() {{ touch -d '1 hour ago' $1; }}; {line}");
         let status = std::process::Command::new("sh")
             .args(["-c", &line])
             .current_dir(self.path(""))
             .status();
         assert!(status.unwrap().success(), "{line}");
+    }
+
+    fn after(&mut self, line: &str) {
+        self.shell(line);
         self.collect();
     }
 }
@@ -539,7 +545,7 @@ fn copies_of_the_journal_are_skipped() {
         fs::write(path.join(name), "").unwrap();
     }
     let settings = [path.join("sys*"), path.clone()].map(|path| TextLogSetting { path, from_end: false });
-    let found = logs::find(&Paths::under(root.path()), &settings, &mut BTreeSet::new());
+    let found = logs::find(&Paths::under(root.path()), &settings, Vec::new(), &mut BTreeSet::new());
     assert_eq!(Vec::from_iter(found.logs.into_keys()), [path.join("dpkg.log")]);
 }
 

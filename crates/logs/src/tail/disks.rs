@@ -1,0 +1,371 @@
+//! Logs on the file systems of cluster packages, here called disks. The position in a log belongs to the disk that holds the log.
+//!
+//! A file is followed only while its own disk is open, or, for a local file, while no disk hides it. At other times its progress is
+//! parked, and scans know nothing of it. Each commit is copied to the open disks. That copy comes last, so a crash can make the next
+//! node repeat one commit, but not skip one. When a disk is opened, its copy replaces the parked progress if another node has written it.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::DirEntryExt;
+use std::path::{Component, Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use dsau_base::digest::{blake3, hex};
+use dsau_base::sys::Paths;
+use dsau_base::sys::mount_table::Mounts;
+use dsau_base::text::error_text;
+use dsau_cluster::package::text_logs::{self, POSITIONS, PackageMount};
+use serde::{Deserialize, Serialize};
+
+use super::file::{Followed, Progress, Stamp, mount_depth};
+use super::logs::{Found, resolve, unreadable};
+use super::{MAX_DELAY, Tailer};
+use crate::Error;
+use crate::error::optional;
+use crate::spool::put_loss;
+
+/// How often the configuration of the cluster is read.
+const CONFIGURATION_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The functions of [`text_logs`] that need real packages.
+pub trait Cluster {
+    fn mounted(&self) -> Vec<PackageMount>;
+    fn unmounted(&self) -> Vec<PathBuf>;
+    fn save_positions(&self, mount: &PackageMount, text: &str) -> io::Result<()>;
+}
+
+impl Cluster for Paths {
+    fn mounted(&self) -> Vec<PackageMount> {
+        text_logs::mounted(self)
+    }
+
+    fn unmounted(&self) -> Vec<PathBuf> {
+        text_logs::unmounted(self)
+    }
+
+    fn save_positions(&self, mount: &PackageMount, text: &str) -> io::Result<()> {
+        text_logs::save_positions(self, mount, text)
+    }
+}
+
+/// The mounted disks by their mount points. `None`: it was mounted by hand, so its positions cannot be written.
+#[derive(Default, PartialEq, Eq)]
+struct Table(BTreeMap<PathBuf, Option<PackageMount>>);
+
+impl Table {
+    /// The disk that holds a directory, or would hold it.
+    fn disk_of(&self, dir: &Path) -> Option<&PathBuf> {
+        let real = (!self.0.is_empty()).then(|| resolve(dir))?;
+        let holds =
+            |point: &&PathBuf| real.starts_with(point) && !real.components().any(|part| part == Component::ParentDir);
+        self.0.keys().rfind(holds)
+    }
+
+    /// The same for logs, with one look at each directory.
+    fn disks_of_logs<'a>(&'a self) -> impl FnMut(&Path) -> Option<&'a PathBuf> {
+        let mut cache = HashMap::new();
+        move |log| {
+            let dir = log.parent().filter(|_| !self.0.is_empty())?;
+            *cache.entry(dir.to_path_buf()).or_insert_with(|| self.disk_of(dir))
+        }
+    }
+
+    fn is_ready(&self, point: &Path) -> bool {
+        self.0
+            .get(point)
+            .is_some_and(|mount| mount.as_ref().is_none_or(|mount| mount.is_ready))
+    }
+
+    fn package(&self, point: &Path) -> Option<&String> {
+        Some(&self.0.get(point)?.as_ref()?.package)
+    }
+}
+
+/// The part of the [`super::state::State`] that is copied to a disk.
+#[derive(PartialEq, Eq, Serialize, Deserialize)]
+struct Positions {
+    files: Vec<Progress>,
+    copies: BTreeSet<(u64, Stamp)>,
+    directories: BTreeSet<PathBuf>,
+}
+
+struct OpenDisk {
+    package: Option<String>,
+    saved: Option<Positions>,
+    /// Why the last save failed.
+    problem: Option<String>,
+    _lock: Option<File>,
+}
+
+pub struct Disks {
+    pub cluster: Box<dyn Cluster>,
+    pub parked: Vec<Progress>,
+    /// See [`super::state::State::disks`].
+    pub digests: BTreeMap<PathBuf, Option<String>>,
+    table: Table,
+    open: BTreeMap<PathBuf, OpenDisk>,
+    /// Since when each disk that has logs has not been ready.
+    waiting: BTreeMap<PathBuf, Instant>,
+    unmounted: Option<(Vec<PathBuf>, Instant)>,
+}
+
+impl Disks {
+    pub fn new(paths: &Paths, digests: BTreeMap<PathBuf, Option<String>>) -> Self {
+        Disks {
+            cluster: Box::new(paths.clone()),
+            parked: Vec::new(),
+            digests,
+            table: Table::default(),
+            open: BTreeMap::new(),
+            waiting: BTreeMap::new(),
+            unmounted: None,
+        }
+    }
+
+    fn read_table(&self) -> Table {
+        let mounts = std::cell::LazyCell::new(|| Mounts::read().unwrap_or_default());
+        let is_mounted = |point: &&PathBuf| mounts.at(point.as_os_str().as_bytes()).is_some();
+        let known = self.digests.keys().filter(is_mounted);
+        let mut table: BTreeMap<_, _> = known.map(|point| (point.clone(), None)).collect();
+        let of_packages = self.cluster.mounted().into_iter();
+        table.extend(of_packages.map(|mount| (mount.point.clone(), Some(mount))));
+        Table(table)
+    }
+
+    /// Begins a poll. Returns the mount points of the packages that are not on this node.
+    pub fn refresh(&mut self) -> Vec<PathBuf> {
+        let table = self.read_table();
+        self.unmounted
+            .take_if(|(_, time)| table != self.table || time.elapsed() > CONFIGURATION_INTERVAL);
+        self.table = table;
+        let (points, _) = self
+            .unmounted
+            .get_or_insert_with(|| (self.cluster.unmounted(), Instant::now()));
+        points.clone()
+    }
+
+    /// Whether a disk has come or gone during this poll.
+    pub fn have_changed(&self) -> bool {
+        self.read_table() != self.table
+    }
+
+    /// Notes the disk of each file that a scan has added.
+    pub fn assign(&self, files: &mut [Followed]) {
+        let mut disk_of = self.table.disks_of_logs();
+        for file in files.iter_mut().filter(|file| file.progress.disk.is_none()) {
+            file.progress.disk = disk_of(&file.progress.log.path).cloned();
+        }
+    }
+
+    pub fn problems(&self) -> impl Iterator<Item = String> {
+        let late = self.waiting.iter().filter(|(_, since)| since.elapsed() > MAX_DELAY);
+        let late = late.map(|(point, _)| {
+            format!(
+                "the logs in {} wait for their package to start or halt",
+                point.display()
+            )
+        });
+        late.chain(self.open.values().filter_map(|disk| disk.problem.clone()))
+    }
+
+    /// Parks the files that cannot be followed now, and brings back those that can.
+    fn park(&mut self, files: &mut Vec<Followed>) {
+        let mut disk_of = self.table.disks_of_logs();
+        let mut is_reachable = |file: &Progress| match (&file.disk, disk_of(&file.log.path)) {
+            (Some(own), _) => self.open.contains_key(own),
+            (None, cover) => cover.is_none(),
+        };
+        files.extend(self.parked.extract_if(.., |file| is_reachable(file)).map(Followed::new));
+        let unreachable = files.extract_if(.., |file| !is_reachable(&file.progress));
+        self.parked.extend(unreachable.map(|file| file.progress));
+    }
+
+    /// Finds the files that were read on a disk before it was known as one, as by an earlier version. The others are hidden by it.
+    fn claim_parked(&mut self, point: &PathBuf) {
+        let mut disk_of = self.table.disks_of_logs();
+        let mut is_on_disk = |file: &Progress| {
+            let path = &file.log.path;
+            let mut entries = path.parent().into_iter().flat_map(fs::read_dir).flatten().flatten();
+            disk_of(path) == Some(point)
+                && file.mount.is_none_or(|depth| depth == mount_depth(path))
+                && entries.any(|entry| entry.ino() == file.inode)
+        };
+        let mut local: Vec<_> = self.parked.iter_mut().filter(|file| file.disk.is_none()).collect();
+        let logs: HashSet<PathBuf> = local
+            .iter()
+            .filter(|file| is_on_disk(file))
+            .map(|file| file.log.path.clone())
+            .collect();
+        for file in local.iter_mut().filter(|file| logs.contains(&file.log.path)) {
+            file.disk = Some(point.clone());
+        }
+    }
+
+    /// The positions on a disk, unless they are those that this host has seen last. They say nothing about files elsewhere.
+    fn load(&mut self, point: &PathBuf) -> io::Result<Option<Positions>> {
+        let known = self.digests.entry(point.clone()).or_default();
+        let text = optional(text_logs::read_positions(point))?;
+        let Some(text) = text.filter(|text| Some(digest(text)) != *known) else {
+            return Ok(None);
+        };
+        // The message of the parser would quote the file.
+        let mut positions: Positions = serde_json::from_str(&text).map_err(|_| io::ErrorKind::InvalidData)?;
+        *known = Some(digest(&text));
+        let is_on_disk = |dir: &Path| self.table.disk_of(dir) == Some(point);
+        positions.directories.retain(|dir| is_on_disk(dir));
+        positions.files.retain_mut(|file| {
+            file.disk = Some(point.clone());
+            file.directory.take_if(|dir| !is_on_disk(dir));
+            let mut marks = file.durable.iter().chain([&file.mark]);
+            file.log.path.parent().is_some_and(is_on_disk) && marks.all(|mark| i64::try_from(mark.offset).is_ok())
+        });
+        Ok(Some(positions))
+    }
+}
+
+fn digest(text: &str) -> String {
+    hex(&blake3(text.as_bytes()))
+}
+
+impl Tailer {
+    /// Opens the disks that are ready and have logs, and removes the logs of the other disks from `found`.
+    pub(super) fn open_disks(&mut self, found: &mut Found) {
+        let Disks { table, open, .. } = &mut self.disks;
+        open.retain(|point, disk| table.0.contains_key(point) && table.package(point) == disk.package.as_ref());
+        self.disks.park(&mut self.files);
+
+        let Disks {
+            table,
+            open,
+            parked,
+            waiting,
+            ..
+        } = &mut self.disks;
+        let logs = found.logs.keys().chain(found.packed.keys()).map(PathBuf::as_path);
+        let used = logs
+            .filter_map(table.disks_of_logs())
+            .chain(parked.iter().flat_map(|file| &file.disk));
+        let closed = used.filter(|point| table.0.contains_key(*point) && !open.contains_key(*point));
+        let (ready, unready): (BTreeSet<_>, BTreeSet<_>) = closed.cloned().partition(|point| table.is_ready(point));
+        waiting.retain(|point, _| unready.contains(point));
+        for point in unready {
+            waiting.entry(point).or_insert_with(Instant::now);
+        }
+        for point in ready {
+            self.open_disk(point);
+        }
+
+        let mut disk_of = self.disks.table.disks_of_logs();
+        for logs in [&mut found.logs, &mut found.packed] {
+            logs.retain(|log, _| disk_of(log).is_none_or(|point| self.disks.open.contains_key(point)));
+        }
+    }
+
+    fn open_disk(&mut self, point: PathBuf) {
+        let disks = &mut self.disks;
+        let package = disks.table.package(&point);
+        let disk = OpenDisk {
+            package: package.cloned(),
+            saved: None,
+            problem: None,
+            // Without the lock a halt does not wait, and kills this process instead.
+            _lock: package.and_then(|name| text_logs::hold(&self.paths, name).ok()),
+        };
+        if !disks.digests.contains_key(&point) {
+            disks.claim_parked(&point);
+        }
+        match disks.load(&point) {
+            Ok(None) => {}
+            Ok(Some(positions)) => {
+                disks.parked.retain(|file| file.disk.as_ref() != Some(&point));
+                disks.parked.extend(positions.files);
+                self.copies.extend(positions.copies);
+                self.directories.extend(positions.directories);
+            }
+            Err(error) => {
+                let cause = unreadable(&point.join(POSITIONS), &error);
+                let message = format!("lines of the logs in {} may be repeated: {cause}", point.display());
+                put_loss(&message, &mut self.spool.pending);
+            }
+        }
+        disks.open.insert(point, disk);
+        disks.park(&mut self.files);
+    }
+
+    /// Commits and closes the disks that are about to be unmounted. Their next node reads what is left.
+    pub(super) fn close_disks(&mut self) -> Result<(), Error> {
+        let Disks { table, open, .. } = &mut self.disks;
+        let mut leaving = Vec::new();
+        for (point, disk) in open.iter_mut().filter(|(point, _)| !table.is_ready(point)) {
+            // The file may have been removed or given away since it was written.
+            disk.saved = None;
+            leaving.push(point.clone());
+        }
+        for point in leaving {
+            self.commit()?;
+            // Its lock must outlast the open files.
+            let disk = self.disks.open.remove(&point);
+            self.disks.park(&mut self.files);
+            if let Some(problem) = disk.and_then(|disk| disk.problem) {
+                log::warn!("{problem}");
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies the progress, which must be committed, to the open disks.
+    pub(super) fn save_positions(&mut self) {
+        let Disks {
+            table,
+            open,
+            cluster,
+            digests,
+            ..
+        } = &mut self.disks;
+        for (point, disk) in open {
+            let Some(mount) = table
+                .0
+                .get(point)
+                .and_then(Option::as_ref)
+                .filter(|mount| mount.is_writable)
+            else {
+                continue;
+            };
+            let files = self
+                .files
+                .iter_mut()
+                .filter(|file| file.progress.disk.as_ref() == Some(point));
+            let files: Vec<&mut Followed> = files.collect();
+            let directories = self.directories.iter().filter(|dir| table.disk_of(dir) == Some(point));
+            let positions = Positions {
+                files: files.iter().map(|file| file.progress.clone()).collect(),
+                copies: self.copies.clone(),
+                directories: directories.cloned().collect(),
+            };
+            if disk.saved.as_ref() == Some(&positions) {
+                continue;
+            }
+            let save = || {
+                // Otherwise a power cut could leave a position beyond the end of its log.
+                files.into_iter().try_for_each(Followed::sync)?;
+                let text = serde_json::to_string(&positions)?;
+                cluster.save_positions(mount, &text).map(|()| digest(&text))
+            };
+            match save() {
+                Ok(digest) => {
+                    digests.insert(point.clone(), Some(digest));
+                    (disk.saved, disk.problem) = (Some(positions), None);
+                }
+                Err(error) => {
+                    let (path, why) = (point.join(POSITIONS), error_text(&error));
+                    disk.problem = Some(format!(
+                        "cannot write {}, so another node would repeat lines: {why}",
+                        path.display()
+                    ));
+                }
+            }
+        }
+    }
+}
