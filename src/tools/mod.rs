@@ -68,16 +68,22 @@ pub fn all() -> Vec<&'static Tool> {
     tools
 }
 
-/// The `main` of a bin.
+/// The `main` of a bin that is not a cluster command.
 pub fn run(tool: &'static Tool) -> ExitCode {
     let args: Vec<OsString> = std::env::args_os().collect();
-    ExitCode::from(call(tool, &args).code())
+    // Through `call`, the bin would get the code of clusters.
+    ExitCode::from(exit_status(tool, (tool.main)(&args)).code())
 }
 
 /// Runs a tool, prints its error, and returns its exit status.
 pub fn call(tool: &'static Tool, args: &[OsString]) -> Exit {
     let ended = (tool.main)(args);
     cm::conclude(matches!(ended, Ok(Exit::Done)));
+    exit_status(tool, ended)
+}
+
+/// Prints the error of a tool, if it has one.
+fn exit_status(tool: &Tool, ended: Result<Exit, Fail>) -> Exit {
     let lost = diag::lost_output().filter(|_| ended.is_ok());
     let lost = lost.map(|error| Fail::new(Exit::Failed, "cannot write the output").because(error));
     match lost.map_or(ended, Err) {
