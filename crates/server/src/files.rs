@@ -29,7 +29,7 @@ use dsau_transfer::wire::{Code, FileRequest, WireError};
 
 pub use send::{check_sent, copy_checked};
 
-/// What one client may see. The paths of the rules are resolved once, when the view is made.
+/// What one client may see. The paths of the rules are resolved at most once for a view.
 pub struct AccessView<'a> {
     access: &'a AccessRules,
     resolved: ResolvedPaths,
