@@ -83,7 +83,7 @@ fn known(master: &Master, client: &Host) -> ClientStream {
 /// The replies up to the end of the stream.
 fn replies(stream: &mut ClientStream) -> Vec<Reply> {
     let mut all = Vec::new();
-    stream.arm(deadline()).unwrap();
+    stream.arm(deadline());
     while let Some((header, payload)) = wire::read_frame(stream, wire::MAX_REPLY).unwrap() {
         all.push(Reply::decode(header, payload).unwrap());
     }

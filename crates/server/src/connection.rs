@@ -167,9 +167,7 @@ impl Connection<'_> {
             } else {
                 timeouts.idle
             };
-            if self.channel.set_timeout(timeout).is_err() {
-                return;
-            }
+            self.channel.set_timeout(timeout);
             let (id, request) = match self.read_request() {
                 Ok(Some(read)) => read,
                 Ok(None) => {
@@ -379,12 +377,12 @@ impl Connection<'_> {
 
     /// The timeout starts anew for each piece, so it limits how slowly a client may read, not how much.
     fn flush_when_large(&mut self) -> io::Result<()> {
-        self.channel.set_timeout(self.context.timeouts.write)?;
+        self.channel.set_timeout(self.context.timeouts.write);
         self.channel.flush_when_large()
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.channel.set_timeout(self.context.timeouts.write)?;
+        self.channel.set_timeout(self.context.timeouts.write);
         self.channel.flush()
     }
 

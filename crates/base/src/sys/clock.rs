@@ -1,5 +1,6 @@
 //! The system clock, and whether it was set back.
 
+use std::sync::OnceLock;
 use std::time::SystemTime;
 
 use nix::time::{ClockId, clock_gettime};
@@ -68,13 +69,13 @@ impl Moment {
 
     /// Reads the clock.
     pub fn now() -> Moment {
-        let mut boot = [0; BOOT];
-        let name = std::fs::read("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-        for (to, from) in boot.iter_mut().zip(name) {
-            *to = from;
-        }
+        static BOOT_ID: OnceLock<[u8; BOOT]> = OnceLock::new();
+        let read_id = || {
+            let id = *std::fs::read("/proc/sys/kernel/random/boot_id").ok()?.first_chunk()?;
+            Some(BOOT_ID.get_or_init(|| id))
+        };
         Moment {
-            boot,
+            boot: *BOOT_ID.get().or_else(read_id).unwrap_or(&[0; BOOT]),
             real: now(),
             up: read(ClockId::CLOCK_BOOTTIME),
         }

@@ -340,10 +340,11 @@ impl Archive {
     /// Keeps the number of files beside a new one within its limit.
     fn make_room(&self, new: &str) -> io::Result<()> {
         let files = self.files_in(new.rsplit_once('/').map_or(FOLDER, |(folder, _)| folder))?;
-        match files.iter().min_by_key(|file| modified(&self.dir.join(file))) {
-            Some(oldest) if files.len() >= MAX_FILES => fs::remove_file(self.dir.join(oldest)),
-            _ => Ok(()),
+        if files.len() < MAX_FILES {
+            return Ok(());
         }
+        let oldest = files.iter().min_by_key(|file| modified(&self.dir.join(file)));
+        oldest.map_or(Ok(()), |oldest| fs::remove_file(self.dir.join(oldest)))
     }
 }
 

@@ -31,13 +31,10 @@ pub enum ClientChannel {
 
 impl ClientChannel {
     /// Sets the time that the client may take for the next request or the next piece of a reply.
-    pub fn set_timeout(&mut self, timeout: Duration) -> io::Result<()> {
+    pub fn set_timeout(&mut self, timeout: Duration) {
         match self {
             ClientChannel::Direct(stream) => stream.arm(Deadline::after(timeout)),
-            ClientChannel::Proxied(client) => {
-                client.timeout = timeout;
-                Ok(())
-            }
+            ClientChannel::Proxied(client) => client.timeout = timeout,
         }
     }
 

@@ -292,12 +292,12 @@ impl ClientProxy<'_> {
         }
     }
 
-    fn set_timeout(&mut self, timeout: Duration) -> io::Result<()> {
-        self.stream.arm(Deadline::after(timeout))
+    fn set_timeout(&mut self, timeout: Duration) {
+        self.stream.arm(Deadline::after(timeout));
     }
 
     fn send_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.set_timeout(self.timeouts.write)?;
+        self.set_timeout(self.timeouts.write);
         self.stream.send(bytes)
     }
 
@@ -307,7 +307,7 @@ impl ClientProxy<'_> {
             .body
             .first_chunk()
             .map_or(0, |millis| u64::from_be_bytes(*millis));
-        self.set_timeout(Duration::from_millis(timeout))?;
+        self.set_timeout(Duration::from_millis(timeout));
         let Some(header) = wire::read_header(&mut self.stream, wire::MAX_REQUEST)? else {
             return monitor.send(MessageKind::ClientClosed, &[]);
         };
@@ -350,7 +350,7 @@ impl ClientProxy<'_> {
             if with_digest {
                 hasher.update(piece.get(..read).unwrap_or_default());
             }
-            self.set_timeout(self.timeouts.write)?;
+            self.set_timeout(self.timeouts.write);
             self.stream.send(frame.get(..wire::HEADER + read).unwrap_or_default())?;
             sent += read as u64;
             if last_progress.1.elapsed() >= PROGRESS_INTERVAL && sent >= last_progress.0 + wire::MAX_DATA as u64 {

@@ -232,7 +232,8 @@ pub(super) fn read(file: &Path) -> Result<(Vec<u8>, fs::Metadata), KeyError> {
         .open(file)
         .map_err(at)?;
     let meta = handle.metadata().map_err(at)?;
-    let mut text = Vec::new();
+    // Without room for all of it, the reads would begin with 32 bytes.
+    let mut text = Vec::with_capacity(512);
     if meta.is_file() {
         handle.take(MAX_KEY_FILE).read_to_end(&mut text).map_err(at)?;
     }

@@ -113,7 +113,7 @@ impl<'a> Content<'a> {
 
     fn next(&mut self) -> io::Result<()> {
         let broken = |why: &str| Err(io::Error::new(ErrorKind::InvalidData, why.to_string()));
-        self.stream.arm((self.deadline)())?;
+        self.stream.arm((self.deadline)());
         let header = self.stream.header()?;
         if header.id != self.id {
             return broken("a reply to a different request");

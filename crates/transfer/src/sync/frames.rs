@@ -36,8 +36,8 @@ impl FrameStream {
     }
 
     /// Sets the deadline for the next sign of life.
-    pub fn arm(&mut self, deadline: Deadline) -> io::Result<()> {
-        self.stream.arm(deadline)
+    pub fn arm(&mut self, deadline: Deadline) {
+        self.stream.arm(deadline);
     }
 
     /// The output buffer; it is flushed before anything is read.

@@ -250,9 +250,9 @@ impl Remote {
     pub fn tell_policy(&mut self, policy: RunningPolicy) {
         self.params.options.policy = Some(policy.clone());
         if let (Some(stream), true) = (&mut self.stream, self.features & wire::FLEET != 0)
-            && stream.arm(self.params.deadline()).is_ok()
             && Request::Policy(policy).encode(0, stream.buffer()).is_ok()
         {
+            stream.arm(self.params.deadline());
             let _ = stream.out().flush();
         }
     }
@@ -272,9 +272,7 @@ impl Remote {
                 session.stream
             }
         };
-        stream
-            .arm(self.params.deadline())
-            .map_err(|error| self.params.lost(error))?;
+        stream.arm(self.params.deadline());
         Ok(self.stream.insert(stream))
     }
 
@@ -298,8 +296,8 @@ impl Remote {
         let Some(stream) = &mut self.stream else {
             return Err(self.params.lost(ErrorKind::UnexpectedEof.into()));
         };
-        let read = stream.arm(deadline).and_then(|()| stream.next());
-        match read {
+        stream.arm(deadline);
+        match stream.next() {
             Ok((got, reply)) if got == id => Ok(reply),
             // The server ends the connection, and this is why.
             Ok((0, Reply::Error { code, text })) => {

@@ -6,7 +6,8 @@ use std::ops::{Deref, DerefMut, Range};
 use std::os::fd::{AsFd, AsRawFd};
 use std::time::{Duration, Instant};
 
-use nix::sys::socket::{MsgFlags, sendmsg, setsockopt, sockopt};
+use nix::errno::Errno;
+use nix::sys::socket::{MsgFlags, recv, sendmsg, setsockopt, sockopt};
 use rustls::{ClientConnection, ConnectionCommon, ServerConnection, SideData};
 use rustls_pki_types::CertificateDer;
 
@@ -19,6 +20,8 @@ use dsau_base::sys::{retransmission, round_trip};
 const GATHER: usize = 64 * 1024;
 /// Bytes that a client reads at once. rustls alone asks for 4 KiB at a time.
 const READ_AHEAD: usize = 128 * 1024;
+/// The same until a read has filled the buffer. Most connections carry only a few short replies.
+const FIRST_READ_AHEAD: usize = 4096;
 
 /// The end of an operation, and the longest single wait in it.
 #[derive(Clone, Copy, Debug)]
@@ -41,6 +44,9 @@ impl Deadline {
 struct TimedTcp {
     tcp: TcpStream,
     deadline: Deadline,
+    /// The timeouts of the socket. A server alternates between two deadlines, so each is set only when a call needs another one.
+    read_timeout: Option<Duration>,
+    write_timeout: Option<Duration>,
     /// Empty unless [`TlsStream::read_ahead`] was called.
     read_buffer: Vec<u8>,
     /// The part of `read_buffer` that was not read yet.
@@ -51,23 +57,23 @@ impl TimedTcp {
     fn new(tcp: TcpStream, deadline: Deadline) -> io::Result<Self> {
         tcp.set_nodelay(true)?;
         keepalive(&tcp, 10, 5, 4)?;
-        tcp.set_read_timeout(Some(deadline.wait))?;
-        tcp.set_write_timeout(Some(deadline.wait))?;
         Ok(TimedTcp {
             tcp,
             deadline,
+            read_timeout: None,
+            write_timeout: None,
             read_buffer: Vec::new(),
             unread: 0..0,
         })
     }
 
-    fn arm(&mut self, deadline: Deadline) -> io::Result<()> {
-        if deadline.wait != self.deadline.wait {
-            self.tcp.set_read_timeout(Some(deadline.wait))?;
-            self.tcp.set_write_timeout(Some(deadline.wait))?;
+    fn receive(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let wait = Some(self.deadline.wait);
+        if self.read_timeout != wait {
+            self.tcp.set_read_timeout(wait)?;
+            self.read_timeout = wait;
         }
-        self.deadline = deadline;
-        Ok(())
+        self.retry(&mut |mut tcp| tcp.read(buffer))
     }
 
     fn check_deadline(&self) -> io::Result<()> {
@@ -113,10 +119,13 @@ impl Read for TimedTcp {
         self.check_deadline()?;
         if self.unread.is_empty() {
             if self.read_buffer.is_empty() {
-                return self.retry(&mut |mut tcp| tcp.read(buffer));
+                return self.receive(buffer);
             }
             let mut read_buffer = std::mem::take(&mut self.read_buffer);
-            let read = self.retry(&mut |mut tcp| tcp.read(&mut read_buffer));
+            if self.unread.end == read_buffer.len() {
+                read_buffer.resize(READ_AHEAD, 0);
+            }
+            let read = self.receive(&mut read_buffer);
             self.read_buffer = read_buffer;
             self.unread = 0..read?;
         }
@@ -132,11 +141,16 @@ impl Read for TimedTcp {
 
 impl Write for TimedTcp {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.retry(&mut |mut tcp| tcp.write(bytes))
+        self.write_vectored(&[IoSlice::new(bytes)])
     }
 
     /// Sends all records of a buffer in one call, because each call passes through the whole network stack.
     fn write_vectored(&mut self, records: &[IoSlice<'_>]) -> io::Result<usize> {
+        let wait = Some(self.deadline.wait);
+        if self.write_timeout != wait {
+            self.tcp.set_write_timeout(wait)?;
+            self.write_timeout = wait;
+        }
         self.retry(&mut |tcp| {
             let sent = sendmsg::<()>(tcp.as_raw_fd(), records, &[], MsgFlags::MSG_NOSIGNAL, None);
             Ok(sent?)
@@ -197,7 +211,7 @@ where
 
     /// Reads up to [`READ_AHEAD`] bytes at once from now on. For clients, which receive much data on one connection.
     pub(super) fn read_ahead(&mut self) {
-        self.tcp.read_buffer = vec![0; READ_AHEAD];
+        self.tcp.read_buffer = vec![0; FIRST_READ_AHEAD];
     }
 
     /// Makes the kernel probe a silent peer every second, or resend what it has not acknowledged. For clients: while one waits
@@ -209,8 +223,8 @@ where
     }
 
     /// Sets the deadline for all following operations.
-    pub fn arm(&mut self, deadline: Deadline) -> io::Result<()> {
-        self.tcp.arm(deadline)
+    pub fn arm(&mut self, deadline: Deadline) {
+        self.tcp.deadline = deadline;
     }
 
     /// The output buffer: frames are encoded directly into it.
@@ -278,13 +292,8 @@ where
 
     /// Whether an idle connection was closed by the peer or has unexpected data.
     pub fn stale(&self) -> bool {
-        if !self.tcp.unread.is_empty() {
-            return true;
-        }
-        let _ = self.tcp.tcp.set_nonblocking(true);
-        let seen = self.tcp.tcp.peek(&mut [0]);
-        let _ = self.tcp.tcp.set_nonblocking(false);
-        !matches!(seen, Err(e) if e.kind() == io::ErrorKind::WouldBlock)
+        let flags = MsgFlags::MSG_PEEK | MsgFlags::MSG_DONTWAIT;
+        !self.tcp.unread.is_empty() || recv(self.tcp.tcp.as_raw_fd(), &mut [0], flags) != Err(Errno::EAGAIN)
     }
 }
 
