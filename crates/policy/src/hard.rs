@@ -125,6 +125,9 @@ pub(super) fn shape(name: &BStr) -> Shape {
     if let Some(shape) = time(&text) {
         return shape;
     }
+    if !text.contains('_') {
+        return Shape::Free;
+    }
     let begins = |names: &[&str]| {
         names
             .iter()

@@ -5,6 +5,13 @@ use bstr::{BStr, BString, ByteSlice};
 /// Whether the whole name matches. `*` matches anything, slashes included, so that one pattern serves names and relative
 /// paths alike. Time is bounded by the product of the lengths.
 pub fn matches(pattern: &[u8], name: &[u8]) -> bool {
+    // Most patterns end in a literal, which rules out most names without a search.
+    if pattern
+        .last()
+        .is_some_and(|last| !b"*?]\\".contains(last) && name.last() != Some(last))
+    {
+        return false;
+    }
     let (mut p, mut n) = (0, 0);
     // Where to go on when the part after the last star does not fit: one character further in the name.
     let mut retry: Option<(usize, usize)> = None;

@@ -192,6 +192,10 @@ impl<'a> HostClasses<'a> {
         let named = own.filter_map(|class| outline.index.by_name.get(&first_class(class)));
         let named: Vec<&(usize, usize)> = named.flatten().collect();
         for (line, group) in outline.groups.iter().enumerate().filter(|(_, group)| counts(group)) {
+            if is_indexed && group.others.is_empty() && named.iter().all(|(of, _)| *of != line) {
+                self.groups.values[group.number].get_or_insert(Membership::No);
+                continue;
+            }
             let values = &group.assignment.values;
             let mut members: Vec<usize> = if is_indexed {
                 let named = named.iter().filter(|(of, _)| *of == line).map(|(_, at)| at);
