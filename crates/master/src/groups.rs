@@ -1,10 +1,12 @@
 //! The groups of a policy, as the master reads them.
 
 mod inputs;
+mod outline_cache;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
+use std::sync::Arc;
 
 use crate::Master;
 use crate::staging::Targets;
@@ -15,7 +17,7 @@ pub(crate) use inputs::Inputs;
 
 /// The classes that `classes:` and `groups:` define in a policy.
 #[derive(Debug)]
-pub struct Groups(pub(crate) Outline);
+pub struct Groups(pub(crate) Arc<Outline>);
 
 impl Groups {
     /// Reads the policy in a directory. Nothing in it is executed.
@@ -49,8 +51,8 @@ impl Groups {
     }
 }
 
-pub(crate) fn outline_in(inputs: &Path, entry: &str) -> Outline {
-    Outline::read(entry, &mut Inputs::directory(inputs))
+pub(crate) fn outline_in(inputs: &Path, entry: &str) -> Arc<Outline> {
+    Inputs::directory(inputs).outline(entry)
 }
 
 /// Empty if the name does not resolve.

@@ -1,8 +1,10 @@
 //! A value whose copies share their memory until one of them is changed.
 
+use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
+use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Copy-on-write for the tables that grow with the site. It is stored like its content.
@@ -57,4 +59,31 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Shared<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         T::deserialize(deserializer).map(Shared::from)
     }
+}
+
+/// Reads a large map in one piece. Keys that are inserted in ascending order, as serde does it, leave its nodes half empty.
+pub(crate) fn dense_map<'de, D, V, M>(deserializer: D) -> Result<M, D::Error>
+where
+    D: Deserializer<'de>,
+    V: Deserialize<'de>,
+    M: FromIterator<(String, V)>,
+{
+    struct Pairs<V>(Vec<(String, V)>);
+
+    impl<'de, V: Deserialize<'de>> Visitor<'de> for Pairs<V> {
+        type Value = Vec<(String, V)>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a map")
+        }
+
+        fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self::Value, A::Error> {
+            while let Some(pair) = map.next_entry()? {
+                self.0.push(pair);
+            }
+            Ok(self.0)
+        }
+    }
+
+    deserializer.deserialize_map(Pairs(Vec::new())).map(M::from_iter)
 }

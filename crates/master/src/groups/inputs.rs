@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice};
 
 use crate::pushes::{Contents, MAX_POLICY, ObjectKind, TreeState, is_work_file, path_of};
 use dsau_base::text::read_file;
-use dsau_policy::PolicyFiles;
+use dsau_policy::{Outline, PolicyFiles};
 use dsau_transfer::state::key_of;
 
 /// Links that are followed for one path, as in Linux.
@@ -52,6 +53,11 @@ impl<'a> Inputs<'a> {
             place: Place::Directory(inputs),
             texts: BTreeMap::new(),
         }
+    }
+
+    /// The groups and constants of the policy that begins with the file `entry`.
+    pub fn outline(&mut self, entry: &str) -> Arc<Outline> {
+        super::outline_cache::read(entry, self)
     }
 
     /// The names in a directory; `None` if it is not one.

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice, ByteVec};
 
@@ -16,7 +17,7 @@ use dsau_transfer::state::key_of;
 /// of clients that were added since. `current` reads a policy file that has them.
 pub(super) fn keep_site(
     wanted: &mut TreeState,
-    current: &dyn Fn(&str) -> Outline,
+    current: &dyn Fn(&str) -> Arc<Outline>,
     contents: &Contents,
 ) -> io::Result<()> {
     let values = |wanted: &TreeState, file: &str, variable: &str| {

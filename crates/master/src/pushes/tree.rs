@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice, ByteVec};
 use serde::{Deserialize, Serialize};
@@ -11,12 +12,12 @@ use serde::{Deserialize, Serialize};
 use super::content::{Contents, Retention};
 use crate::groups::Inputs;
 use crate::secrets::SUFFIX;
-use crate::shared::Shared;
+use crate::shared::{Shared, dense_map};
 use dsau_base::sys::at::file_meta;
 use dsau_base::sys::clock;
 use dsau_policy::Outline;
 use dsau_policy::data::{Layer, TEMPLATE_SUFFIX, ValueFile, ValueNames};
-use dsau_transfer::fsx::{self, Dir, Entry, Kind, PERSON, Select, Stamp, WORK_FILES};
+use dsau_transfer::fsx::{self, Dir, Entry, EntryRef, Kind, PERSON, Select, Stamp, WORK_FILES};
 use dsau_transfer::state::key_of;
 
 /// The list of clients in a tree.
@@ -36,6 +37,7 @@ pub(crate) const MAX_POLICY: u64 = 32 << 20;
 /// A tree at one moment. Paths are escaped by [`key_of`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TreeState {
+    #[serde(deserialize_with = "dense_map")]
     pub(crate) objects: Shared<BTreeMap<String, TreeObject>>,
 }
 
@@ -93,7 +95,7 @@ impl Change {
 }
 
 impl TreeObject {
-    fn same_file(&self, entry: &Entry) -> bool {
+    fn same_file(&self, entry: &EntryRef<'_>) -> bool {
         let (ctime, mtime) = (nanos(entry.ctime), nanos(entry.mtime));
         self.kind == ObjectKind::File
             && !self.recheck
@@ -153,7 +155,7 @@ fn in_path(path: &BStr, error: &io::Error) -> io::Error {
 }
 
 impl TreeObject {
-    fn of(entry: &Entry, kind: ObjectKind, began: i128) -> TreeObject {
+    fn of(entry: &EntryRef<'_>, kind: ObjectKind, began: i128) -> TreeObject {
         TreeObject {
             kind,
             mode: entry.mode,
@@ -164,7 +166,7 @@ impl TreeObject {
             inode: entry.inode.1,
             size: entry.size,
             digest: String::new(),
-            target: key_of(&entry.target),
+            target: key_of(entry.target),
             recheck: kind == ObjectKind::File && !Stamp::of_entry(entry).settled(began),
         }
     }
@@ -201,7 +203,8 @@ impl TreeState {
 
     fn is_private_below(&self, path: &[u8], depth: usize) -> bool {
         let is_enclosed = || {
-            let mut above = path.find_iter("/").skip(depth).filter_map(|end| self.get(&path[..end]));
+            let ends = (0..path.len()).filter(|at| path[*at] == b'/');
+            let mut above = ends.skip(depth).filter_map(|end| self.get(&path[..end]));
             path.starts_with(b"master_files/") && above.any(|directory| directory.mode & 0o001 == 0)
         };
         let closed =
@@ -210,8 +213,8 @@ impl TreeState {
     }
 
     /// The groups and constants of a policy file in `inputs`.
-    pub(crate) fn outline(&self, entry: &str, contents: &Contents) -> Outline {
-        Outline::read(entry, &mut Inputs::frozen(self, contents))
+    pub(crate) fn outline(&self, entry: &str, contents: &Contents) -> Arc<Outline> {
+        Inputs::frozen(self, contents).outline(entry)
     }
 
     pub(crate) fn add_value_names(&self, contents: &Contents, names: &mut ValueNames) {
@@ -266,7 +269,7 @@ impl TreeState {
     /// Stores the content of a single file, which may be a link to one.
     pub(crate) fn freeze_file(path: &Path, contents: &Contents) -> io::Result<TreeObject> {
         let mut file = File::open(path)?;
-        let object = TreeObject::of(&Entry::of(BString::default(), &file_meta(&file)?), ObjectKind::File, 0);
+        let object = TreeObject::of(&Entry::of("".into(), &file_meta(&file)?), ObjectKind::File, 0);
         let mut batch = contents.batch(object.size)?;
         let content = batch.add(&mut file)?;
         batch.commit()?;
@@ -298,35 +301,38 @@ impl TreeState {
         };
         let (began, mut trouble) = (clock::now(), None);
         // With the dot, a tree that is a link is followed.
-        let entries = fsx::scan(&tree.join("."), &select, &mut |path, error| {
+        let entries = fsx::scan_encoded(&tree.join("."), &select, &mut |path, error| {
             trouble.get_or_insert_with(|| in_path(path, &error));
         })?;
         if let Some(error) = trouble {
             return Err(error);
         }
-        let (mut state, mut unknown) = (TreeState::default(), Vec::new());
+        let (mut objects, mut unknown) = (Vec::with_capacity(entries.len()), Vec::new());
         let members = before.objects.get(MEMBERS).filter(|object| reuse(object));
-        state
-            .objects
-            .extend(members.map(|object| (MEMBERS.into(), object.clone())));
-        for entry in entries.into_iter().filter(|entry| !entry.path.is_empty()) {
-            let key = key_of(&entry.path);
-            let known = before.objects.get(&key);
+        objects.extend(members.map(|object| (MEMBERS.into(), object.clone())));
+        for entry in entries.iter().filter(|entry| !entry.path.is_empty()) {
+            let key = key_of(entry.path);
             let object = match entry.kind {
                 Kind::Dir => TreeObject::of(&entry, ObjectKind::Dir, began),
                 Kind::Link => TreeObject::of(&entry, ObjectKind::Link, began),
-                Kind::File => match known.filter(|known| known.same_file(&entry) && reuse(known)) {
+                Kind::File => match before
+                    .objects
+                    .get(&key)
+                    .filter(|known| known.same_file(&entry) && reuse(known))
+                {
                     Some(known) => known.clone(),
                     None => {
-                        unknown.push(entry);
+                        unknown.push(entry.to_entry());
                         continue;
                     }
                 },
                 _ => continue,
             };
-            state.objects.insert(key, object);
+            objects.push((key, object));
         }
-        Ok((state, unknown))
+        drop(entries);
+        let objects = objects.into_iter().collect();
+        Ok((TreeState { objects }, unknown))
     }
 
     /// Adds files, with the digest and size that `read` returns. With `strict`, a file that is being written is an error.
@@ -337,7 +343,7 @@ impl TreeState {
             let (dir, name) = top.parent_of(path)?;
             let file = dir.read(name)?;
             let before = file_meta(&file)?;
-            let mut object = TreeObject::of(&Entry::of(path.into(), &before), ObjectKind::File, began);
+            let mut object = TreeObject::of(&Entry::of(path, &before), ObjectKind::File, began);
             (object.digest, object.size) = read(path, &file)?;
             if strict && (Stamp::of(&file_meta(&file)?) != Stamp::of(&before) || object.size != before.size()) {
                 return Err(io::Error::other("file changed while being read"));
@@ -407,7 +413,7 @@ impl TreeState {
 
     /// A digest of all that a client can see of the tree except times, in hexadecimal.
     pub fn id(&self) -> String {
-        let mut hasher = blake3::Hasher::new();
+        let (mut hasher, mut buffer) = (blake3::Hasher::new(), Vec::new());
         for (key, object) in &self.objects {
             // Stored IDs depend on these words.
             let kind = match object.kind {
@@ -415,26 +421,40 @@ impl TreeState {
                 ObjectKind::Dir => "Dir",
                 ObjectKind::Link => "Link",
             };
-            hasher.update(format!("{key}\0{kind}\0{}\0{}\0", object.digest, object.target).as_bytes());
-            for number in object.permissions().unwrap_or_default() {
-                hasher.update(&number.to_be_bytes());
+            for part in [key, kind, &object.digest, &object.target] {
+                buffer.extend_from_slice(part.as_bytes());
+                buffer.push(0);
+            }
+            buffer.extend(
+                object
+                    .permissions()
+                    .unwrap_or_default()
+                    .map(u32::to_be_bytes)
+                    .as_flattened(),
+            );
+            // BLAKE3 is several times as fast on large pieces.
+            if buffer.len() >= 64 << 10 {
+                hasher.update(&buffer);
+                buffer.clear();
             }
         }
-        hasher.finalize().to_hex()[..32].to_string()
+        hasher.update(&buffer).finalize().to_hex()[..32].to_string()
     }
 
     /// The paths that differ, and how `newer` differs there.
     pub fn changes(&self, newer: &TreeState) -> Vec<(BString, Change)> {
-        let mut all = Vec::new();
+        let (mut all, mut older) = (Vec::new(), self.objects.iter().peekable());
         for (key, object) in &newer.objects {
-            match self.objects.get(key) {
+            while let Some((gone, _)) = older.next_if(|(old, _)| *old < key) {
+                all.push((path_of(gone), Change::Removed));
+            }
+            match older.next_if(|(old, _)| *old == key) {
                 None => all.push((path_of(key), Change::Added)),
-                Some(old) if !old.equals(object) => all.push((path_of(key), Change::Changed)),
+                Some((_, old)) if !old.equals(object) => all.push((path_of(key), Change::Changed)),
                 Some(_) => {}
             }
         }
-        let gone = self.objects.keys().filter(|key| !newer.objects.contains_key(*key));
-        all.extend(gone.map(|key| (path_of(key), Change::Removed)));
+        all.extend(older.map(|(gone, _)| (path_of(gone), Change::Removed)));
         all.sort_by(|(a, _), (b, _)| a.cmp(b));
         all
     }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::frozen::FrozenTree;
+use super::registry::Record;
 use super::registry::access::Site;
 use super::stack::Target;
 use super::targets::{Targets, is_active};
@@ -53,10 +54,33 @@ pub(super) struct Snapshot {
     /// The working tree and the records, with links resolved.
     pub real: [PathBuf; 2],
     pub targets: Targets,
-    by_address: HashMap<IpAddr, Vec<String>>,
-    by_key: HashMap<String, Vec<String>>,
+    by_address: Index<IpAddr>,
+    by_key: Index<String>,
     /// By the ID of the revision.
     value_indexes: Mutex<HashMap<String, Arc<ValueIndex>>>,
+}
+
+/// The names of hosts by a property that few of them share. It takes less than half the memory of a map of lists.
+struct Index<K>(Vec<(K, String)>);
+
+impl<K: Clone + Ord> Index<K> {
+    fn of<'a, I: IntoIterator<Item = &'a K>>(targets: &'a Targets, keys: fn(&'a Record) -> I) -> Self
+    where
+        K: 'a,
+    {
+        let mut pairs = Vec::with_capacity(targets.identities.len());
+        for (name, record) in &targets.identities {
+            pairs.extend(keys(record).into_iter().map(|key| (key.clone(), name.clone())));
+        }
+        pairs.sort_unstable();
+        Index(pairs)
+    }
+
+    fn names(&self, key: K) -> impl Iterator<Item = &String> {
+        let rest = &self.0[self.0.partition_point(|(other, _)| *other < key)..];
+        rest.iter()
+            .map_while(move |(other, name)| (*other == key).then_some(name))
+    }
 }
 
 impl Snapshot {
@@ -87,17 +111,16 @@ impl Snapshot {
                     let keys = identities.get(*name).map(|identity| &identity.keys);
                     keys.is_some_and(|keys| keys.is_empty() || keys.contains(key))
                 };
-                single(self.by_address.get(&address).into_iter().flatten().filter(has_key))
-                    .or_else(|| single(self.by_key.get(key).into_iter().flatten()))
+                single(self.by_address.names(address).filter(has_key)).or_else(|| single(self.by_key.names(key.into())))
             }
             Client::Local(host) => {
                 let named = |is_own: &dyn Fn(&str) -> bool| single(identities.keys().filter(|name| is_own(name)));
                 let at_own_address = host
                     .interfaces
                     .iter()
-                    .filter_map(|own| self.by_address.get(&own.address));
+                    .flat_map(|own| self.by_address.names(own.address));
                 named(&|name| name.eq_ignore_ascii_case(&host.full))
-                    .or_else(|| single(at_own_address.flatten()))
+                    .or_else(|| single(at_own_address))
                     .or_else(|| named(&is_localhost))
                     .or_else(|| {
                         named(&|name| {
@@ -232,28 +255,22 @@ impl Catalog {
         {
             return Ok(cached.clone());
         }
+        // Unless a connection still uses the old version, the two are not in memory together.
+        *cached = None;
+        release_free_heap();
         let Some(targets) = Store::peek::<Targets>(&path).map_err(unreadable)? else {
             return Ok(None);
         };
         // For a master that was upgraded. If this fails, the next push sets the mark.
         let _ = mark::mark(&master);
-        let (mut by_address, mut by_key) = (HashMap::<_, Vec<_>>::new(), HashMap::<_, Vec<_>>::new());
-        for (name, identity) in &targets.identities {
-            for address in &identity.addresses {
-                by_address.entry(*address).or_default().push(name.clone());
-            }
-            for key in &identity.keys {
-                by_key.entry(key.clone()).or_default().push(name.clone());
-            }
-        }
         let real = |path: &Path| path.canonicalize().map_err(unreadable);
         *cached = Some(Arc::new(Snapshot {
             stamp,
             real: [real(master.tree())?, real(master.records())?],
             master,
+            by_address: Index::of(&targets, |record| &record.addresses),
+            by_key: Index::of(&targets, |record| &record.keys),
             targets,
-            by_address,
-            by_key,
             value_indexes: Mutex::default(),
         }));
         release_free_heap();

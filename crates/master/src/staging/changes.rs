@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice};
 
@@ -45,7 +46,7 @@ pub(crate) struct Change {
 
 /// One of two revisions.
 struct Side {
-    outline: Outline,
+    outline: Arc<Outline>,
     /// For each rule: a digest of its text, without its place and its class.
     digests: Vec<u64>,
     policy_files: BTreeSet<BString>,
@@ -91,7 +92,7 @@ pub(crate) struct Changes<'a> {
 impl Side {
     fn of(tree: &TreeState, contents: &Contents) -> Side {
         let mut inputs = Inputs::frozen(tree, contents);
-        let outline = Outline::read("cfagent.conf", &mut inputs);
+        let outline = inputs.outline("cfagent.conf");
         let digest = |rule: &Rule| {
             let rule = Rule {
                 class: ClassExpr::any(),

@@ -13,7 +13,7 @@ use crate::Master;
 use crate::pushes::{Contents, ObjectKind, RECIPIENTS, TreeState, path_of};
 use crate::secrets::{self, SUFFIX};
 use dsau_base::text::error_text;
-use dsau_transfer::fsx::Entry;
+use dsau_transfer::fsx::Manifest;
 use dsau_transfer::wire::manifest_order;
 
 /// By the path without [`SUFFIX`]: the content, or why it cannot be had.
@@ -46,25 +46,29 @@ impl Decrypted {
     }
 
     /// Gives the entries of secrets the names, sizes and digests of their contents.
-    pub fn apply(&self, entries: &mut Vec<Entry>) {
-        if self.0.is_empty() {
-            return;
-        }
-        entries.retain(|entry| !self.0.contains_key(&entry.path));
-        for entry in entries.iter_mut() {
-            let plain = entry.path.strip_suffix(SUFFIX.as_bytes());
-            if let Some((path, content)) = plain.and_then(|path| self.0.get_key_value(path.as_bstr())) {
-                let content = content.as_deref().ok();
-                entry.path = path.clone();
-                entry.size = content.map_or(0, |content| content.len() as u64);
-                entry.digest = content.map(dsau_base::digest::blake3);
-                entry.mark_secret();
-                if path.split_str("/").next() == Some(VALUES.as_bytes()) {
-                    entry.keep_to_self();
-                }
+    pub fn apply(&self, entries: &mut Manifest) -> io::Result<()> {
+        let mut decrypted = Vec::new();
+        entries.retain(|mut entry| {
+            if self.0.contains_key(entry.path) {
+                return false;
             }
-        }
-        entries.sort_by(|one, other| manifest_order(&one.path, &other.path));
+            let plain = entry.path.strip_suffix(SUFFIX.as_bytes()).map(BStr::new);
+            let Some((path, content)) = plain.and_then(|path| Some((path, self.0.get(path)?))) else {
+                return true;
+            };
+            let content = content.as_deref().ok();
+            entry.path = path;
+            entry.size = content.map_or(0, |content| content.len() as u64);
+            entry.digest = content.map(dsau_base::digest::blake3);
+            entry.mark_secret();
+            if path.split_str("/").next() == Some(VALUES.as_bytes()) {
+                entry.keep_to_self();
+            }
+            decrypted.push(entry.to_entry());
+            false
+        });
+        decrypted.sort_by(|one, other| manifest_order(&one.path, &other.path));
+        entries.merge(&Manifest::of(&decrypted)?)
     }
 
     /// Why a secret cannot be served.

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
+use std::ops::Range;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bstr::{BStr, BString, ByteSlice};
@@ -9,20 +11,20 @@ use bstr::{BStr, BString, ByteSlice};
 use super::decrypted::Decrypted;
 use super::{CANDIDATE, GOLDEN, StagingError, VALUES, persons};
 use crate::Master;
-use crate::pushes::{Contents, MEMBERS, ObjectKind, TreeState, file_of, path_of};
+use crate::pushes::{Contents, MEMBERS, ObjectKind, TreeObject, TreeState, file_of, path_of};
 use dsau_base::sys::accounts::PersonalIds;
 use dsau_policy::Outline;
 use dsau_policy::data::MEMBERS_FILE;
 use dsau_policy::facts::IDENTITY_FILE;
-use dsau_transfer::fsx::{Entry, Kind, Revision};
+use dsau_transfer::fsx::{Entry, EntryRef, Kind, Manifest, Revision};
 use dsau_transfer::state::Store;
 use dsau_transfer::wire::manifest_order;
 
 #[derive(Debug)]
 pub(super) struct FrozenTree {
     /// In the order of a manifest, with digests. Paths are below the top of the tree.
-    pub entries: Vec<Entry>,
-    pub outline: Outline,
+    pub entries: Manifest,
+    pub outline: Arc<Outline>,
     pub groups: BTreeSet<String>,
     /// The names in `master_files`.
     pub directories: Vec<BString>,
@@ -37,19 +39,24 @@ impl FrozenTree {
             0 => pushes.join(CANDIDATE),
             number => pushes.join(file_of(number)),
         };
+        let unreadable = |source| StagingError::Read {
+            path: path.clone(),
+            source,
+        };
         let state = Store::peek::<TreeState>(&path)
             .and_then(|state| state.ok_or_else(|| io::ErrorKind::NotFound.into()))
-            .map_err(|source| StagingError::Read { path, source })?;
+            .map_err(unreadable)?;
         if state.id() != revision.id {
             return Err(StagingError::Withdrawn);
         }
         let outline = state.outline("cfagent.conf", &Contents::of(&pushes));
-        let (mut entries, secrets) = (entries(&state), Decrypted::of(master, &state));
+        let (mut entries, secrets) = (entries(&state).map_err(unreadable)?, Decrypted::of(master, &state));
         if outline.is_strict() {
             persons::anonymize(&mut entries, &PersonalIds::read(master.paths()));
-            add_identity(&mut entries);
+            add_identity(&mut entries).map_err(unreadable)?;
         }
-        secrets.apply(&mut entries);
+        secrets.apply(&mut entries).map_err(unreadable)?;
+        entries.shrink_to_fit();
         Ok(FrozenTree {
             directories: top_names(&state).collect(),
             loaded: Instant::now(),
@@ -65,33 +72,28 @@ impl FrozenTree {
         self.loaded.elapsed() > Duration::from_secs(2) && self.secrets.has_failures()
     }
 
-    fn position(&self, path: &BStr) -> Option<usize> {
-        self.entries
-            .binary_search_by(|entry| manifest_order(&entry.path, path))
-            .ok()
-    }
-
-    pub fn get(&self, path: &BStr) -> Option<&Entry> {
-        self.entries.get(self.position(path)?)
+    pub fn get(&self, path: &BStr) -> Option<EntryRef<'_>> {
+        self.entries.get(self.entries.position(path)?)
     }
 
     /// The secrets among some entries, which are a whole subtree or a single entry.
-    pub fn secrets_in<'t>(
-        &'t self,
-        part: &'t [Entry],
-    ) -> impl Iterator<Item = (&'t BString, &'t Result<Vec<u8>, String>)> {
-        let top = part.first().filter(|top| part.len() > 1 || top.kind != Kind::Dir);
-        top.into_iter().flat_map(|top| {
-            let following = self.secrets.0.range(top.path.clone()..);
-            let prefixed = following.take_while(|(path, _)| path.starts_with(&top.path));
-            prefixed.filter(|(path, _)| below(top.path.as_bstr(), path.as_bstr()).is_some())
+    pub fn secrets_in(&self, part: Range<usize>) -> impl Iterator<Item = (&BString, &Result<Vec<u8>, String>)> {
+        let top = part.clone().next().map(|number| self.entries.at(number));
+        let top = top.filter(|top| part.len() > 1 || top.kind != Kind::Dir);
+        top.map(|top| top.path).into_iter().flat_map(|top| {
+            let following = self.secrets.0.range(top.to_owned()..);
+            let prefixed = following.take_while(move |(path, _)| path.starts_with(top));
+            prefixed.filter(move |(path, _)| below(top, path.as_bstr()).is_some())
         })
     }
 
-    /// An entry, followed by all that lies below it.
-    pub fn subtree(&self, path: &BStr) -> &[Entry] {
-        let rest = self.position(path).map_or(&[][..], |at| &self.entries[at..]);
-        &rest[..rest.partition_point(|entry| below(path, entry.path.as_bstr()).is_some())]
+    /// The numbers of an entry and of all that lie below it.
+    pub fn subtree(&self, path: &BStr) -> Range<usize> {
+        let end = |first| {
+            self.entries
+                .partition_point(first, |other| below(path, other).is_some())
+        };
+        self.entries.position(path).map_or(0..0, |first| first..end(first))
     }
 }
 
@@ -101,20 +103,26 @@ pub(super) fn identity_path() -> BString {
 }
 
 /// Adds a place for the identity. Its content depends on the client.
-fn add_identity(entries: &mut Vec<Entry>) {
-    for (path, kind, mode) in [
-        (BString::from(VALUES), Kind::Dir, 0o755),
-        (identity_path(), Kind::File, 0o644),
-    ] {
-        let entry = Entry {
-            mode,
-            ..Entry::bare(&path.to_str_lossy(), kind)
-        };
-        match entries.binary_search_by(|other| manifest_order(&other.path, &entry.path)) {
-            Ok(at) if kind == Kind::File => entries[at] = entry,
-            Ok(_) => {}
-            Err(at) => entries.insert(at, entry),
-        }
+fn add_identity(entries: &mut Manifest) -> io::Result<()> {
+    let place = Entry {
+        path: identity_path(),
+        mode: 0o644,
+        ..Entry::bare("", Kind::File)
+    };
+    add_to_values(entries, &place)
+}
+
+/// Adds or replaces a file in `values`, and that directory if it is missing.
+fn add_to_values(entries: &mut Manifest, file: &Entry) -> io::Result<()> {
+    entries.retain(|entry| entry.path != file.path);
+    let values = entries.position(VALUES.into()).is_none().then(|| directory(VALUES));
+    entries.merge(&Manifest::of(values.iter().chain([file]))?)
+}
+
+fn directory(path: &str) -> Entry {
+    Entry {
+        mode: 0o755,
+        ..Entry::bare(path, Kind::Dir)
     }
 }
 
@@ -126,7 +134,7 @@ pub(super) fn top_names(tree: &TreeState) -> impl Iterator<Item = BString> {
 
 /// The class that decides who gets a path: a name in `master_files`, or one in `values`.
 pub(super) fn class_of(path: &BStr) -> Option<&BStr> {
-    let mut names = path.split_str("/");
+    let mut names = path.split(|byte| *byte == b'/');
     let (top, name) = (names.next()?, names.next().filter(|name| !name.is_empty())?);
     if top == VALUES.as_bytes() && name != MEMBERS_FILE.as_bytes() {
         return Some(name.strip_suffix(b".toml").unwrap_or(name).as_bstr());
@@ -177,21 +185,15 @@ pub(super) fn below<'a>(top: &BStr, path: &'a BStr) -> Option<&'a BStr> {
 }
 
 /// The attributes are the recorded ones, not those of the stored contents: equal files are hard links only if they were.
-fn entries(state: &TreeState) -> Vec<Entry> {
+fn entries(state: &TreeState) -> io::Result<Manifest> {
     let mut links: HashMap<(u64, i64, &str), u64> = HashMap::new();
     for object in state.objects.values().filter(|object| object.kind == ObjectKind::File) {
         *links.entry((object.inode, object.ctime, &object.digest)).or_default() += 1;
     }
-    let top = Entry {
-        mode: 0o755,
-        ..Entry::bare("", Kind::Dir)
-    };
-    let objects = state.objects.iter().map(|(key, object)| Entry {
-        path: if key == MEMBERS {
-            format!("{VALUES}/{MEMBERS_FILE}").into()
-        } else {
-            path_of(key)
-        },
+    links.retain(|_, count| *count > 1);
+    links.shrink_to_fit();
+    let entry = |path: BString, object: &TreeObject| Entry {
+        path,
         kind: match object.kind {
             ObjectKind::File => Kind::File,
             ObjectKind::Dir => Kind::Dir,
@@ -210,14 +212,16 @@ fn entries(state: &TreeState) -> Vec<Entry> {
         },
         target: path_of(&object.target),
         digest: blake3::Hash::from_hex(&object.digest).ok().map(|hash| *hash.as_bytes()),
-    });
-    let lacks_values = state.objects.contains_key(MEMBERS) && !state.objects.contains_key(VALUES);
-    let values = lacks_values.then(|| Entry {
-        path: VALUES.into(),
-        ..top.clone()
-    });
-    let mut entries = Vec::with_capacity(state.objects.len() + 4);
-    entries.extend(objects.chain([top]).chain(values));
-    entries.sort_unstable_by(|one, other| manifest_order(&one.path, &other.path));
-    entries
+    };
+    let objects = state.objects.iter().filter(|(key, _)| *key != MEMBERS);
+    let mut objects = Vec::from_iter(objects.map(|(key, object)| (path_of(key), object)));
+    objects.sort_unstable_by(|one, other| manifest_order(&one.0, &other.0));
+    let mut entries = Manifest::of([&directory("")])?;
+    for (path, object) in objects {
+        entries.push(entry(path, object).as_ref())?;
+    }
+    if let Some(members) = state.objects.get(MEMBERS) {
+        add_to_values(&mut entries, &entry(format!("{VALUES}/{MEMBERS_FILE}").into(), members))?;
+    }
+    Ok(entries)
 }

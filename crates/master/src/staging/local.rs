@@ -76,7 +76,10 @@ impl Source for LocalRevision {
     fn manifest(&mut self, root: &Path, select: &Select) -> Result<Vec<Entry>, SourceError> {
         self.unread.clear();
         let (entries, unread) = match self.resolve(root)? {
-            Resolved::Inside(root) => self.view.list(root.as_bstr(), select),
+            Resolved::Inside(root) => {
+                let (entries, unread) = self.view.list(root.as_bstr(), select)?;
+                (entries.to_vec(), unread)
+            }
             Resolved::Outside(root) => (
                 self.outside.manifest(&root.to_path_lossy(), select)?,
                 self.outside.unread().to_vec(),

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
 use super::registry::listing::groups_of;
 use super::stack::{Entry, Target};
@@ -46,7 +47,7 @@ impl fmt::Display for NewHosts {
 
 /// The groups of the established clients in one revision.
 struct Grouping<'a> {
-    outline: Outline,
+    outline: Arc<Outline>,
     clients: Vec<(&'a str, Vec<String>)>,
 }
 

@@ -5,16 +5,17 @@ use std::collections::HashMap;
 use nix::unistd::{Uid, User};
 
 use dsau_base::sys::accounts::PersonalIds;
-use dsau_transfer::fsx::{Entry, Kind, PERSON};
+use dsau_transfer::fsx::{EntryRef, Kind, Manifest, PERSON};
 
 /// Gives the objects of persons the owner [`PERSON`], for which each host chooses an account. A group stays only if it is that of a
 /// service.
-pub(super) fn anonymize(entries: &mut [Entry], persons: &PersonalIds) {
+pub(super) fn anonymize(entries: &mut Manifest, persons: &PersonalIds) {
     let mut primary_groups = HashMap::new();
-    for entry in entries
-        .iter_mut()
-        .filter(|entry| entry.uid != PERSON && persons.has_user(entry.uid))
-    {
+    for number in 0..entries.len() {
+        let mut entry = entries.at(number);
+        if entry.uid == PERSON || !persons.has_user(entry.uid) {
+            continue;
+        }
         let primary = primary_groups
             .entry(entry.uid)
             .or_insert_with(|| Some(User::from_uid(Uid::from_raw(entry.uid)).ok()??.gid.as_raw()));
@@ -28,11 +29,12 @@ pub(super) fn anonymize(entries: &mut [Entry], persons: &PersonalIds) {
         if entry.kind == Kind::Dir {
             entry.mode &= !0o6000;
         }
+        entries.set_perms(number, entry.mode, entry.uid, entry.gid);
     }
 }
 
 /// For a client that does not know [`PERSON`].
-pub(super) fn give_to_root(entry: &mut Entry) {
+pub(super) fn give_to_root(entry: &mut EntryRef<'_>) {
     if entry.uid == PERSON {
         (entry.uid, entry.mode) = (0, entry.mode & !0o6000);
     }

@@ -28,8 +28,8 @@ use dsau_base::hosts::CfrunHosts;
 use dsau_base::sys::accounts::PersonalIds;
 use dsau_base::template::{GoldenTemplate, TemplateError};
 use dsau_base::text::normalized_host_name;
+use dsau_policy::KnownHost;
 use dsau_policy::data::{Layer, TEMPLATE_SUFFIX};
-use dsau_policy::{KnownHost, Outline};
 pub use modes::PrivateFiles;
 pub use refusal::Refusal;
 
@@ -140,20 +140,38 @@ pub struct Review {
     only_ruled: BTreeSet<BString>,
 }
 
-/// The golden files and the files of values, with their digests.
-fn files_of_classes(tree: &TreeState) -> BTreeMap<BString, &str> {
+/// The golden files and the files of values, with their digests. `is_wanted` gets the escaped path and the digest.
+fn files_of_classes(tree: &TreeState, is_wanted: impl Fn(&str, &str) -> bool) -> BTreeMap<BString, &str> {
     let files = tree
         .objects
         .iter()
-        .filter(|(_, object)| object.kind == ObjectKind::File);
+        .filter(|(key, object)| object.kind == ObjectKind::File && is_wanted(key, &object.digest));
     let files = files.map(|(key, object)| (path_of(key), object.digest.as_str()));
     files.filter(|(path, _)| class_of(path.as_bstr()).is_some()).collect()
 }
 
 fn golden_files(tree: &TreeState) -> BTreeMap<BString, &str> {
-    let mut files = files_of_classes(tree);
-    files.retain(|path, _| directory(path).is_some());
-    files
+    files_of_classes(tree, |key, _| key.starts_with("master_files/"))
+}
+
+/// `None` unless the path is a plain file.
+fn digest_at<'t>(tree: &'t TreeState, path: &[u8]) -> Option<&'t str> {
+    let file = tree.get(path).filter(|object| object.kind == ObjectKind::File);
+    file.map(|file| file.digest.as_str())
+}
+
+/// See [`Review::mass_deletion`]. `gone` are the files that only `old` has.
+fn mass_deletion(old: &TreeState, new: &TreeState, gone: &BTreeSet<BString>) -> Option<(usize, usize)> {
+    if gone.is_empty() {
+        return None;
+    }
+    let (before, after) = (golden_files(old), golden_files(new));
+    // A file that has moved is not lost.
+    let kept: BTreeSet<&str> = after.values().copied().collect();
+    let digests = gone.iter().filter_map(|path| before.get(path));
+    let deleted = digests.filter(|digest| !kept.contains(*digest)).count();
+    let is_most = deleted >= MANY_DELETIONS && deleted * 2 > before.len();
+    (is_most || deleted > 0 && after.is_empty()).then_some((deleted, before.len()))
 }
 
 fn newly_personal(old: &TreeState, new: &TreeState, persons: &PersonalIds) -> Option<BString> {
@@ -183,30 +201,39 @@ impl Review {
     /// What hosts lose, and what becomes less private, when `new` replaces `old`.
     fn of_change(old: &TreeState, new: &TreeState, targets: &Targets, known: &PrivateFiles) -> Review {
         let mut review = Review::of_modes(old, new, known);
-        let (before, after) = (golden_files(old), golden_files(new));
-        // A file that has moved is not lost.
-        let kept: BTreeSet<&str> = after.values().copied().collect();
-        let is_deleted = |(path, digest): &(&BString, &&str)| !after.contains_key(*path) && !kept.contains(*digest);
-        let deleted = before.iter().filter(is_deleted).count();
-        if deleted > 0 && after.is_empty() || deleted >= MANY_DELETIONS && deleted * 2 > before.len() {
-            review.mass_deletion = Some((deleted, before.len()));
+        // The files that have a new content, and the paths that are no longer files.
+        let (mut written, mut gone) = (Vec::new(), BTreeSet::new());
+        for (path, _) in old
+            .changes(new)
+            .into_iter()
+            .filter(|(path, _)| class_of(path.as_bstr()).is_some())
+        {
+            match [old, new].map(|tree| digest_at(tree, &path)) {
+                [before, Some(after)] if before != Some(after) => written.push((path, after)),
+                [Some(_), None] => drop(gone.insert(path)),
+                _ => {}
+            }
         }
+        review.mass_deletion = mass_deletion(old, new, &gone);
         let is_private =
             |class: String| targets.private.contains(&class) || targets.private.contains(&network_key(&class));
         let is_restricted = |path: &BString| class_of(path.as_bstr()).is_some_and(|name| is_private(class_name(name)));
-        let (before, after) = (files_of_classes(old), files_of_classes(new));
         let is_secret = |path: &BString| old.is_private(path) || path.ends_with(SUFFIX.as_bytes()) || known.has(path);
-        let secrets = before.iter().filter(|(path, _)| is_secret(path) && is_restricted(path));
-        let gone = secrets.clone().filter(|(path, _)| !after.contains_key(*path));
+        written.retain(|(path, _)| !is_restricted(path));
+        let digests = BTreeSet::from_iter(written.iter().map(|(_, digest)| *digest));
+        let twins = files_of_classes(old, |_, digest| digests.contains(digest));
+        let twins = twins.iter().filter(|(path, _)| is_secret(path) && is_restricted(path));
+        let by_digest: HashMap<&str, &BString> = twins.map(|(path, digest)| (*digest, path)).collect();
         // Age never gives the same file twice.
-        let by_place: HashMap<&[u8], &BString> = gone.map(|(path, _)| (below_class(path), path)).collect();
-        let by_digest: HashMap<&str, &BString> = secrets.map(|(path, digest)| (*digest, path)).collect();
-        for (path, digest) in &after {
-            let moved = || by_place.get(below_class(path)).filter(|_| !before.contains_key(path));
-            if let Some(from) = by_digest.get(digest).or_else(moved)
-                && !is_restricted(path)
-                && before.get(path) != Some(digest)
-            {
+        let gone = gone.iter().filter(|path| is_secret(path) && is_restricted(path));
+        let by_place: HashMap<&[u8], &BString> = gone.map(|path| (below_class(path), path)).collect();
+        for (path, digest) in &written {
+            let moved = || {
+                by_place
+                    .get(below_class(path))
+                    .filter(|_| digest_at(old, path).is_none())
+            };
+            if let Some(from) = by_digest.get(digest).or_else(moved) {
                 let (from, to) = ((*from).clone(), path.clone());
                 review.warnings.push(if by_digest.contains_key(digest) {
                     Warning::Published { from, to }
@@ -228,7 +255,7 @@ impl Staging<'_> {
         }
         let contents = Contents::of(&self.master.records().join("pushes"));
         let mut inputs = Inputs::frozen(frozen, &contents);
-        let outline = Outline::read("cfagent.conf", &mut inputs);
+        let outline = inputs.outline("cfagent.conf");
         let groups = outline.groups();
         let privacy = Privacy::new(frozen, Site::new(&outline, &groups, &self.targets), &inputs);
         for (path, content) in &secrets.0 {
@@ -273,11 +300,14 @@ impl Staging<'_> {
         let (mut review, known) = (Review::default(), PrivateFiles::read(self.master)?);
         let contents = Contents::of(&self.master.records().join("pushes"));
         let mut inputs = Inputs::frozen(frozen, &contents);
-        let outline = Outline::read("cfagent.conf", &mut inputs);
+        let outline = inputs.outline("cfagent.conf");
         let (mut seen, persons) = (BTreeSet::new(), PersonalIds::read(self.master.paths()));
         let groups = outline.groups();
         let new = losses::Side::new(frozen, Site::new(&outline, &groups, targets));
-        let list = CfrunHosts::read(&self.master.tree().join("inputs/cfrun.hosts")).unwrap_or_default();
+        let list = outline
+            .is_strict()
+            .then(|| CfrunHosts::read(&self.master.tree().join("inputs/cfrun.hosts")));
+        let list = list.and_then(Result::ok).unwrap_or_default();
         let users = HashMap::<_, _>::from_iter(
             list.hosts
                 .iter()

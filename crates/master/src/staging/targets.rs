@@ -12,7 +12,7 @@ use super::stopped::Stopped;
 use super::{StagingError, mark};
 use crate::Master;
 use crate::records::TARGETS;
-use crate::shared::Shared;
+use crate::shared::{Shared, dense_map};
 use dsau_base::sys::lock;
 use dsau_base::text::normalized_host_name;
 use dsau_transfer::fsx::Revision;
@@ -57,10 +57,12 @@ pub(super) enum UnfinishedRollback {
 pub struct Targets {
     /// For hosts without an entry of their own: new and unknown ones, and those that had every push.
     pub(super) default: Target,
-    pub(super) hosts: BTreeMap<String, Target>,
+    #[serde(deserialize_with = "dense_map")]
+    pub(super) hosts: Shared<BTreeMap<String, Target>>,
     /// The IDs of all revisions that are named here.
     pub(super) ids: BTreeMap<u64, String>,
     /// The registry.
+    #[serde(deserialize_with = "dense_map")]
     pub(super) identities: Shared<BTreeMap<String, Record>>,
     /// The oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

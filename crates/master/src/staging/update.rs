@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bstr::ByteSlice;
@@ -94,7 +95,7 @@ impl<'a> Staging<'a> {
         self.outline(&tree.unwrap_or_default()).is_strict()
     }
 
-    pub(crate) fn outline(&self, tree: &TreeState) -> Outline {
+    pub(crate) fn outline(&self, tree: &TreeState) -> Arc<Outline> {
         tree.outline("cfagent.conf", &Contents::of(&self.master.records().join("pushes")))
     }
 
@@ -153,7 +154,7 @@ impl<'a> Staging<'a> {
     }
 
     /// Checks that a tree can be served, and protects its directories. Returns its policy.
-    fn accept(&mut self, frozen: &TreeState) -> Result<Outline, StagingError> {
+    fn accept(&mut self, frozen: &TreeState) -> Result<Arc<Outline>, StagingError> {
         let is_link = |name: &&str| {
             frozen
                 .get(name.as_bytes())

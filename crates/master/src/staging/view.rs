@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use crate::pushes::Contents;
 use crate::secrets::SUFFIX;
 use dsau_policy::canonify;
 use dsau_policy::data::ValueFile;
-use dsau_transfer::fsx::{Entry, Kind, Revision, Select, any_matches};
+use dsau_transfer::fsx::{Entry, EntryRef, Kind, Manifest, Revision, Select, any_matches};
 
 /// Links that are followed for one path, as in Linux.
 const MAX_LINKS: usize = 40;
@@ -25,7 +26,7 @@ const MAX_LINKS: usize = 40;
 const MAX_UNCACHED: usize = 16;
 
 /// Entries, and the directories whose content is withheld, with the reason.
-pub type Listing = (Vec<Entry>, Vec<(BString, String)>);
+pub type Listing = (Manifest, Vec<(BString, String)>);
 
 /// Where an absolute path leads.
 #[derive(Debug, PartialEq, Eq)]
@@ -89,7 +90,7 @@ impl RevisionView {
                 Entry {
                     size,
                     digest,
-                    ..place.clone()
+                    ..place.to_entry()
                 },
                 text,
             )
@@ -182,7 +183,7 @@ impl RevisionView {
             let Some(rest) = self.inside(path.as_bstr()) else {
                 return Ok(Resolved::Outside(path));
             };
-            let names: Vec<&[u8]> = rest.split_str("/").collect();
+            let names: Vec<&[u8]> = rest.split(|byte| *byte == b'/').collect();
             let mut here = BString::default();
             for (at, name) in names
                 .iter()
@@ -200,7 +201,7 @@ impl RevisionView {
                     (Kind::Dir, _) | (_, []) => {}
                     (Kind::Link, after) => {
                         let from = join(self.top(), parent.as_bstr());
-                        path = follow(from.as_bstr(), entry.target.as_bstr(), after);
+                        path = follow(from.as_bstr(), entry.target, after);
                         continue 'links;
                     }
                     _ => return Err(LookupError::Missing),
@@ -212,7 +213,7 @@ impl RevisionView {
     }
 
     /// The files and directories in `values` that the client is served, each with all that lies below it.
-    fn served_values(&self) -> Vec<&[Entry]> {
+    fn served_values(&self) -> Vec<Range<usize>> {
         let index = self.assignment.snapshot.value_index(&self.revision().id, &self.tree);
         let served = index.candidates(&self.access.own).into_iter();
         let served = served.filter(|path| !self.is_hidden(path));
@@ -220,9 +221,9 @@ impl RevisionView {
     }
 
     /// The entries that a listing of `root` has to look at, as whole subtrees or single entries.
-    fn parts(&self, root: &BStr, select: &Select) -> Vec<&[Entry]> {
+    fn parts(&self, root: &BStr, select: &Select) -> Vec<Range<usize>> {
         let all = self.tree.subtree(root);
-        let top = &all[..all.len().min(1)];
+        let top = all.start..all.end.min(all.start + 1);
         match select.recurse {
             0 => vec![top],
             _ if root == VALUES => [top].into_iter().chain(self.served_values()).collect(),
@@ -246,8 +247,8 @@ impl RevisionView {
             key += &format!(" {:?}", served.map(|(at, _)| at).collect::<Vec<_>>());
         }
         if root.is_empty() || root == VALUES {
-            let values = self.served_values();
-            let paths = values.iter().filter_map(|part| Some(&part.first()?.path));
+            let values = self.served_values().into_iter();
+            let paths = values.filter_map(|mut part| Some(self.tree.entries.at(part.next()?).path));
             key += &format!(" {:?}", Vec::from_iter(paths));
         }
         if let Some((_, text)) = self
@@ -258,7 +259,7 @@ impl RevisionView {
             key += text;
         }
         let is_reached = |path: &BString| below(root, path.as_bstr()).is_some_and(|path| depth(path) <= select.recurse);
-        let secrets = parts.iter().flat_map(|part| self.tree.secrets_in(part));
+        let secrets = parts.into_iter().flat_map(|part| self.tree.secrets_in(part));
         for (path, content) in secrets.filter(|(path, _)| is_reached(path)) {
             key.push(if self.is_hidden(path.as_bstr()) {
                 'h'
@@ -276,67 +277,70 @@ impl RevisionView {
     ///
     /// For a client that compares times, a file has changed when the host was moved to a revision in which it differs: otherwise an
     /// older revision would never be installed.
-    pub fn list(&self, root: &BStr, select: &Select) -> Listing {
+    pub fn list(&self, root: &BStr, select: &Select) -> io::Result<Listing> {
         let mut listing = Listing::default();
         for part in self.parts(root, select) {
-            self.list_part(part, root, select, &mut listing);
+            self.list_part(part, root, select, &mut listing)?;
         }
-        if !self.is_strict {
-            listing.0.iter_mut().for_each(persons::give_to_root);
-        }
-        listing
+        Ok(listing)
     }
 
-    fn list_part(&self, mut rest: &[Entry], root: &BStr, select: &Select, (entries, unread): &mut Listing) {
-        while let Some(found) = rest.first() {
-            let found = self.identity_at(found.path.as_bstr()).map_or(found, |(entry, _)| entry);
-            let path = below(root, found.path.as_bstr()).unwrap_or_default();
-            let is_hidden = self.is_hidden(found.path.as_bstr());
-            let is_value = below(VALUES.into(), found.path.as_bstr()).is_some();
+    fn list_part(
+        &self,
+        mut rest: Range<usize>,
+        root: &BStr,
+        select: &Select,
+        (entries, unread): &mut Listing,
+    ) -> io::Result<()> {
+        while let Some(found) = rest.next().map(|number| self.tree.entries.at(number)) {
+            let found = &self.identity_at(found.path).map_or(found, |(entry, _)| entry.as_ref());
+            let path = below(root, found.path).unwrap_or_default();
+            let is_hidden = self.is_hidden(found.path);
+            let is_value = below(VALUES.into(), found.path).is_some();
             let mut is_listed = (path.is_empty() || is_selected(select, path, found)) && !(is_value && is_hidden);
             if is_listed && found.is_secret() {
                 let why = is_hidden.then(|| LookupError::Private.to_string());
-                let why = why.or_else(|| self.tree.secrets.failure(found.path.as_bstr()));
+                let why = why.or_else(|| self.tree.secrets.failure(found.path));
                 is_listed = why.is_none();
                 unread.extend(why.map(|why| (path.into(), why)));
             }
             let is_entered = is_listed && found.kind == Kind::Dir && depth(path) < select.recurse;
             if is_listed {
-                entries.push(Entry {
-                    path: path.into(),
+                let mut entry = Entry {
+                    path,
                     ctime: self.ctime(found),
                     digest: found.digest.filter(|_| select.digest && !is_hidden),
-                    ..found.clone()
-                });
+                    ..*found
+                };
+                if !self.is_strict {
+                    persons::give_to_root(&mut entry);
+                }
+                entries.push(entry)?;
             }
             if is_entered && is_hidden {
                 unread.push((path.into(), LookupError::Private.to_string()));
             }
-            let skipped = match found.kind {
-                Kind::Dir if !is_entered || is_hidden => self.tree.subtree(found.path.as_bstr()).len(),
-                _ => 1,
-            };
-            rest = rest.get(skipped..).unwrap_or_default();
+            if found.kind == Kind::Dir && (!is_entered || is_hidden) {
+                rest.start = rest.start.max(self.tree.subtree(found.path).end);
+            }
         }
+        Ok(())
     }
 
-    fn ctime(&self, entry: &Entry) -> i128 {
-        let differs = |tree: &FrozenTree| {
-            tree.get(entry.path.as_bstr())
-                .is_none_or(|old| old.digest != entry.digest)
-        };
+    fn ctime(&self, entry: &EntryRef<'_>) -> i128 {
+        let differs = |tree: &FrozenTree| tree.get(entry.path).is_none_or(|old| old.digest != entry.digest);
         let changed = self.earlier.iter().find(|(tree, _)| differs(tree));
         changed.map_or(entry.ctime, |(_, end)| entry.ctime.max((*end).into()))
     }
 
     /// Opens the content of the plain file at `path` below a resolved root. Mode, owner and times are those of the entry.
-    pub fn open(&self, root: &BStr, path: &BStr) -> Result<(File, &Entry), LookupError> {
+    pub fn open(&self, root: &BStr, path: &BStr) -> Result<(File, EntryRef<'_>), LookupError> {
         let path = join(root, path);
         if self.is_hidden(path.as_bstr()) {
             return Err(LookupError::Private);
         }
         if let Some((entry, text)) = self.identity_at(path.as_bstr()) {
-            return Ok((in_memory(text.as_bytes())?, entry));
+            return Ok((in_memory(text.as_bytes())?, entry.as_ref()));
         }
         let entry = self.tree.get(path.as_bstr()).ok_or(LookupError::Missing)?;
         if let Some(file) = self.tree.secrets.open(path.as_bstr()) {
@@ -350,12 +354,12 @@ impl RevisionView {
 
 /// The number of names in a path below the root of a listing.
 fn depth(path: &BStr) -> u32 {
-    let names = path.split_str("/").filter(|name| !name.is_empty());
+    let names = path.split(|byte| *byte == b'/').filter(|name| !name.is_empty());
     names.count().try_into().unwrap_or(u32::MAX)
 }
 
 /// A secret matches by its own name, and by that of its encrypted file.
-fn is_selected(select: &Select, path: &BStr, entry: &Entry) -> bool {
+fn is_selected(select: &Select, path: &BStr, entry: &EntryRef<'_>) -> bool {
     let encrypted = entry.is_secret().then(|| [path.as_bytes(), SUFFIX.as_bytes()].concat());
     let matches = |patterns: &[BString]| {
         any_matches(patterns, path)

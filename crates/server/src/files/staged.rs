@@ -12,7 +12,7 @@ use crate::session::Refusal;
 use crate::trees::TreeSnapshot;
 use dsau_base::sys::clock::Moment;
 use dsau_master::staging::{LookupError, Resolved, RevisionView};
-use dsau_transfer::fsx::{Manifest, Select};
+use dsau_transfer::fsx::Select;
 use dsau_transfer::wire::FileRequest;
 
 fn refusal(path: &BStr, error: LookupError) -> Refusal {
@@ -108,8 +108,7 @@ pub(super) fn listing<'a>(
     select: &'a Select,
 ) -> (Option<BString>, impl FnOnce() -> Result<TreeSnapshot, Refusal> + 'a) {
     let list = move || {
-        let (entries, unread) = revision.list(root, select);
-        let entries = Manifest::of(&entries).map_err(|error| failed(asked, &error))?;
+        let (entries, unread) = revision.list(root, select).map_err(|error| failed(asked, &error))?;
         Ok(TreeSnapshot::new(entries, unread, select, Moment::now(), true))
     };
     (revision.listing_key(root, select), list)

@@ -21,7 +21,8 @@ const MAPPED: usize = 33 << 20;
 /// The order of the paths in a manifest: by components, each as bytes.
 pub fn manifest_order(one: &[u8], other: &[u8]) -> Ordering {
     let rank = |byte: &u8| if *byte == b'/' { 0 } else { u16::from(*byte) + 1 };
-    one.iter().map(rank).cmp(other.iter().map(rank))
+    let common = one.iter().zip(other).take_while(|(a, b)| a == b).count();
+    one.get(common).map(rank).cmp(&other.get(common).map(rank))
 }
 
 /// A list of entries, numbered from 0. Each takes 78 bytes, its path and target, and 32 bytes for a digest.
@@ -80,6 +81,18 @@ impl Manifest {
 
     pub fn iter(&self) -> impl Iterator<Item = EntryRef<'_>> {
         (0..self.len()).map(|number| self.at(number))
+    }
+
+    /// The number of the first entry from `first` on whose path fails a test. All that pass it must come before the others.
+    pub fn partition_point(&self, first: usize, passes: impl Fn(&BStr) -> bool) -> usize {
+        let path = |start: &u32| Fields(&self.bytes[*start as usize..]).text();
+        first + self.starts[first..].partition_point(|start| passes(path(start)))
+    }
+
+    /// The number of the entry with this path. The entries must be in [`manifest_order`].
+    pub fn position(&self, path: &BStr) -> Option<usize> {
+        let number = self.partition_point(0, |other| manifest_order(other, path).is_lt());
+        (self.get(number)?.path == path).then_some(number)
     }
 
     /// All entries decoded, in about twice the memory.
@@ -249,39 +262,40 @@ fn decode(bytes: &[u8]) -> EntryRef<'_> {
     }
 }
 
+/// Its methods are also inlined into crates that are optimized for size: a call would cost more than the work.
 struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
-    #[inline]
+    #[inline(always)]
     fn bytes(&mut self, count: usize) -> &'a [u8] {
         let (head, tail) = self.0.split_at(count);
         self.0 = tail;
         head
     }
 
-    #[inline]
+    #[inline(always)]
     fn array<const N: usize>(&mut self) -> [u8; N] {
         let mut array = [0; N];
         array.copy_from_slice(self.bytes(N));
         array
     }
 
-    #[inline]
+    #[inline(always)]
     fn u32(&mut self) -> u32 {
         u32::from_be_bytes(self.array())
     }
 
-    #[inline]
+    #[inline(always)]
     fn u64(&mut self) -> u64 {
         u64::from_be_bytes(self.array())
     }
 
-    #[inline]
+    #[inline(always)]
     fn time(&mut self) -> i128 {
         i128::from(i64::from_be_bytes(self.array())) * i128::from(NANOS) + i128::from(self.u32())
     }
 
-    #[inline]
+    #[inline(always)]
     fn text(&mut self) -> &'a BStr {
         let size = u16::from_be_bytes(self.array());
         self.bytes(size.into()).as_bstr()

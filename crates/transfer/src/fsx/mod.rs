@@ -43,7 +43,7 @@ pub use manifest::{Manifest, manifest_order};
 pub use place::Place;
 pub use remove::remove_tree;
 pub use replace::{StagedFile, Sync, Wanted, rename_or_overwrite, sync_staged, write_staged, write_whole};
-pub use scan::{Bounds, DigestOf, WORK_FILES, digest_of, scan, scan_in};
+pub use scan::{Bounds, DigestOf, WORK_FILES, digest_of, scan, scan_encoded, scan_in};
 pub use temp_files::{drop_parts, is_temporary, parts, sweep, temp_name};
 pub use tree::{
     BasisFiles, ContentReader, Deliver, Entry, EntryRef, FileList, Kind, LARGE, OwnerNames, PERSON, RefetchWhole,

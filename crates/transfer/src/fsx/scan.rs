@@ -21,7 +21,12 @@ const MAX_DEPTH: usize = 250;
 /// read below the root is handed to `trouble` with its path below the root, and the walk goes on; what vanishes
 /// meanwhile is left out. Only a failure at the root itself is an error.
 pub fn scan(root: &Path, select: &Select, trouble: &mut dyn FnMut(&BStr, io::Error)) -> io::Result<Vec<Entry>> {
-    Ok(scan_with(root, select, &mut digest_in, trouble)?.to_vec())
+    Ok(scan_encoded(root, select, trouble)?.to_vec())
+}
+
+/// As [`scan`], in half the memory.
+pub fn scan_encoded(root: &Path, select: &Select, trouble: &mut dyn FnMut(&BStr, io::Error)) -> io::Result<Manifest> {
+    scan_with(root, select, &mut digest_in, trouble)
 }
 
 /// As [`scan`], with another way to get digests: from a cache.

@@ -154,10 +154,13 @@ impl Store {
 }
 
 pub(super) fn encode<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
-    Ok(with_checksum(
-        MAGIC,
-        &serde_json::to_vec(value).map_err(io::Error::other)?,
-    ))
+    // The body can take megabytes, so it is written behind the place of its checksum, and not copied.
+    let mut bytes = with_checksum(MAGIC, b"");
+    let body = bytes.len();
+    serde_json::to_writer(&mut bytes, value).map_err(io::Error::other)?;
+    let checksum = blake3::hash(&bytes[body..]).to_hex();
+    bytes[MAGIC.len()..body - 1].copy_from_slice(checksum.as_bytes());
+    Ok(bytes)
 }
 
 pub(super) fn with_checksum(magic: &str, body: &[u8]) -> Vec<u8> {

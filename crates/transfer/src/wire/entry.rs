@@ -1,6 +1,6 @@
 //! Entries of a manifest, and selections.
 
-use bstr::{BStr, BString, ByteSlice};
+use bstr::{BStr, BString};
 
 use super::codec::{PayloadReader, PayloadWriter, check};
 use super::{MAX_PATH, WireError};
@@ -16,7 +16,7 @@ const MAX_PATTERN: usize = 4096;
 pub fn relative(path: &BStr) -> bool {
     path.is_empty()
         || path
-            .split_str("/")
+            .split(|byte| *byte == b'/')
             .all(|part| !part.is_empty() && part != b"." && part != b".." && !part.contains(&0))
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use bstr::{BString, ByteSlice};
 use serde::Serialize;
@@ -32,7 +33,7 @@ pub struct RegisteredHost {
 
 /// Reads the policy of each revision once.
 #[derive(Default)]
-struct Outlines(HashMap<u64, Outline>);
+struct Outlines(HashMap<u64, Arc<Outline>>);
 
 impl Outlines {
     fn of(&mut self, master: &Master, revision: u64) -> &Outline {

@@ -88,8 +88,14 @@ impl<'a> Privacy<'a> {
     fn vague_host(&self, group: &[u8]) -> Option<&str> {
         let find = || {
             let mut vague = BTreeMap::new();
-            for (host, access) in self.hosts() {
-                for (group, _) in access.groups.possible().filter(|(_, is)| *is == Membership::Unknown) {
+            for host in self.site.targets.known_hosts() {
+                for (group, _) in self
+                    .site
+                    .access(host)
+                    .groups
+                    .possible()
+                    .filter(|(_, is)| *is == Membership::Unknown)
+                {
                     vague.entry(group.into()).or_insert(host.name);
                 }
             }
@@ -333,9 +339,9 @@ impl<'a> Privacy<'a> {
                 }
             }
         }
-        for (host, access) in self.hosts() {
+        for host in self.site.targets.known_hosts() {
             let cause = match outline.unread_imports().first() {
-                _ if is_nameless(*host) => Cause::NamelessHost(host.name.into()),
+                _ if is_nameless(host) => Cause::NamelessHost(host.name.into()),
                 Some(import) => Cause::UnreadImport(import.clone()),
                 None => continue,
             };
@@ -346,8 +352,8 @@ impl<'a> Privacy<'a> {
                 by_address(class).or((!is_known).then_some(Membership::Unknown))
             };
             // This goes through every member of every group.
-            let strict = LazyCell::new(|| outline.classes_with(*host, &unattributed));
-            for (group, membership) in access.groups.possible() {
+            let strict = LazyCell::new(|| outline.classes_with(host, &unattributed));
+            for (group, membership) in self.site.access(host).groups.possible() {
                 let is_new = membership == Membership::Yes && !open.contains_key(&*group.to_str_lossy());
                 if is_new && strict.has(group) != Membership::Yes {
                     open.entry(group.to_string()).or_insert_with(|| cause.clone());

@@ -14,7 +14,7 @@ use crate::staging::registry::access::Site;
 use crate::staging::registry::listed_hosts;
 use crate::staging::view::class_name;
 use crate::staging::{StagingError, Targets};
-use dsau_policy::{KnownHost, Outline};
+use dsau_policy::KnownHost;
 
 /// What the name of a directory stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -62,7 +62,7 @@ impl Master {
         };
         let tree = TreeState::read(self.tree(), &self.push_log()?.newest()?).map_err(unreadable)?;
         let mut inputs = Inputs::unfrozen(&tree, self.tree());
-        let outline = Outline::read("cfagent.conf", &mut inputs);
+        let outline = inputs.outline("cfagent.conf");
         targets.protect_directories(&tree, &outline);
         let groups = outline.groups();
         let privacy = Privacy::new(&tree, Site::new(&outline, &groups, &targets), &inputs);

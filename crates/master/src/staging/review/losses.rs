@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::{Warning, files_of_classes};
+use super::{Warning, files_of_classes, golden_files};
 use crate::pushes::{Contents, MAX_POLICY, TreeState, place_of};
 use crate::secrets::SUFFIX;
 use crate::staging::frozen::class_of;
@@ -14,6 +14,9 @@ use dsau_policy::{KnownHost, Membership, canonify};
 
 /// Groups through which distributions grant sudo.
 const ADMIN_GROUPS: [&str; 4] = ["%sudo", "%wheel", "%admin", "%adm"];
+
+const SUDOERS: &str = "/etc/sudoers";
+const AUTHORIZED_KEYS: &str = "/authorized_keys";
 
 /// A tree with its policy.
 pub(super) struct Side<'a> {
@@ -26,20 +29,20 @@ pub(super) struct Side<'a> {
 }
 
 fn is_login_file(path: &[u8]) -> bool {
-    path.starts_with(b"/etc/sudoers") || path.contains_str("/authorized_keys")
+    path.starts_with(SUDOERS.as_bytes()) || path.contains_str(AUTHORIZED_KEYS)
 }
 
 impl<'a> Side<'a> {
     pub fn new(tree: &'a TreeState, site: Site<'a>) -> Self {
-        let mut secrets = files_of_classes(tree);
+        let files = files_of_classes(tree, |key, _| key.contains(SUDOERS) || key.contains(AUTHORIZED_KEYS));
         let on_host = |path: &BString| {
             Some((
                 place_of(path).filter(|place| is_login_file(place))?.into(),
                 path.clone(),
             ))
         };
-        let login_files = secrets.keys().filter_map(on_host).collect();
-        secrets.retain(|path, _| path.ends_with(SUFFIX.as_bytes()));
+        let login_files = files.keys().filter_map(on_host).collect();
+        let secrets = files_of_classes(tree, |key, _| key.ends_with(SUFFIX));
         Side {
             tree,
             site,
@@ -69,7 +72,7 @@ impl<'a> Side<'a> {
 
     /// Whether a file may be the one by which a user logs in or becomes root.
     fn serves_login(&self, (path, source): (&BString, &BString), user: &str, contents: &Contents) -> bool {
-        if !path.starts_with(b"/etc/sudoers") {
+        if !path.starts_with(SUDOERS.as_bytes()) {
             return path.split_str("/").any(|name| name == user.as_bytes());
         }
         let is_plain = !source.ends_with(TEMPLATE_SUFFIX) && !source.ends_with(SUFFIX.as_bytes());
@@ -103,10 +106,8 @@ pub(super) fn lost_login_file(
 pub(super) fn lost_group([old, new]: [&Side<'_>; 2], hosts: &[KnownHost<'_>]) -> Option<String> {
     let mut undefined = old.site.groups.difference(new.site.groups);
     let has_directory = |group: &str| {
-        let is_below = |path: &BString| {
-            path.starts_with(b"master_files/") && class_of(path.as_bstr()).is_some_and(|class| canonify(class) == group)
-        };
-        files_of_classes(new.tree).keys().any(is_below)
+        let is_below = |path: &BString| class_of(path.as_bstr()).is_some_and(|class| canonify(class) == group);
+        golden_files(new.tree).keys().any(is_below)
     };
     let is_lost = |group: &str, host: &KnownHost<'_>| {
         old.site.has_class(*host, group.into()) == Membership::Yes

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Review, Warning, directory};
 use crate::Master;
-use crate::pushes::{ObjectKind, TreeState, path_of};
+use crate::pushes::{ObjectKind, RECIPIENTS, TreeState, path_of};
 use crate::secrets::SUFFIX;
 use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_transfer::state::{Store, key_of};
@@ -162,9 +162,16 @@ impl Review {
                         && (directories.contains(directory_of(path)) || names.contains(name_of(path)))
             }
         };
+        // With unchanged modes, a file that both trees have is as private as it was. A secret also depends on `recipients`.
+        let has_new_modes = old.changes(new).iter().any(|(path, _)| {
+            let objects = old.get(path).zip(new.get(path));
+            path == RECIPIENTS || objects.is_some_and(|(old, new)| old.mode != new.mode)
+        });
+        let may_have_opened = |path: &BString| has_new_modes || !before.contains_key(path) || known.has(path);
         let opened = after.iter().filter(|(path, digest)| {
-            !is_closed(new, path) && was_private(path, digest)
-                || old.is_private(path) && !new.is_private(path) && !is_closed(new, path)
+            may_have_opened(path)
+                && (was_private(path, digest) || old.is_private(path) && !new.is_private(path))
+                && !is_closed(new, path)
         });
         let opened = Vec::from_iter(opened.map(|(path, _)| path.clone()));
         let is_told = |path: &&BString| known.get(path).is_some_and(|file| file.is_readable_on_master);

@@ -155,7 +155,16 @@ fn values_are_listed_for_their_readers() {
         for address in HOSTS.iter().map(|host| host.2).chain(["192.0.2.9"]) {
             let assignment = catalog.assign(Client::Remote(address.parse().unwrap(), "key"));
             let view = catalog.view(&assignment.unwrap().unwrap(), false).unwrap();
-            let paths = |root: &str| Vec::from_iter(view.list(root.into(), &select).0.into_iter().map(|one| one.path));
+            let paths = |root: &str| {
+                Vec::from_iter(
+                    view.list(root.into(), &select)
+                        .unwrap()
+                        .0
+                        .to_vec()
+                        .into_iter()
+                        .map(|one| one.path),
+                )
+            };
             // The listing of the whole tree does not use the index.
             let whole = paths("");
             let expected = whole.iter().filter_map(|path| below("values".into(), path.as_bstr()));
