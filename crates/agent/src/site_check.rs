@@ -32,6 +32,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
 use std::net::IpAddr;
 use std::path::Path;
+use std::rc::Rc;
 
 use bstr::{BString, ByteSlice};
 
@@ -62,6 +63,8 @@ pub struct Site {
     /// Hosts that differ only in their names may differ in their errors.
     names_matter: bool,
     policies: Policies,
+    /// For the hosts that have no values of their own, unless names matter.
+    prepared: RefCell<HashMap<host::Role, Rc<host::Prepared>>>,
     renderings: RefCell<host::Renderings>,
     survey: OnceCell<survey::Survey>,
     /// The hosts that have the same verdict.
@@ -119,6 +122,7 @@ impl Site {
             has_compared_files: Cell::new(false),
             names_matter: false,
             policies: Policies::default(),
+            prepared: RefCell::default(),
             renderings: RefCell::default(),
             tree,
             outline,

@@ -6,6 +6,8 @@ mod templates;
 mod ties;
 mod verdict;
 
+use std::cell::OnceCell;
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -69,6 +71,9 @@ pub(super) enum Assumed<'c> {
     All,
 }
 
+/// The policy and the groups of a host.
+pub(super) type Role = (PolicyKey, Vec<(BString, Membership)>);
+
 /// The policy of a host with its values.
 pub(super) struct Prepared {
     pub rules: Vec<Rule>,
@@ -77,6 +82,8 @@ pub(super) struct Prepared {
     has_modules: bool,
     /// The action sequence has `files`.
     pub has_files: bool,
+    /// See [`Host::find_mistakes`].
+    mistakes: OnceCell<Verdict>,
 }
 
 impl Prepared {
@@ -162,10 +169,14 @@ impl<'s> Host<'s> {
         self
     }
 
-    /// Equal for hosts with the same verdict.
-    pub fn key(&self) -> (PolicyKey, Vec<(BString, Membership)>, Vec<BString>) {
+    fn role(&self) -> Role {
         let groups = self.classes.memberships();
         let groups = groups.possible().map(|(group, is)| (group.into(), is));
+        (self.key.clone(), groups.collect())
+    }
+
+    /// Equal for hosts with the same verdict.
+    pub fn key(&self) -> (Role, Vec<BString>) {
         let named = self
             .classes
             .own()
@@ -173,7 +184,7 @@ impl<'s> Host<'s> {
             .filter(|class| self.site.names_matter || self.site.tree.directory_classes.contains(*class));
         let mut named: Vec<BString> = named.map(BString::from).collect();
         named.sort();
-        (self.key.clone(), groups.collect(), named)
+        (self.role(), named)
     }
 
     /// Any class that is neither a group nor the name of a host may come from the machine, a rule or a module.
@@ -308,8 +319,19 @@ impl<'s> Host<'s> {
         }
     }
 
-    pub fn prepare(&self) -> Result<Prepared, Vec<PolicyError>> {
-        self.prepare_with(Assumed::All)
+    /// Hosts that differ only in their golden files share the result.
+    pub fn prepare(&self) -> Result<Rc<Prepared>, Vec<PolicyError>> {
+        let prepare = || self.prepare_with(Assumed::All).map(Rc::new);
+        let mut own = self.classes.own().chain(self.classes.by_alias());
+        // A host that is listed by its address may have the name of any other.
+        let has_own_rules = self.site.names_matter || self.name.parse::<IpAddr>().is_ok();
+        if has_own_rules || own.any(|class| self.site.survey().rule_classes.contains(class)) {
+            return prepare();
+        }
+        Ok(match self.site.prepared.borrow_mut().entry(self.role()) {
+            Entry::Occupied(known) => Rc::clone(known.get()),
+            Entry::Vacant(place) => Rc::clone(place.insert(prepare()?)),
+        })
     }
 
     /// The rules in the files that it imports under classes that only it can evaluate.
@@ -327,6 +349,7 @@ impl<'s> Host<'s> {
             rules: data::instantiate(program, rules, &prepared.context).rules,
             context: prepared.context.clone(),
             errors: Vec::new(),
+            mistakes: OnceCell::new(),
             ..*prepared
         })
     }
@@ -353,6 +376,7 @@ impl<'s> Host<'s> {
             context,
             errors: made.errors,
             has_modules,
+            mistakes: OnceCell::new(),
             has_files: program.sequence.iter().any(|entry| entry.is_of("files")),
         })
     }

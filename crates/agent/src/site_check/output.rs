@@ -186,12 +186,8 @@ impl Site {
                 .is_some_and(|entry| entry.kind == Kind::File && entry.mode & 0o004 != 0)
         };
         let readable = |wanted: &dyn Fn(&BStr) -> bool, knows_values| {
-            let (mut seen, mut readable) = (HashSet::new(), BTreeMap::<BString, bool>::new());
-            let hosts = self
-                .hosts
-                .iter()
-                .map(|name| Host::new(self, name, false).knowing_values(knows_values));
-            for host in hosts.filter(|host| seen.insert(host.key())) {
+            let mut readable = BTreeMap::<BString, bool>::new();
+            for host in self.representatives().map(|host| host.knowing_values(knows_values)) {
                 let is_undecided = |path: &BStr| readable.get(path) != Some(&true) && wanted(path);
                 for (_, file) in host.installed(&is_undecided, Templates::Named) {
                     *readable.entry(file.path.clone()).or_default() |= file.is_readable();

@@ -8,7 +8,7 @@ use bstr::{BStr, BString, ByteSlice};
 use super::Site;
 use super::host::Host;
 use super::tree::{GOLDEN, Tree};
-use dsau_policy::{ClassExpr, GoldenFile, Membership, Program, SiteNames};
+use dsau_policy::{ClassExpr, GoldenFile, Membership, Program, SiteNames, canonify};
 use dsau_transfer::fsx::Kind;
 
 #[derive(Default)]
@@ -19,6 +19,8 @@ pub(super) struct Survey {
     pub classes: BTreeSet<BString>,
     /// By the class that they define during a run.
     pub triggers: HashMap<BString, Vec<Trigger>>,
+    /// The classes that affect rules without being named in them: they have values, or a golden file that is a trigger.
+    pub rule_classes: HashSet<BString>,
 }
 
 pub(super) enum Trigger {
@@ -69,12 +71,14 @@ impl Site {
                     survey.add(&host);
                 }
             }
+            survey.rule_classes.extend(self.tree.layers.keys().map(canonify));
             for (name, ..) in Tree::below(&self.tree.entries, GOLDEN.as_bytes()) {
                 let file = GoldenFile {
                     path: name.into(),
                     ..GoldenFile::default()
                 };
                 if self.outline.asks_for(file.changed_class().as_bstr()) {
+                    survey.rule_classes.insert(canonify(file.parts().0));
                     survey
                         .triggers
                         .entry(file.changed_class())

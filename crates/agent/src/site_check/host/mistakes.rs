@@ -17,8 +17,17 @@ use dsau_policy::{
 const MEASUREMENTS: [&str; 3] = ["value_", "average_", "stddev_"];
 
 impl Host<'_> {
+    /// They are the same for all hosts that share `prepared`.
     pub(super) fn find_mistakes(&self, prepared: &Prepared, verdict: &mut Verdict) {
-        let Ok(program) = &*self.policy() else { return };
+        let mistakes = prepared.mistakes.get_or_init(|| self.mistakes(prepared));
+        verdict.findings.extend_from_slice(&mistakes.findings);
+        verdict.doubts.extend_from_slice(&mistakes.doubts);
+        verdict.passed.extend_from_slice(&mistakes.passed);
+    }
+
+    fn mistakes(&self, prepared: &Prepared) -> Verdict {
+        let mut verdict = Verdict::default();
+        let Ok(program) = &*self.policy() else { return verdict };
         for (name, error) in &program.unknown_in_functions {
             if !self.may_know(name, prepared) && !may_be_in_environment(name, &prepared.context) {
                 verdict
@@ -52,6 +61,7 @@ impl Host<'_> {
                 verdict.add(subject("no-turn"), Membership::Unknown, finding);
             }
         }
+        verdict
     }
 
     /// As [`Host::holds`], but whether it holds in some run: at its time, or after a change.
