@@ -19,13 +19,32 @@ pub struct Route {
     pub end: PathBuf,
 }
 
+#[derive(Clone)]
+struct Missing;
+
+/// `Ok(None)` for anything but a link.
+type LinkTarget = Result<Option<PathBuf>, Missing>;
+
+fn target_of(path: &Path) -> LinkTarget {
+    match fs::read_link(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Err(Missing),
+        read => Ok(read.ok()),
+    }
+}
+
 impl Route {
     pub fn of(path: &Path) -> Route {
-        Route::with(path, &BTreeMap::new())
+        Route::follow(path, target_of)
     }
 
     /// As if these links had other targets; `None` stands for no link.
     pub fn with(path: &Path, targets: &BTreeMap<PathBuf, Option<PathBuf>>) -> Route {
+        Route::follow(path, |link| {
+            targets.get(link).cloned().map_or_else(|| target_of(link), Ok)
+        })
+    }
+
+    fn follow(path: &Path, mut target_of: impl FnMut(&Path) -> LinkTarget) -> Route {
         let (mut route, mut rest) = (Route::default(), path.to_path_buf());
         'path: loop {
             let mut components = rest.components();
@@ -35,16 +54,12 @@ impl Route {
                     continue;
                 }
                 route.end.push(component);
-                let target = match (targets.get(&route.end), fs::read_link(&route.end)) {
-                    (Some(target), _) => target.clone(),
-                    (None, Err(error)) if error.kind() == std::io::ErrorKind::NotFound => {
-                        route
-                            .missing
-                            .extend(components.clone().next().map(|_| route.end.clone()));
-                        None
-                    }
-                    (None, read) => read.ok(),
-                };
+                let target = target_of(&route.end).unwrap_or_else(|Missing| {
+                    route
+                        .missing
+                        .extend(components.clone().next().map(|_| route.end.clone()));
+                    None
+                });
                 if let Some(target) = target.filter(|_| route.links.len() < MAX_LINKS) {
                     route.links.push(route.end.clone());
                     route.end.pop();
@@ -111,8 +126,14 @@ fn leads_to_file(route: &Route) -> bool {
 /// directories are left out: some lead to logs or modules, such as those in `/etc/httpd`.
 fn routes(patterns: &[PathBuf]) -> Vec<(Route, bool)> {
     let mut pending: Vec<PathBuf> = patterns.iter().flat_map(|pattern| expand(pattern)).collect();
+    // The possible unit files of a service are dozens of paths in the same few directories.
+    let mut seen = BTreeMap::new();
     let of_match = |path: &PathBuf| {
-        let route = Route::of(path);
+        let route = Route::follow(path, |link| {
+            seen.entry(link.as_os_str().to_owned())
+                .or_insert_with(|| target_of(link))
+                .clone()
+        });
         let counts = leads_to_file(&route) || !path.is_symlink();
         (route, counts)
     };
