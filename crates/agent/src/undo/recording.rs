@@ -19,7 +19,7 @@ use dsau_transfer::state::key_of;
 pub struct PendingChange {
     /// Its number in the log; `None`: it is not logged.
     n: Option<u32>,
-    was: Option<Meta>,
+    was: Option<Box<Meta>>,
     /// The logs of the journals that have it, with its number in each.
     journaled: Vec<(Undo, Option<u32>)>,
     /// It removes a file to make room, which a full journal of a revision must not prevent.
@@ -59,7 +59,7 @@ impl PendingChange {
 
     /// The object that had the name before. The outer option is `None` if it was not looked up.
     pub fn seen(&self) -> Option<Option<Meta>> {
-        self.n.map(|_| self.was)
+        self.n.map(|_| self.was.as_deref().copied())
     }
 }
 
@@ -296,7 +296,11 @@ impl Undo {
             }
             Ok(n)
         });
-        PendingChange { n, was, ..nothing }
+        PendingChange {
+            n,
+            was: was.map(Box::new),
+            ..nothing
+        }
     }
 }
 

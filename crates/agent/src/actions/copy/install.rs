@@ -272,7 +272,10 @@ fn stage(
     let new_digest = item.entry.digest.or(digest);
     let report = InstallReport {
         source: from,
-        old: is_update.then(|| run.effects.object_at(dir, name)).flatten(),
+        old: is_update
+            .then(|| run.effects.object_at(dir, name))
+            .flatten()
+            .map(Box::new),
         messages,
         class: copy.options.class_dirs.then(|| crate::triggers::changed_class(&shown)),
         restores: matches!(copy.compare, Compare::Content | Compare::Any),

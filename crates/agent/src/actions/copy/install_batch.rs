@@ -43,6 +43,7 @@ pub struct InstallBatch {
     digests: Rc<Digests>,
 }
 
+/// What only a replaced file needs is boxed, because the largest batches are those of new files.
 #[derive(Debug)]
 struct BatchFile {
     place: Place,
@@ -51,7 +52,7 @@ struct BatchFile {
     report: InstallReport,
     /// Its entry in the undo log.
     logged: Option<PendingChange>,
-    saved: Option<Saved>,
+    saved: Option<Box<Saved>>,
 }
 
 /// What is reported of a file once it is installed.
@@ -60,7 +61,7 @@ pub struct InstallReport {
     /// Where it comes from: `HOST:PATH`.
     pub source: String,
     /// The object that it replaces.
-    pub old: Option<Node>,
+    pub old: Option<Box<Node>>,
     /// Messages at inform level.
     pub messages: Vec<String>,
     /// A class to define.
@@ -318,7 +319,7 @@ impl BatchFile {
         {
             let saved = fsx::save_unsynced(&self.place.dir, self.place.name(), backup)?;
             let moved = saved.moved.clone();
-            self.saved = Some(saved);
+            self.saved = Some(Box::new(saved));
             let Some(moved) = moved else { return Ok(()) };
             let beside = backup.path.with_file_name(backup.name_of(self.place.name()).as_path());
             let text = format!("Moved {} to repository location {}", beside.display(), moved.display());
@@ -334,7 +335,8 @@ impl BatchFile {
 
     fn report_installed(self, run: &mut Run<'_>, job: &Job, meta: Option<Meta>) {
         if let Some(meta) = meta {
-            run.effects.installed(&self.place.path, self.report.old.as_ref(), meta);
+            run.effects
+                .installed(&self.place.path, self.report.old.as_deref(), meta);
         }
         for text in self.report.messages {
             run.effects.report.inform(text);
