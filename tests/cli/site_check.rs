@@ -172,3 +172,48 @@ fn misspelled_member_is_reported() {
     let linted = lint.env("CFINPUTS", clone.path("inputs")).output().unwrap();
     assert!(String::from_utf8_lossy(&linted.stdout).contains("'wbe2'"), "{linted:?}");
 }
+
+#[test]
+fn hosts_of_one_role_differ_by_their_own_files() {
+    testkit::needs!("age", "git");
+    let triggered = "shellcommands: etc_own_changed:: \"/bin/echo $(absent)\"\n";
+    let with_value = "shellcommands: web:: \"/bin/echo $(absent)\"\n";
+    for (rule, file, text, expected) in [
+        (
+            "",
+            "master_files/web2/etc/own.cftemplate",
+            "{{absent}}",
+            "web2.example.com",
+        ),
+        (triggered, "master_files/web2/etc/own", "", "web2.example.com"),
+        (with_value, "values/web2.toml", "absent = 1", "web1.example.com"),
+    ] {
+        let clone = Clone::new();
+        let _ = fs::remove_file(clone.path("values/web2.toml"));
+        for host in ["web1", "web2"] {
+            fs::create_dir_all(clone.path(&format!("master_files/{host}/etc"))).unwrap();
+        }
+        fs::write(clone.path(file), text).unwrap();
+        let policy = clone.path("inputs/cf.site");
+        fs::write(&policy, fs::read_to_string(&policy).unwrap() + rule).unwrap();
+        let checked = clone.check(&["--json"]);
+        let output = String::from_utf8_lossy(&checked.get_output().stdout);
+        let finding = output.lines().find(|line| line.contains("absent")).unwrap();
+        let finding: serde_json::Value = serde_json::from_str(finding).unwrap();
+        assert_eq!(finding["hosts"], serde_json::json!([expected]), "{output}");
+    }
+}
+
+#[test]
+fn hosts_of_the_same_groups_differ_by_their_subgroups() {
+    testkit::needs!("age", "git");
+    let clone = Clone::new();
+    let _ = fs::remove_file(clone.path("values/web2.toml"));
+    let groups = "control: any:: StrictSite = ( on )
+        classes: any:: inner = ( web1 ) outer = ( inner web2 ) inner = ( web2 )\n";
+    let policy = clone.path("inputs/cf.main");
+    fs::write(&policy, fs::read_to_string(&policy).unwrap() + groups).unwrap();
+    fs::write(clone.path("values/inner.toml"), "size = 1").unwrap();
+    fs::write(clone.path("values/outer.toml"), "size = 2").unwrap();
+    clone.check(&[]).code(1).stderr(contains("size is 2 here, but 1"));
+}

@@ -18,7 +18,7 @@ use super::Site;
 use super::policy::{Loaded, PolicyKey, UNKNOWN};
 use super::tree::ClassNames;
 use dsau_base::template::GoldenTemplate;
-use dsau_policy::data::{self, Layer, Member, Precedence, Rank, Values};
+use dsau_policy::data::{self, Layer, Member, Precedence, Rank, Subgroups, Values};
 use dsau_policy::facts::VALUES_CLASS;
 use dsau_policy::{ClassExpr, Context, HostClasses, Membership, PolicyError, Pos, Program, Rule, SiteNames, canonify};
 
@@ -71,8 +71,8 @@ pub(super) enum Assumed<'c> {
     All,
 }
 
-/// The policy and the groups of a host.
-pub(super) type Role = (PolicyKey, Vec<(BString, Membership)>);
+/// The policy of a host, its groups, and their precedence.
+pub(super) type Role = (PolicyKey, Vec<(BString, Membership)>, Subgroups);
 
 /// The policy of a host with its values.
 pub(super) struct Prepared {
@@ -172,7 +172,7 @@ impl<'s> Host<'s> {
     fn role(&self) -> Role {
         let groups = self.classes.memberships();
         let groups = groups.possible().map(|(group, is)| (group.into(), is));
-        (self.key.clone(), groups.collect())
+        (self.key.clone(), groups.collect(), self.classes.subgroups().clone())
     }
 
     /// Equal for hosts with the same verdict.

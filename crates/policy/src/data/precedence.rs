@@ -63,7 +63,7 @@ impl Rank {
 }
 
 /// The groups of one host that it has through another class: each group with that member.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Subgroups(BTreeSet<(BString, BString)>);
 
 impl Subgroups {
