@@ -79,10 +79,15 @@ pub(super) fn known_secrets(paths: &Paths, names: &[String]) -> Vec<String> {
 /// Adds the files below `dir` under their paths on a client.
 fn collect_files(dir: &Path, installed: &Path, files: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
-        let path = installed.join(entry.file_name());
+        let mut path = installed.join(entry.file_name());
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             collect_files(&entry.path(), &path, files);
         } else {
+            for suffix in ["age", "cftemplate"] {
+                if path.extension().is_some_and(|extension| extension == suffix) {
+                    path.set_extension("");
+                }
+            }
             files.push(path);
         }
     }

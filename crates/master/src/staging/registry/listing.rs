@@ -1,6 +1,6 @@
 //! The registry as administrators see it.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -76,23 +76,25 @@ impl Master {
         Ok(Some(hosts.collect()))
     }
 
-    /// The files of the secrets that a listed host gets with its revision.
+    /// The files of the secrets that a listed host has got with its revision, or with an earlier one that is still known.
     pub fn secrets_of(&self, name: &str) -> Result<Vec<BString>, StagingError> {
         let (Some(targets), name) = (Targets::read(self)?, normalized_host_name(name)) else {
             return Ok(Vec::new());
         };
-        let tree = self
-            .push_log()?
-            .tree(targets.target_of(&name).revision)?
-            .unwrap_or_default();
-        let outline = tree.outline("cfagent.conf", &Contents::of(&self.records().join("pushes")));
-        let (groups, host) = (outline.groups(), targets.known_host(&name));
-        let access = Site::new(&outline, &groups, &targets).access(host);
-        let is_known = |path: &BString| {
-            path.ends_with(SUFFIX.as_bytes())
-                && class_of(path.as_bstr()).is_some_and(|class| access.is_entrusted(class, host))
-        };
-        Ok(tree.objects.keys().map(|key| path_of(key)).filter(is_known).collect())
+        let (log, target, host) = (self.push_log()?, targets.target_of(&name), targets.known_host(&name));
+        let earlier = target.earlier.iter().map(|(revision, _)| *revision);
+        let stacked = target.stack.iter().map(|entry| entry.revision);
+        let mut secrets = BTreeSet::new();
+        for revision in BTreeSet::from_iter(earlier.chain(stacked).chain([target.revision])) {
+            let tree = log.tree(revision)?.unwrap_or_default();
+            let outline = tree.outline("cfagent.conf", &log.contents);
+            let access = Site::new(&outline, &outline.groups(), &targets).access(host);
+            let is_known =
+                |path: &BString| class_of(path.as_bstr()).is_some_and(|class| access.is_entrusted(class, host));
+            let encrypted = tree.objects.keys().filter(|key| key.ends_with(SUFFIX));
+            secrets.extend(encrypted.map(|key| path_of(key)).filter(is_known));
+        }
+        Ok(Vec::from_iter(secrets))
     }
 
     /// Gets listed names, each with the name that its host has reported. Returns a sentence for each host whose agent goes by

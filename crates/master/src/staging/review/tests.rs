@@ -309,3 +309,16 @@ fn deletions_are_counted_against_the_named_hosts() {
     assert_eq!(fleet.push("", &["far.b.example"]).mass_deletion, None);
     assert_eq!(fleet.push("", &["far.b.example", "DB1"]).mass_deletion, Some((20, 21)));
 }
+
+#[test]
+fn secrets_of_earlier_revisions_stay_known() {
+    let fleet = Fleet::new();
+    fleet.secret("web/etc/key.age");
+    fleet.push("classes: web = ( db1 web1 )", &[]);
+    fleet.push("classes: web = ( web1 )", &[]);
+    assert_eq!(
+        fleet.0.master.secrets_of("db1").unwrap(),
+        ["master_files/web/etc/key.age"]
+    );
+    assert!(fleet.0.master.secrets_of("far.b.example").unwrap().is_empty());
+}
