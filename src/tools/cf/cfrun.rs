@@ -27,7 +27,7 @@ use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::BatchSizes;
 use dsau_base::hosts::{CfrunHost, CfrunHosts};
-use dsau_base::sys::Paths;
+use dsau_base::sys::{Paths, memory};
 use dsau_master::calls::{self, MAX_PARALLEL};
 use dsau_server::changes_task;
 use dsau_transfer::keys::KeyStore;
@@ -159,6 +159,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         _ => log::LevelFilter::Warn,
     };
     dsau_base::log::init(c"cfrun", level);
+    memory::map_large_buffers();
     if let Some(dir) = &given.site.check {
         return check::run(dir, &given);
     }

@@ -22,7 +22,7 @@ use super::policy_report::PolicyQuery;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::sys::pid_file::PidFile;
-use dsau_base::sys::{Paths, wait};
+use dsau_base::sys::{Paths, memory, wait};
 use dsau_policy::PolicyError;
 use dsau_server::{Server, Timeouts, UnprivilegedUser};
 use dsau_transfer::keys::{KeyError, KeyStore};
@@ -98,6 +98,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         LevelFilter::Info
     };
     dsau_base::log::init(c"cfservd", level);
+    memory::map_large_buffers();
     let mut policy = Policy::new(&options);
     let config = match policy.read() {
         Ok(config) => config,

@@ -39,6 +39,17 @@ pub fn release_free_heap() {
     }
 }
 
+/// Gives each buffer of 1 MiB or more a mapping of its own, which returns to the kernel when it is freed. By default the C library raises
+/// that limit to the largest buffer so far, and then keeps twice as much in the heap of each thread: see mallopt(3). Call it before
+/// any thread is started.
+pub fn map_large_buffers() {
+    #[cfg(target_env = "gnu")]
+    for threshold in [libc::M_MMAP_THRESHOLD, libc::M_TRIM_THRESHOLD] {
+        // SAFETY: this only tunes later allocations.
+        unsafe { libc::mallopt(threshold, 1 << 20) };
+    }
+}
+
 /// Whole pages only: the first and the last one may be shared with other data.
 fn forget(start: u64, size: u64) {
     let page = 1 << 16;

@@ -44,6 +44,11 @@ impl RecentTrees {
         }
     }
 
+    /// Drops all but the tree that was used last.
+    pub fn shrink(&self) {
+        self.trees().truncate(1);
+    }
+
     fn insert(&self, stamp: FileStamp, tree: &TreeState) {
         let mut trees = self.trees();
         trees.retain(|known| known.0 != stamp);

@@ -27,6 +27,7 @@ use crate::staging::changes::Changes;
 use crate::staging::{Plan, Staging, StagingError};
 use canaries::{Canaries, batch_size};
 use dsau_base::hosts::BatchSizes;
+use dsau_base::sys::memory::release_free_heap;
 use proof::Proofs;
 
 pub use stop::Stopped;
@@ -114,6 +115,9 @@ impl Rollout<'_> {
             proofs.note_last_run(host, report);
         }
         drop(newest);
+        // The revisions have been compared, and the proofs read only the new one.
+        own.recent_trees.shrink();
+        release_free_heap();
         // A standby cannot try the change of a package's unit.
         rest.sort_by_key(|host| standbys.contains(host));
         let (mut touched, mut index) = (Vec::new(), 0);

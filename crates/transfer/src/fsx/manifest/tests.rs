@@ -101,3 +101,14 @@ fn entry_has_its_documented_size() {
     assert_eq!(manifest.as_bytes().len(), MIN_ENTRY);
     assert_eq!(MIN_ENTRY + size_of::<u32>(), 78);
 }
+
+#[test]
+fn paths_are_found_in_the_order_of_components() {
+    let paths = ["", "a", "a/b", "a/b/c", "a-b", "a.b", "ab"];
+    let manifest = Manifest::of(&paths.map(|path| Entry::bare(path, Kind::Dir))).unwrap();
+    for (number, path) in paths.into_iter().enumerate() {
+        assert_eq!(manifest.position(path.into()), Some(number), "{path}");
+    }
+    assert_eq!(["a/", "a/c", "b"].map(|path| manifest.position(path.into())), [None; 3]);
+    assert_eq!(manifest.partition_point(2, |path| path.starts_with(b"a/")), 4);
+}
