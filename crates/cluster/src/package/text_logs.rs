@@ -98,12 +98,16 @@ pub fn release(paths: &Paths, package: &str) {
 
 /// Reads the positions of a file system.
 pub fn read_positions(point: &Path) -> io::Result<String> {
+    io::read_to_string(open_positions(point)?.take(MAX_SIZE))
+}
+
+/// Fails unless the file exists and can be trusted.
+pub fn open_positions(point: &Path) -> io::Result<File> {
     let file = File::options()
         .read(true)
         .custom_flags(O_NOFOLLOW | O_NONBLOCK)
         .open(point.join(POSITIONS))?;
-    check_owner(&file)?;
-    io::read_to_string(file.take(MAX_SIZE))
+    check_owner(&file).map(|()| file)
 }
 
 fn check_owner(file: &File) -> io::Result<()> {

@@ -93,6 +93,8 @@ struct Positions {
 
 struct OpenDisk {
     package: Option<String>,
+    /// A setting matches a file on it.
+    has_logs: bool,
     saved: Option<Positions>,
     /// Why the last save failed.
     problem: Option<String>,
@@ -261,6 +263,16 @@ impl Tailer {
         for logs in [&mut found.logs, &mut found.packed] {
             logs.retain(|log, _| disk_of(log).is_none_or(|point| self.disks.open.contains_key(point)));
         }
+        let with_logs = HashSet::<_>::from_iter(
+            found
+                .logs
+                .keys()
+                .chain(found.packed.keys())
+                .filter_map(|log| disk_of(log)),
+        );
+        for (point, disk) in &mut self.disks.open {
+            disk.has_logs = with_logs.contains(point);
+        }
     }
 
     fn open_disk(&mut self, point: PathBuf) {
@@ -268,6 +280,7 @@ impl Tailer {
         let package = disks.table.package(&point);
         let disk = OpenDisk {
             package: package.cloned(),
+            has_logs: false,
             saved: None,
             problem: None,
             // Without the lock a halt does not wait, and kills this process instead.
@@ -296,15 +309,19 @@ impl Tailer {
 
     /// Commits and closes the disks that are about to be unmounted. Their next node reads what is left.
     pub(super) fn close_disks(&mut self) -> Result<(), Error> {
-        let Disks { table, open, .. } = &mut self.disks;
-        let mut leaving = Vec::new();
-        for (point, disk) in open.iter_mut().filter(|(point, _)| !table.is_ready(point)) {
-            // The file may have been removed or given away since it was written.
-            disk.saved = None;
-            leaving.push(point.clone());
-        }
-        for point in leaving {
+        let Disks { table, open, .. } = &self.disks;
+        for point in Vec::from_iter(open.keys().filter(|point| !table.is_ready(point)).cloned()) {
             self.commit()?;
+            let own = self
+                .files
+                .iter()
+                .filter(|file| file.progress.disk.as_ref() == Some(&point));
+            for file in own.filter(|file| file.content.is_some() && !file.is_read()) {
+                log::warn!(
+                    "the rest of {} waits for the next start of its package",
+                    file.progress.log.path.display()
+                );
+            }
             // Its lock must outlast the open files.
             let disk = self.disks.open.remove(&point);
             self.disks.park(&mut self.files);
@@ -344,7 +361,9 @@ impl Tailer {
                 copies: self.copies.clone(),
                 directories: directories.cloned().collect(),
             };
-            if disk.saved.as_ref() == Some(&positions) {
+            let is_used = disk.has_logs || files.iter().any(|file| file.content.is_some());
+            // The file may have been removed or given away since it was written.
+            if !is_used || disk.saved.as_ref() == Some(&positions) && text_logs::open_positions(point).is_ok() {
                 continue;
             }
             let save = || {

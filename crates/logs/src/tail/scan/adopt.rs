@@ -51,7 +51,9 @@ impl Scan<'_> {
             .or(self.found.packed.get(&log.path))
             .map(|(_, setting)| setting);
         let began = setting.and_then(|setting| self.known.get(&setting.path));
-        let new_setting = setting.filter(|_| began.is_none());
+        // A log on a shared disk may have been followed by another node before this one got the setting.
+        let continues = |file: &Followed| file.progress.disk.is_some() && file.progress.log == *log;
+        let new_setting = setting.filter(|_| began.is_none() && !self.files.iter().any(continues));
         let (is_packed, plain) = (packer(&entry.path).is_some(), entry.path.with_extension(""));
         let key = (entry.metadata.ino(), stamp(&entry.metadata));
         if let Some(plain) = plain.metadata().ok().filter(|_| is_packed && plain != log.path) {

@@ -128,6 +128,7 @@ fn each_line_arrives_once() {
         "start | 1 | move | 2 | mv app.log app.log.1 | 3 | collect | rm app.log.1 | move",
         "start | 1 | printf 2 >>app.log | move | echo >>app.log | 3 | move",
         "start | 1 | collect | rm .clog_tail.state | move | 2 | 3 | collect",
+        "start | 1 | collect | rm .clog_tail.state | collect | crash | 2 | 3 | collect",
         // The local state is ahead of the disk.
         "start | 1 | collect | full | 2 | collect | kill | 3 | collect",
         // The disk hides a local log.
@@ -189,4 +190,24 @@ fn only_the_owner_reports_a_missing_log() {
     assert_eq!(site.hosts[0].problems(), "");
     site.run("start");
     assert!(site.hosts[0].problems().contains("has no *.log files"));
+}
+
+#[test]
+fn node_that_gets_the_setting_late_reads_the_rotations() {
+    let mut site = Site::new();
+    let settings = std::mem::take(&mut site.hosts[1].settings.text_logs);
+    site.run("mount | echo old >app.log.9; touch -d yesterday app.log.9 | ready | 1 | collect | move");
+    site.run("mv app.log app.log.2 | 2 | mv app.log app.log.1 | 3");
+    site.hosts[1].settings.text_logs = settings;
+    site.run("collect");
+    assert_eq!(site.result(), ("1 2 3".into(), 0));
+}
+
+#[test]
+fn disk_without_a_setting_is_left_alone() {
+    let mut site = Site::new();
+    site.run("start | 1 | collect");
+    site.hosts[0].settings.text_logs.clear();
+    site.run("collect | halt | mount | rm .clog_tail.state | ready | collect");
+    assert!(!site.hosts[0].path(POSITIONS).exists());
 }
