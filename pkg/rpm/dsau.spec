@@ -180,6 +180,9 @@ exit 0
 %defattr(-,root,root,-)
 
 %changelog
+* Thu Dec 31 2026 The dsau developers - 0.5.0-1
+- Strict sites, git deployment, patch day. Read /usr/share/doc/dsau/CHANGELOG.md.
+
 * Wed Dec 30 2026 The dsau developers - 0.4.0-1
 - Exact rollbacks and proven rollouts. Read /usr/share/doc/dsau/CHANGELOG.md.
 
