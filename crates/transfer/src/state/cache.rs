@@ -64,7 +64,11 @@ impl Store {
             _ => return Err(io::ErrorKind::InvalidInput.into()),
         };
         if parent != self.dir() && !parent.is_dir() {
-            fs::DirBuilder::new().mode(0o700).create(parent)?;
+            match fs::DirBuilder::new().mode(0o700).create(parent) {
+                // Another writer was faster.
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+                created => created?,
+            }
         }
         durability::install_with(&Dir::open(parent)?, file.as_bstr(), Sync::Off, fill)
     }
@@ -123,6 +127,17 @@ mod tests {
         store.cache("c", b"\0bytes\n").unwrap();
         assert_eq!(store.cached("c"), Some(whole));
         assert!(Store::reading(top.path()).cache("c", b"x").is_err());
+    }
+
+    #[test]
+    fn writers_may_create_a_folder_at_once() {
+        let top = tempfile::tempdir().unwrap();
+        let store = Store::open(top.path()).unwrap();
+        let write = |name| (0..300).all(|folder| store.cache(&format!("{folder}/{name}"), b"x").is_ok());
+        std::thread::scope(|scope| {
+            let writers = ["a", "b", "c", "d"].map(|name| scope.spawn(move || write(name)));
+            assert_eq!(writers.map(|writer| writer.join().unwrap()), [true; 4]);
+        });
     }
 
     #[test]
