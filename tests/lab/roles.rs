@@ -68,6 +68,18 @@ impl Site {
 }
 
 #[test]
+fn rollback_names_the_secrets_that_a_host_has_seen() {
+    let Some(site) = Site::new(STRICT) else { return };
+    site.push("web nobody; secret master_files/web/srv/key the-key");
+    site.push("web client1");
+    assert_eq!(site.files(), "key");
+    let output = site.ok("cfrun --rollback --exit-status");
+    let warning = "rotate master_files/web/srv/key.age: it is no longer for client1";
+    assert!(output.contains(warning), "{output}");
+    assert_eq!(site.files(), "");
+}
+
+#[test]
 fn former_group_takes_its_files_and_secrets_along() {
     let Some(site) = Site::new(STRICT) else { return };
     site.client("echo own >/srv/adopted");

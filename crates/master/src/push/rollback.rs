@@ -61,6 +61,10 @@ impl Prepared<'_> {
         if rollback.is_beyond_stack {
             operator.tell(Notice::BeyondJournals(rollback.restores));
         }
+        // A tree that is new to the hosts gets a whole review when it is recorded.
+        for Move { hosts, from, to } in moves.iter().filter(|_| !rollback.is_new) {
+            operator.tell(Notice::Review(&staging.review_return([*from, *to], hosts)?));
+        }
         // On a strict site the next push must not take a change from the hosts that keep it.
         let in_use = rollback.still_in_use().filter(|_| self.is_strict);
         match in_use {

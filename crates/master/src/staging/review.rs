@@ -288,6 +288,25 @@ impl Staging<'_> {
         Ok(())
     }
 
+    /// Warns of the secrets that stay in use, and that `hosts` lose by returning from one revision to another.
+    pub(crate) fn review_return(&self, revisions: [u64; 2], hosts: &[&str]) -> Result<Review, StagingError> {
+        let log = self.master.push_log()?;
+        let sites = revisions.map(|number| {
+            let tree = log.tree_or_empty(number);
+            let outline = tree.outline("cfagent.conf", &log.contents);
+            (tree, outline.groups(), outline)
+        });
+        let sides = sites
+            .each_ref()
+            .map(|(tree, groups, outline)| losses::Side::new(tree, Site::new(outline, groups, &self.targets)));
+        let names = Vec::from_iter(hosts.iter().map(|host| normalized_host_name(host)));
+        let hosts = Vec::from_iter(names.iter().map(|name| self.targets.known_host(name)));
+        Ok(Review {
+            warnings: losses::lost_secrets(sides.each_ref(), &hosts),
+            ..Review::default()
+        })
+    }
+
     /// Compares a frozen tree with each revision that one of `hosts` has, or with the default revision if there are none. Doubts
     /// about privacy do not depend on `hosts`.
     pub fn review(&self, frozen: &TreeState, hosts: &[&str]) -> Result<Review, StagingError> {
