@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::role;
 use dsau_base::diag::{Exit, Fail, Out, harmless};
+use dsau_base::hosts::{expand, fold};
 use dsau_base::sys::Paths;
 use dsau_master::pushes::{Push, PushLog};
 
@@ -159,13 +160,22 @@ fn as_text(push: &Push, with_author: bool) -> String {
     let hosts = String::from_iter(
         hosts
             .iter()
-            .map(|(to, hosts)| format!("; revision {to} on {}", hosts.join(","))),
+            .map(|(to, hosts)| format!("; revision {to} on {}", union(hosts))),
     );
     let outcome = match format!(" {}", push.outcome).replace(" 1 hosts:", " 1 host:") {
         _ if push.outcome.is_empty() => " interrupted".into(),
         outcome => outcome,
     };
     format!("{:>4}  {at}  {}  {what};{outcome}{hosts}", push.number, push.user)
+}
+
+/// Folds several host lists into one. They are only joined if the history has cut one of them off.
+fn union(lists: &[&str]) -> String {
+    let joined = lists.join(",");
+    match expand(&joined) {
+        Ok(hosts) if !joined.contains('…') => fold(hosts.iter()),
+        _ => joined,
+    }
 }
 
 /// Whether an option of the agent makes a dry run.
@@ -180,6 +190,12 @@ pub fn is_dry_run(option: &BString) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn hosts_of_a_revision_are_one_list() {
+        assert_eq!(union(&["web[2-3]", "db1,web1"]), "db1,web[1-3]");
+        assert_eq!(union(&["web1,we…", "db1"]), "web1,we…,db1");
+    }
 
     #[test]
     fn dry_runs_are_recognized() {
