@@ -157,9 +157,7 @@ impl Store {
         }
         for host in hosts {
             let dir = self.host_dir(&host.name);
-            if !dir.exists() {
-                fs::create_dir(&dir).map_err(Error::io("create", &dir))?;
-            }
+            fs::create_dir_all(&dir).map_err(Error::io("create", &dir))?;
         }
         for host in self.stored_hosts()? {
             let dir = self.host_dir(&host);
