@@ -292,7 +292,7 @@ fn remove_handles_dead_hosts_and_lists_leftovers() {
     let site = Site::new(&["m", "c1", "c2"]);
     site.menu("\n1\ny\nc1\nc2\n\n\n\n9\n");
     let tree = site.paths().master();
-    for file in ["all/etc/motd", "c2/etc/cron.d/job"] {
+    for file in ["all/etc/motd", "c2/etc/cron.d/job", "c2/etc/key.cftemplate.age"] {
         let path = tree.join("master_files").join(file);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, "").unwrap();
@@ -317,6 +317,7 @@ fn remove_handles_dead_hosts_and_lists_leftovers() {
     for text in [
         "keep applying",
         "    /etc/cron.d/job\n",
+        "    /etc/key\n",
         "master_files/c2\n",
         "cf.groups:2: web = ( c2 c20 )",
     ] {
