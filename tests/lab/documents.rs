@@ -93,7 +93,7 @@ fn cookbook(lab: &Lab) {
         "age -d -i /root/admin.key /var/opt/dsau/cfengine_master/master_files/web/etc/db.password.age | grep s3cret",
         "cp -r /var/opt/dsau/cfengine_master /tmp/clone && chown -R nobody /tmp/clone && runuser -u nobody -- env PATH=/usr/bin:/bin cfrun --check /tmp/clone",
         "ssh admin@client3 grep Sunday /etc/motd && cfshow --fleet --exit-status",
-        "ssh admin@client1 grep web /etc/motd && cfshow --fleet --exit-status",
+        "ssh admin@client1 grep repair /etc/motd && ssh admin@client2 grep repair /etc/motd && cfshow --fleet --exit-status",
     ];
     let text = std::fs::read_to_string(support::project().join("share/doc/cookbook.md")).unwrap();
     // tests/scenarios/patch-day types that section, on hosts that can reboot.
