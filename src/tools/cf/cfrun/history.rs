@@ -169,13 +169,13 @@ fn as_text(push: &Push, with_author: bool) -> String {
     format!("{:>4}  {at}  {}  {what};{outcome}{hosts}", push.number, push.user)
 }
 
-/// Folds several host lists into one. They are only joined if the history has cut one of them off.
+/// Folds several host lists into one. A single list is folded already, and one that the history has cut off cannot be expanded.
 fn union(lists: &[&str]) -> String {
     let joined = lists.join(",");
-    match expand(&joined) {
-        Ok(hosts) if !joined.contains('…') => fold(hosts.iter()),
-        _ => joined,
+    if lists.len() == 1 || joined.contains('…') {
+        return joined;
     }
+    expand(&joined).map_or(joined, |hosts| fold(hosts.iter()))
 }
 
 /// Whether an option of the agent makes a dry run.
