@@ -173,7 +173,7 @@ fn flooding_hosts_use_bounded_memory() {
     CLUSTER.with(|lab| {
         lab.ok("master", "mkfifo /tmp/pipe");
         // Lines, and one host without any newline, to a reader that is slow at first.
-        for (shape, list, size) in [("", "", 5), ("-b", "", 5), ("--json", "-w 'client[9-10]'", 8)] {
+        let peak_memory = |shape: &str, list: &str, size: u64| {
             let flood = format!(
                 "case $(hostname) in client9) head -c {size}M /dev/zero;; *) yes $(seq 30) | head -c {size}M;; esac"
             );
@@ -199,7 +199,13 @@ fn flooding_hosts_use_bounded_memory() {
                 _ => 7 * size,
             };
             assert!(bytes >= least << 20, "{shape}: {bytes}");
-            assert!(most < 32 * 1024, "{shape}: {most} KiB");
+            most
+        };
+        // The pages of the program itself count too, and they depend on the build and the kernel.
+        let without_output = peak_memory("", "", 0);
+        for (shape, list, size) in [("", "", 5), ("-b", "", 5), ("--json", "-w 'client[9-10]'", 8)] {
+            let growth = peak_memory(shape, list, size).saturating_sub(without_output);
+            assert!(growth < 8 * 1024, "{shape}: {growth} KiB more");
         }
     });
 }
