@@ -326,38 +326,22 @@ pub fn ended(child: Child) -> Ran {
 pub struct Shared {
     lab: Mutex<Option<Lab>>,
     make: fn() -> Option<Lab>,
-    uses: AtomicU32,
 }
 
 impl Shared {
-    /// The lab is created on first use and ends when no test has used it for a while.
+    /// The lab is created on first use and ends with the test run.
     pub const fn new(make: fn() -> Option<Lab>) -> Self {
         Shared {
             lab: Mutex::new(None),
             make,
-            uses: AtomicU32::new(0),
         }
     }
 
     /// Runs a test; skips it if no lab is possible.
-    pub fn with(&'static self, test: impl FnOnce(&Lab)) {
+    pub fn with(&self, test: impl FnOnce(&Lab)) {
         self.place(|place| {
             if let Some(lab) = place.as_ref() {
                 test(lab);
-                self.end_when_idle();
-            }
-        });
-    }
-
-    /// The monitors of an idle cluster would slow all later tests down.
-    fn end_when_idle(&'static self) {
-        let uses = self.uses.fetch_add(1, Ordering::Relaxed) + 1;
-        std::thread::spawn(move || {
-            std::thread::sleep(Duration::from_secs(30));
-            if let Ok(mut place) = self.lab.lock()
-                && self.uses.load(Ordering::Relaxed) == uses
-            {
-                drop(place.take());
             }
         });
     }
