@@ -179,7 +179,8 @@ fn flooding_hosts_use_bounded_memory() {
             );
             let line = format!(
                 "cexec {shape} {list} '{flood}' >/tmp/pipe & p=$!; (sleep 1; wc -c) </tmp/pipe & \
-                while grep VmHWM /proc/$p/status >/tmp/now 2>/dev/null; do mv /tmp/now /tmp/most; sleep 0.05; done; \
+                while grep -E 'VmHWM|RssFile|RssShmem' /proc/$p/status >/tmp/now 2>/dev/null; \
+                do mv /tmp/now /tmp/most; sleep 0.05; done; \
                 wait; cat /tmp/most"
             );
             let ran = lab.sh("master", &line);
@@ -188,10 +189,11 @@ fn flooding_hosts_use_bounded_memory() {
                 .split_whitespace()
                 .filter_map(|word| word.parse().ok())
                 .collect();
-            let [bytes, most] = numbers[..] else {
+            let [bytes, most, on_disk, on_tmpfs] = numbers[..] else {
                 panic!("{}", ran.all());
             };
-            eprintln!("{shape}: {bytes} bytes, {most} KiB of memory");
+            let mapped = on_disk + on_tmpfs;
+            eprintln!("{shape}: {bytes} bytes, {most} KiB of memory, {mapped} KiB of mapped files");
             // Equal output of 15 hosts is shown once. In JSON a NUL takes six bytes.
             let least = match shape {
                 "" => 16 * size,
@@ -199,6 +201,7 @@ fn flooding_hosts_use_bounded_memory() {
                 _ => 7 * size,
             };
             assert!(bytes >= least << 20, "{shape}: {bytes}");
+            assert!(most - mapped < 16 * 1024, "{shape}: {} KiB", most - mapped);
             most
         };
         // The pages of the program itself count too, and they depend on the build and the kernel.
