@@ -376,13 +376,13 @@ fn rule_fails_until_sshd_is_known_to_have_its_settings() {
 
 /// A machine whose sshd reads `/etc/ssh/site.conf`, and keys in `/etc/ssh/keys`.
 fn machine_with_key_directory() -> Option<Lab> {
-    let lab = Lab::of(&["host:machine"])?;
+    let lab = Lab::of(&["host:systemd"])?;
     lab.ok(
         "host",
         "echo 'AuthorizedKeysFile /etc/ssh/keys/%u' >/etc/ssh/site.conf
         sed -i '1i Include site.conf' /etc/ssh/sshd_config
         for k in old new; do ssh-keygen -q -t ed25519 -N '' -f /root/$k; done
-        systemctl -q disable --now pacemaker corosync; systemctl restart ssh",
+        systemctl restart ssh",
     );
     Some(lab)
 }
@@ -460,10 +460,10 @@ fn failed_validation_outlasts_a_new_key_directory() {
 
 #[test]
 fn revert_of_a_service_brings_no_key_back() {
-    let Some(lab) = Lab::of(&["host:machine"]) else { return };
+    let Some(lab) = Lab::of(&["host:systemd"]) else { return };
     lab.ok(
         "host",
-        "systemctl -q disable --now pacemaker corosync; cd /root; mkdir golden /etc/ssh/keys
+        "cd /root; mkdir golden /etc/ssh/keys
         for k in old new; do ssh-keygen -q -t ed25519 -N '' -f $k; done
         printf '%s\\n' 'AuthorizedKeysFile /etc/ssh/keys/%u' 'RevokedKeys /etc/ssh/revoked' >golden/site.conf
         touch golden/revoked; cp golden/* /etc/ssh; cp old.pub golden/anna.pub

@@ -74,10 +74,10 @@ fn converges(lab: &Lab, what: &str) {
 #[ignore = "takes minutes; run with --ignored"]
 fn examples_work_alone_and_together() {
     testkit::needs!("nginx", "curl", "tree");
-    let Some(lab) = Lab::of(&["master:machine"]) else {
+    let Some(lab) = Lab::of(&["master:systemd"]) else {
         return;
     };
-    lab.ok("master", "systemctl stop pacemaker corosync cron");
+    lab.ok("master", "systemctl stop cron");
     lab.write("master", "/root/answers", "ACTION=master\n");
     lab.ok("master", "csync_wizard -f /root/answers");
     lab.ok("master", PREPARE);

@@ -5,15 +5,9 @@ use support::lab::Lab;
 #[test]
 fn logs_are_collected_from_setup_to_removal() {
     testkit::needs!("rsyslogd");
-    let Some(lab) = Lab::of(&["log:machine", "web:machine"]) else {
+    let Some(lab) = Lab::of(&["log:systemd", "web:systemd"]) else {
         return;
     };
-    for host in ["log", "web"] {
-        lab.sh(
-            host,
-            "systemctl -q mask corosync pacemaker; systemctl kill -s KILL corosync pacemaker",
-        );
-    }
     let root_key = lab.ok(
         "log",
         "ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519; cat ~/.ssh/id_ed25519.pub",

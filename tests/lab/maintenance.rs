@@ -9,13 +9,10 @@ const UNIT: &str = "[Service]\nExecStartPre=/bin/test ! -e /etc/broken\nExecStar
 
 /// A master that can log in to two machines, which run the unit `app`.
 fn machines() -> Option<Lab> {
-    let lab = Lab::of(&["master", "a:machine", "b:machine"])?;
+    let lab = Lab::of(&["master", "a:systemd", "b:systemd"])?;
     for host in ["a", "b"] {
         lab.write(host, "/etc/systemd/system/app.service", UNIT);
-        lab.ok(
-            host,
-            "systemctl disable --now pacemaker corosync; systemctl enable --now app",
-        );
+        lab.ok(host, "systemctl enable --now app");
     }
     lab.install_askpass("master");
     lab.ok(

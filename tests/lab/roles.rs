@@ -29,7 +29,7 @@ impl Site {
     }
 
     fn with_systemd() -> Option<Site> {
-        let lab = Lab::of(&["master", "client1:machine"])?;
+        let lab = Lab::of(&["master", "client1:systemd"])?;
         let key = lab.ok(
             "master",
             "ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519; cat /root/.ssh/id_ed25519.pub",

@@ -6,12 +6,8 @@ const RUN: &str = "/opt/dsau/libexec/run_service";
 
 #[test]
 fn output_and_status_arrive_without_the_bus() {
-    let Some(lab) = Lab::of(&["web:machine"]) else { return };
-    lab.sh(
-        "web",
-        "systemctl -q mask corosync pacemaker dbus.socket dbus; systemctl kill -s KILL corosync pacemaker
-         systemctl stop dbus.socket dbus",
-    );
+    let Some(lab) = Lab::of(&["web:systemd"]) else { return };
+    lab.ok("web", "systemctl -q mask --now dbus.socket dbus");
     // Like that of cfservd, the output is a pipe.
     let run = |command: &str| lab.sh("web", &format!("set -o pipefail; {RUN} {command} | cat"));
 

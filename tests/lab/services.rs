@@ -43,12 +43,12 @@ fn site(lab: &Lab, answer: &str) {
 #[test]
 fn sshd_and_nginx_survive_bad_changes() {
     testkit::needs!("nginx", "curl");
-    let Some(lab) = Lab::of(&["host:machine"]) else { return };
+    let Some(lab) = Lab::of(&["host:systemd"]) else { return };
     let page = || lab.ok("host", "curl -fsS http://127.0.0.1/");
     let sshd = |line: &str| golden(&lab, "/etc/ssh/sshd_config.d/site.conf", line);
     lab.ok(
         "host",
-        "systemctl disable --now pacemaker corosync; rm -f /etc/nginx/sites-enabled/*; mkdir -p /var/log/nginx /var/lib/nginx",
+        "rm -f /etc/nginx/sites-enabled/*; mkdir -p /var/log/nginx /var/lib/nginx",
     );
     lab.write("host", "/root/p.cf", POLICY);
     site(&lab, "200 one");
@@ -119,13 +119,13 @@ printf '[Socket]\nListenStream=\n%s\n' "${ports:-ListenStream=22}" >"$1/ssh.sock
 copy: /root/golden dest=/ classdirs=true
 services: sshd watch=/etc/ssh health="/bin/sleep 1; /usr/bin/ssh-keyscan -t ed25519 localhost" settle=0 healthtimeout=4
 "#;
-    let Some(lab) = Lab::of(&["host:machine"]) else { return };
+    let Some(lab) = Lab::of(&["host:systemd"]) else { return };
     lab.write("host", "/root/p.cf", POLICY);
     lab.write("host", "/root/ports", GENERATOR);
     lab.ok(
         "host",
         "install -D /root/ports /etc/systemd/system-generators/ports
-        systemctl disable --now ssh.service pacemaker corosync && systemctl enable --now ssh.socket",
+        systemctl disable --now ssh.service && systemctl enable --now ssh.socket",
     );
     let answers = |port| {
         lab.sh("host", &format!("ssh-keyscan -t ed25519 -p {port} localhost"))
@@ -152,7 +152,7 @@ services: sshd watch=/etc/ssh health="/bin/sleep 1; /usr/bin/ssh-keyscan -t ed25
 
 #[test]
 fn kinds_of_units_run_with_their_current_files() {
-    let Some(lab) = Lab::of(&["host:machine"]) else { return };
+    let Some(lab) = Lab::of(&["host:systemd"]) else { return };
     lab.write(
         "host",
         "/root/service-cases",
@@ -189,7 +189,7 @@ fn kinds_of_units_run_with_their_current_files() {
 
 /// A master with ssh access to a client under systemd.
 fn master_and_machine() -> Option<Lab> {
-    let lab = Lab::of(&["master", "client1:machine"])?;
+    let lab = Lab::of(&["master", "client1:systemd"])?;
     let key = lab.ok(
         "master",
         "ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519; cat /root/.ssh/id_ed25519.pub",

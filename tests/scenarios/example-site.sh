@@ -14,7 +14,7 @@ ssh_ops() { echo "ssh -i /root/ops -o BatchMode=yes ops@$1"; }
 
 # cloud_image HOST: as a provider delivers it, with the master's key for admin and a drop-in that allows passwords.
 cloud_image() {
-    must "$1" "set -e; systemctl disable -q --now pacemaker corosync
+    must "$1" "set -e
         rm -rf /etc/apt/sources.list /etc/apt/sources.list.d/* /var/lib/apt/lists/*; mkdir -p /var/log/apt
         DEBIAN_FRONTEND=noninteractive apt-get purge -y \$(dpkg-query -W -f '\${Package}\n' ${PACKAGES[*]} 2>/dev/null)
         rm -rf /etc/postgresql /var/lib/postgresql /etc/systemd/system/{systemd-sysctl.service,*.wants/c[fm]*} /usr/lib/systemd/system/{cf,cmcluster,clog}*
@@ -38,7 +38,7 @@ accept_key() {
 set_up() {
     local host line lines
     "$PROJECT/tests/lab/repository" "$repository" "${PACKAGES[@]}"
-    lab -r "$ROOT" -p "$repository" up "${masters[@]/%/$kind}" "${hosts[@]/%/:machine}" "$@" >/dev/null
+    lab -r "$ROOT" -p "$repository" up "${masters[@]/%/$kind}" "${hosts[@]/%/:systemd}" "$@" >/dev/null
     logins "${masters[@]}"
     if [ -n "$kind" ]; then
         start_cluster "${masters[@]}"

@@ -33,10 +33,10 @@ fn key_that_sshd_cannot_use_fails_the_rule() {
 
 #[test]
 fn revocation_outlasts_a_configuration_that_loses_its_list() {
-    let Some(lab) = Lab::of(&["host:machine"]) else { return };
+    let Some(lab) = Lab::of(&["host:systemd"]) else { return };
     lab.ok(
         "host",
-        "systemctl -q disable --now pacemaker corosync; cd /root; mkdir golden
+        "cd /root; mkdir golden
         for k in old new; do ssh-keygen -q -t ed25519 -N '' -f $k; done
         echo 'RevokedKeys /etc/ssh/revoked' >golden/site.conf; touch golden/revoked; cp golden/* /etc/ssh
         sed -i '1i Include site.conf' /etc/ssh/sshd_config; systemctl restart ssh",
