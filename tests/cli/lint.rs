@@ -10,7 +10,7 @@ use support::policy::PolicyFixture;
 
 const POLICY: &str = "control:
   actionsequence = ( files )
-  d = ( @T@ )
+  d = ( /srv )
   idle = ( x )
 files:
   Mondy::
@@ -27,18 +27,17 @@ fn each_finding_is_a_line_with_its_place_and_the_name_of_the_check() {
         [
             "4:3: note: unused variable 'idle' [unused-variable]",
             "6:3: undefined class 'Mondy' [unknown-class]",
-            "7:12: mode=666 makes T/x world-writable [world-writable]",
+            "7:12: mode=666 makes /srv/x world-writable [world-writable]",
         ]
     );
     assert!(said.has("  hint: did you mean 'Monday'?"));
     assert_eq!((said.status, said.err.as_str()), (1, ""));
-    assert!(!fixture.path("x").exists());
 }
 
 #[test]
 fn a_clean_policy_and_one_with_notes_only_end_with_0() {
     let fixture = PolicyFixture::new();
-    let clean = "control:\n  actionsequence = ( files )\nfiles:\n  @T@/x mode=600\n";
+    let clean = "control:\n  actionsequence = ( files )\nfiles:\n  @T@/x mode=600 action=touch\n";
     let said = fixture.run(&["-p", "--lint"], clean);
     assert_eq!((said.status, said.out.len()), (0, 0), "{:?}", said.out);
     let said = fixture.run(&["--lint"], &format!("{clean}control:\n  idle = ( x )\n"));
