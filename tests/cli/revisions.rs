@@ -1,6 +1,7 @@
 //! Staging: a real `cfrun` and `cfservd` on loopback. The agents of the clients are scripts, and the tests ask the server what each
-//! client would get. `tests/lab/rollout.rs` has real agents.
+//! client would get. `agents` has real ones.
 
+mod agents;
 mod canaries;
 mod checkouts;
 mod checks;
