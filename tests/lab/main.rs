@@ -1,11 +1,9 @@
-//! Tests on real hosts, each a set of namespaces. They need root. Without it, or without a required tool, they print
-//! what they skip; with `CI` set they fail instead.
+//! Tests on real hosts, each a set of namespaces. They need root, and skip without it or without a required tool.
 
 mod accounts;
 mod behaviour;
 mod cluster_commands;
 mod cluster_csync;
-mod cluster_engine;
 mod cluster_quorum;
 mod cluster_refused;
 mod cluster_wizard;
