@@ -131,6 +131,7 @@ fn manual_commands_work_on_sixteen_hosts() {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn control_c_cleans_up_sixteen_hosts() {
     CLUSTER.with(|lab| {
         lab.ok("master", "cexec --mux-exit");

@@ -137,13 +137,28 @@ fn rules(site: &Example, file: &str) -> Option<Vec<u8>> {
 }
 
 #[test]
+fn sample_of_mistakes_is_found() {
+    try_mistakes(10);
+}
+
+#[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn each_mistake_is_found_in_its_file() {
+    try_mistakes(1);
+}
+
+/// Of the mistakes of each kind, the first one is checked, and then one in every `stride`.
+fn try_mistakes(stride: usize) {
     testkit::needs!("age");
     let mut typist = Typist(testkit::seed(1));
     let (site, mut counts, mut missed) = (Example::new(), BTreeMap::<&str, usize>::new(), Vec::new());
     let mut judge = |kind, file: &str, what: &str| {
+        let count = counts.entry(kind).or_default();
+        *count += 1;
+        if !(*count - 1).is_multiple_of(stride) {
+            return;
+        }
         let (status, findings) = site.check(&[]);
-        *counts.entry(kind).or_default() += 1;
         if status != 1 || !findings.iter().any(|finding| finding.to_string().contains(file)) {
             missed.push(format!("{kind}: {file}: {what} (status {status})"));
         }
