@@ -10,6 +10,12 @@ fn main() -> io::Result<()> {
     let links = PathBuf::from(env::var_os("OUT_DIR").unwrap_or_default()).join("bin");
     let target = links.ancestors().nth(5).unwrap_or(&links);
     println!("cargo::rustc-env=DSAU_TARGET_DIR={}", target.display());
+    let helper = links.ancestors().nth(4).unwrap_or(&links).join("dsau-test-helper");
+    println!("cargo::rustc-env=DSAU_TEST_HELPER={}", helper.display());
+    // The tests start these programs some ten thousand times. Position-independent, each start would apply 290,000 relocations.
+    if env::var("CARGO_CFG_TARGET_ENV").is_ok_and(|libc| libc == "gnu") {
+        println!("cargo::rustc-link-arg=-no-pie");
+    }
     if links.exists() {
         fs::remove_dir_all(&links)?;
     }

@@ -185,6 +185,30 @@ fn every_scenario_is_listed() {
     }
 }
 
+/// `set -e` ignores a command that begins with `!`. It is checked only as the last one of its line or function, or in a condition.
+#[test]
+fn negated_commands_are_checked() {
+    let negation = regex::Regex::new(r#"(?m)(?:^|[;"'{(]) *(! (?:[^;&|"'\n]|>&|\|[^|])*)[;\n]\s*(\S+)"#).unwrap();
+    let mut files = ["cli", "lab", "packages", "support"]
+        .map(|dir| rust_files(&root().join("tests").join(dir)))
+        .concat();
+    let scenarios = fs::read_dir(root().join("tests/scenarios")).unwrap();
+    files.extend(
+        scenarios
+            .map(|entry| entry.unwrap().path())
+            .filter(|path| path.is_file()),
+    );
+    let mut wrong = Vec::new();
+    for file in files {
+        for found in negation.captures_iter(&fs::read_to_string(&file).unwrap()) {
+            if !["then", "do"].contains(&&found[2]) && !found[2].starts_with(['}', ')', '"', '\'']) {
+                wrong.push(format!("{}: nothing checks '{}'", file.display(), &found[1]));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
 /// Long and short options of a tool.
 fn options(command: &clap::Command) -> BTreeSet<String> {
     let mut out = BTreeSet::new();

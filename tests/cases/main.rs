@@ -9,6 +9,7 @@ mod parse;
 mod refs;
 mod said;
 mod selftest;
+mod skipped;
 
 use std::collections::BTreeMap;
 
@@ -45,7 +46,7 @@ fn main() {
             needs.extend((topic == "processes").then_some("ps"));
             trials.push(match testkit::missing(&needs).map(String::from) {
                 Some(need) => Trial::test(name.clone(), move || {
-                    testkit::skip(format_args!("needs {need}\t{name}"));
+                    testkit::skip_named(&name, format_args!("needs {need}"));
                     Ok(())
                 }),
                 None => Trial::test(name, move || {
@@ -58,5 +59,6 @@ fn main() {
             trials.push(Trial::test(name, move || Err(Failed::from(fault))));
         }
     }
+    trials.extend(skipped::report());
     libtest_mimic::run(&args, trials).exit();
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, SystemTime};
 
-use crate::agent_once::{self, Said};
+use support::agent_once::{self, Said};
 use support::server::Host;
 use support::sync::Site;
 

@@ -1,8 +1,7 @@
 //! The network process of cfservd: its privileges, its sandbox, and its restart.
 
-use std::fs::{self, File};
-use std::net::{TcpListener, TcpStream};
-use std::os::fd::AsRawFd;
+use std::fs;
+use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -10,7 +9,6 @@ use std::thread;
 
 use dsau::fsx::{Select, Source};
 use dsau::sync::{Remote, connect};
-use dsau::sys::confine;
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
 
 use support::Signal;
@@ -135,14 +133,12 @@ fn server_starts_without_close_range() {
     assert_eq!(names(&master, &client), ["", "one"]);
 }
 
-/// Tells the process that [`try_operations`] starts which sandbox layers to use, and where.
-const PROBE_VARIABLE: &str = "DSAU_TEST_CONFINED";
-
 /// Tries forbidden operations behind some layers of the sandbox, in its own process. Returns a line for each.
 fn try_operations(layers: &str, dir: &Path, port: u16) -> Vec<String> {
-    let out = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "confined::sandbox_probe", "--nocapture", "--test-threads=1"])
-        .env(PROBE_VARIABLE, format!("{layers} {port} {}", dir.display()))
+    let out = Command::new(support::HELPER)
+        .args(["sandbox", layers])
+        .arg(dir)
+        .arg(port.to_string())
         .stderr(Stdio::inherit())
         .output()
         .unwrap();
@@ -153,53 +149,6 @@ fn try_operations(layers: &str, dir: &Path, port: u16) -> Vec<String> {
         .collect();
     assert_eq!(lines.len(), 9, "{text}");
     lines
-}
-
-#[test]
-fn sandbox_probe() {
-    let Ok(arguments) = std::env::var(PROBE_VARIABLE) else {
-        return;
-    };
-    let [layers, port, dir] = arguments.splitn(3, ' ').collect::<Vec<_>>().try_into().unwrap();
-    let (dir, port) = (Path::new(dir), port.parse().unwrap());
-    let held = File::open(dir).unwrap();
-    match layers {
-        "all" => assert!(confine::confine(65534, 65534).unwrap().is_empty()),
-        "landlock" => confine::landlock().unwrap(),
-        "filter" => confine::filter().unwrap(),
-        "user" => dsau::sys::identity::assume(Some(65534), Some(65534), None, None).unwrap(),
-        _ => assert_eq!(layers, "none"),
-    }
-    let through = format!("/proc/self/fd/{}/key", held.as_raw_fd());
-    let mut lines = Vec::new();
-    let mut say = |what: &str, done: std::io::Result<()>| {
-        let how = done
-            .err()
-            .map_or("done".to_string(), |error| match error.raw_os_error() {
-                Some(1) => "EPERM".to_string(),
-                Some(13) => "EACCES".to_string(),
-                _ => error.to_string(),
-            });
-        lines.push(format!("tried {what}: {how}"));
-    };
-    say("the key", File::open(dir.join("key")).map(|_| ()));
-    say("through a descriptor", File::open(through).map(|_| ()));
-    say("a file outside", File::open("/etc/passwd").map(|_| ()));
-    say("a directory", fs::read_dir(dir).map(|_| ()));
-    say(
-        "a new file",
-        File::create(dir.join(format!("new-{layers}"))).map(|_| ()),
-    );
-    say(
-        "another name",
-        fs::rename(dir.join("key"), dir.join("other")).and_then(|()| fs::rename(dir.join("other"), dir.join("key"))),
-    );
-    say("a connection", TcpStream::connect(("127.0.0.1", port)).map(|_| ()));
-    say("a listener", TcpListener::bind("127.0.0.1:0").map(|_| ()));
-    say("a program", Command::new("/bin/true").status().map(|_| ()));
-    println!("\n{}", lines.join("\n"));
-    // In the sandbox the test harness cannot go on.
-    std::process::exit(0);
 }
 
 #[test]

@@ -5,7 +5,6 @@
 //! only where `DSAU_FAULTS_CLOCK` says that this machine may be used so.
 
 mod cable;
-mod clock;
 mod disk;
 mod failover;
 mod moment;
@@ -24,15 +23,16 @@ use dsau::fsx::{Digests, Dir, Source};
 use dsau::state::Store;
 
 use self::cable::{CUT, Cable, SILENT, WHOLE};
-use self::clock::Clock;
 use self::disk::Disk;
 use self::moment::{Dice, Lengths, PARTS, Part, Watch};
 use self::tree::{DIRS, Tree};
-use crate::agent_once;
+use support::agent_once;
+use support::clock::Clock;
 use support::server::{Host, all};
 use support::sync::Site;
 
 const CLIENT: &str = "127.0.0.2";
+const SPARE_MOMENTS: u64 = 60;
 
 fn asked(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
@@ -260,7 +260,12 @@ impl FaultySync {
         mut mend: impl FnMut(&mut FaultySync),
     ) {
         let (moments, ..) = extent();
-        for round in 1..=moments {
+        // A fault may come after the end of the run. Further moments follow until enough have hit.
+        let enough = if self.harmless { 0 } else { moments.div_ceil(10) };
+        for round in 1..=moments + SPARE_MOMENTS {
+            if round > moments && self.hits() >= enough {
+                break;
+            }
             self.version += 1;
             self.write(self.version);
             let part = PARTS[round as usize % PARTS.len()];
@@ -290,10 +295,13 @@ impl FaultySync {
             println!("{title}, {part:?}: {moments} moments, {hit} failed runs, {mixed} copies in the middle");
         }
         assert!(!self.master.log().contains("panicked"));
+        assert!(self.hits() >= enough, "too few hits to say anything");
+    }
+
+    /// How often a fault has made a run fail, or has left a copy between two versions, whichever is less.
+    fn hits(&self) -> u64 {
         let all = |count: fn(&Tally) -> u64| self.tally.iter().map(count).sum::<u64>();
-        let few = |count: u64| moments >= 50 && !self.harmless && count < moments / 10;
-        let (hit, mixed) = (all(|tally| tally.hit), all(|tally| tally.mixed));
-        assert!(!few(hit) && !few(mixed), "too few hits to say anything");
+        all(|tally| tally.hit).min(all(|tally| tally.mixed))
     }
 }
 
@@ -373,9 +381,10 @@ fn rights_that_are_taken_away_leave_old_files_and_new_ones_and_the_next_run_comp
 }
 
 #[test]
+#[ignore = "sets the clock of this machine; run with tests/scenarios/sync-faults -c"]
 fn a_clock_that_is_set_leaves_old_files_and_new_ones_and_the_next_run_completes() {
     if std::env::var_os("DSAU_FAULTS_CLOCK").is_none() {
-        return testkit::skip_optional("DSAU_FAULTS_CLOCK does not say that the clock of this machine may be set");
+        return testkit::skip_optional("needs DSAU_FAULTS_CLOCK");
     }
     let Some(mut site) = FaultySync::new(false) else { return };
     site.harmless = true;

@@ -10,8 +10,8 @@ use dsau::fsx::SourceError;
 use dsau::state::{Contact, CurrentPolicy, Hosts, Store};
 use dsau::sync::{Options, Remote, connect};
 
-use crate::agent_once;
 use support::Signal;
+use support::agent_once;
 use support::output;
 use support::server::{Host, Master};
 

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use dsau::sys::Paths;
 
-use crate::agent_once::{self, Said};
+use support::agent_once::{self, Said};
 use support::server::Host;
 use support::sync::Site;
 

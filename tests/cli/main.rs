@@ -1,7 +1,6 @@
 //! Tool tests: each tool as a user runs it. One binary; `tests/meta.rs` checks that no file is forgotten here.
 
 mod access_lists;
-mod agent_once;
 mod ccollate;
 mod ccp;
 mod cexec;

@@ -65,10 +65,16 @@ fn a_command_runs_here_once_for_each_host() {
 
 #[test]
 fn some_hosts_are_picked_at_random() {
-    let hosts = Hosts::new();
-    let output = cexec(&hosts, &["--pick", "3", "-w", "n[1-50]", "echo a"]);
-    assert_eq!(out(&output).lines().count(), 3);
-    assert_eq!(hosts.called().len(), 3);
+    let pick = || {
+        let hosts = Hosts::new();
+        let output = cexec(&hosts, &["--pick", "3", "-w", "n[1-1000]", "echo a"]);
+        assert_eq!(out(&output).lines().count(), 3);
+        let called = std::collections::BTreeSet::from_iter(hosts.called());
+        assert_eq!(called.len(), 3);
+        called
+    };
+    // By chance, the two are equal once in 166 million runs.
+    assert_ne!(pick(), pick());
 }
 
 #[test]

@@ -9,8 +9,8 @@ use dsau::sys::Paths;
 use dsau::tls::{Deadline, Identity, ServerStream};
 use dsau::wire::{self, Code, Reply};
 
-use crate::agent_once::{self, Said};
 use crate::large::{Proxy, noise};
+use support::agent_once::{self, Said};
 use support::output;
 use support::server::Host;
 use support::sync::Site;

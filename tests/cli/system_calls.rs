@@ -10,7 +10,7 @@ use std::time::Duration;
 use dsau::sys::Paths;
 use regex::Regex;
 
-use crate::agent_once;
+use support::agent_once;
 use support::output;
 use support::server::{Host, Master};
 

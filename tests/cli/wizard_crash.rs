@@ -4,50 +4,23 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::process::ExitStatusExt;
-use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use support::wizard::Site;
 
-/// Tells the child its directory, its input and the number of the event at which it is killed.
-const ORDER: &str = "DSAU_TEST_WIZARD_DIES";
 /// An event that is never reached.
 pub const NEVER: usize = 1_000_000;
 
 const KEYS: &str = "var/opt/dsau/cfengine/ppkeys";
 const CLIENTS: [(&str, &str); 2] = [("c1", "10.0.0.2"), ("c2", "10.0.0.3")];
 
-#[test]
-#[ignore = "the process that is killed: the tests below start it"]
-fn child_that_is_killed() {
-    let Ok(order) = std::env::var(ORDER) else { return };
-    let mut parts = order.splitn(3, '|');
-    let mut next = || parts.next().unwrap();
-    let (top, event, input) = (next(), next(), next());
-    let mut site = Site::at(Path::new(top));
-    site.die = Some(event.parse().unwrap());
-    let (_, screen) = match input {
-        "undo" => {
-            let (exit, screen) = site.silent(|wizard| wizard.undo(None));
-            (exit.unwrap(), screen)
-        }
-        input => site.menu(input),
-    };
-    // Reached only if the child is not killed.
-    fs::write(
-        Path::new(top).join("events"),
-        site.events.load(Ordering::SeqCst).to_string(),
-    )
-    .unwrap();
-    fs::write(Path::new(top).join("screen"), screen).unwrap();
-}
-
 /// Runs the wizard in a child that is killed at an event. Returns whether it was killed.
 pub fn killed(site: &Site, input: &str, event: usize) -> bool {
-    let done = Command::new(std::env::current_exe().unwrap())
-        .args(["--ignored", "--exact", "wizard_crash::child_that_is_killed"])
-        .env(ORDER, format!("{}|{event}|{input}", site.top().display()))
+    let done = Command::new(support::HELPER)
+        .arg("wizard")
+        .arg(site.top())
+        .args([&event.to_string(), input])
         .output()
         .unwrap();
     match done.status.signal() {

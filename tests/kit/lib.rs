@@ -1,4 +1,5 @@
-//! The only way for a test to skip. `make test` lists and counts the skipped tests at its end.
+//! The only way for a test to skip. Rust's test harness counts such a test as passed, so each skip is also printed and logged.
+//! `tests/run` reads the log for its last line.
 //!
 //! A test skips only for what its machine lacks, never for what dsau lacks.
 
@@ -14,23 +15,50 @@ pub fn project() -> &'static Path {
     kit.ancestors().nth(2).unwrap_or(kit)
 }
 
-/// Records that the current test cannot run here; the caller returns. With `CI` set the test fails instead, because
+/// Records that the current test cannot run here; the caller returns. With `DSAU_FORBID_SKIP` set the test fails instead, because
 /// `tests/setup` provides all that tests need.
 #[track_caller]
 pub fn skip(reason: impl Display) {
-    assert!(env::var_os("CI").is_none(), "cannot skip with CI set: {reason}");
-    skip_optional(reason);
+    skip_named(&current_test(), reason);
 }
 
-/// As [`skip`], for input that is not part of the repository and that `CI` does not require.
+/// As [`skip`], for a harness that does not name its threads after the tests.
+#[track_caller]
+pub fn skip_named(test: &str, reason: impl Display) {
+    let is_forbidden = env::var_os("DSAU_FORBID_SKIP").is_some_and(|value| !value.is_empty());
+    assert!(!is_forbidden, "cannot skip with DSAU_FORBID_SKIP set: {reason}");
+    record(test, reason);
+}
+
+/// As [`skip`], for what `tests/setup` cannot provide.
 pub fn skip_optional(reason: impl Display) {
-    let line = format!("{}\t{reason}\n", thread::current().name().unwrap_or("main"));
-    eprint!("skipped: {line}");
-    if let Some(log) = env::var_os("DSAU_SKIP_LOG") {
+    record(&current_test(), reason);
+}
+
+fn current_test() -> String {
+    thread::current().name().unwrap_or("unnamed").into()
+}
+
+fn record(test: &str, reason: impl Display) {
+    // Unlike eprintln!, this is not captured by the harness.
+    let _ = std::io::stderr().write_all(format!("SKIPPED {test}: {reason}\n").as_bytes());
+    if let Some(log) = skip_log() {
+        let program = env::current_exe().unwrap();
+        let line = format!("{} {test}\t{reason}\n", program.display());
         let file = fs::OpenOptions::new().create(true).append(true).open(log);
         let written = file.and_then(|mut file| file.write_all(line.as_bytes()));
-        written.expect("cannot write to DSAU_SKIP_LOG");
+        written.expect("cannot write the log of skipped tests");
     }
+}
+
+/// The file with a line for each skip of this run: the test, a tab, and the reason. nextest hides what a passing test prints, so its
+/// runs have one too; `.config/nextest.toml` says how it is shown.
+pub fn skip_log() -> Option<PathBuf> {
+    let of_nextest = || {
+        let run = env::var("NEXTEST_RUN_ID").ok()?;
+        Some(env::current_exe().ok()?.with_file_name(format!("skipped-{run}")))
+    };
+    env::var_os("DSAU_SKIP_LOG").map(PathBuf::from).or_else(of_nextest)
 }
 
 /// Whether the machine has all of these; skips otherwise. Each is `root` for that user, or a program.
@@ -63,7 +91,7 @@ macro_rules! needs {
 }
 
 /// How long a test waits for a condition. Only a failing test takes that long.
-pub const PATIENCE: std::time::Duration = std::time::Duration::from_secs(300);
+pub const PATIENCE: std::time::Duration = std::time::Duration::from_secs(120);
 
 /// The seed of a test's random choices: `DSAU_SEED`, or the test's own. It is printed with a failure.
 pub fn seed(default: u64) -> u64 {

@@ -8,10 +8,10 @@ use support::lab::Lab;
 
 const HOSTS: [&str; 6] = ["n1", "n2", "n3", "n4", "client1", "client2"];
 
-/// Typed on n1: a cluster with fencing, and short timeouts for the test.
+/// Typed on n1: a cluster with fencing, and a member timeout that a busy machine can keep.
 const CLUSTER: &str = r#"
 cmquerycl -C /etc/cmcluster/cluster.ascii -n n1 -n n2 -n n3
-sed -i -E 's/^(MEMBER_TIMEOUT\s+).*/\12000000/; s/^(\s*)NODE_NAME\s+(\S+)/&\n  FENCE_AGENT fence_lab\n  FENCE_PARAMETER plug=\2/' /etc/cmcluster/cluster.ascii
+sed -i -E 's/^(MEMBER_TIMEOUT\s+).*/\16000000/; s/^(\s*)NODE_NAME\s+(\S+)/&\n  FENCE_AGENT fence_lab\n  FENCE_PARAMETER plug=\2/' /etc/cmcluster/cluster.ascii
 cmapplyconf -f -C /etc/cmcluster/cluster.ascii
 cmruncl
 "#;

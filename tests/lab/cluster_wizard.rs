@@ -24,7 +24,7 @@ pub fn cluster() -> Option<Lab> {
     lab.ok(
         "n1",
         "cd /root && cmquerycl -C c.ascii -n n1 -n n2 -n n3 --fence fence_lab
-        sed -i 's/^MEMBER_TIMEOUT.*/MEMBER_TIMEOUT 4000000/' c.ascii
+        sed -i 's/^MEMBER_TIMEOUT.*/MEMBER_TIMEOUT 6000000/' c.ascii
         cmapplyconf -f -C c.ascii && cmruncl",
     );
     Some(lab)
@@ -111,12 +111,13 @@ fn highly_available_master_is_set_up_or_taken_back() {
 #[test]
 #[ignore = "takes minutes; run with --ignored"]
 fn demo_of_the_cluster_holds() {
-    // The demo makes a lab of its own; this one says whether there can be any.
-    if Lab::of(&["n1:member"]).is_none() {
+    // The demo makes a lab of its own.
+    if !support::lab::is_possible(true) {
         return;
     }
+    let _slot = support::lab::cluster_slot();
     let mut demo = Command::new(support::project().join("tests/lab/demo-ha"));
-    demo.env("ROLE", "member");
+    demo.env("ROLE", "member").env("ROOT", support::lab::installed());
     let output = demo.output().unwrap();
     let (said, errors) = (
         String::from_utf8_lossy(&output.stdout),

@@ -143,8 +143,7 @@ impl Site<'_> {
         });
         self.answers("blog", "blog on web1");
 
-        let foreign =
-            "echo x | age -r $(age-keygen | age-keygen -y) -o values/web/x.age; ! cfrun 2>&1; rm values/web/x.age";
+        let foreign = "echo x | age -r $(age-keygen | age-keygen -y) -o values/web/x.age; if cfrun 2>&1; then exit 1; fi; rm values/web/x.age";
         let refusal = self.ok(foreign);
         assert!(
             refusal.contains("x.age: cannot decrypt") && refusal.contains("web[1-2]"),
@@ -153,7 +152,8 @@ impl Site<'_> {
 
         // A failing host whose command prints the password, and the alert about it.
         lab.write(self.master, "/root/edit", FAILURE);
-        let alert = self.ok("sh -e /root/edit; ! cfrun --exit-status; cfshow --fleet --alert; cat /root/alert");
+        let alert = self
+            .ok("sh -e /root/edit; if cfrun --exit-status; then exit 1; fi; cfshow --fleet --alert; cat /root/alert");
         assert!(alert.contains("web[1-2]"), "{alert}");
         self.ok(
             "for push in $(seq 2 5); do cfrun --history $push --show-private; done; cfrun --history --json
@@ -228,14 +228,12 @@ fn example_works_after_a_failover_of_the_master() {
 #[test]
 fn database_role_comes_up_in_one_rollout() {
     testkit::needs!("age", "apt-ftparchive", "curl");
-    // The scenario makes a lab of its own. This one checks the needs, and installs the current build.
-    if Lab::of(&["probe:member"]).is_none() {
+    // The scenario makes a lab of its own.
+    if !support::lab::is_possible(false) {
         return;
     }
     let mut scenario = Command::new(support::project().join("tests/scenarios/example-site"));
-    scenario
-        .arg("-d")
-        .env("ROOT", concat!(env!("DSAU_TARGET_DIR"), "/lab-root"));
+    scenario.arg("-d").env("ROOT", support::lab::installed());
     let ran = support::lab::Ran::from(scenario.output().unwrap());
     assert_eq!(ran.code, 0, "{}", ran.all());
 }

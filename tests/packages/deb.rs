@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::harness::{VERSION, able, deb, on_a_machine, project, run};
+use crate::harness::{VERSION, able, deb, is_shipped_build, on_a_machine, project, run};
 
 const PROGRAMS: &[&str] = &["dpkg-buildpackage", "dh", "unshare", "strip"];
 
@@ -29,6 +29,7 @@ fn lintian_is_clean() {
     let said = run(Command::new("lintian")
         .args(["--allow-root", "--fail-on", "error,warning", "--tag-display-limit", "0"])
         .args(packages)
+        .args((!is_shipped_build()).then_some("--suppress-tags=hardening-no-pie"))
         .current_dir(dir));
     assert_eq!(said, "");
     for name in ["dsau", "dsau-spellings"] {

@@ -1,5 +1,6 @@
-//! Builds the packages once from the debug programs, and runs scripts on throw-away machines.
+//! Builds the packages once for each run of the tests, and runs scripts on throw-away machines.
 
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::OnceLock;
@@ -8,9 +9,14 @@ pub use support::project;
 
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Whether the test can run: as root and with these programs. In CI it fails instead.
+/// Whether the test can run: as root and with these programs.
 pub fn able(programs: &[&str]) -> bool {
     testkit::has(&[&["root"], programs].concat())
+}
+
+/// Whether the packages have the programs of `make`. Those that the tests build are not position-independent.
+pub fn is_shipped_build() -> bool {
+    std::env::var_os("DSAU_TEST_PROGRAMS").is_some()
 }
 
 /// Runs a command and returns its output; panics if it fails.
@@ -21,42 +27,76 @@ pub fn run(command: &mut Command) -> String {
     out.into_owned()
 }
 
-/// A target directory with stripped debug programs; symbols are most of their size.
+/// The directory of this run, which has a process for each test under nextest. Directories that no process uses are removed.
+fn run_directory() -> &'static Path {
+    static DIRECTORY: OnceLock<(PathBuf, File)> = OnceLock::new();
+    let create = || {
+        let runs = Path::new(env!("CARGO_TARGET_TMPDIR")).join("packages");
+        fs::create_dir_all(&runs).unwrap();
+        let all = File::open(&runs).unwrap();
+        all.lock().unwrap();
+        let nextest_run = std::env::var("NEXTEST_RUN_ID").ok().map(|id| runs.join(id));
+        for other in fs::read_dir(&runs).unwrap().map(|entry| entry.unwrap().path()) {
+            if Some(&other) != nextest_run.as_ref() && File::open(&other).unwrap().try_lock().is_ok() {
+                fs::remove_dir_all(other).unwrap();
+            }
+        }
+        let own = nextest_run.unwrap_or_else(|| runs.join(std::process::id().to_string()));
+        fs::create_dir_all(&own).unwrap();
+        let in_use = File::open(&own).unwrap();
+        in_use.lock_shared().unwrap();
+        (own, in_use)
+    };
+    &DIRECTORY.get_or_init(create).0
+}
+
+/// Does the work with this name once in a run. Other tests that need it wait.
+fn once(name: &str, work: impl FnOnce()) {
+    let lock = File::create(run_directory().join(format!("{name}.lock"))).unwrap();
+    lock.lock().unwrap();
+    let done = run_directory().join(format!("{name}.done"));
+    if !done.exists() {
+        work();
+        File::create(done).unwrap();
+    }
+}
+
+/// A target directory with the stripped programs in `debug`; symbols are most of their size.
 pub fn built() -> &'static Path {
-    static BUILT: OnceLock<PathBuf> = OnceLock::new();
-    BUILT.get_or_init(|| {
-        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("packages");
-        let _ = std::fs::remove_dir_all(&dir);
-        std::fs::create_dir_all(dir.join("debug")).unwrap();
-        for program in [env!("CARGO_BIN_EXE_dsau"), env!("CARGO_BIN_EXE_cfservd")] {
-            let name = Path::new(program).file_name().unwrap();
+    let dir = run_directory();
+    once("programs", || {
+        fs::create_dir_all(dir.join("debug")).unwrap();
+        for name in ["dsau", "cfservd"] {
             run(Command::new("strip")
                 .arg("-o")
                 .arg(dir.join("debug").join(name))
-                .arg(program));
+                .arg(support::programs().join(name)));
         }
-        dir
-    })
+    });
+    dir
 }
 
-/// Runs `make TARGET` with fast compression; returns the directory of the packages.
-fn made(target: &str, more: &[&str]) -> PathBuf {
+/// The directory of the packages.
+fn packages() -> &'static Path {
+    static PACKAGES: OnceLock<PathBuf> = OnceLock::new();
+    PACKAGES.get_or_init(|| run_directory().join("packages"))
+}
+
+/// Runs `make TARGET` with no compression.
+fn make(target: &str) {
     run(Command::new("make")
-        .args([target, "PROFILE=debug", "RPMFLAGS=--define '_binary_payload w1.gzdio'"])
-        .args(more)
+        .args([target, "PROFILE=debug", "RPMFLAGS=--define '_binary_payload w0.gzdio'"])
         .current_dir(project())
         .env("CARGO_TARGET_DIR", built())
         .env("DPKG_DEB_COMPRESSOR_TYPE", "gzip")
-        .env("DPKG_DEB_COMPRESSOR_LEVEL", "1")
+        .env("DPKG_DEB_COMPRESSOR_LEVEL", "0")
         .env_remove("MAKEFLAGS"));
-    built().join("packages")
 }
 
 /// The directory with the deb packages and `next.deb`, a later version with changed defaults.
 pub fn deb() -> &'static Path {
-    static DEB: OnceLock<PathBuf> = OnceLock::new();
-    DEB.get_or_init(|| {
-        let dir = made("deb", &[]);
+    once("deb", || {
+        make("deb");
         let script = "
             set -eu
             rm -rf next; dpkg-deb -R dsau_*.deb next
@@ -66,16 +106,16 @@ pub fn deb() -> &'static Path {
             dpkg-deb --root-owner-group -b next next.deb; rm -rf next";
         run(Command::new("sh")
             .args(["-c", script])
-            .current_dir(&dir)
+            .current_dir(packages())
             .env("DPKG_DEB_COMPRESSOR_TYPE", "gzip")
-            .env("DPKG_DEB_COMPRESSOR_LEVEL", "1"));
-        dir
-    })
+            .env("DPKG_DEB_COMPRESSOR_LEVEL", "0"));
+    });
+    packages()
 }
 
 /// The deb package of this version.
 pub fn current() -> PathBuf {
-    let files = std::fs::read_dir(deb()).unwrap().map(|entry| entry.unwrap().path());
+    let files = fs::read_dir(deb()).unwrap().map(|entry| entry.unwrap().path());
     let begins = format!("dsau_{VERSION}");
     let is_it = |path: &PathBuf| path.file_name().unwrap().to_string_lossy().starts_with(&begins);
     files.into_iter().find(is_it).unwrap()
@@ -83,20 +123,20 @@ pub fn current() -> PathBuf {
 
 /// The directory with the rpm packages.
 pub fn rpm() -> &'static Path {
-    static RPM: OnceLock<PathBuf> = OnceLock::new();
-    RPM.get_or_init(|| made("rpm", &[]))
+    once("rpm", || make("rpm"));
+    packages()
 }
 
 /// The directory with the depot, its serial form, and `depot/` with the PSF and the staged files.
 pub fn depot() -> &'static Path {
-    static DEPOT: OnceLock<PathBuf> = OnceLock::new();
-    DEPOT.get_or_init(|| made("depot", &[]))
+    once("depot", || make("depot"));
+    packages()
 }
 
 /// Runs a script on a throw-away machine, see `tests/packages/root`.
 pub fn on_a_machine(packages: &Path, script: &str) -> String {
     let here = project().join("tests/packages");
-    let prelude = std::fs::read_to_string(here.join("prelude")).unwrap();
+    let prelude = fs::read_to_string(here.join("prelude")).unwrap();
     run(Command::new("unshare")
         .args([
             "--mount",

@@ -1,4 +1,4 @@
-//! Package tests: builds packages from the debug programs, checks them with lintian and rpmlint, and installs, upgrades, removes
+//! Package tests: builds packages from `support::programs`, checks them with lintian and rpmlint, and installs, upgrades, removes
 //! and purges them on throw-away copies of this machine.
 
 mod booted;
@@ -10,5 +10,6 @@ mod harness;
 mod newcomer;
 mod rpm;
 mod setup;
+mod test_setup;
 mod units;
 mod upgrade;

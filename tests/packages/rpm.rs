@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::harness::{able, on_a_machine, project, rpm, run};
+use crate::harness::{able, is_shipped_build, on_a_machine, project, rpm, run};
 
 const PROGRAMS: &[&str] = &["rpmbuild", "rpm", "unshare", "strip"];
 
@@ -25,6 +25,7 @@ fn rpmlint_is_clean() {
     let told: Vec<&str> = said
         .lines()
         .filter(|line| line.contains(": E: ") || line.contains(": W: "))
+        .filter(|line| is_shipped_build() || !line.contains("position-independent-executable"))
         .collect();
     assert!(told.is_empty(), "{}", told.join("\n"));
     assert!(said.contains("2 packages and 0 specfiles checked"), "{said}");

@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Mutex;
 
 use crate::harness::{VERSION, able, current, deb, on_a_machine, project, rpm, run};
 
@@ -13,10 +12,11 @@ const RELEASED: &str = "1e103c8";
 
 /// Builds a package of version 0.1.0, `deb` or `rpm`, and keeps it for later runs. `None` where the sources have no history.
 fn released(kind: &str) -> Option<PathBuf> {
-    // The tests of one process share the sources.
-    static BUILDING: Mutex<()> = Mutex::new(());
-    let _building = BUILDING.lock().unwrap();
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("released");
+    std::fs::create_dir_all(&dir).unwrap();
+    // The tests share the sources.
+    let lock = std::fs::File::open(&dir).unwrap();
+    lock.lock().unwrap();
     let package = dir.join(format!("dsau_0.1.0.{kind}"));
     if package.exists() {
         return Some(package);
@@ -29,7 +29,6 @@ fn released(kind: &str) -> Option<PathBuf> {
         testkit::skip(format_args!("there is no commit {RELEASED}"));
         return None;
     }
-    std::fs::create_dir_all(&dir).unwrap();
     // A link leads to it.
     let programs = std::fs::canonicalize(env!("CARGO_BIN_EXE_dsau")).unwrap();
     let script = "
@@ -64,6 +63,7 @@ fn released(kind: &str) -> Option<PathBuf> {
 }
 
 #[test]
+#[ignore = "builds version 0.1.0; run with --ignored"]
 fn upgrade_from_0_1_0_asks_nothing() {
     if !able(PROGRAMS) {
         return;
@@ -119,6 +119,7 @@ echo "$(uname -n | cut -d. -f1) is upgraded"
 "#;
 
 #[test]
+#[ignore = "builds version 0.1.0; run with --ignored"]
 fn upgrade_after_the_quick_start_keeps_clients_in_sync() {
     if !able(&[PROGRAMS, &["nsenter", "python3", "dnsmasq", "sshd"]].concat()) {
         return;
@@ -141,6 +142,7 @@ fn upgrade_after_the_quick_start_keeps_clients_in_sync() {
 }
 
 #[test]
+#[ignore = "builds version 0.1.0; run with --ignored"]
 fn rpm_upgrade_from_0_1_0_keeps_settings() {
     testkit::needs!("root", "rpmbuild", "rpm", "unshare", "strip", "git");
     let Some(old) = released("rpm") else { return };

@@ -8,7 +8,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, OnceLock};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::{PATIENCE, wait_for};
@@ -26,6 +26,7 @@ pub struct Lab {
     name: String,
     hosts: Vec<String>,
     tie: Option<ChildStdin>,
+    cluster_slot: Option<File>,
 }
 
 /// The result of a command on a host.
@@ -67,7 +68,7 @@ impl Lab {
     }
 
     /// Starts hosts with the given names. A name without dots gets the default domain. `NAME:member` also gets Corosync and
-    /// Pacemaker.
+    /// Pacemaker, `NAME:systemd` boots with systemd, and `NAME:machine` has both.
     pub fn of(names: &[&str]) -> Option<Lab> {
         Lab::start(&[], names)
     }
@@ -78,15 +79,12 @@ impl Lab {
     }
 
     fn start(options: &[&str], names: &[&str]) -> Option<Lab> {
-        let cluster = names.iter().any(|name| name.contains(':'));
-        let has = |needs: &str| testkit::has(&needs.split(' ').collect::<Vec<_>>());
-        if !has(NEEDS) || (cluster && !has(CLUSTER_NEEDS)) {
+        let is_member = |name: &&str| name.ends_with(":member") || name.ends_with(":machine");
+        let is_cluster = names.iter().any(is_member);
+        if !is_possible(is_cluster) {
             return None;
         }
-        if let Some(reason) = namespace_error() {
-            testkit::skip(reason);
-            return None;
-        }
+        let cluster_slot = is_cluster.then(cluster_slot);
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let name = format!("test-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
         let root = installed();
@@ -112,6 +110,7 @@ impl Lab {
                 .map(|name| name.split(':').next().unwrap_or(name).to_string())
                 .collect(),
             tie,
+            cluster_slot,
         };
         let ran = Ran::from(child.wait_with_output().unwrap());
         assert_eq!(ran.code, 0, "lab up: {}", ran.all());
@@ -256,20 +255,18 @@ impl Lab {
     /// Waits until a shell line succeeds.
     #[track_caller]
     pub fn wait(&self, host: &str, line: &str) {
-        let end = Instant::now() + PATIENCE;
-        let mut pause = Duration::from_millis(50);
+        let start = Instant::now();
         loop {
             let ran = self.sh(host, line);
             if ran.code == 0 {
                 return;
             }
             assert!(
-                Instant::now() < end,
+                start.elapsed() < PATIENCE,
                 "not true on {host} after {PATIENCE:?}: {line}\n{}",
                 ran.all()
             );
-            std::thread::sleep(pause);
-            pause = (pause * 2).min(Duration::from_millis(400));
+            crate::pause(start);
         }
     }
 
@@ -290,6 +287,7 @@ impl Lab {
     /// Ends the lab without cleaning up, like a killed test run.
     pub fn crash(mut self) {
         self.tie = None;
+        self.cluster_slot = None;
         std::mem::forget(self);
     }
 }
@@ -326,14 +324,17 @@ pub fn ended(child: Child) -> Ran {
 pub struct Shared {
     lab: Mutex<Option<Lab>>,
     make: fn() -> Option<Lab>,
+    /// How many tests are waiting for the lab.
+    waiting: AtomicU32,
 }
 
 impl Shared {
-    /// The lab is created on first use and ends with the test run.
+    /// The lab is created on first use and ends when no test is waiting for it.
     pub const fn new(make: fn() -> Option<Lab>) -> Self {
         Shared {
             lab: Mutex::new(None),
             make,
+            waiting: AtomicU32::new(0),
         }
     }
 
@@ -356,16 +357,36 @@ impl Shared {
     }
 
     fn place(&self, run: impl FnOnce(&mut Option<Lab>)) {
-        let mut place = self.lab.lock().unwrap_or_else(|poisoned| {
-            self.lab.clear_poison();
-            let mut place = poisoned.into_inner();
-            drop(place.take());
-            place
-        });
-        if place.is_none() {
-            *place = (self.make)();
+        self.waiting.fetch_add(1, Ordering::SeqCst);
+        let mut place = self.lab.lock().unwrap_or_else(PoisonError::into_inner);
+        self.waiting.fetch_sub(1, Ordering::SeqCst);
+        // A panic drops the lab with this frame.
+        let mut lab = place.take().or_else(self.make);
+        run(&mut lab);
+        if self.waiting.load(Ordering::SeqCst) > 0 {
+            *place = lab;
         }
-        run(&mut place);
+    }
+}
+
+/// Whether this machine can run a lab, with or without members of a cluster; skips otherwise.
+pub fn is_possible(is_cluster: bool) -> bool {
+    let has = |needs: &str| testkit::has(&needs.split(' ').collect::<Vec<_>>());
+    if !has(NEEDS) || (is_cluster && !has(CLUSTER_NEEDS)) {
+        return false;
+    }
+    namespace_error().map(testkit::skip).is_none()
+}
+
+/// Waits until fewer clusters are running than there are processors, in all test processes. More would miss their heartbeats.
+pub fn cluster_slot() -> File {
+    let slots = std::thread::available_parallelism().map_or(1, usize::from);
+    let open = |slot| File::create(Path::new(env!("DSAU_TARGET_DIR")).join(format!("cluster-{slot}.lock"))).unwrap();
+    loop {
+        if let Some(file) = (0..slots).map(open).find(|file| file.try_lock().is_ok()) {
+            return file;
+        }
+        std::thread::sleep(Duration::from_millis(200));
     }
 }
 
@@ -393,11 +414,11 @@ fn lock_path(root: &Path) -> PathBuf {
 }
 
 /// Installs the current build for all labs, if it changed.
-fn installed() -> PathBuf {
+pub fn installed() -> PathBuf {
     static ROOT: OnceLock<PathBuf> = OnceLock::new();
     ROOT.get_or_init(|| {
         let project = crate::project();
-        let built = Path::new(env!("CARGO_BIN_EXE_dsau")).parent().unwrap();
+        let built = crate::programs();
         // Also the default of `tests/lab/lab`.
         let root = Path::new(env!("DSAU_TARGET_DIR")).join("lab-root");
         let lock = File::create(lock_path(&root)).unwrap();
@@ -414,21 +435,24 @@ fn installed() -> PathBuf {
         .iter()
         .map(|path| newest(path))
         .max();
-        let made = fs::metadata(&stamp).and_then(|m| m.modified()).ok();
-        if made < newest || !root.exists() {
+        let version = format!("{built:?} {newest:?}");
+        if fs::read_to_string(&stamp).ok().as_ref() != Some(&version) || !root.exists() {
+            let _ = fs::remove_file(&stamp);
             let _ = fs::remove_dir_all(&root);
             let ran: Ran = Command::new("make")
                 .current_dir(project)
                 .args(["-s", "install"])
                 .arg(format!("PROFILE={}", built.file_name().unwrap().to_string_lossy()))
                 .arg(format!("TARGET={}", built.parent().unwrap().display()))
+                // Each lab copies the programs.
+                .arg("INSTALL_PROGRAM=install -s")
                 .arg(format!("DESTDIR={}", root.display()))
                 .env_remove("MAKEFLAGS")
                 .output()
                 .unwrap()
                 .into();
             assert_eq!(ran.code, 0, "make install: {}", ran.all());
-            File::create(&stamp).unwrap().set_modified(newest.unwrap()).unwrap();
+            fs::write(&stamp, version).unwrap();
         }
         root
     })

@@ -3,6 +3,8 @@
 #![allow(clippy::new_without_default)]
 
 pub mod agent;
+pub mod agent_once;
+pub mod clock;
 pub mod fake_ssh;
 pub mod lab;
 pub mod lab_site;
@@ -15,12 +17,23 @@ pub mod wizard;
 pub mod wizard_cluster;
 
 use std::fmt::Display;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 pub use dsau::sys::samples::write_program;
 pub use nix::sys::signal::Signal;
 use nix::unistd::{Pid, User, geteuid};
 pub use testkit::{PATIENCE, project};
+
+/// The program in `tests/helper`, for the parts of tests that need a process of their own.
+pub const HELPER: &str = env!("DSAU_TEST_HELPER");
+
+/// The directory with the `dsau` and `cfservd` that the lab and the packages get. The long scenarios set `DSAU_TEST_PROGRAMS` to that
+/// of the optimized build.
+pub fn programs() -> PathBuf {
+    let own = Path::new(env!("CARGO_BIN_EXE_dsau")).parent().unwrap();
+    std::env::var_os("DSAU_TEST_PROGRAMS").map_or_else(|| own.into(), PathBuf::from)
+}
 
 /// The root directory of a machine. A wholly random name could end in W, which [`agent::Client::policy`] replaces.
 pub fn new_root() -> tempfile::TempDir {
@@ -44,6 +57,11 @@ pub fn wait_for(what: &str, mut done: impl FnMut() -> bool) {
     let start = Instant::now();
     while !done() {
         assert!(start.elapsed() < PATIENCE, "timed out waiting for {what}");
-        std::thread::sleep(Duration::from_millis(10));
+        pause(start);
     }
+}
+
+/// The pause before a condition is checked again. It grows with the wait, so that polling does not slow down what it waits for.
+pub fn pause(start: Instant) {
+    std::thread::sleep((start.elapsed() / 5).clamp(Duration::from_millis(10), Duration::from_secs(1)));
 }

@@ -6,8 +6,6 @@ use std::process::{Child, Command, Stdio};
 
 use nix::time::{ClockId, clock_gettime, clock_settime};
 
-/// What the guard is told.
-const TOLD: &str = "DSAU_TEST_CLOCK";
 const NANOS: i128 = 1_000_000_000;
 /// The guard leaves alone what is nearer than this: somebody else may keep the time of this machine.
 const NEAR: i128 = NANOS / 2;
@@ -38,9 +36,8 @@ pub struct Clock {
 impl Clock {
     pub fn guarded() -> Clock {
         let right = ahead();
-        let guard = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "faults::clock::the_guard_of_another_test", "--nocapture"])
-            .env(TOLD, right.to_string())
+        let guard = Command::new(crate::HELPER)
+            .args(["guard-clock", &right.to_string()])
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             // What ends the test at a terminal does not end the guard.
@@ -66,12 +63,10 @@ impl Drop for Clock {
     }
 }
 
-#[test]
-fn the_guard_of_another_test() {
-    let Ok(right) = std::env::var(TOLD) else { return };
+/// The work of the guard. `right` is the offset of the clock before the test.
+pub fn guard(right: i128) {
     // Ends with the other test, however that ends.
     let _ = std::io::stdin().read_to_end(&mut Vec::new());
-    let right: i128 = right.parse().unwrap();
     if (ahead() - right).abs() > NEAR {
         set_ahead(right);
     }

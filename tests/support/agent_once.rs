@@ -8,9 +8,6 @@ use dsau::agent::{self, Counts, Levels, RunOptions, Servers, Setup, Sink};
 use dsau::facts::{self, Machine};
 use dsau::sys::Paths;
 
-/// What [`command`] tells the process it starts.
-const TOLD: &str = "DSAU_TEST_AGENT";
-
 /// What a run said and how it ended.
 pub struct Said {
     pub lines: Vec<String>,
@@ -73,43 +70,16 @@ pub fn run_as_told(paths: &Paths, policy: Option<&Path>, port: u16) -> Said {
     said
 }
 
-/// The same in a process of its own: the words that start it. Its standard error is what it says.
-pub fn words(root: &Path, policy: &Path, port: u16) -> (Vec<String>, String) {
-    let program = std::env::current_exe().unwrap();
-    let words = [
-        program.to_str().unwrap(),
-        "--exact",
-        "agent_once::the_agent_of_another_test",
-        "--nocapture",
-        "--test-threads=1",
-    ];
-    let told = format!("{}\n{}\n{port}", root.display(), policy.display());
-    (words.map(String::from).into(), told)
-}
-
-/// The same as a command, with words in front of it.
+/// The same in a process of its own, with words in front of it. Its standard error is what it says.
 pub fn command(before: &[&str], root: &Path, policy: &Path, port: u16) -> Command {
-    let (words, told) = words(root, policy, port);
-    let all: Vec<&str> = before.iter().copied().chain(words.iter().map(String::as_str)).collect();
-    let mut command = Command::new(all[0]);
+    let words = [before, &[crate::HELPER, "agent"]].concat();
+    let mut command = Command::new(words[0]);
     command
-        .args(&all[1..])
-        .env(TOLD, told)
+        .args(&words[1..])
+        .args([root, policy])
+        .arg(port.to_string())
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::piped());
     command
-}
-
-#[test]
-fn the_agent_of_another_test() {
-    let Ok(told) = std::env::var(TOLD) else { return };
-    let [root, policy, port] = told.split('\n').collect::<Vec<_>>()[..] else {
-        panic!("{told}")
-    };
-    let said = run(&Paths::under(root), Path::new(policy), port.parse().unwrap());
-    for line in &said.lines {
-        eprintln!("{line}");
-    }
-    std::process::exit(said.status.into());
 }
