@@ -1,7 +1,9 @@
 # make            what is shipped: the multi-call dsau and cfservd, for glibc 2.28 and later if micromamba is installed
+# make test       unit tests, policy cases and tool tests; needs no root, and installs nothing
+# make test-all   as root: installs what it needs, then 'make test', lints, packages and the lab
 # make check      format, lints and the quick tests; needs no root, and installs nothing
-# make test       installs what it needs, then: format, lints, unit, tool, lab and manual page tests
-# make test-long  the long scenarios, for hours; ONLY='NAME...' selects some of tests/scenarios/list
+# make test-long  as root: the long scenarios; ONLY='NAME...' selects some of tests/scenarios/list
+# make test-release   as root: the scenarios with virtual machines or other releases of Debian, and one that sets the clock
 # make demo       sets up, changes and repairs four hosts, and shows every command
 # make demo-ha    a master that survives a power cut: three members of a cluster and two clients
 # make lab        the same four hosts, to try things on
@@ -22,6 +24,7 @@
 PROFILE ?= dist
 DESTDIR ?=
 CARGO ?= cargo
+INSTALL_PROGRAM ?= install
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 MACHINE := $(or $(CROSS),$(shell uname -m))
 OUT := $(TARGET)$(if $(CROSS),/$(CROSS)-unknown-linux-gnu)
@@ -42,7 +45,7 @@ SPELLINGS := pdsh pdcp rpdcp dshbak clush clubak nodeset cluset
 OPT := $(DESTDIR)/opt/dsau
 VAR := $(DESTDIR)/var/opt/dsau
 
-.PHONY: dist debug check test test-long test-tools test-packages test-lab lint demo demo-ha lab lab-root bench install check-glibc deb rpm depot
+.PHONY: dist debug check test test-all test-long test-release lint demo demo-ha lab lab-root bench install check-glibc deb rpm depot
 .PHONY: check-tools doc audit lint-workflow
 
 ifneq ($(filter-out 2.28 $(if $(CROSS),,system),$(GLIBC)),)
@@ -79,7 +82,7 @@ check-glibc: $(BUILT)/dsau $(BUILT)/cfservd
 
 lint:
 	$(CARGO) fmt --check
-	$(CARGO) clippy --locked --all-targets -- -D warnings
+	$(CARGO) clippy --locked --all-targets --test lab --test packages -- -D warnings
 	tests/lint
 
 # tests/setup puts their programs there if PATH has none that is new enough.
@@ -97,40 +100,14 @@ lint-workflow:
 	@tests/setup workflow
 	actionlint .github/workflows/*.yml
 
-# Tests that skip write their names and reasons there, see tests/kit.
-test: export DSAU_SKIP_LOG = $(abspath $(TARGET))/skipped.log
-test: export PATH := $(PATH):/usr/sbin:/sbin
-test:
-	@tests/setup
-	@mkdir -p $(TARGET) && : >$(DSAU_SKIP_LOG)
-	@$(MAKE) --no-print-directory lint
-	$(CARGO) test --locked --no-run
-	@$(MAKE) --no-print-directory --jobs=2 test-tools test-lab
-	@sort -u $(DSAU_SKIP_LOG) | cut -f 2 | sort | uniq -c | awk '{ print; n += $$1 } END { print n + 0, "tests skipped" }'
-	@[ $$(id -u) = 0 ] || echo 'Run "make test" as root to install missing programs and to run all tests.'
-
-check: export DSAU_SKIP_LOG = $(abspath $(TARGET))/skipped.log
-check: lint
-	$(CARGO) test --locked --lib --test cases --test meta
+check test test-all:
+	@CARGO='$(CARGO)' tests/run $@
 
 test-long:
 	@tests/scenarios/run $(ONLY)
 
-# Most tests wait more than they compute, those of the lab most of all.
-test-tools test-packages test-lab: export RUST_TEST_THREADS = $(shell expr $$(nproc) \* 3)
-
-test-tools:
-	tests/tooling
-	$(CARGO) test --locked --lib --test cases --test meta
-	$(CARGO) test --locked --test cli
-	DSAU_TEST_ONE_PROCESS=1 $(CARGO) test --locked --test cli -- cfservd:: hostile:: large::killed large::small
-
-# Other tests run beside these, so their output comes in one piece.
-test-packages:
-	@$(CARGO) test --locked --test packages >$(TARGET)/packages.log 2>&1; status=$$?; cat $(TARGET)/packages.log; exit $$status
-
-test-lab: test-packages
-	$(CARGO) test --locked --test lab
+test-release:
+	@tests/scenarios/run -r
 
 lab-root: debug
 	@rm -rf $(LABROOT)
@@ -168,8 +145,8 @@ $(OUT)/%/dsau $(OUT)/%/cfservd:
 # Each tool names its directory, bin or sbin, in the source. cfrun is in both, because any user runs 'cfrun --check'.
 install: $(BUILT)/dsau $(BUILT)/cfservd
 	install -d $(OPT)/bin $(OPT)/sbin $(OPT)/libexec $(OPT)/doc $(DESTDIR)/usr/bin $(DESTDIR)/usr/sbin
-	install -m 755 $(BUILT)/dsau $(OPT)/bin/dsau
-	install -m 755 $(BUILT)/cfservd $(OPT)/sbin/cfservd
+	$(INSTALL_PROGRAM) -m 755 $(BUILT)/dsau $(OPT)/bin/dsau
+	$(INSTALL_PROGRAM) -m 755 $(BUILT)/cfservd $(OPT)/sbin/cfservd
 	@sed -n -e 's/^ *name: "\(.*\)",/\1/p' -e 's/^ *place: InstallDir::\(.*\),/\1/p' $$(grep -lr '^pub static TOOL' src/tools) \
 	| while read -r name && read -r place; do \
 		case $$place in Bin) dir=bin target=dsau ;; *) dir=sbin target=../bin/dsau ;; esac; \

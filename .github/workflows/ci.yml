@@ -40,23 +40,33 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       - run: .github/debian12 'make ${{ matrix.target }}'
 
+  # As a newcomer runs it: without root, and with nothing installed.
   test:
     name: make test
     if: github.event_name == 'push' || github.event_name == 'pull_request'
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 30
     steps:
       - uses: actions/checkout@v5
         with:
-          # Tests of upgrades build earlier releases from the history.
-          fetch-depth: 0
+          persist-credentials: false
+      - run: make test
+
+  test-all:
+    name: make test-all
+    if: github.event_name == 'push' || github.event_name == 'pull_request'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
-      - run: .github/debian12 'make test'
+      - run: .github/debian12 .ci/run
 
-  # Each lane of tests/scenarios/list is a job of its own, to stay well below the limit of six hours.
+  # Each lane of tests/scenarios/list is a job of its own, to stay well below the limit of six hours. Only a tag runs 'release'.
   lanes:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
     runs-on: ubuntu-24.04
     timeout-minutes: 5
     outputs:
@@ -67,7 +77,7 @@ jobs:
           persist-credentials: false
       - id: list
         run: |
-          matrix=$(awk '/^[^# ]/ { print $2, $1 }' tests/scenarios/list |
+          matrix=$(awk -v ref="$GITHUB_REF_TYPE" '/^[^# ]/ && ($2 != "release" || ref == "tag") { print $2, $1 }' tests/scenarios/list |
             jq -cRn '[inputs / " "] | group_by(.[0]) | map({lane: .[0][0], only: map(.[1]) | join(" ")})')
           echo "matrix=$matrix" >>"$GITHUB_OUTPUT"
 
@@ -83,6 +93,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
+          # Tests of upgrades build earlier releases from the history.
           fetch-depth: 0
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
@@ -105,7 +116,7 @@ jobs:
   packages:
     name: make deb rpm depot
     if: github.event_name == 'push' && github.ref_type == 'tag'
-    needs: [checks, test]
+    needs: [checks, test, test-all, scenarios]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
