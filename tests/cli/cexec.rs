@@ -531,8 +531,17 @@ fn traces() -> Vec<String> {
     names.filter(|name| name.starts_with("dsau.")).collect()
 }
 
+/// Other tests have such files too, for a moment.
+#[track_caller]
+fn assert_no_new_traces(before: &[String]) {
+    support::wait_for("the removal of /dev/shm/dsau.*", || {
+        traces().iter().all(|name| before.contains(name))
+    });
+}
+
 #[test]
 fn local_script_runs_on_hosts_without_a_trace() {
+    let traces_before = traces();
     let hosts = Hosts::new();
     let script = hosts.dir.path().join("script");
     let long = "#".repeat(300_000);
@@ -561,7 +570,7 @@ fn local_script_runs_on_hosts_without_a_trace() {
         err(&output)
     );
     assert_eq!(output.status.code(), Some(6));
-    assert!(traces().is_empty(), "{:?}", traces());
+    assert_no_new_traces(&traces_before);
     // With --stdin the script still gets standard input.
     let output = hosts
         .tool("cexec")
@@ -644,6 +653,7 @@ fn on_terminal_with(hosts: &Hosts, path: &std::ffi::OsStr, args: &[&str], passwo
 
 #[test]
 fn sudo_password_is_asked_once_and_stays_secret() {
+    let traces_before = traces();
     let hosts = Hosts::new();
     let text = "echo $AS at $DSAU_HOST; tr '\\0' ' ' </proc/$$/cmdline; echo; cat; env";
     let args = ["--no-gauge", "--sudo", "-w", "n[1-2],free1", text];
@@ -667,7 +677,7 @@ fn sudo_password_is_asked_once_and_stays_secret() {
         std::fs::read_to_string(hosts.home("n3").join("tries")).unwrap(),
         "try\n"
     );
-    assert!(traces().is_empty());
+    assert_no_new_traces(&traces_before);
 }
 
 #[test]

@@ -19,6 +19,7 @@ fn ppkeys(root: &Path) -> PathBuf {
 
 #[test]
 fn openssl_reads_the_keys() {
+    testkit::needs!("openssl");
     let root = tempfile::tempdir().unwrap();
     cfkey(root.path()).assert().success();
     let dir = ppkeys(root.path());

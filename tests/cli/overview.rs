@@ -202,6 +202,7 @@ fn failure_lasts_while_its_rule_waits_for_a_locked_one() {
 
 #[test]
 fn every_kind_of_class_passes_a_lock_on_to_its_rules() {
+    testkit::needs!("ps");
     for head in [
         "shellcommands: !idle:: \"/bin/true\" define=a",
         "editfiles: !idle:: { W/f AppendIfNoSuchLine \"x\" ElseDefineClasses \"a\" }",
