@@ -1,13 +1,16 @@
 # shellcheck shell=sh
 # Sourced in mount and PID namespaces of their own, with the agent as $1. Gives them empty package databases and one repository, $repo. What package managers
 # write to /etc, /usr, /var and /run ends with the namespace.
-cfagent=$1
+cfagent=$PWD/work/cfagent
 control=
 sequence=packages
 work=$PWD/work
 repo=$work/repo
 mkdir "$work"
 mount -t tmpfs -o mode=755 tmpfs "$work"
+# The build may be below /var, which is hidden next.
+touch "$cfagent"
+mount --bind "$1" "$cfagent"
 for dir in etc usr; do
     mkdir "$work/$dir" "$work/$dir.work"
     mount -t overlay overlay -o "lowerdir=/$dir,upperdir=$work/$dir,workdir=$work/$dir.work" "/$dir"
