@@ -220,6 +220,7 @@ fn much(number: usize, out: &mut dyn Write) -> u8 {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn more_output_than_memory_is_gathered_and_written_as_json() {
     let fleet = Fleet::new(much);
     // 80 MB of answers, and three quarters of that for everything together.

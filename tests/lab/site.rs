@@ -226,6 +226,7 @@ fn example_works_after_a_failover_of_the_master() {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn database_role_comes_up_in_one_rollout() {
     testkit::needs!("age", "apt-ftparchive", "curl");
     // The scenario makes a lab of its own.

@@ -33,6 +33,7 @@ fn key_logs_in_until_the_account_is_locked() {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn scsi_fencing_added_to_a_running_cluster_removes_the_key_of_a_failed_node() {
     testkit::needs!("fence_scsi");
     let Some(lab) = Lab::of(&["n1:member", "n2:member"]) else {

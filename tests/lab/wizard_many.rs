@@ -6,6 +6,7 @@ const CLIENTS: usize = 19;
 const DEAD: [usize; 2] = [7, 19];
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn retry_configures_returned_clients() {
     let Some(lab) = Lab::up(CLIENTS + 1) else { return };
     lab.install_askpass("master");

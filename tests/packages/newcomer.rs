@@ -27,6 +27,7 @@ fn quick_start_needs_six_lines() {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn quick_start_needs_no_package() {
     if !able(PROGRAMS) {
         return;
