@@ -82,14 +82,14 @@ fn packages() -> &'static Path {
     PACKAGES.get_or_init(|| run_directory().join("packages"))
 }
 
-/// Runs `make TARGET` with no compression.
+/// Runs `make TARGET` with fast compression.
 fn make(target: &str) {
     run(Command::new("make")
         .args([target, "PROFILE=debug", "RPMFLAGS=--define '_binary_payload w0.gzdio'"])
         .current_dir(project())
         .env("CARGO_TARGET_DIR", built())
         .env("DPKG_DEB_COMPRESSOR_TYPE", "gzip")
-        .env("DPKG_DEB_COMPRESSOR_LEVEL", "0")
+        .env("DPKG_DEB_COMPRESSOR_LEVEL", "1")
         .env_remove("MAKEFLAGS"));
 }
 
@@ -108,7 +108,7 @@ pub fn deb() -> &'static Path {
             .args(["-c", script])
             .current_dir(packages())
             .env("DPKG_DEB_COMPRESSOR_TYPE", "gzip")
-            .env("DPKG_DEB_COMPRESSOR_LEVEL", "0"));
+            .env("DPKG_DEB_COMPRESSOR_LEVEL", "1"));
     });
     packages()
 }
