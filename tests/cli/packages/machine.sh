@@ -1,11 +1,11 @@
 # shellcheck shell=sh
 # Sourced in mount and PID namespaces of their own, with the agent as $1. Gives them empty package databases and one repository, $repo. What package managers
 # write to /etc, /usr, /var and /run ends with the namespace.
-cfagent=$PWD/work/cfagent
 control=
 sequence=packages
 work=$PWD/work
 repo=$work/repo
+cfagent=$work/cfagent
 mkdir "$work"
 mount -t tmpfs -o mode=755 tmpfs "$work"
 # The build may be below /var, which is hidden next.
