@@ -12,7 +12,7 @@ use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::process::{Child, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use super::child;
@@ -92,6 +92,8 @@ pub struct Command {
     pub uid: Option<u32>,
     /// Root also drops the supplementary groups if `uid` or `gid` is given.
     pub gid: Option<u32>,
+    /// The supplementary groups that take their place, besides `gid`.
+    pub groups: Vec<u32>,
     /// Working directory, inside `chroot` when that is given too.
     pub chdir: Option<PathBuf>,
     /// New root directory; the program is looked up inside.
@@ -100,6 +102,8 @@ pub struct Command {
     pub background: bool,
     /// Additions to the environment.
     pub env: Vec<(OsString, OsString)>,
+    /// Variables that are not inherited.
+    pub unset: Vec<OsString>,
     /// Search `PATH` for a program without a slash; otherwise its path must be absolute.
     pub search_path: bool,
     /// Bytes of one line that are kept.
@@ -117,10 +121,12 @@ impl Command {
             umask: None,
             uid: None,
             gid: None,
+            groups: Vec::new(),
             chdir: None,
             chroot: None,
             background: false,
             env: Vec::new(),
+            unset: Vec::new(),
             search_path: false,
             line_limit: LINE_LIMIT,
             errors_apart: false,
@@ -207,6 +213,12 @@ pub fn run_until(command: &Command, line: &mut dyn FnMut(&[u8]) -> ControlFlow<(
     })
 }
 
+/// Runs a command with this input, and returns its two streams apart and whole. A time limit that has passed is an error.
+pub fn output(command: &Command, input: &[u8]) -> io::Result<Output> {
+    let running = child::piped(&mut build(command)?).spawn()?;
+    child::communicate(running, input, command.timeout.unwrap_or(Duration::MAX), usize::MAX)
+}
+
 fn build(command: &Command) -> io::Result<std::process::Command> {
     let invalid = |text: &str| io::Error::new(io::ErrorKind::InvalidInput, text.to_string());
     let mut builder = match &command.argv {
@@ -228,6 +240,9 @@ fn build(command: &Command) -> io::Result<std::process::Command> {
     builder.stdin(Stdio::null());
     // What a pushed agent starts is not pushed: a daemon would keep it for ever.
     builder.env_remove(PUSHED);
+    for name in &command.unset {
+        builder.env_remove(name);
+    }
     builder.envs(command.env.iter().map(|(name, value)| (name, value)));
     if command.timeout.is_some() || command.background {
         // The time limit then reaches its children, too. Without a limit it stays in our group, so that Ctrl-C reaches it.
@@ -248,6 +263,7 @@ fn surroundings(builder: &mut std::process::Command, command: &Command) -> io::R
     };
     let uid = command.uid.map(Uid::from_raw);
     let gid = command.gid.map(Gid::from_raw);
+    let groups = Vec::from_iter(command.gid.iter().chain(&command.groups).copied().map(Gid::from_raw));
     let privileged = Uid::effective().is_root();
     if mask.is_none() && root.is_none() && dir.is_none() && uid.is_none() && gid.is_none() {
         return Ok(());
@@ -263,10 +279,7 @@ fn surroundings(builder: &mut std::process::Command, command: &Command) -> io::R
                 nix::unistd::chroot(root.as_c_str())?;
             }
             if privileged && (uid.is_some() || gid.is_some()) {
-                match gid {
-                    Some(gid) => nix::unistd::setgroups(&[gid])?,
-                    None => nix::unistd::setgroups(&[])?,
-                }
+                nix::unistd::setgroups(&groups)?;
             }
             if let Some(gid) = gid {
                 nix::unistd::setgid(gid)?;
