@@ -438,7 +438,8 @@ fn dependency_count_is_capped() {
 #[test]
 fn changelog_starts_with_the_package_version() {
     let log = fs::read_to_string(root().join("CHANGELOG.md")).unwrap();
-    let head = log.lines().find(|line| line.starts_with("## ")).unwrap();
+    let is_release = |line: &&str| line.starts_with("## ") && *line != "## Unreleased";
+    let head = log.lines().find(is_release).unwrap();
     assert!(head.contains(env!("CARGO_PKG_VERSION")), "{head}");
 }
 

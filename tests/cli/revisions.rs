@@ -5,10 +5,14 @@ mod agents;
 mod canaries;
 mod checkouts;
 mod checks;
+mod clones;
+mod departures;
 mod new_hosts;
+mod path_history;
 mod private;
 mod rollbacks;
 mod rollouts;
+mod unusable;
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};

@@ -22,11 +22,12 @@ pub fn check_golden_files(
         ..Select::default()
     };
     let entries = scan(dir, &select, &mut |_, _| ())?;
-    let files = Vec::from_iter(
-        entries
-            .iter()
-            .filter_map(|entry| golden_file(dir, entry.path.as_bstr(), entry)),
-    );
+    let read = |entry: &Entry| {
+        golden_file(entry.path.as_bstr(), entry, || {
+            beginning(&dir.join(entry.path.as_path()))
+        })
+    };
+    let files = Vec::from_iter(entries.iter().filter_map(read));
     Ok(policy::golden_files(
         program,
         &dir.display().to_string(),
@@ -36,16 +37,17 @@ pub fn check_golden_files(
     ))
 }
 
-/// `path` is that of the entry below `dir`.
-pub(crate) fn golden_file(dir: &Path, path: &BStr, entry: &Entry) -> Option<GoldenFile> {
+/// `path` is that of the entry below the top of the golden files, and `read` returns its [`beginning`].
+pub(crate) fn golden_file(path: &BStr, entry: &Entry, read: impl FnOnce() -> Vec<u8>) -> Option<GoldenFile> {
     (matches!(entry.kind, Kind::File | Kind::Dir | Kind::Link) && !path.is_empty()).then(|| GoldenFile {
         is_dir: entry.kind == Kind::Dir,
         is_link: entry.kind == Kind::Link,
         mode: if entry.kind == Kind::Link { 0 } else { entry.mode },
-        text: match entry.kind {
-            Kind::File => beginning(&dir.join(path.as_path())).into(),
-            _ => "".into(),
-        },
+        text: (entry.kind == Kind::File)
+            .then(read)
+            .filter(|text| policy::may_have_stray_text(text))
+            .unwrap_or_default()
+            .into(),
         path: path.into(),
     })
 }
@@ -64,12 +66,12 @@ pub fn check_uncopied_golden_files(program: &Program) -> Option<Finding> {
 }
 
 /// Empty if the file cannot be read, or no check would find anything in it.
-fn beginning(path: &Path) -> Vec<u8> {
+pub(crate) fn beginning(path: &Path) -> Vec<u8> {
     let mut text = Vec::new();
     let read =
         dsau_base::sys::at::open_plain(path).and_then(|file| file.take(policy::LINTED_BYTES).read_to_end(&mut text));
     match read {
-        Ok(_) if policy::may_have_stray_text(&text) => text,
+        Ok(_) if policy::may_have_finding(&text) => text,
         _ => Vec::new(),
     }
 }

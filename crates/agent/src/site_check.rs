@@ -13,12 +13,14 @@
 //! | `host` | the values, rules and golden files of a host |
 //! | `survey` | the policy with the files of all classes |
 //! | `common` | the findings that concern no single host |
+//! | `unusable`, `dead_links` | the files that cannot work on a host, or expose a key |
 //! | `findings`, `allow` | the one list of findings and their severities; the comments that allow one |
 //! | `encrypted` | what a secret shows without the key |
 //! | `output` | the golden files of a host as it would install them |
 
 mod allow;
 mod common;
+mod dead_links;
 mod encrypted;
 mod findings;
 mod host;
@@ -26,6 +28,7 @@ mod output;
 mod policy;
 mod survey;
 mod tree;
+mod unusable;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -40,7 +43,7 @@ use dsau_base::hosts::{CfrunHost, CfrunHosts, short_name};
 use dsau_base::text::same_host;
 use dsau_policy::{HostClasses, Outline, PolicyError, Pos, Rule, STRICT_SITE};
 use dsau_transfer::fsx::Kind;
-pub use findings::{Problem, Purpose};
+pub use findings::{Former, Problem, Purpose};
 use host::Host;
 use policy::Policies;
 use tree::Tree;

@@ -5,6 +5,7 @@
 
 pub mod attempts;
 pub mod calls;
+pub mod checkout;
 pub mod fleet;
 pub mod groups;
 mod lock;

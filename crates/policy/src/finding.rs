@@ -132,6 +132,23 @@ pub static CHECKS: &[Check] = &[
     ),
     ("special-variable", "write $(dollar) for a literal '$'"),
     ("merge-conflict", "resolve the conflict"),
+    ("lfs-pointer", "install git-lfs, and run 'git lfs pull' in the clone"),
+    (
+        "ciphertext",
+        "decrypt it in the clone, or make it a secret that ends in .age; see cfvalues(5)",
+    ),
+    (
+        "interpreter-line",
+        "save it as UTF-8 with Unix line ends; '* text=auto eol=lf' in .gitattributes keeps those",
+    ),
+    (
+        "dead-link",
+        "a link is copied as it is; give the hosts its target, or replace it by the file",
+    ),
+    (
+        "readable-key",
+        "encrypt it as a secret, or give it mode=600 in a files: rule, because git keeps no modes",
+    ),
     ("empty-group", "list its hosts in cfrun.hosts"),
     ("unknown-check", "cfcheck(7) lists the names"),
 ];

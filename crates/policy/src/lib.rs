@@ -17,6 +17,7 @@
 //! | `finding` | the names and severities of findings |
 //! | `survey` | the policy with the files of all classes, for checks |
 //! | `lint` | valid but probably unintended statements: `cfagent -p --lint` |
+//! | `content` | files that cannot work on a host, and private keys |
 //! | `explain` | statements that concern a path, class or variable: `cfagent --explain` |
 //! | `definers`, `uses` | where classes are defined, where classes and variables are used |
 //! | `unknown` | references that have no variable and no value |
@@ -38,6 +39,7 @@ mod call;
 mod check;
 mod class;
 mod class_functions;
+mod content;
 mod context;
 mod control;
 mod criterion;
@@ -82,6 +84,7 @@ mod world;
 pub use accounts::{AccountRule, is_password_hash};
 pub use arguments::inert;
 pub use class::{ClassExpr, ClassExprError, canonify};
+pub use content::{Flaw, GIT_CRYPT, has_private_key, is_lfs_pointer};
 pub use context::{Context, Scope, class_list};
 pub use criterion::Criterion;
 pub use ere::{Ere, EreError};
@@ -90,12 +93,13 @@ pub use explain::{About, Explained, Mention, class_dirs, explain};
 pub use finding::{CHECKS, Check, Finding, Severity};
 pub use hard::is_time_class;
 pub use lint::{
-    GoldenFile, LINTED_BYTES, NoSite, SiteNames, contradictions, golden_files, lint, lint_in_site, may_have_stray_text,
-    stray_text, uncopied_golden_files, value_classes, words as actions_of,
+    GoldenFile, LINTED_BYTES, NoSite, SiteNames, contradictions, golden_files, lint, lint_in_site, may_have_finding,
+    may_have_stray_text, stray_text, uncopied_golden_files, value_classes, words as actions_of,
 };
 pub use names::ACTIONS as ACTION_WORDS;
 pub use outline::{
-    HostClasses, KnownHost, Membership, Memberships, Outline, PolicyFiles, UnreadImport, relative_import,
+    HostClasses, KnownHost, Membership, Memberships, Outline, PathRule, PolicyFiles, Statement, UnreadImport,
+    may_be_within, relative_import,
 };
 pub use print::print;
 pub use program::{Options, Phase, Program, SequenceEntry, load};

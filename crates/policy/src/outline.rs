@@ -3,6 +3,7 @@
 //! A master knows the names and addresses of its clients. Whatever else a class depends on, only the client can evaluate.
 
 mod classes;
+mod dependencies;
 mod imports;
 mod members;
 mod memberships;
@@ -16,6 +17,7 @@ use super::ast::{Assignment, Value};
 use super::hard::{Shape, shape};
 use super::{Context, Pos, Rule, STRICT_SITE, Section};
 pub use classes::{HostClasses, KnownHost, Membership};
+pub use dependencies::{PathRule, Statement, may_be_within};
 use imports::Guard;
 pub use imports::{PolicyFiles, UnreadImport, relative_import};
 pub use memberships::Memberships;
@@ -58,6 +60,8 @@ pub struct Outline {
     variables: HashMap<BString, Vec<Vec<Guard>>>,
     /// The texts that are assigned to each; `None` for the result of a function.
     texts: HashMap<BString, Vec<Option<BString>>>,
+    /// Those of variables, each with its conditions.
+    assignments: Vec<(Assignment, Vec<Guard>)>,
     rules: Vec<RuleOutline>,
     /// Those of all sections, each with the conditions under which it is read and holds.
     all_rules: Vec<(Rule, Vec<Guard>)>,
@@ -85,6 +89,7 @@ impl Outline {
             let name = assignment.name.split_str("[").next().unwrap_or_default();
             let name = name.rsplit_str(".").next().unwrap_or_default();
             self.variables.entry(name.into()).or_default().push(guards.clone());
+            self.assignments.push((assignment.clone(), guards.clone()));
             let text = |value: &Value| match value {
                 Value::Word(text, _) | Value::Text(text, _) => Some(text.clone()),
                 _ => None,

@@ -29,6 +29,7 @@ use dsau_base::hosts::BatchSizes;
 use dsau_base::hosts::{CfrunHost, CfrunHosts};
 use dsau_base::sys::{Paths, memory};
 use dsau_master::calls::{self, MAX_PARALLEL};
+use dsau_master::push::Source;
 use dsau_server::changes_task;
 use dsau_transfer::keys::KeyStore;
 use dsau_transfer::sync;
@@ -177,7 +178,10 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         paths,
         is_dry,
     };
-    call.run(source, options, classes)
+    // Any other error, such as an unknown group, may follow from what the checkout lacks.
+    let refusal = source.as_ref().and_then(Source::refusal).cloned();
+    let ended = call.run(source, options, classes);
+    ended.map_err(|fail| refusal.map_or(fail, |refusal| source::failed(refusal.into())))
 }
 
 /// Fails on a client of another master, which has the file of hosts but knows none of their keys.

@@ -3,11 +3,14 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use predicates::prelude::PredicateBooleanExt;
+
 use super::*;
 
-fn sh(dir: &Path, line: &str) -> String {
+pub(super) fn sh(dir: &Path, line: &str) -> String {
     let mut command = std::process::Command::new("sh");
-    let git = "git() { command git -c user.name=Alice -c user.email=alice@example.com -c safe.directory='*' \"$@\"; }";
+    let git = "git() { command git -c user.name=Alice -c user.email=alice@example.com -c safe.directory='*' \
+               -c protocol.file.allow=always \"$@\"; }";
     let output = command
         .args(["-ec", &format!("{git}\n{line}")])
         .current_dir(dir)
@@ -19,7 +22,7 @@ fn sh(dir: &Path, line: &str) -> String {
 
 impl Site {
     /// A repository with the working tree as its first commit.
-    fn repository(&self) -> PathBuf {
+    pub(super) fn repository(&self) -> PathBuf {
         let top = self.server.host.root.path();
         sh(
             top,
@@ -31,17 +34,17 @@ impl Site {
         top.join("repo")
     }
 
-    fn deploy(&self, dir: &Path, args: &[&str]) -> Assert {
+    pub(super) fn deploy(&self, dir: &Path, args: &[&str]) -> Assert {
         self.cfrun(&[&["--from", dir.to_str().unwrap()], args].concat())
     }
 
-    fn history(&self, args: &[&str]) -> String {
+    pub(super) fn history(&self, args: &[&str]) -> String {
         let output = self.cfrun(&[&["--history"], args].concat()).success();
         String::from_utf8(output.get_output().stdout.clone()).unwrap()
     }
 }
 
-fn commit(dir: &Path, motd: &str) {
+pub(super) fn commit(dir: &Path, motd: &str) {
     sh(
         dir,
         &format!("printf {motd} >{MOTD}; git add -A; git commit -qm 'Say {motd}'"),
@@ -194,6 +197,61 @@ fn older_working_tree_needs_consent() {
     site.cfrun(&[]).code(1);
     site.cfrun(&["--allow-stale"]).success();
     site.push("five", &[]);
+}
+
+#[test]
+fn older_working_tree_is_named_before_what_it_deletes() {
+    testkit::needs!("git");
+    let site = Site::staged(1);
+    let repo = site.repository();
+    commit(&repo, "two");
+    site.deploy(&repo, &[]).success();
+    fs::remove_file(site.path(MOTD)).unwrap();
+    site.cfrun(&[]).code(1).stderr(contains("may be older"));
+}
+
+#[test]
+fn shallow_clones_promote_as_far_as_the_history_is_known() {
+    testkit::needs!("git");
+    let site = Site::strict(2, "");
+    let (repo, test, production) = (site.repository(), "127.0.0.2", "127.0.0.3");
+    site.deploy(&repo, &[]).success();
+    let deploy_shallow = || {
+        sh(&repo, "rm -rf ../ci; git clone -q --depth 1 file://$PWD ../ci");
+        site.deploy(&repo.with_file_name("ci"), &[test]).success()
+    };
+    let promote = || {
+        let revision = site.connect(0).revision().unwrap().number;
+        site.cfrun(&["--revision", &revision.to_string(), production])
+    };
+    for motd in ["two", "three", "four"] {
+        commit(&repo, motd);
+        deploy_shallow().stderr(contains("warning").not());
+    }
+    promote().success();
+
+    // No clone has seen the commit in between.
+    commit(&repo, "five");
+    commit(&repo, "six");
+    deploy_shallow().stderr(contains("too shallow"));
+    promote()
+        .code(1)
+        .stderr(contains("too shallow").and(contains("without --depth")));
+    assert_eq!(site.motds(), ["six", "four"]);
+    site.deploy(&repo, &[test]).success();
+    promote().success();
+
+    // Depth is no excuse for a hotfix that was never merged.
+    sh(&repo, "git checkout -q -b hotfix");
+    commit(&repo, "hotfix");
+    site.deploy(&repo, &[production]).success();
+    sh(&repo, "git checkout -q -");
+    commit(&repo, "seven");
+    deploy_shallow();
+    promote().code(1);
+    site.deploy(&repo, &[test]).success();
+    promote().code(1).stderr(contains("merge that commit"));
+    assert_eq!(site.motds(), ["seven", "hotfix"]);
 }
 
 #[test]

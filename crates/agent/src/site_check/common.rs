@@ -8,7 +8,7 @@ use bstr::{BStr, ByteSlice};
 use super::findings::possible_error;
 use super::host::in_site;
 use super::tree::{GOLDEN, Tree};
-use super::{Purpose, Site};
+use super::{Former, Purpose, Site};
 use crate::BytesPath;
 use crate::golden_files::golden_file;
 use dsau_base::{template, text};
@@ -42,7 +42,7 @@ impl Site {
     }
 
     fn golden_files(&self, main: &Program, purpose: Purpose<'_>) -> Vec<Finding> {
-        let (entries, dir) = (&self.tree.entries, self.tree.dir.join(GOLDEN));
+        let entries = &self.tree.entries;
         let rules = main
             .section(Section::Copy)
             .filter(|rule| rule.attrs.get("classdirs").is_some());
@@ -56,8 +56,8 @@ impl Site {
                 .for_each(|finding| finding.what.pos = self.tree.pos(b"master_files/all", 1));
             return Vec::from_iter(uncopied);
         }
-        let files =
-            Tree::below(entries, GOLDEN.as_bytes()).filter_map(|(name, _, entry)| golden_file(&dir, name, entry));
+        let files = Tree::below(entries, GOLDEN.as_bytes())
+            .filter_map(|(name, path, entry)| golden_file(name, entry, || self.tree.beginning(path.as_bstr())));
         let mut found = policy::golden_files(main, GOLDEN, &Vec::from_iter(files), &self.known_names, self);
         if !self.outline.class_dirs_map_to_root() {
             found.retain(|finding| !["edited-copy", "golden-class", "world-writable"].contains(&finding.check));
@@ -112,7 +112,7 @@ impl Site {
             );
         }
         let mut changes = Changes::default();
-        if let Purpose::Push(former) = purpose {
+        if let Purpose::Push(Former { values: former, .. }) = purpose {
             changes.former.extend(former.values().flatten().map(String::as_str));
             let lost = tree
                 .lost_values(former)
@@ -211,7 +211,7 @@ impl Site {
                     hint,
                 ));
             } else if copied.sources.contains(path) {
-                let file = golden_file(&tree.dir, path.as_bstr(), entry);
+                let file = golden_file(path.as_bstr(), entry, || tree.beginning(path.as_bstr()));
                 found.extend(file.and_then(|file| policy::stray_text(&tree.name(path), &file.text, self)));
             }
         }

@@ -1,10 +1,13 @@
 //! The findings of a site as one list. On a strict site, this is where warnings become errors.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
-use super::Site;
+use bstr::BString;
+
 use super::allow::Allowance;
 use super::host::Host;
+use super::{Site, unusable};
 use dsau_policy::data::{TEMPLATE_SUFFIX, ValueNames};
 use dsau_policy::{Finding, PolicyError, Pos, Program, STRICT_SITE, Severity};
 
@@ -29,10 +32,20 @@ const OVERLAPPING: &[&str] = &[
 pub enum Purpose<'a> {
     /// The site may be a clone, and its hosts may lack the master.
     Check,
-    /// With the values of the revisions that it replaces.
-    Push(&'a ValueNames),
+    Push(Former<'a>),
     /// It has been pushed before, so a likely mistake must not block the way back.
     Rollback,
+}
+
+/// The revisions that a push replaces.
+#[derive(Clone, Copy)]
+pub struct Former<'a> {
+    pub values: &'a ValueNames,
+    /// The paths on the hosts of their golden files that the site no longer has.
+    pub removed: &'a BTreeSet<BString>,
+    /// Passes the directory of each, or `None` if it cannot be had. It passes none unless the site is new, so a promotion
+    /// introduces nothing.
+    pub visit: &'a dyn Fn(&mut dyn FnMut(Option<&Path>)),
 }
 
 /// A finding, and the hosts that it concerns. None: the site as a whole.
@@ -89,10 +102,14 @@ impl Site {
         all.add(self.tree.allowances.iter().filter_map(Allowance::unknown_check), &[]);
         // What a broken file defines would seem to be missing everywhere.
         if self.judge_hosts(&mut all) {
+            let mut replaced = None;
             match purpose {
                 Purpose::Check => self.judge_unlisted_master(&mut all),
-                Purpose::Push(former) => self.find_removed_values(former, &mut all),
+                Purpose::Push(former) => self.find_removed_values(replaced.insert(former).values, &mut all),
                 Purpose::Rollback => {}
+            }
+            for (finding, hosts) in self.unusable_files(replaced) {
+                all.add([finding], hosts);
             }
             all.add(self.common_findings(purpose), &[]);
         }
@@ -102,7 +119,8 @@ impl Site {
         let is_strict = self.outline.is_strict() && !matches!(purpose, Purpose::Rollback);
         for Problem { finding, hosts } in &mut all {
             // A site is often written before all its hosts exist.
-            if is_strict && finding.severity == Severity::Warning && finding.check != "empty-group" {
+            let is_exempt = finding.check == "empty-group" || unusable::CHECKS.contains(&finding.check);
+            if is_strict && finding.severity == Severity::Warning && !is_exempt {
                 finding.severity = Severity::Error;
             }
             hosts.sort();

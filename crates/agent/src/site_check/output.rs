@@ -19,26 +19,26 @@ use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_transfer::fsx::{Entry, Kind};
 
 /// A file of a host.
-struct Installed {
+pub(super) struct Installed {
     /// Its source.
-    path: BString,
+    pub path: BString,
     /// `None`: that of the source.
-    content: Option<Vec<u8>>,
+    pub content: Option<Vec<u8>>,
     /// With the mode on the host.
-    entry: Entry,
-    is_certain: bool,
+    pub entry: Entry,
+    pub is_certain: bool,
     /// A rule keeps others out of a directory above it.
     is_enclosed: bool,
 }
 
 impl Installed {
-    fn is_readable(&self) -> bool {
+    pub fn is_readable(&self) -> bool {
         self.entry.mode & 0o004 != 0 && !self.is_enclosed
     }
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Templates {
+pub(super) enum Templates {
     Rendered,
     /// They get their names, but no content.
     Named,
@@ -46,7 +46,7 @@ enum Templates {
 
 impl Host<'_> {
     /// By destination. `wanted` chooses the sources.
-    fn installed(&self, wanted: &dyn Fn(&BStr) -> bool, templates: Templates) -> Vec<(PathBuf, Installed)> {
+    pub(super) fn installed(&self, wanted: &dyn Fn(&BStr) -> bool, templates: Templates) -> Vec<(PathBuf, Installed)> {
         let Ok(prepared) = self.prepare() else {
             return Vec::new();
         };

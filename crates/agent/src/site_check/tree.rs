@@ -16,7 +16,7 @@ use crate::BytesPath;
 use dsau_base::template::{self, GoldenTemplate, TemplateError};
 use dsau_base::text::{did_you_mean, error_text, is_typo, read_to_limit};
 use dsau_policy::data::{Layer, MAX_VALUE_FILE, TEMPLATE_SUFFIX, ValueFile, ValueNames, member_groups};
-use dsau_policy::{Finding, PolicyError, PolicyFiles, Pos, canonify};
+use dsau_policy::{Finding, PolicyError, PolicyFiles, Pos, canonify, has_private_key};
 use dsau_transfer::fsx::{Entry, Kind, Select, WORK_FILES, scan};
 
 pub(super) const GOLDEN: &str = "master_files";
@@ -37,6 +37,8 @@ pub(super) struct Tree {
     pub has_secrets: bool,
     /// The policy has a reference such as `$(ids[$(host)])`.
     pub has_variable_index: bool,
+    /// A plain value is a private key, which a template may print.
+    pub has_key_in_values: bool,
     /// A file outside of `inputs` was read as policy.
     pub has_outside_import: Cell<bool>,
     /// The words of the lines of the policy that may define classes during a run.
@@ -47,6 +49,7 @@ pub(super) struct Tree {
     pub allowances: Vec<Allowance>,
     pub empty_secrets: Vec<Finding>,
     class_names: RefCell<HashMap<BString, Rc<ClassNames>>>,
+    beginnings: RefCell<HashMap<BString, Vec<u8>>>,
     errors: Vec<PolicyError>,
 }
 
@@ -87,6 +90,8 @@ impl Tree {
             member_groups: BTreeMap::new(),
             has_secrets: dir.join("recipients").exists(),
             has_variable_index: false,
+            has_key_in_values: false,
+            beginnings: RefCell::default(),
             has_outside_import: Cell::new(false),
             defined_words: HashSet::new(),
             needs_staging: None,
@@ -177,6 +182,7 @@ impl Tree {
         let layer = match ValueFile::of(name) {
             Some(ValueFile::Toml { .. }) => self
                 .text(path, MAX_VALUE_FILE as u64)
+                .inspect(|text| self.has_key_in_values |= has_private_key(text))
                 .and_then(|text| Layer::parse(&shown, &text)),
             Some(ValueFile::Secret {
                 name,
@@ -301,6 +307,22 @@ impl Tree {
         let file = dsau_base::sys::at::open_plain(&self.dir.join(path.as_path()));
         let content = file.and_then(|file| read_to_limit(file, limit));
         content.map_err(|error| self.error(path, format!("cannot read the file: {}", error_text(&error))))
+    }
+
+    /// That of a plain file, if a check could find something in it; otherwise empty.
+    pub fn beginning(&self, path: &BStr) -> Vec<u8> {
+        let mut known = self.beginnings.borrow_mut();
+        let read = || crate::golden_files::beginning(&self.dir.join(path.as_path()));
+        known.entry(path.into()).or_insert_with(read).clone()
+    }
+
+    /// Whether a directory within its class directory keeps other users from a golden file.
+    pub fn is_enclosed(&self, path: &BStr) -> bool {
+        let mut above = path
+            .find_iter("/")
+            .skip(2)
+            .filter_map(|end| self.entries.get(&path[..end]));
+        above.any(|directory| directory.mode & 0o001 == 0)
     }
 
     /// Reads a policy file by its name in `inputs`.

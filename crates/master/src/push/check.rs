@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::passed_check::CheckInput;
-use super::{ClosedByRules, Kind, Operator, Prepared, PushError, Request, Source};
+use super::{ClosedByRules, Kind, Operator, Prepared, PushError, Replaced, Request, Source};
 use crate::pushes::{Retention, TreeState};
 use crate::staging::{Staging, StagingError};
 
@@ -33,8 +33,8 @@ impl Prepared<'_> {
         let is_accepted = match passed {
             Some(_) => operator.check_access(source.dir(), &source.name()),
             None => {
-                let former = self.former_values(Some(staging), request);
-                operator.check_policy(source.dir(), &source.name(), former.as_ref())
+                let replaced = Replaced::by_staged_push(staging, source, &frozen, request);
+                operator.check_policy(source.dir(), &source.name(), replaced.as_ref())
             }
         };
         if !is_accepted {

@@ -3,31 +3,56 @@
 use std::collections::BTreeSet;
 
 use super::{Doubt, Notice, Operator, Origin, PushError, Request, Source};
+use crate::checkout::{Ancestry, hash_of, recorded_ancestry};
 use crate::pushes::{Push, TreeState};
 use crate::staging::Staging;
 
 pub(super) struct Deployed<'a> {
-    pub staging: &'a Staging<'a>,
-    pub request: &'a Request<'a>,
+    staging: &'a Staging<'a>,
+    request: &'a Request<'a>,
     /// The tree that is pushed.
-    pub tree: &'a TreeState,
+    tree: &'a TreeState,
+    pushes: Vec<Push>,
 }
 
-impl Deployed<'_> {
-    /// Returns [`Push::lacks`].
-    pub fn compare(&self, source: &Source, operator: &mut dyn Operator) -> Result<Vec<u64>, PushError> {
-        let doubt = match source.origin() {
-            Origin::Checkout(_) => return self.lacking_in_checkout(source, operator),
-            Origin::WorkingTree => self.doubt_working_tree(source)?,
-            Origin::Revision(number) => self.doubt_revision(*number)?,
-        };
-        doubt.map(|doubt| self.request.settle(doubt, operator)).transpose()?;
-        Ok(Vec::new())
+/// How a checkout relates to the revisions in use. See the fields of [`Push`].
+#[derive(Default)]
+pub(super) struct Comparison {
+    pub ancestors: Vec<String>,
+    pub lacks: Vec<u64>,
+    pub cut_off: Vec<u64>,
+}
+
+impl<'a> Deployed<'a> {
+    pub fn new(staging: &'a Staging<'a>, request: &'a Request<'a>, tree: &'a TreeState) -> Result<Self, PushError> {
+        let pushes = staging.master().push_log().and_then(|log| log.pushes());
+        Ok(Deployed {
+            staging,
+            request,
+            tree,
+            pushes: pushes.map_err(PushError::History)?,
+        })
     }
 
-    fn first_with(&self, revision: u64) -> Result<Push, PushError> {
-        let log = self.staging.master().push_log();
-        log.and_then(|log| log.first_with(revision)).map_err(PushError::History)
+    pub fn compare(&self, source: &Source, operator: &mut dyn Operator) -> Result<Comparison, PushError> {
+        let doubt = match source.origin() {
+            Origin::Checkout(_) => return Ok(self.compare_checkout(source, operator)),
+            Origin::WorkingTree => self.doubt_working_tree(source),
+            Origin::Revision(number) => self.doubt_revision(*number),
+        };
+        doubt.map(|doubt| self.request.settle(doubt, operator)).transpose()?;
+        Ok(Comparison::default())
+    }
+
+    /// The entry that has given a revision its number, unless it was dropped.
+    fn first_with(&self, revision: u64) -> Option<&Push> {
+        self.pushes.iter().find(|push| push.tree == revision)
+    }
+
+    /// That of a revision from a checkout.
+    fn commit_of(&self, revision: u64) -> Option<&str> {
+        let first = self.first_with(revision)?;
+        (!first.from.is_empty() && !first.commit.is_empty()).then_some(first.commit.as_str())
     }
 
     fn differs_from(&self, revision: u64) -> bool {
@@ -43,59 +68,61 @@ impl Deployed<'_> {
             .collect()
     }
 
-    fn doubt_working_tree(&self, source: &Source) -> Result<Option<Doubt>, PushError> {
-        for revision in self
-            .staging
-            .targets()
-            .of_checkouts(self.request.hosts)
-            .into_iter()
-            .rev()
-        {
-            let Push { from, commit, .. } = self.first_with(revision)?;
-            if source.contains(&commit) != Some(true) && self.differs_from(revision) {
-                let from = if from.is_empty() { "a checkout".into() } else { from };
-                return Ok(Some(Doubt::Stale { revision, from }));
-            }
-        }
-        Ok(None)
+    fn doubt_working_tree(&self, source: &Source) -> Option<Doubt> {
+        let revisions = self.staging.targets().of_checkouts(self.request.hosts);
+        revisions.into_iter().rev().find_map(|revision| {
+            let Push { from, commit, .. } = self.first_with(revision).cloned().unwrap_or_default();
+            let ancestry = source.ancestry(&commit, &self.pushes);
+            (ancestry != Some(Ancestry::Contained) && self.differs_from(revision)).then(|| Doubt::Stale {
+                revision,
+                from: if from.is_empty() { "a checkout".into() } else { from },
+                is_shallow: ancestry == Some(Ancestry::CutOff),
+            })
+        })
     }
 
     /// The repository of a revision is not at hand, so a later revision counts as one that it lacks.
-    fn doubt_revision(&self, number: u64) -> Result<Option<Doubt>, PushError> {
-        let lacks = self.first_with(number)?.lacks;
-        for revision in self
-            .replaced()
-            .into_iter()
-            .filter(|revision| *revision > number || lacks.contains(revision))
-        {
-            let Push { from, commit, .. } = self.first_with(revision)?;
-            if !from.is_empty() && !commit.is_empty() && self.differs_from(revision) {
-                return Ok(Some(Doubt::Outdated {
-                    number,
-                    revision,
-                    commit,
-                }));
-            }
-        }
-        Ok(None)
+    fn doubt_revision(&self, number: u64) -> Option<Doubt> {
+        self.replaced().into_iter().find_map(|revision| {
+            let ancestry = if revision > number {
+                Ancestry::Missing
+            } else {
+                recorded_ancestry(&self.pushes, number, revision)?
+            };
+            let commit = self.commit_of(revision)?;
+            (ancestry != Ancestry::Contained && self.differs_from(revision)).then(|| Doubt::Outdated {
+                number,
+                revision,
+                commit: commit.into(),
+                is_shallow: ancestry == Ancestry::CutOff,
+            })
+        })
     }
 
     /// Test hosts go from branch to branch, so this only warns.
-    fn lacking_in_checkout(&self, source: &Source, operator: &mut dyn Operator) -> Result<Vec<u64>, PushError> {
-        let (replaced, mut lacks) = (self.replaced(), Vec::new());
+    fn compare_checkout(&self, source: &Source, operator: &mut dyn Operator) -> Comparison {
+        let (replaced, mut comparison) = (self.replaced(), Comparison::default());
         for revision in self.staging.targets().in_use() {
-            let Push { from, commit, .. } = self.first_with(revision)?;
-            if !from.is_empty()
-                && !commit.is_empty()
-                && source.contains(&commit) == Some(false)
-                && self.differs_from(revision)
-            {
-                lacks.push(revision);
-                if replaced.contains(&revision) {
-                    operator.tell(Notice::LacksCommit(revision, &commit));
+            let Some(commit) = self.commit_of(revision) else {
+                continue;
+            };
+            match source.ancestry(commit, &self.pushes) {
+                Some(Ancestry::Contained) => comparison.ancestors.extend(hash_of(commit).map(String::from)),
+                Some(ancestry) if self.differs_from(revision) => {
+                    let is_shallow = ancestry == Ancestry::CutOff;
+                    comparison.lacks.push(revision);
+                    comparison.cut_off.extend(is_shallow.then_some(revision));
+                    if replaced.contains(&revision) {
+                        operator.tell(Notice::LacksCommit {
+                            revision,
+                            commit,
+                            is_shallow,
+                        });
+                    }
                 }
+                _ => {}
             }
         }
-        Ok(lacks)
+        comparison
     }
 }

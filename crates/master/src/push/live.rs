@@ -2,14 +2,14 @@
 
 use std::io;
 
-use super::{Kind, Notice, Operator, Prepared, PushError, Request, Source};
+use super::{Kind, Notice, Operator, Prepared, PushError, Replaced, Request, Source};
 use crate::pushes::{Push, Retention};
 use crate::staging::{PrivateFiles, Review};
 
 impl Prepared<'_> {
     pub(super) fn prepare_live(
         &mut self,
-        source: &mut Source,
+        source: &Source,
         request: &Request<'_>,
         operator: &mut dyn Operator,
     ) -> Result<(), PushError> {
@@ -17,8 +17,8 @@ impl Prepared<'_> {
             Kind::Rollback(to) => self.restore_live(to, request, operator)?,
             Kind::Push | Kind::Rerun => 0,
         };
-        let former = self.former_values(None, request);
-        if !(request.is_dry && restores > 0 || operator.check_policy(source.dir(), &source.name(), former.as_ref())) {
+        let replaced = Replaced::by_live_push(self.master, request);
+        if !(request.is_dry && restores > 0 || operator.check_policy(source.dir(), &source.name(), replaced.as_ref())) {
             return Err(PushError::Policy);
         }
         if !request.is_dry

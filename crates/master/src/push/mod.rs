@@ -14,6 +14,7 @@
 //! | `deployed` | whether that tree is older than what hosts have got from checkouts |
 //! | `staged` | preparing a push with staging |
 //! | `check`, `passed_check` | freezing and checking its tree; when the last check still holds |
+//! | `replaced` | what the hosts have now, for that check |
 //! | `live` | the same without staging, where hosts read the working tree |
 //! | `rollback` | restoring the working tree, and preparing a rollback |
 //! | `standbys` | the second call of cluster nodes that wait for the owner of a package |
@@ -22,26 +23,28 @@ mod check;
 mod deployed;
 mod live;
 mod passed_check;
+mod replaced;
 mod rollback;
 mod source;
 mod staged;
 mod standbys;
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::io;
 use std::path::Path;
 
 use bstr::BString;
 
 use crate::calls::{CallResult, Connector, Run};
-use crate::pushes::{Contents, DRAFT, Push, TreeState};
+use crate::checkout::{Gap, GitError};
+use crate::pushes::{Push, TreeState};
 use crate::rollout::{Batches, Event, Rollout, RolloutError, Stopped};
-use crate::staging::{NewHosts, Plan, Review, RollbackError, Staging, StagingError, StoppedChange};
+use crate::staging::{Departures, NewHosts, Plan, Review, RollbackError, Staging, StagingError, StoppedChange};
 use crate::{Master, PushLock};
 use dsau_base::sys::memory::release_free_heap;
-use dsau_policy::data::ValueNames;
 use dsau_transfer::fsx::Revision;
 
+pub use replaced::Replaced;
 pub use source::{Origin, Source, SourceError};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,10 +79,19 @@ pub enum Doubt {
     MassDeletion { deleted: usize, total: usize },
     #[error("this push contains the change of {0}")]
     Stopped(StoppedChange),
-    #[error("the working tree may be older than revision {revision}, which was pushed from {from}")]
-    Stale { revision: u64, from: String },
-    #[error("revision {number} may lack the commit of revision {revision}, which it would replace: {commit}")]
-    Outdated { number: u64, revision: u64, commit: String },
+    #[error("the working tree may be older than revision {revision}, which was pushed from {from}{}", shallow(*.is_shallow))]
+    Stale {
+        revision: u64,
+        from: String,
+        is_shallow: bool,
+    },
+    #[error("revision {number} may lack the commit of revision {revision}, which it would replace: {commit}{}", shallow(*.is_shallow))]
+    Outdated {
+        number: u64,
+        revision: u64,
+        commit: String,
+        is_shallow: bool,
+    },
     #[error("{} was private and will become readable by every user{}", .0[0], others(.0.len()))]
     Readable(Vec<BString>),
     #[error("this push switches StrictSite off")]
@@ -88,6 +100,14 @@ pub enum Doubt {
     LostLogin { host: String, file: BString },
     #[error("the group {0} is no longer defined, so its hosts will lose the files of master_files/{0}")]
     LostGroup(String),
+}
+
+fn shallow(is_shallow: bool) -> &'static str {
+    if is_shallow {
+        "; its clone is too shallow to tell"
+    } else {
+        ""
+    }
 }
 
 fn others(count: usize) -> String {
@@ -113,7 +133,9 @@ pub enum Notice<'a> {
     LeftOnClients(&'a [BString]),
     /// The push goes on without an entry in the history.
     Unrecorded(&'a io::Error),
-    NoCommit(&'a io::Error),
+    NoCommit(&'a GitError),
+    /// The working tree is pushed although it lacks this of its commit.
+    Incomplete(&'a [Gap]),
     Trouble(&'a dyn std::error::Error),
     /// Before a rollback acts. Without moves it only restores the working tree.
     RollingBack(&'a [Move<'a>]),
@@ -133,9 +155,15 @@ pub enum Notice<'a> {
     AfterRefusal,
     /// These hosts lose the change of this revision, which was rolled back only on others.
     RollbackSpreads(u64, &'a [String]),
-    /// The checkout lacks the commit of this revision, which some of the hosts have.
-    LacksCommit(u64, &'a str),
+    /// The checkout lacks the commit of a revision that some of the hosts have, or is too shallow to tell.
+    LacksCommit {
+        revision: u64,
+        commit: &'a str,
+        is_shallow: bool,
+    },
     NewHosts(&'a NewHosts),
+    /// These hosts leave a group of the push, and are not among its hosts.
+    Departed(&'a Departures),
     /// With the title of its commit, if the source is not the working tree.
     Pushing(u64, &'a str),
 }
@@ -145,9 +173,9 @@ pub type ClosedByRules = BTreeMap<BString, bool>;
 
 /// The administrator, as a push sees them.
 pub trait Operator {
-    /// Whether the policy in `dir`, which messages call `name`, may be pushed. `former` has the values of the revisions that it
-    /// replaces, unless the tree is that of an earlier push.
-    fn check_policy(&mut self, dir: &Path, name: &str, former: Option<&ValueNames>) -> bool;
+    /// Whether the policy in `dir`, which messages call `name`, may be pushed. `replaced` is `None` for a rollback to
+    /// an earlier push.
+    fn check_policy(&mut self, dir: &Path, name: &str, replaced: Option<&Replaced<'_>>) -> bool;
     /// For a site that has passed before: only the part of that check which depends on this machine, such as whether it could still
     /// reach its clients.
     fn check_access(&mut self, dir: &Path, name: &str) -> bool;
@@ -226,6 +254,9 @@ impl<'a> Prepared<'a> {
             is_strict: false,
             is_repeatable: false,
         };
+        if request.kind == Kind::Push && *source.origin() == Origin::WorkingTree && !source.gaps().is_empty() {
+            operator.tell(Notice::Incomplete(source.gaps()));
+        }
         let Some(mut staging) = staging else {
             push.prepare_live(source, request, operator)?;
             return Ok(push);
@@ -374,34 +405,8 @@ impl<'a> Prepared<'a> {
         ended
     }
 
-    /// See [`Operator::check_policy`]. A push is the remedy for a lost revision, so one that cannot be read has no values.
-    fn former_values(&self, staging: Option<&Staging<'_>>, request: &Request<'_>) -> Option<ValueNames> {
-        let log = self.master.push_log().ok();
-        let pushes = log.as_ref().and_then(|log| log.pushes().ok()).unwrap_or_default();
-        let (drafts, pushed): (Vec<_>, Vec<_>) = pushes.iter().partition(|push| push.outcome == DRAFT);
-        if matches!(request.kind, Kind::Rollback(to) if drafts.iter().all(|draft| Some(draft.number) != to)) {
-            return None;
-        }
-        let revisions: BTreeSet<u64> = match staging {
-            Some(staging) => request
-                .hosts
-                .iter()
-                .map(|host| staging.targets().revision_of(host).number)
-                .collect(),
-            None => pushed.last().map(|push| push.tree).into_iter().collect(),
-        };
-        let (contents, mut names) = (Contents::of(&self.master.records().join("pushes")), ValueNames::new());
-        for tree in revisions
-            .into_iter()
-            .filter_map(|number| log.as_ref()?.tree(number).ok()?)
-        {
-            tree.add_value_names(&contents, &mut names);
-        }
-        Some(names)
-    }
-
     /// The entry of this push in the history.
-    fn entry(&self, source: &mut Source, request: &Request<'_>, operator: &mut dyn Operator) -> Push {
+    fn entry(&self, source: &Source, request: &Request<'_>, operator: &mut dyn Operator) -> Push {
         let mut entry = Push {
             // Until it has succeeded.
             stopped: request.is_rollout,
@@ -409,7 +414,7 @@ impl<'a> Prepared<'a> {
             ..self.lock.entry()
         };
         if let Err(error) = source.describe(&mut entry) {
-            operator.tell(Notice::NoCommit(&error));
+            operator.tell(Notice::NoCommit(error));
         }
         entry
     }

@@ -1,7 +1,7 @@
 //! Spares a push the check of all hosts if the check would have the same input as the last time, when it found nothing.
 //!
 //! The check reads the policy, the values, the templates, the secrets, and the name, type and mode of every other file. In the content
-//! of such a plain file it only looks for stray text, so a new content matters only if it may have some.
+//! of such a plain file it only looks for stray text, keys and what cannot work, so a new content matters only if it may have these.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -16,7 +16,7 @@ use crate::pushes::{Contents, MEMBERS, ObjectKind, TreeState, path_of, stamp_of}
 use crate::secrets::SUFFIX;
 use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_policy::facts::HostFacts;
-use dsau_policy::{LINTED_BYTES, may_have_stray_text};
+use dsau_policy::{LINTED_BYTES, may_have_finding};
 use dsau_transfer::state::{Store, key_of};
 
 /// A cache in the records of the master.
@@ -96,7 +96,7 @@ impl<'a> CheckInput<'a> {
             if object.kind == ObjectKind::File && is_plain(key) && is_new() {
                 let (file, mut text) = (File::open(contents.path(&object.digest)).ok()?, Vec::new());
                 file.take(LINTED_BYTES).read_to_end(&mut text).ok()?;
-                if may_have_stray_text(&text) {
+                if may_have_finding(&text) {
                     return None;
                 }
             }
@@ -162,6 +162,8 @@ mod tests {
             (MOTD, "new $(text)", true),
             (MOTD, "{{ port }}", false),
             (MOTD, "<%HOST%>", false),
+            (MOTD, "#!/bin/sh\r\n", false),
+            (MOTD, "-----BEGIN PRIVATE KEY-----\n", false),
             (MOTD, "<<<<<<< HEAD\na\n=======\nb\n>>>>>>> main\n", false),
             ("master_files/all/etc/issue", "new", false),
             ("master_files/all/a.cftemplate", "new", false),

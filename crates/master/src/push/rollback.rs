@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::io;
 
 use super::{Move, Notice, Operator, Prepared, PushError, Request, Source};
-use crate::pushes::{AMENDED, DRAFT, Push, Retention, TreeState, git_repository};
+use crate::checkout::git_repository;
+use crate::pushes::{AMENDED, DRAFT, Push, Retention, TreeState};
 use crate::staging::{Plan, Rollback, RollbackError, Staging, StagingError};
 
 fn moves<'a>(plan: &Plan, hosts: &[&'a str]) -> Vec<Move<'a>> {
@@ -108,7 +109,11 @@ impl Prepared<'_> {
             (false, false) => Source::described(self.master, restores).map_err(PushError::History)?,
         };
         let frozen = match destination {
-            _ if rollback.is_new => self.freeze(staging, &mut source, request, operator)?,
+            _ if rollback.is_new => {
+                let (frozen, closed) = self.freeze(staging, &mut source, request, operator)?;
+                self.review(staging, &frozen, closed, request, operator)?;
+                frozen
+            }
             _ if is_restored => staging.freeze()?,
             Some(revision) => staging.tree_of(revision)?,
             None => rollback.tree.clone(),
@@ -117,7 +122,7 @@ impl Prepared<'_> {
         let entry = Push {
             restores,
             moves,
-            ..self.entry(&mut source, request, operator)
+            ..self.entry(&source, request, operator)
         };
         self.record(entry, &frozen).map_err(StagingError::from)?;
         Ok(())

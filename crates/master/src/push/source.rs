@@ -1,5 +1,6 @@
 //! Where the tree of a push comes from: the working tree, a checkout, or a stored revision.
 
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,10 +8,9 @@ use std::path::{Path, PathBuf};
 use bstr::{BString, ByteSlice};
 
 use crate::Master;
+use crate::checkout::{Ancestry, Checkout, Commit, Gap, GitError, Refusal};
 use crate::groups::Groups;
-use crate::pushes::{
-    CLIENTS, Commit, ObjectKind, Push, PushLog, RECIPIENTS, Repository, Snapshot, TreeState, is_work_file,
-};
+use crate::pushes::{CLIENTS, ObjectKind, Push, PushLog, RECIPIENTS, Snapshot, TreeState, is_work_file};
 use dsau_base::hosts::CfrunHosts;
 use dsau_transfer::fsx::PERSON;
 use dsau_transfer::state::key_of;
@@ -21,8 +21,8 @@ pub enum SourceError {
     NoPolicy(PathBuf),
     #[error("cannot freeze {}: {}", .0.display(), .1)]
     Freeze(PathBuf, #[source] io::Error),
-    #[error("cannot ask git about {}: {}", .0.display(), .1)]
-    Git(PathBuf, #[source] io::Error),
+    #[error(transparent)]
+    Checkout(#[from] Refusal),
     #[error("cannot read revision {0}: {1}")]
     Revision(u64, #[source] io::Error),
 }
@@ -39,13 +39,12 @@ pub struct Source {
     /// `None`: the working tree is read in place.
     snapshot: Option<Snapshot>,
     working_tree: PathBuf,
-    repository: Option<Repository>,
-    /// `None` until git is asked.
-    commit: Option<io::Result<Commit>>,
+    /// Git is asked when this is first needed.
+    checkout: OnceCell<Result<Checkout, GitError>>,
     /// See [`Push::from`].
-    checkout: String,
-    /// What git ignores in a checkout. It is no part of the commit, and may be a decrypted secret.
-    ignored: Vec<BString>,
+    from: String,
+    /// The push fails with this once it has its turn, so that a rollback knows that it was refused.
+    refusal: Option<Refusal>,
 }
 
 impl Source {
@@ -55,14 +54,13 @@ impl Source {
             origin: Origin::WorkingTree,
             snapshot: None,
             working_tree: master.tree().into(),
-            repository: Repository::of_working_tree(master.tree()),
-            commit: None,
-            checkout: String::new(),
-            ignored: Vec::new(),
+            checkout: OnceCell::new(),
+            from: String::new(),
+            refusal: None,
         }
     }
 
-    /// The directory `dir` as it is now. It may change or vanish afterwards.
+    /// The directory `dir` as it is now, without what git ignores. It may change or vanish afterwards.
     pub fn checkout(master: &Master, dir: &Path) -> Result<Source, SourceError> {
         if !dir.join("inputs/cfagent.conf").exists() {
             return Err(SourceError::NoPolicy(dir.into()));
@@ -70,21 +68,19 @@ impl Source {
         let dir = dir
             .canonicalize()
             .map_err(|error| SourceError::Freeze(dir.into(), error))?;
-        let repository = Repository::of_checkout(&dir);
-        let ignored = repository
-            .as_ref()
-            .map(|repository| repository.ignored(&dir))
-            .transpose();
         let mut source = Source {
-            ignored: ignored
-                .map_err(|error| SourceError::Git(dir.clone(), error))?
-                .unwrap_or_default(),
-            repository,
-            checkout: dir.display().to_string(),
-            origin: Origin::Checkout(dir),
+            from: dir.display().to_string(),
+            origin: Origin::Checkout(dir.clone()),
             ..Source::working_tree(master)
         };
-        source.pin(master)?;
+        match Checkout::complete(&dir) {
+            Ok(checkout) => {
+                let is_unchanged = || Checkout::complete(&dir).is_ok_and(|after| after == checkout);
+                source.snapshot = Some(snapshot(master, &dir, &checkout.ignored, is_unchanged)?);
+                source.checkout = Ok(checkout).into();
+            }
+            Err(refusal) => source.refusal = Some(refusal),
+        }
         Ok(source)
     }
 
@@ -124,53 +120,51 @@ impl Source {
             .find(|entry| entry.number == push)
             .map_or(push, |entry| entry.tree);
         let first = log.first_with(revision)?;
+        let commit = Commit {
+            title: first.commit,
+            author: first.author,
+        };
         Ok(Source {
             origin: Origin::Revision(revision),
-            snapshot: None,
-            repository: None,
-            commit: Some(Ok(Commit {
-                title: first.commit,
-                author: first.author,
-            })),
-            checkout: first.from,
+            checkout: Ok(Checkout::of_commit(commit)).into(),
+            from: first.from,
             ..Source::working_tree(master)
         })
     }
 
-    /// Makes later changes of the directory irrelevant to this push.
+    /// Makes later changes of the working tree irrelevant to this push.
     pub fn pin(&mut self, master: &Master) -> Result<(), SourceError> {
-        if self.snapshot.is_some() {
+        if self.origin != Origin::WorkingTree || self.snapshot.is_some() {
             return Ok(());
         }
-        let dir = match &self.origin {
-            Origin::Checkout(dir) => dir,
-            _ => &self.working_tree,
-        };
-        let failed = |error| SourceError::Freeze(dir.clone(), error);
-        let (before, snapshot) = (
-            self.read_commit(),
-            Snapshot::of(master.records(), dir, &self.ignored).map_err(failed)?,
-        );
-        let after = self.read_commit();
-        if before.as_ref().ok() != after.as_ref().ok() {
-            return Err(failed(io::Error::other("it changed while being read")));
-        }
-        (self.snapshot, self.commit) = (Some(snapshot), Some(after));
+        let commit = |checkout: &Result<Checkout, GitError>| checkout.as_ref().ok().map(|found| found.commit.clone());
+        let before = commit(self.git());
+        let is_unchanged = || commit(&Checkout::of_working_tree(&self.working_tree)) == before;
+        self.snapshot = Some(snapshot(master, &self.working_tree, &BTreeSet::new(), is_unchanged)?);
         Ok(())
     }
 
-    fn read_commit(&self) -> io::Result<Commit> {
-        let commit = self.repository.as_ref().map(Repository::commit).transpose()?;
-        Ok(commit.flatten().unwrap_or_default())
+    fn git(&self) -> &Result<Checkout, GitError> {
+        self.checkout
+            .get_or_init(|| Checkout::of_working_tree(&self.working_tree))
     }
 
     pub fn origin(&self) -> &Origin {
         &self.origin
     }
 
+    /// Why this checkout must not be pushed.
+    pub fn refusal(&self) -> Option<&Refusal> {
+        self.refusal.as_ref()
+    }
+
     /// The directory that has its files now.
     pub fn dir(&self) -> &Path {
-        self.snapshot.as_ref().map_or(&self.working_tree, Snapshot::dir)
+        match (&self.snapshot, &self.origin) {
+            (Some(snapshot), _) => snapshot.dir(),
+            (None, Origin::Checkout(dir)) => dir,
+            (None, _) => &self.working_tree,
+        }
     }
 
     /// For messages.
@@ -195,26 +189,34 @@ impl Source {
                 .is_some_and(|top| matches!(top, b"inputs" | b"master_files" | b"values"))
                 && !names.any(is_work_file)
         };
-        self.ignored.iter().filter(is_of_site).cloned().collect()
+        let left_out = self.git().iter().filter(|_| self.origin != Origin::WorkingTree);
+        let left_out = left_out.flat_map(|checkout| &checkout.ignored);
+        left_out.filter(is_of_site).cloned().collect()
+    }
+
+    /// What the working tree lacks of its commit.
+    pub(super) fn gaps(&self) -> &[Gap] {
+        self.git().as_ref().map_or(&[], |checkout| &checkout.gaps)
     }
 
     pub(super) fn is_from_checkout(&self) -> bool {
-        !self.checkout.is_empty()
+        !self.from.is_empty()
     }
 
-    /// Whether git says that it has all changes of the commit with this title. `None` without git.
-    pub(super) fn contains(&self, title: &str) -> Option<bool> {
-        Some(self.repository.as_ref()?.contains(title))
+    /// Whether it has the commit with this title. `None` without git.
+    pub(super) fn ancestry(&self, title: &str, pushes: &[Push]) -> Option<Ancestry> {
+        let repository = self.git().as_ref().ok()?.repository.as_ref()?;
+        Some(repository.ancestry(title, pushes))
     }
 
     /// Fills in where the tree of an entry of the history came from. An error only leaves the commit out.
-    pub(super) fn describe(&mut self, push: &mut Push) -> io::Result<()> {
-        push.from.clone_from(&self.checkout);
+    pub(super) fn describe(&self, push: &mut Push) -> Result<(), &GitError> {
+        push.from.clone_from(&self.from);
         if let Origin::Revision(number) = self.origin {
             push.tree = number;
         }
-        let commit = self.commit.take().unwrap_or_else(|| self.read_commit())?;
-        (push.commit, push.author) = (commit.title, commit.author);
+        let Commit { title, author } = self.git().as_ref()?.commit.clone();
+        (push.commit, push.author) = (title, author);
         Ok(())
     }
 
@@ -233,10 +235,8 @@ impl Source {
             if !tree.objects.contains_key(RECIPIENTS) {
                 add_file(&mut tree, &self.working_tree, Path::new(RECIPIENTS), log)?;
             }
-            let git_mode = self
-                .repository
-                .as_ref()
-                .and_then(|repository| repository.file_mode().ok());
+            let checkout = self.checkout.get().and_then(|checkout| checkout.as_ref().ok());
+            let git_mode = checkout.and_then(|checkout| checkout.repository.as_ref()?.file_mode().ok());
             let is_strict = Groups::read(&snapshot.dir().join("inputs")).is_strict();
             disown(&mut tree, git_mode, is_strict);
             set_times(&mut tree, &log.newest()?);
@@ -245,6 +245,21 @@ impl Source {
         snapshot.update(tree.clone(), Some(&log.contents))?;
         Ok(Some(tree))
     }
+}
+
+/// Copies a directory, and fails unless git finds it unchanged afterwards.
+fn snapshot(
+    master: &Master,
+    dir: &Path,
+    left_out: &BTreeSet<BString>,
+    is_unchanged: impl FnOnce() -> bool,
+) -> Result<Snapshot, SourceError> {
+    let failed = |error| SourceError::Freeze(dir.into(), error);
+    let snapshot = Snapshot::of(master.records(), dir, left_out).map_err(failed)?;
+    if !is_unchanged() {
+        return Err(failed(io::Error::other("it changed while being read")));
+    }
+    Ok(snapshot)
 }
 
 /// Adds `cfrun.hosts` of the working tree, and the files there from which it includes hosts.

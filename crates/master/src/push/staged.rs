@@ -1,7 +1,7 @@
 //! A push with staging: the tree of its source becomes the revision of its hosts.
 
 use super::deployed::Deployed;
-use super::{Doubt, Kind, Notice, Operator, Origin, Prepared, PushError, Request, Source};
+use super::{ClosedByRules, Doubt, Kind, Notice, Operator, Origin, Prepared, PushError, Request, Source, SourceError};
 use crate::pushes::{HostMove, MEMBERS, Push, TreeState};
 use crate::staging::{Plan, PrivateFiles, Staging, StagingError, StopCause};
 use dsau_base::text::same_host;
@@ -54,6 +54,9 @@ impl Prepared<'_> {
         request: &Request<'_>,
         operator: &mut dyn Operator,
     ) -> Result<(), PushError> {
+        if let Some(refusal) = source.refusal() {
+            return Err(SourceError::from(refusal.clone()).into());
+        }
         // The members of groups need the current address of every host.
         let newest = self.master.push_log().and_then(|log| log.newest());
         let has_members = request.kind == Kind::Push && newest.is_ok_and(|tree| tree.get(MEMBERS.as_bytes()).is_some());
@@ -84,14 +87,11 @@ impl Prepared<'_> {
         if !ignored.is_empty() {
             operator.tell(Notice::Ignored(&ignored));
         }
-        let frozen = self.freeze(staging, source, request, operator)?;
+        let (frozen, closed) = self.freeze(staging, source, request, operator)?;
         self.is_strict = staging.outline(&frozen).is_strict();
-        let lacks = Deployed {
-            staging,
-            request,
-            tree: &frozen,
-        }
-        .compare(source, operator)?;
+        // A stale tree is the cause of what the review would find, so it is named first.
+        let comparison = Deployed::new(staging, request, &frozen)?.compare(source, operator)?;
+        self.review(staging, &frozen, closed, request, operator)?;
         request.check_stopped(staging, &frozen, self.is_strict, operator)?;
         if let Some((revision, hosts)) = staging
             .spread_rollback(&frozen, request.hosts)?
@@ -99,22 +99,30 @@ impl Prepared<'_> {
         {
             operator.tell(Notice::RollbackSpreads(revision, &hosts));
         }
-        let mut commit = String::new();
+        let before = request
+            .hosts
+            .iter()
+            .map(|host| (*host, staging.targets().revision_of(host).number, 0));
+        let entry = Push {
+            moves: Some(HostMove::of(before)),
+            ancestors: comparison.ancestors,
+            lacks: comparison.lacks,
+            cut_off: comparison.cut_off,
+            ..self.entry(source, request, operator)
+        };
+        if !request.is_for_all {
+            let departures = staging
+                .targets()
+                .departures_by_push(self.master, (&frozen, &entry), request.hosts);
+            operator.tell(Notice::Departed(&departures));
+        }
+        let commit = match source.origin() {
+            Origin::WorkingTree => String::new(),
+            _ => entry.commit.clone(),
+        };
         let revision = if request.is_dry {
             self.candidate(source, &frozen).map_err(PushError::History)?
         } else {
-            let before = request
-                .hosts
-                .iter()
-                .map(|host| (*host, staging.targets().revision_of(host).number, 0));
-            let entry = Push {
-                moves: Some(HostMove::of(before)),
-                lacks,
-                ..self.entry(source, request, operator)
-            };
-            if *source.origin() != Origin::WorkingTree {
-                commit.clone_from(&entry.commit);
-            }
             self.record(entry, &frozen).map_err(StagingError::from)?
         };
         let number = self.number.unwrap_or(u64::MAX);
@@ -133,17 +141,29 @@ impl Prepared<'_> {
         Ok(())
     }
 
-    /// Stores the tree of the source, checks it, and settles the doubts about it.
+    /// Stores the tree of the source, and checks it. Also returns [`Operator::closed_by_rules`].
     pub(super) fn freeze(
         &self,
         staging: &mut Staging<'_>,
         source: &mut Source,
         request: &Request<'_>,
         operator: &mut dyn Operator,
-    ) -> Result<TreeState, PushError> {
+    ) -> Result<(TreeState, Option<ClosedByRules>), PushError> {
         let (mut frozen, closed) = self.freeze_checked(staging, source, request, operator)?;
         staging.complete(&mut frozen, matches!(source.origin(), Origin::Revision(_)))?;
-        let mut review = staging.review(&frozen, request.hosts)?;
+        Ok((frozen, closed))
+    }
+
+    /// Settles the doubts about what a frozen tree takes from the hosts, or shows to them.
+    pub(super) fn review(
+        &self,
+        staging: &Staging<'_>,
+        frozen: &TreeState,
+        closed: Option<ClosedByRules>,
+        request: &Request<'_>,
+        operator: &mut dyn Operator,
+    ) -> Result<(), PushError> {
+        let mut review = staging.review(frozen, request.hosts)?;
         if !review.refusals.is_empty() {
             return Err(StagingError::Privacy(review.refusals.swap_remove(0)).into());
         }
@@ -165,9 +185,9 @@ impl Prepared<'_> {
             request.settle(Doubt::EndsStrict, operator)?;
         }
         if !request.is_dry {
-            PrivateFiles::remember(self.master, &frozen, &review, closed).map_err(StagingError::from)?;
+            PrivateFiles::remember(self.master, frozen, &review, closed).map_err(StagingError::from)?;
         }
-        Ok(frozen)
+        Ok(())
     }
 
     /// The revision that a preview reads: the named one or that of the last push if it has this tree, else one with the number 0.

@@ -71,6 +71,12 @@ pub struct Push {
     /// The revisions that were in use at that time, and whose commits the checkout lacked.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lacks: Vec<u64>,
+    /// Those of them whose commits a shallow clone could not look up.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub cut_off: Vec<u64>,
+    /// The hashes of the commits that it did contain, of the revisions in use.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ancestors: Vec<String>,
     /// With staging: the hosts that got another revision. `None` without staging, and in the entries of version 0.4.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub moves: Option<Vec<HostMove>>,

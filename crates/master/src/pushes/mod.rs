@@ -9,15 +9,14 @@
 //! | `content` | the contents of files, each kept once |
 //! | `diff` | the changes of a push as text |
 //! | `restore` | making the tree what it was |
-//! | `paths` | the pushes that changed a path |
+//! | `paths`, `influences` | the pushes that changed a path; what a path of the hosts depends on |
 //! | `snapshot` | a private copy of a tree, which a push checks and stores |
-//! | `git` | the commit of a working tree or checkout |
 //! | `import` | the history of earlier versions |
 
 mod content;
 mod diff;
-mod git;
 mod import;
+mod influences;
 mod log;
 mod paths;
 mod recent;
@@ -35,8 +34,7 @@ pub(crate) use tree::{
 };
 
 pub use content::Retention;
-pub use git::git_repository;
-pub(crate) use git::{Commit, Repository};
 pub use log::{HostMove, Push, PushLog};
+pub use paths::PathChange;
 pub(crate) use snapshot::Snapshot;
 pub use tree::{Change, TreeState, is_work_file};

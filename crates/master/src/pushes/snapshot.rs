@@ -1,6 +1,7 @@
 //! A private copy of a tree, in the records. It lets a push check and store exactly what its directory had when the command was given,
 //! and needs no lock.
 
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt, symlink};
@@ -60,7 +61,7 @@ impl Snapshot {
     }
 
     /// Copies a directory, except the paths `left_out`. Links in it are not followed.
-    pub fn of(records: &Path, source: &Path, left_out: &[BString]) -> io::Result<Snapshot> {
+    pub fn of(records: &Path, source: &Path, left_out: &BTreeSet<BString>) -> io::Result<Snapshot> {
         let mut snapshot = Snapshot::empty(records)?;
         let dir = &snapshot.dir;
         let tree = TreeState::read_with(source, left_out, &mut |path, mut file| {

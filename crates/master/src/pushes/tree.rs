@@ -1,6 +1,6 @@
 //! The objects of a tree with their attributes and the digests of their contents.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::path::Path;
@@ -138,9 +138,13 @@ pub(crate) fn path_of(key: &str) -> BString {
 /// The path on a host of a file in a class directory: `/etc/motd` for `master_files/all/etc/motd.cftemplate`.
 pub(crate) fn place_of(path: &[u8]) -> Option<&[u8]> {
     let rest = path.strip_prefix(b"master_files/")?;
-    let rest = &rest[rest.find_byte(b'/')?..];
-    let rest = rest.strip_suffix(SUFFIX.as_bytes()).unwrap_or(rest);
-    Some(rest.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(rest))
+    Some(installed_name(&rest[rest.find_byte(b'/')?..]))
+}
+
+/// A path without the suffixes of a secret and a template.
+pub(super) fn installed_name(path: &[u8]) -> &[u8] {
+    let path = path.strip_suffix(SUFFIX.as_bytes()).unwrap_or(path);
+    path.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(path)
 }
 
 /// Whether a name is that of a version control directory, or of an editor's backup, swap or lock file.
@@ -278,13 +282,16 @@ impl TreeState {
 
     /// Looks at the tree without what is at or below the paths `left_out`, and has `read` read each file. One that is being written is
     /// an error.
-    pub(super) fn read_with(tree: &Path, left_out: &[BString], read: &mut ReadFile<'_>) -> io::Result<TreeState> {
+    pub(super) fn read_with(
+        tree: &Path,
+        left_out: &BTreeSet<BString>,
+        read: &mut ReadFile<'_>,
+    ) -> io::Result<TreeState> {
         let (mut state, mut files) = TreeState::list(tree, &TreeState::default(), |_| false)?;
-        let left_out = HashSet::<&[u8]>::from_iter(left_out.iter().map(|path| path.as_slice()));
         let is_wanted = |path: &[u8]| {
             path.find_iter("/")
                 .chain([path.len()])
-                .all(|end| !left_out.contains(&path[..end]))
+                .all(|end| !left_out.contains(path[..end].as_bstr()))
         };
         state.objects.retain(|key, _| is_wanted(&path_of(key)));
         files.retain(|file| is_wanted(&file.path));

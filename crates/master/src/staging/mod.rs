@@ -10,6 +10,7 @@
 //! | `plan`, `rollback` | the targets after a push or a rollback: [`Plan`], [`Rollback`] |
 //! | `changes` | what a plan changes on each host |
 //! | `new_hosts` | the first revision of a host |
+//! | `departures` | the hosts that have left a group without getting a push |
 //! | `stopped` | whether a tree has a change that was stopped or rolled back |
 //! | `update` | changing the targets: [`Staging`], [`enable`], [`amend`] |
 //! | `mark` | whether missing targets are lost or disabled |
@@ -25,6 +26,7 @@
 mod catalog;
 pub(crate) mod changes;
 mod decrypted;
+mod departures;
 mod frozen;
 mod local;
 mod mark;
@@ -48,6 +50,7 @@ use std::path::PathBuf;
 use bstr::BString;
 
 pub use catalog::{Assignment, Catalog, Client};
+pub use departures::Departures;
 pub use local::LocalRevision;
 pub(crate) use mark::unmark;
 pub use new_hosts::NewHosts;

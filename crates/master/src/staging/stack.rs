@@ -249,6 +249,19 @@ impl Targets {
         tops.filter(|top| top.is_checkout).map(|top| top.revision).collect()
     }
 
+    /// The revisions that a push to these hosts replaces. For a new host that waits, the newest one takes that place.
+    pub(crate) fn revisions_before_push(&self, hosts: &[&str]) -> BTreeSet<u64> {
+        let newest = self.newest(|entry| !entry.is_placeholder).map(|entry| entry.revision);
+        let revision = |target: &Target| {
+            if target.is_waiting() {
+                newest
+            } else {
+                Some(target.revision)
+            }
+        };
+        hosts.iter().filter_map(|host| revision(self.target_of(host))).collect()
+    }
+
     /// Whether the revision that was pushed last came from a checkout.
     pub fn has_checkouts(&self) -> bool {
         !self.of_checkouts(&[]).is_empty()

@@ -182,6 +182,20 @@ impl Layer {
         self.table.keys().map(String::as_str)
     }
 
+    /// The names at its top that it sets or unsets, each with a text that changes with the value.
+    pub fn descriptions(&self) -> Vec<(String, String)> {
+        let set = self
+            .table
+            .iter()
+            .map(|(name, node)| (name.clone(), node.to_public_json().to_string()));
+        let top = |name: &str| name.split('.').next().unwrap_or_default().to_string();
+        let unset = self
+            .unset
+            .iter()
+            .map(|(name, _)| (top(name), format!("{UNSET} {name}")));
+        set.chain(unset).collect()
+    }
+
     pub fn unsets(&self, name: &str) -> bool {
         self.unset.iter().any(|(unset, _)| unset == name)
     }

@@ -11,7 +11,7 @@ use crate::definers::Definers;
 use crate::hard::{self, Shape};
 use crate::outline::PUBLIC_DIRECTORIES;
 use crate::source::did_you_mean;
-use crate::{Pos, Program, Section, canonify, uses};
+use crate::{Flaw, Pos, Program, Section, canonify, has_private_key, uses};
 use dsau_base::text::is_typo;
 
 /// The directory for every machine.
@@ -22,6 +22,11 @@ pub const LINTED_BYTES: u64 = 64 * 1024;
 
 /// Whether any check could find something in the beginning of a golden file, on any site. The checks get no other text, and a push
 /// relies on that to skip them.
+pub fn may_have_finding(text: &[u8]) -> bool {
+    may_have_stray_text(text) || Flaw::of(b"", text).is_some() || has_private_key(text)
+}
+
+/// The same for the checks of tags, tokens and conflicts alone.
 pub fn may_have_stray_text(text: &[u8]) -> bool {
     let has_mark = text.contains_str("{{") || text.contains_str("<<<<<<< ");
     !text.contains(&0) && (has_mark || text.lines().any(|line| tokens::token(line.as_bstr()).is_some()))

@@ -42,7 +42,7 @@ use std::collections::{BTreeSet, HashMap};
 use bstr::{BStr, BString};
 
 pub use golden_files::{
-    GoldenFile, LINTED_BYTES, golden_files, may_have_stray_text, uncopied_golden_files, value_classes,
+    GoldenFile, LINTED_BYTES, golden_files, may_have_finding, may_have_stray_text, uncopied_golden_files, value_classes,
 };
 pub use references::stray_text;
 pub(crate) use references::template_tags;

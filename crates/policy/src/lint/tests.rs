@@ -349,6 +349,7 @@ fn every_check_has_a_test() {
     let golden_files = include_str!("golden_files.rs").split_once("mod tests").unwrap().1;
     let of_sites = concat!(
         include_str!("../../../../tests/cli/site_check/findings.rs"),
+        include_str!("../../../../tests/cli/revisions/unusable.rs"),
         include_str!("../../../../tests/lab/master_daily.rs")
     );
     let text = format!("{}{golden_files}{of_sites}", include_str!("tests.rs"));

@@ -8,8 +8,9 @@ use std::path::Path;
 use bstr::{BString, ByteSlice};
 use serde_json::json;
 
+use super::output::diff_line;
 use super::role;
-use dsau_base::diag::{Exit, Fail, Out, harmless};
+use dsau_base::diag::{Exit, Fail, Out};
 use dsau_base::hosts::{expand, fold};
 use dsau_base::sys::Paths;
 use dsau_master::pushes::{Push, PushLog};
@@ -19,7 +20,7 @@ const MAX_PATHS: usize = 3;
 
 #[derive(clap::Args)]
 pub struct HistoryOptions {
-    /// On a master: list the pushes, or those that changed a path; or show what one push changed
+    /// On a master: list the pushes, or those that changed a path or may have; or show what one push changed
     #[arg(long, value_name = "PUSH|PATH")]
     history: Option<Option<OsString>>,
     /// On a master: withdraw the last push, or all after this one, and restore the working tree
@@ -59,73 +60,77 @@ pub fn answer(options: &HistoryOptions, json: bool, show_private: bool, paths: &
     Some(show(subject.as_deref(), json, show_private, paths))
 }
 
-/// A path as the history knows it: below the working tree, or on the hosts.
-fn path_in_history<'a>(path: &'a Path, paths: &Paths) -> &'a [u8] {
-    let path = path
-        .strip_prefix(paths.master())
-        .or_else(|_| path.strip_prefix("."))
-        .unwrap_or(path);
-    path.as_os_str().as_encoded_bytes().trim_end_with(|c| c == '/')
-}
-
 fn show(subject: Option<&OsStr>, json: bool, show_private: bool, paths: &Paths) -> Result<Exit, Fail> {
     let log = open(paths)?;
-    let list = |pushes: Vec<Push>| {
-        let line = |push: &Push| {
-            if json {
-                as_json(push)
-            } else {
-                as_text(push, subject.is_some())
-            }
+    // With a path: whether the push has certainly changed it.
+    let line = |push: &Push, is_certain: Option<bool>| {
+        let text = if json {
+            as_json(push, is_certain)
+        } else {
+            as_text(push, is_certain)
         };
-        pushes.iter().map(line).map(BString::from).collect()
+        BString::from(text)
     };
     let lines: Vec<BString> = match subject.map(|word| (word, word.to_str().and_then(|word| word.parse().ok()))) {
-        None => list(log.pushes().map_err(cannot("cannot read the push history"))?),
+        None => {
+            let pushes = log.pushes().map_err(cannot("cannot read the push history"))?;
+            pushes.iter().map(|push| line(push, None)).collect()
+        }
         Some((_, Some(0))) => return Err(Fail::usage("pushes are counted from 1")),
         Some((_, Some(number))) => log
             .diff(number, show_private)
             .map_err(cannot(&format!("cannot show push {number}")))?,
         Some((path, None)) => {
-            let pushes = log.pushes_of(path_in_history(Path::new(path), paths));
-            let pushes = pushes.map_err(cannot("cannot read the push history"))?;
-            if pushes.is_empty() {
-                let fail = Fail::new(
-                    Exit::Failed,
-                    format!("no push in the history has changed {}", path.display()),
-                );
-                return Err(
-                    fail.hint("name a path of the site, such as inputs/cf.main, or that of a golden file on the hosts")
-                );
+            let path = Path::new(path);
+            let in_site = path.strip_prefix(paths.master()).unwrap_or(path);
+            let changes = log.pushes_of(in_site).map_err(cannot("cannot read the push history"))?;
+            if changes.is_empty() {
+                return Err(unchanged(path, in_site.is_absolute()));
             }
-            list(pushes)
+            changes
+                .iter()
+                .map(|change| line(&change.push, Some(change.is_certain)))
+                .collect()
         }
     };
     let mut out = Out::stdout();
     for line in lines {
-        out.line(harmless(&line)).map_err(cannot("cannot write"))?;
+        out.line(diff_line(&line)).map_err(cannot("cannot write"))?;
     }
     Ok(Exit::Done)
 }
 
-fn as_json(push: &Push) -> String {
+fn unchanged(path: &Path, is_on_hosts: bool) -> Fail {
+    let text = format!("no push in the history has changed {}", path.display());
+    if !is_on_hosts {
+        return Fail::new(Exit::Failed, text)
+            .hint("name a path of the site, such as inputs/cf.main, or that of a file on the hosts");
+    }
+    Fail::new(Exit::Failed, format!("{text} by a golden file or a rule that names it"))
+        .hint("a package, an account, a command or a module may have; 'cfshow --fleet HOST' lists what recent runs did")
+}
+
+fn as_json(push: &Push, is_certain: Option<bool>) -> String {
     let at = jiff::Timestamp::from_second(push.at).unwrap_or_default();
     let changes: Vec<_> = push
         .changes
         .iter()
         .map(|(letter, path)| json!({"change": letter, "path": path}))
         .collect();
-    json!({
+    let mut object = json!({
         "push": push.number, "at": at.to_string(), "user": push.user, "commit": push.commit,
         "restores": (push.restores > 0).then_some(push.restores), "changes": changes, "left_out": push.left_out,
         "outcome": push.outcome, "revision": (push.tree > 0).then_some(push.tree), "stopped": push.stopped, "partial": push.partial,
-"author": push.author, "from": push.from, "moves": push.moves,
-    })
-    .to_string()
+        "author": push.author, "from": push.from, "moves": push.moves,
+    });
+    if let Some(is_certain) = is_certain {
+        object["certain"] = is_certain.into();
+    }
+    object.to_string()
 }
 
 /// `12  2026-12-21 18:20  alice  M inputs/cf.main; 12 hosts: 12 done; revision 12 on web[1-12]`
-fn as_text(push: &Push, with_author: bool) -> String {
+fn as_text(push: &Push, is_certain: Option<bool>) -> String {
     let at = jiff::Timestamp::from_second(push.at).unwrap_or_default();
     let at = at.to_zoned(jiff::tz::TimeZone::system()).strftime("%Y-%m-%d %H:%M");
     let named: Vec<String> = push
@@ -145,10 +150,13 @@ fn as_text(push: &Push, with_author: bool) -> String {
     if more > 0 {
         what += &format!(" and {more} more");
     }
+    if is_certain == Some(false) {
+        what = format!("may have changed it: {what}");
+    }
     if push.restores > 0 {
         what = format!("rollback to {}: {what}", push.restores);
     }
-    if with_author && !push.author.is_empty() {
+    if is_certain.is_some() && !push.author.is_empty() {
         what += &format!(" [{}, by {}]", push.commit, push.author);
     } else if !push.commit.is_empty() {
         what += &format!(" [{}]", push.commit);

@@ -6,18 +6,17 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::{Options, ask_yes_no, folded};
+use super::{Options, ask_yes_no, folded, select::warn_of_departure};
 use crate::tools::cf::policy_check::{self, Checked};
 use crate::tools::cf::site;
-use dsau_agent::site_check::Purpose;
+use dsau_agent::site_check::{Former, Purpose};
 use dsau_base::diag::{Exit, Fail, harmless, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_master::Master;
+use dsau_master::checkout::{Gap, GitError, Refusal, git_repository};
 use dsau_master::fleet::NewestReports;
-use dsau_master::push::{ClosedByRules, Doubt, Move, Notice, Operator, PushError, Request, SourceError};
-use dsau_master::pushes::git_repository;
+use dsau_master::push::{ClosedByRules, Doubt, Move, Notice, Operator, PushError, Replaced, Request, SourceError};
 use dsau_master::staging::{RollbackError, StagingError, StopCause};
-use dsau_policy::data::ValueNames;
 
 /// Files or warnings that a push prints.
 const MAX_LISTED: usize = 10;
@@ -72,6 +71,15 @@ pub fn failed(error: PushError) -> Fail {
             return Fail::new(Exit::Failed, format!("{error} (for {hosts})"))
                 .hint("nothing was pushed; encrypt it with 'age -R recipients'");
         }
+        PushError::Source(SourceError::Checkout(refusal)) => {
+            return Fail::new(Exit::Failed, refusal).hint(format!("{NOT_PUSHED}; {}", remedy(refusal)));
+        }
+        PushError::Refused(Doubt::Stale { is_shallow: true, .. }) => {
+            "nothing was pushed; run 'git fetch --unshallow' in the working tree, or confirm with --allow-stale"
+        }
+        PushError::Refused(Doubt::Outdated { is_shallow: true, .. }) => {
+            "nothing was pushed; deploy the same commit from a clone without --depth and repeat this, or confirm with --allow-stale"
+        }
         PushError::Refused(Doubt::Readable(_)) => {
             "nothing was pushed; git keeps no modes, so set them in 'files:', or confirm with --allow-readable"
         }
@@ -90,7 +98,6 @@ pub fn failed(error: PushError) -> Fail {
         PushError::Refused(Doubt::Outdated { .. }) => {
             "nothing was pushed; merge that commit and test the result, or confirm with --allow-stale"
         }
-        PushError::Source(SourceError::Git(..)) => "nothing was pushed; install git here, or name a copy without .git",
         PushError::Source(SourceError::NoPolicy(_)) => "name the directory that has inputs and master_files",
         PushError::Rollback(RollbackError::NotPushed) => "repeat the command to withdraw the revision that they have",
         PushError::Refused(Doubt::Stopped(_)) => {
@@ -105,6 +112,16 @@ pub fn failed(error: PushError) -> Fail {
         _ => NOT_PUSHED,
     };
     Fail::new(Exit::Failed, error).hint(hint)
+}
+
+fn remedy(refusal: &Refusal) -> String {
+    match refusal {
+        Refusal::Git(_, GitError::NotInstalled) => "install git here".into(),
+        Refusal::Git(_, GitError::Failed { user, .. }) => {
+            format!("git ran as {user}, the owner of the repository, who must be able to read all of it")
+        }
+        Refusal::Incomplete(_, gaps) => gaps.first().map(Gap::hint).unwrap_or_default(),
+    }
 }
 
 fn print_some(indent: &str, lines: &[BString], most: usize) {
@@ -177,8 +194,16 @@ impl<'a> Terminal<'a> {
 }
 
 impl Operator for Terminal<'_> {
-    fn check_policy(&mut self, dir: &Path, name: &str, former: Option<&ValueNames>) -> bool {
-        let purpose = former.map_or(Purpose::Rollback, Purpose::Push);
+    fn check_policy(&mut self, dir: &Path, name: &str, replaced: Option<&Replaced<'_>>) -> bool {
+        let visit =
+            |look: &mut dyn FnMut(Option<&Path>)| replaced.into_iter().for_each(|replaced| replaced.visit(look));
+        let purpose = replaced.map_or(Purpose::Rollback, |replaced| {
+            Purpose::Push(Former {
+                values: &replaced.values,
+                removed: &replaced.removed,
+                visit: &visit,
+            })
+        });
         (self.checked, self.refusal) = match check_policy(
             self.paths,
             Some((dir, name)),
@@ -271,6 +296,12 @@ impl Operator for Terminal<'_> {
                     "cfrun: warning: cannot read the git commit for the history: {error}"
                 ));
             }
+            Notice::Incomplete(gaps) => {
+                let summary = Gap::summary(gaps);
+                stderr_line(&format!("cfrun: warning: the working tree is incomplete: {summary}"));
+                gaps.first()
+                    .inspect(|gap| stderr_line(&format!("  hint: {}", gap.hint())));
+            }
             Notice::Trouble(error) => stderr_line(&format!("cfrun: {error}")),
             Notice::RollingBack(moves) => self.print_moves(moves),
             Notice::BeyondJournals(push) => stderr_line(&format!(
@@ -302,11 +333,24 @@ impl Operator for Terminal<'_> {
                 "cfrun: warning: this push takes the change of revision {revision} from {}; it was rolled back only on other hosts",
                 folded(&Vec::from_iter(hosts.iter().map(String::as_str)))
             )),
-            Notice::LacksCommit(revision, commit) => stderr_line(&format!(
-                "cfrun: warning: this checkout lacks the commit of revision {revision}, which it replaces: {}",
-                commit
-            )),
+            Notice::LacksCommit {
+                revision,
+                commit,
+                is_shallow,
+            } => {
+                let what = if is_shallow {
+                    "this clone is too shallow to tell whether it has"
+                } else {
+                    "this checkout lacks"
+                };
+                stderr_line(&format!(
+                    "cfrun: warning: {what} the commit of revision {revision}, which it replaces: {commit}"
+                ));
+            }
             Notice::NewHosts(hosts) => stderr_line(&format!("cfrun: warning: {hosts}")),
+            Notice::Departed(departures) => departures
+                .iter()
+                .for_each(|(group, hosts)| warn_of_departure(group, hosts)),
             Notice::Pushing(revision, commit) => {
                 let whom = if self.request.is_for_all {
                     "all hosts".into()

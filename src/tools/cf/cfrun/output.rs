@@ -18,6 +18,14 @@ use dsau_base::hosts::CfrunHost;
 use dsau_master::calls::events::AgentEvent;
 use preview::Preview;
 
+/// A line of a diff for the terminal. A carriage return at its end is shown as git shows it.
+pub(super) fn diff_line(line: &[u8]) -> Vec<u8> {
+    match line.strip_suffix(b"\r") {
+        Some(text) => harmless(&[text, b"^M"].concat()),
+        None => harmless(line),
+    }
+}
+
 /// Output that waits for equal output of other hosts, in bytes. Beyond that it is printed.
 const MAX_HELD: usize = 64 << 20;
 

@@ -11,6 +11,7 @@ use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::{self, CfrunHost, CfrunHosts, Host, HostSet, ListError};
 use dsau_base::sys::Paths;
 use dsau_base::text::{normalized_host_name, same_host};
+use dsau_master::Master;
 use dsau_master::groups::Groups;
 
 /// What the arguments select.
@@ -75,6 +76,7 @@ pub fn select<'a>(
         keep_named(&mut selection, &named, file);
         if named.iter().next().is_none() {
             stderr_line(&format!("cfrun: warning: {text} has no hosts"));
+            warn_of_former_members(&lists, paths);
         } else if let Some(class) = selection.classes.first() {
             stderr_line(&format!(
                 "cfrun: warning: only hosts can evaluate @{class}, so it selects among {text} and adds no host"
@@ -82,6 +84,32 @@ pub fn select<'a>(
         }
     }
     Ok(selection)
+}
+
+pub fn warn_of_departure(group: &str, hosts: &[String]) {
+    let names = folded(&Vec::from_iter(hosts.iter().map(String::as_str)));
+    let what = match hosts {
+        [_] => format!("has left the group {group}, and keeps its files until it gets a push"),
+        _ => format!("have left the group {group}, and keep its files until they get a push"),
+    };
+    stderr_line(&format!("cfrun: warning: {names} {what}"));
+}
+
+/// For groups that have become empty, so that there is no push to compare the hosts with.
+fn warn_of_former_members(words: &[&str], paths: &Paths) {
+    let registered = Master::find(paths)
+        .ok()
+        .and_then(|master| master.registered_hosts().ok()?);
+    for group in words.iter().filter_map(|word| word.strip_prefix('@')) {
+        let members = registered
+            .iter()
+            .flatten()
+            .filter(|host| host.groups.iter().any(|name| name == group));
+        let members = Vec::from_iter(members.map(|host| host.name.clone()));
+        if !members.is_empty() {
+            warn_of_departure(group, &members);
+        }
+    }
 }
 
 fn named(text: &str, all: &[&CfrunHost], source: &mut SystemSources) -> Result<HostSet, ListError> {

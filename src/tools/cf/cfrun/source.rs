@@ -5,7 +5,7 @@ use dsau_base::diag::Fail;
 use dsau_master::push::{Source, SourceError};
 use dsau_master::{Master, PushLock, staging};
 
-fn failed(error: SourceError) -> Fail {
+pub fn failed(error: SourceError) -> Fail {
     operator::failed(error.into())
 }
 

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use bstr::{BString, ByteSlice};
 
 use super::changes::{self, Block};
+use super::diff_line;
 use crate::tools::cf::cfrun::outcome::names;
 use crate::tools::fan::output::options::with_mark;
-use dsau_base::diag::harmless;
 use dsau_base::hosts::CfrunHost;
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Kind, Local, Select, Source};
@@ -101,7 +101,7 @@ impl Preview {
                     .into_iter()
                     .chain(block.lines.iter().map(|line| (indent, &line[..])))
                 {
-                    out.extend(indent.bytes().chain(harmless(line)).chain([b'\n']));
+                    out.extend(indent.bytes().chain(diff_line(line)).chain([b'\n']));
                 }
             }
         }

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use dsau_base::diag::{Exit, Fail};
 use dsau_base::hosts::CfrunHosts;
+use dsau_base::text::normalized_host_name;
 use dsau_master::fleet::{
     Archive, ExpectedHost, MasterTree, Overview, ReportedRevision, Revisions, Sources, StoredReport, same_name,
 };
@@ -70,6 +71,10 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
     let mut hosts = sources.overview();
     let copied = copied_keys(master, &mut hosts, now.as_second());
     let is_down = is_server_down(master);
+    let departures = targets
+        .as_ref()
+        .map(|targets| targets.unfinished_departures(master))
+        .unwrap_or_default();
     for host in &mut hosts {
         if host.role == "master" && is_down {
             (host.state, host.why) = (
@@ -80,6 +85,12 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
             && targets.as_ref().is_some_and(|targets| targets.is_waiting(&host.name))
         {
             (host.state, host.why) = (HostState::Behind, "is new, and waits for its first push".into());
+        } else if host.state == HostState::InSync
+            && let Some((group, revision)) = departures.get(&*normalized_host_name(&host.name))
+        {
+            let why =
+                format!("has left the group {group} in revision {revision}, and keeps its files until it gets a push");
+            (host.state, host.why) = (HostState::Behind, why);
         }
     }
     let inherited = hosts

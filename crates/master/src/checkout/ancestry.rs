@@ -1,0 +1,91 @@
+//! Whether a checkout or a revision has the commit of an earlier push.
+//!
+//! A shallow clone still names the parents of its oldest commits, and the history has what earlier pushes found out about those. So
+//! a job that deploys every commit from a clone of depth 1 loses nothing.
+
+use bstr::{BString, ByteSlice};
+
+use super::git::{GitError, Repository};
+use crate::pushes::Push;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ancestry {
+    Contained,
+    /// Also if the earlier push had uncommitted edits, or git cannot tell.
+    Missing,
+    /// The history of a shallow clone ends before it can tell.
+    CutOff,
+}
+
+/// The abbreviated hash in the title of a commit; `None` for a dirty one.
+pub(crate) fn hash_of(title: &str) -> Option<&str> {
+    let hash = title.split(' ').next()?;
+    (!hash.is_empty() && hash.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(hash)
+}
+
+/// Clones abbreviate to different lengths.
+fn is_same(one: &[u8], other: &[u8]) -> bool {
+    !one.is_empty() && !other.is_empty() && (one.starts_with(other) || other.starts_with(one))
+}
+
+fn has_ancestor(push: &Push, hash: &str) -> bool {
+    let mut ancestors = push.ancestors.iter();
+    ancestors.any(|ancestor| is_same(ancestor.as_bytes(), hash.as_bytes()))
+}
+
+/// What the pushes of a revision have found out about the commit of an earlier one. `None` if they did not miss it.
+pub(crate) fn recorded_ancestry(pushes: &[Push], revision: u64, earlier: u64) -> Option<Ancestry> {
+    let own = || pushes.iter().filter(|push| push.tree == revision);
+    own().next().filter(|first| first.lacks.contains(&earlier))?;
+    let first = pushes.iter().find(|push| push.tree == earlier);
+    let hash = first.and_then(|push| hash_of(&push.commit));
+    if hash.is_some_and(|hash| own().any(|push| has_ancestor(push, hash))) {
+        return Some(Ancestry::Contained);
+    }
+    let is_certain = own().any(|push| push.lacks.contains(&earlier) && !push.cut_off.contains(&earlier));
+    Some(if is_certain {
+        Ancestry::Missing
+    } else {
+        Ancestry::CutOff
+    })
+}
+
+impl Repository {
+    /// How the last commit relates to the one with this title. `pushes` is the history.
+    pub fn ancestry(&self, title: &str, pushes: &[Push]) -> Ancestry {
+        let Some(hash) = hash_of(title) else {
+            return Ancestry::Missing;
+        };
+        if self.holds(&["merge-base", "--is-ancestor", hash, "HEAD"]) == Ok(true) {
+            return Ancestry::Contained;
+        }
+        let Ok(Some(commits)) = self.commits_if_cut_off() else {
+            return Ancestry::Missing;
+        };
+        let is_known = |hash: &str| commits.iter().any(|commit| is_same(commit, hash.as_bytes()));
+        let is_proof = |push: &Push| has_ancestor(push, hash) && push.commit.split([' ', '-']).take(1).any(is_known);
+        if is_known(hash) || pushes.iter().any(is_proof) {
+            Ancestry::Contained
+        } else {
+            Ancestry::CutOff
+        }
+    }
+
+    /// The last commit, its ancestors in this clone, and the parents that the clone lacks. `None` if it lacks none.
+    fn commits_if_cut_off(&self) -> Result<Option<Vec<BString>>, GitError> {
+        if self.ask(&["rev-parse", "--is-shallow-repository"], b"")?.trim() != b"true" {
+            return Ok(None);
+        }
+        let mut commits = Vec::new();
+        for oldest in self.ask(&["rev-list", "--max-parents=0", "HEAD", "--"], b"")?.lines() {
+            let text = self.ask(&[b"cat-file", &b"commit"[..], oldest], b"")?;
+            let header = text.lines().take_while(|line| !line.is_empty());
+            commits.extend(header.filter_map(|line| line.strip_prefix(b"parent ").map(BString::from)));
+        }
+        if commits.is_empty() {
+            return Ok(None);
+        }
+        commits.extend(self.ask(&["rev-list", "HEAD", "--"], b"")?.lines().map(BString::from));
+        Ok(Some(commits))
+    }
+}

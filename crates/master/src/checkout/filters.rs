@@ -1,0 +1,85 @@
+//! Finds the files that are still as the repository stores them, although a filter of gitattributes(5) should have converted them.
+//! Git takes such a file for unchanged.
+
+use std::fs;
+use std::io::{self, Read};
+use std::path::Path;
+
+use bstr::ByteSlice;
+
+use super::gap::{Gap, GapKind};
+use super::git::{GitError, Repository, printable};
+use super::work_tree::{Config, IndexEntry};
+use dsau_base::sys::at::open_plain;
+use dsau_policy::{GIT_CRYPT, is_lfs_pointer};
+
+/// Bytes that show a pointer or the ciphertext of git-crypt.
+const BEGINNING: u64 = 1024;
+/// Characters of the name of a filter.
+const MAX_NAME: usize = 40;
+
+/// `files` are plain files of the index.
+pub(super) fn find_gaps(
+    repository: &Repository,
+    config: &Config,
+    files: &[&IndexEntry<'_>],
+) -> Result<Vec<Gap>, GitError> {
+    let paths = bstr::concat(files.iter().flat_map(|file| [file.path, b"\0"]));
+    let attributes = repository.ask(&["check-attr", "-z", "--stdin", "filter"], &paths)?;
+    // Each file has three fields: its path, the attribute, and its value.
+    let names = attributes.split_str("\0").skip(2).step_by(3);
+    let mut gaps = Vec::new();
+    for (file, name) in files.iter().zip(names) {
+        if matches!(name, b"unspecified" | b"unset" | b"set" | b"") {
+            continue;
+        }
+        let name = printable(name, MAX_NAME);
+        if is_unconverted(repository, config, file, &name)? {
+            gaps.push(Gap {
+                path: file.path.into(),
+                kind: GapKind::Unfiltered(name),
+            });
+        }
+    }
+    Ok(gaps)
+}
+
+fn is_unconverted(
+    repository: &Repository,
+    config: &Config,
+    file: &IndexEntry<'_>,
+    filter: &str,
+) -> Result<bool, GitError> {
+    let path = repository.top().join(file.path.to_path_lossy());
+    let text = match beginning(&path) {
+        Ok(text) => text,
+        // A filter that fails leaves no file. 'git rm' shows that a deletion is intended.
+        Err(error) => return Ok(error.kind() == io::ErrorKind::NotFound),
+    };
+    // These two are known by their formats, because running them may need a network or a key.
+    if filter == "lfs" {
+        return Ok(is_lfs_pointer(&text));
+    }
+    if filter.starts_with("git-crypt") {
+        return Ok(text.starts_with(GIT_CRYPT));
+    }
+    let object = repository.ask(&[b"hash-object", &b"--no-filters"[..], b"--", file.path], b"")?;
+    if object.trim() != file.object || text.is_empty() {
+        return Ok(false);
+    }
+    let has = |command: &str| config.has(&format!("filter.{filter}.{command}"));
+    if !has("smudge") && !has("process") {
+        return Ok(!has("clean"));
+    }
+    // The filter may have been set up after the checkout, or may have failed.
+    let path_option = [b"--path=", file.path].concat();
+    let converted = repository.succeed(&[b"cat-file", &b"--filters"[..], &path_option, file.object], b"")?;
+    let has_failed = converted.stderr.lines().any(|line| line.starts_with(b"error: "));
+    Ok(has_failed || fs::read(&path).is_ok_and(|content| content != converted.stdout))
+}
+
+fn beginning(path: &Path) -> io::Result<Vec<u8>> {
+    let mut text = Vec::new();
+    open_plain(path)?.take(BEGINNING).read_to_end(&mut text)?;
+    Ok(text)
+}

@@ -1,0 +1,216 @@
+//! What git says about the directory of a site: its commit, what it ignores, and whether it has all that the commit has.
+//!
+//! Every repository that has a part of the site is asked: the one around it, its submodules, and any other clone within it.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `git` | running git as the owner of a repository |
+//! | `work_tree` | the part of the site that one repository has |
+//! | `filters` | the files that a filter such as Git LFS should have produced |
+//! | `gap` | the ways in which a checkout is incomplete, each with its remedy |
+//! | `ancestry` | whether a checkout has an earlier commit |
+
+mod ancestry;
+mod filters;
+mod gap;
+mod git;
+mod work_tree;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use bstr::{BString, ByteSlice};
+
+use crate::pushes::is_work_file;
+pub(crate) use ancestry::{Ancestry, hash_of, recorded_ancestry};
+pub use gap::{Gap, GapKind};
+pub use git::GitError;
+pub(crate) use git::Repository;
+use git::is_repository;
+use work_tree::WorkTree;
+
+/// Characters of an author, or of the hash and subject of a commit.
+const MAX_TEXT: usize = 100;
+
+/// The directory of the working tree that is a repository.
+pub fn git_repository(tree: &Path) -> Option<PathBuf> {
+    let places = [tree.to_path_buf(), tree.join("inputs"), tree.join("master_files")];
+    places.into_iter().find(|place| is_repository(place))
+}
+
+/// The last commit of a directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Commit {
+    /// `a1b2c3d Subject`; `a1b2c3d-dirty Subject` with changes since.
+    pub title: String,
+    pub author: String,
+}
+
+/// The default is that of a directory without git. Paths are below the top of the site.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Checkout {
+    /// The one that has the commit.
+    pub repository: Option<Repository>,
+    pub commit: Commit,
+    /// Files and directories. They are no part of the commit, and may be decrypted secrets.
+    pub ignored: BTreeSet<BString>,
+    /// Git could not read everything, so it may ignore more.
+    pub unread: Option<GitError>,
+    pub gaps: Vec<Gap>,
+    is_dirty: bool,
+}
+
+/// Why a checkout is not pushed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    #[error("cannot ask git about {}: {}", .0.display(), .1)]
+    Git(PathBuf, GitError),
+    #[error("the checkout in {} is incomplete: {}", .0.display(), Gap::summary(.1))]
+    Incomplete(PathBuf, Vec<Gap>),
+}
+
+impl Checkout {
+    /// The rule for `--from`: git must be able to answer, and must find the directory complete. `dir` is canonical, and may be a
+    /// subdirectory of its repository.
+    pub fn complete(dir: &Path) -> Result<Checkout, Refusal> {
+        let around = dir.ancestors().find(|dir| is_repository(dir));
+        let checkout = Checkout::inspect(dir, around).map_err(|error| Refusal::Git(dir.into(), error))?;
+        if !checkout.gaps.is_empty() {
+            return Err(Refusal::Incomplete(dir.into(), checkout.gaps));
+        }
+        match checkout.unread {
+            Some(error) => Err(Refusal::Git(dir.into(), error)),
+            None => Ok(checkout),
+        }
+    }
+
+    /// For a revision, whose repository is not at hand.
+    pub fn of_commit(commit: Commit) -> Checkout {
+        Checkout {
+            commit,
+            ..Checkout::default()
+        }
+    }
+
+    pub fn of_working_tree(tree: &Path) -> Result<Checkout, GitError> {
+        if git_repository(tree).is_none() {
+            return Ok(Checkout::default());
+        }
+        Checkout::inspect(tree, is_repository(tree).then_some(tree))
+    }
+
+    /// `around` is the top of the repository at or above `dir`.
+    fn inspect(dir: &Path, around: Option<&Path>) -> Result<Checkout, GitError> {
+        let mut checkout = Checkout::default();
+        if let Some(top) = around {
+            let repository = Repository::at(top);
+            // A site that its repository ignores as a whole was built there, and is no checkout.
+            if top == dir || !repository.ignores(&dir.join("inputs/cfagent.conf"))? {
+                let work_tree = WorkTree::read(&repository, dir)?;
+                let is_tracked = top == dir || work_tree.is_tracked;
+                checkout.add(b"", work_tree);
+                checkout.repository = is_tracked.then_some(repository);
+            }
+        }
+        checkout.add_nested(dir)?;
+        if checkout.repository.is_none() {
+            checkout.repository = git_repository(dir).map(|top| Repository::at(&top));
+        }
+        checkout.commit = checkout.read_commit()?.unwrap_or_default();
+        Ok(checkout)
+    }
+
+    /// Adds the repositories below the top. A directory that cannot be read fails the snapshot later.
+    fn add_nested(&mut self, top: &Path) -> Result<(), GitError> {
+        let mut pending = vec![BString::default()];
+        while let Some(path) = pending.pop() {
+            let dir = top.join(path.to_path_lossy());
+            if !path.is_empty() && is_repository(&dir) {
+                self.add(&path, WorkTree::read(&Repository::at(&dir), &dir)?);
+            }
+            let entries = fs::read_dir(&dir).into_iter().flatten().flatten();
+            let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+            let names = BTreeSet::from_iter(directories.map(|entry| entry.file_name().into_encoded_bytes()));
+            let paths = names.iter().filter(|name| !is_work_file(name));
+            let paths = paths.map(|name| joined(&path, name));
+            pending.extend(paths.filter(|path| !self.ignored.contains(path)));
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, dir: &[u8], work_tree: WorkTree) {
+        let ignored = work_tree.ignored.iter().map(|path| joined(dir, path));
+        self.ignored.extend(ignored);
+        self.gaps.extend(work_tree.gaps.into_iter().map(|gap| Gap {
+            path: joined(dir, &gap.path),
+            ..gap
+        }));
+        self.unread = self.unread.take().or(work_tree.unread);
+        self.is_dirty |= work_tree.is_dirty;
+    }
+
+    /// `None` without a commit.
+    fn read_commit(&self) -> Result<Option<Commit>, GitError> {
+        let Some(repository) = &self.repository else {
+            return Ok(None);
+        };
+        let format = "--format=%an%x09%h %s";
+        let query = [
+            "log",
+            "-1",
+            "--no-show-signature",
+            format,
+            "--ignore-missing",
+            "HEAD",
+            "--",
+        ];
+        let log = repository.ask(&query, b"")?;
+        Ok(log.trim_end().split_once_str("\t").map(|(author, title)| {
+            let mark = if self.is_dirty { "-dirty " } else { " " };
+            let (hash, subject) = title.split_once_str(" ").unwrap_or((title, b""));
+            Commit {
+                title: git::printable(&[hash, mark.as_bytes(), subject].concat(), MAX_TEXT),
+                author: git::printable(author, MAX_TEXT),
+            }
+        }))
+    }
+}
+
+/// Either part may be empty.
+fn joined(dir: &[u8], path: &[u8]) -> BString {
+    bstr::join("/", [dir, path].into_iter().filter(|part| !part.is_empty())).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn repository_of_another_user_is_read_and_not_changed() {
+        testkit::needs!("root", "git");
+        let top = tempfile::tempdir().unwrap();
+        fs::set_permissions(top.path(), fs::Permissions::from_mode(0o755)).unwrap();
+        let sh = |line: &str| {
+            let status = std::process::Command::new("sh")
+                .args(["-ec", line])
+                .current_dir(&top)
+                .status();
+            assert!(status.unwrap().success());
+        };
+        sh("git init -q; echo a >motd; git add motd");
+        assert_eq!(Checkout::complete(top.path()).unwrap().commit, Commit::default());
+        sh("git -c user.name=a -c user.email=a@example.com commit -qm First
+            touch -d yesterday motd; chown -R 65534:65534 .");
+        let index = || fs::read(top.path().join(".git/index")).unwrap();
+        let before = index();
+        let title = Checkout::complete(top.path()).unwrap().commit.title;
+        assert!(title.ends_with(" First") && !title.contains("dirty"), "{title}");
+        let ancestry = |title| Repository::at(top.path()).ancestry(title, &[]);
+        assert_eq!(ancestry(&title), Ancestry::Contained);
+        assert_eq!(ancestry("0123abc Other"), Ancestry::Missing);
+        assert_eq!(index(), before);
+    }
+}

@@ -1,0 +1,186 @@
+//! Compares one directory with the index of its repository.
+
+use std::collections::HashMap;
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use bstr::{BString, ByteSlice};
+
+use super::filters;
+use super::gap::{Gap, GapKind};
+use super::git::{GitError, Repository, is_repository, records};
+
+/// How git says that it could not read a directory or a file of patterns. It goes on, and exits with 0.
+const UNREAD: [&str; 2] = ["could not open directory", "unable to access"];
+
+/// Its paths are below the directory that was read.
+pub(super) struct WorkTree {
+    /// The repository has files there.
+    pub is_tracked: bool,
+    pub is_dirty: bool,
+    pub ignored: Vec<BString>,
+    pub unread: Option<GitError>,
+    pub gaps: Vec<Gap>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    File { is_executable: bool },
+    Link,
+    Submodule,
+}
+
+pub(super) struct IndexEntry<'a> {
+    /// Below the top of the repository.
+    pub path: &'a [u8],
+    pub object: &'a [u8],
+    pub mode: Mode,
+    /// `git status` does not look at it: it has the flag skip-worktree or assume-unchanged.
+    is_hidden: bool,
+}
+
+impl<'a> IndexEntry<'a> {
+    /// From `git ls-files -v --stage`: `TAG MODE OBJECT STAGE<tab>PATH`.
+    fn parse(record: &'a [u8]) -> Option<Self> {
+        let (fields, path) = record.split_once_str("\t")?;
+        let [tag, mode, object, _] = Vec::from_iter(fields.fields())[..] else {
+            return None;
+        };
+        let mode = match mode {
+            b"160000" => Mode::Submodule,
+            b"120000" => Mode::Link,
+            _ => Mode::File {
+                is_executable: mode == b"100755",
+            },
+        };
+        Some(IndexEntry {
+            path,
+            object,
+            mode,
+            is_hidden: tag == b"S" || tag.iter().all(u8::is_ascii_lowercase),
+        })
+    }
+}
+
+/// The configuration of a repository. Sections and names are in lower case.
+pub(super) struct Config(HashMap<BString, BString>);
+
+impl Config {
+    fn read(repository: &Repository) -> Result<Config, GitError> {
+        let list = repository.ask(&["config", "-z", "--list"], b"")?;
+        let pairs = records(&list).map(|record| record.split_once_str("\n").unwrap_or((record, b"true")));
+        Ok(Config(pairs.map(|(name, value)| (name.into(), value.into())).collect()))
+    }
+
+    pub fn has(&self, name: &str) -> bool {
+        self.0.contains_key(name.as_bytes().as_bstr())
+    }
+
+    fn is_false(&self, name: &str) -> bool {
+        let value = self.0.get(name.to_ascii_lowercase().as_bytes().as_bstr());
+        value.is_some_and(|value| matches!(&value.to_ascii_lowercase()[..], b"false" | b"no" | b"off" | b"0" | b""))
+    }
+}
+
+impl Repository {
+    /// Whether git ignores a file of this repository. It ignores none that it tracks.
+    pub(super) fn ignores(&self, file: &Path) -> Result<bool, GitError> {
+        // Git refuses to judge a path within a submodule.
+        if file.parent().is_some_and(is_repository) {
+            return Ok(false);
+        }
+        self.holds(&[b"check-ignore", &b"-q"[..], b"--", file.as_os_str().as_encoded_bytes()])
+    }
+}
+
+impl WorkTree {
+    /// `dir` is at or below the top of the repository.
+    pub fn read(repository: &Repository, dir: &Path) -> Result<WorkTree, GitError> {
+        let scope = dir.strip_prefix(repository.top()).unwrap_or(dir);
+        let scope = scope.as_os_str().as_encoded_bytes();
+        let pathspec = [b":(literal)./", scope].concat();
+        let ask = |query: &str| {
+            let words = query.split(' ').map(str::as_bytes);
+            repository.succeed(&Vec::from_iter(words.chain([&b"--"[..], &pathspec])), b"")
+        };
+        let below = |path: &[u8]| {
+            let rest = path.strip_prefix(scope).unwrap_or_default();
+            BString::from(rest.trim_with(|c| c == '/'))
+        };
+
+        // Each submodule is read by itself, as its own owner.
+        let status =
+            "status --porcelain -z --no-renames --untracked-files=all --ignored=matching --ignore-submodules=dirty";
+        let status = ask(status)?;
+        let (ignored, changes): (Vec<_>, Vec<_>) = records(&status.stdout).partition(|line| line.starts_with(b"!! "));
+        // Only this also names a directory that has nothing but ignored files.
+        let ignored_whole = ask("ls-files -z --others --ignored --exclude-standard --directory")?.stdout;
+        let ignored = ignored.iter().map(|line| &line[3..]).chain(records(&ignored_whole));
+        let mut warnings = status.stderr.lines();
+        let unread = warnings.find(|line| UNREAD.iter().any(|text| line.contains_str(text)));
+
+        let index = ask("ls-files -z -v --stage")?.stdout;
+        let index = Option::<Vec<_>>::from_iter(records(&index).map(IndexEntry::parse));
+        let index = index.ok_or_else(|| repository.failure(b"cannot parse the output of 'git ls-files'"))?;
+        let mut gaps = find_gaps(repository, &index)?;
+        gaps.iter_mut().for_each(|gap| gap.path = below(&gap.path));
+        if index.is_empty() && changes.iter().any(|line| line.starts_with(b"D")) {
+            gaps.push(Gap {
+                path: BString::default(),
+                kind: GapKind::NotCheckedOut,
+            });
+        }
+        Ok(WorkTree {
+            is_tracked: !index.is_empty(),
+            is_dirty: !changes.is_empty(),
+            ignored: ignored.map(below).filter(|path| !path.is_empty()).collect(),
+            unread: unread.map(|line| repository.failure(line.strip_prefix(b"warning: ").unwrap_or(line))),
+            gaps,
+        })
+    }
+}
+
+/// Their paths are below the top of the repository.
+fn find_gaps(repository: &Repository, index: &[IndexEntry<'_>]) -> Result<Vec<Gap>, GitError> {
+    let (config, mut gaps, mut files) = (Config::read(repository)?, Vec::new(), Vec::new());
+    for entry in index {
+        let path = repository.top().join(entry.path.to_path_lossy());
+        let kind = match (entry.mode, path.symlink_metadata()) {
+            (_, Err(_)) if entry.is_hidden => Some(GapKind::Sparse),
+            (Mode::Submodule, _) => submodule_gap(&path, entry.object)?,
+            (mode, Ok(found)) => unsupported_setting(mode, &found, &config).map(GapKind::Unsupported),
+            // Somebody has deleted it, which is an edit.
+            (_, Err(_)) => None,
+        };
+        match kind {
+            Some(kind) => gaps.push(Gap {
+                path: entry.path.into(),
+                kind,
+            }),
+            None if matches!(entry.mode, Mode::File { .. }) => files.push(entry),
+            None => {}
+        }
+    }
+    gaps.extend(filters::find_gaps(repository, &config, &files)?);
+    Ok(gaps)
+}
+
+fn submodule_gap(dir: &Path, commit: &[u8]) -> Result<Option<GapKind>, GitError> {
+    if !is_repository(dir) {
+        return Ok(Some(GapKind::AbsentSubmodule));
+    }
+    let head = Repository::at(dir).ask(&["rev-list", "-1", "--ignore-missing", "HEAD", "--"], b"")?;
+    Ok((head.trim() != commit).then_some(GapKind::MovedSubmodule))
+}
+
+/// Git sets these on a file system without links or modes, such as a Windows share.
+fn unsupported_setting(mode: Mode, found: &Metadata, config: &Config) -> Option<&'static str> {
+    let setting = match mode {
+        _ if !found.is_file() => None,
+        Mode::Link => Some("core.symlinks"),
+        Mode::File { is_executable } if is_executable != (found.mode() & 0o100 != 0) => Some("core.fileMode"),
+        _ => None,
+    };
+    setting.filter(|setting| config.is_false(setting))
+}

@@ -1,0 +1,93 @@
+//! What the hosts of a push have now, for the checks that compare a site with it.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+
+use bstr::BString;
+
+use super::{Kind, Origin, Request, Source};
+use crate::Master;
+use crate::pushes::{Change, Contents, DRAFT, Snapshot, TreeState, place_of};
+use crate::staging::Staging;
+use dsau_policy::data::ValueNames;
+
+/// A push is the remedy for a lost revision, so one that cannot be read does not count.
+pub struct Replaced<'a> {
+    master: &'a Master,
+    pub values: ValueNames,
+    /// The paths on the hosts of the golden files that the push removes.
+    pub removed: BTreeSet<BString>,
+    /// Empty if the pushed tree is not new: for a promotion, a rollback, and without staging.
+    trees: Vec<TreeState>,
+}
+
+impl<'a> Replaced<'a> {
+    /// Without staging.
+    pub(super) fn by_live_push(master: &'a Master, request: &Request<'_>) -> Option<Self> {
+        let pushes = master.push_log().and_then(|log| log.pushes()).unwrap_or_default();
+        let last = pushes.iter().rfind(|push| push.outcome != DRAFT);
+        let mut replaced = Replaced::read(master, request, last.map(|push| push.tree))?;
+        replaced.trees.clear();
+        Some(replaced)
+    }
+
+    /// `frozen` is the tree of the source.
+    pub(super) fn by_staged_push(
+        staging: &'a Staging<'_>,
+        source: &Source,
+        frozen: &TreeState,
+        request: &Request<'_>,
+    ) -> Option<Self> {
+        let revisions = staging.targets().revisions_before_push(request.hosts);
+        let mut replaced = Replaced::read(staging.master(), request, revisions)?;
+        for (path, change) in replaced.trees.iter().flat_map(|tree| tree.changes(frozen)) {
+            let place = place_of(&path).filter(|_| change == Change::Removed);
+            replaced.removed.extend(place.map(BString::from));
+        }
+        if request.kind != Kind::Push || matches!(source.origin(), Origin::Revision(_)) {
+            replaced.trees.clear();
+        }
+        Some(replaced)
+    }
+
+    /// `None` for a rollback to a tree that has been pushed before.
+    fn read(master: &'a Master, request: &Request<'_>, revisions: impl IntoIterator<Item = u64>) -> Option<Self> {
+        let log = master.push_log().ok();
+        let pushes = log.as_ref().and_then(|log| log.pushes().ok()).unwrap_or_default();
+        let mut drafts = pushes.iter().filter(|push| push.outcome == DRAFT);
+        if matches!(request.kind, Kind::Rollback(to) if drafts.all(|draft| Some(draft.number) != to)) {
+            return None;
+        }
+        let read = |number| log.as_ref()?.tree(number).ok()?;
+        let (trees, mut values) = (
+            Vec::from_iter(revisions.into_iter().filter_map(read)),
+            ValueNames::new(),
+        );
+        for tree in &trees {
+            tree.add_value_names(&contents(master), &mut values);
+        }
+        Some(Replaced {
+            master,
+            values,
+            removed: BTreeSet::new(),
+            trees,
+        })
+    }
+
+    /// Calls `look` with a copy of each revision that a new tree replaces, or with `None` if that copy cannot be made.
+    pub fn visit(&self, look: &mut dyn FnMut(Option<&Path>)) {
+        for tree in &self.trees {
+            let export = || -> io::Result<Snapshot> {
+                let mut snapshot = Snapshot::empty(self.master.records())?;
+                snapshot.update(tree.clone(), Some(&contents(self.master)))?;
+                Ok(snapshot)
+            };
+            look(export().ok().as_ref().map(Snapshot::dir));
+        }
+    }
+}
+
+fn contents(master: &Master) -> Contents {
+    Contents::of(&master.records().join("pushes"))
+}

@@ -1,0 +1,106 @@
+//! Hosts that have left a group without getting a push. The group has its new members, and the former ones still have its files, so
+//! a job that must run once runs twice.
+
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Targets;
+use super::registry::listing::groups_of;
+use crate::Master;
+use crate::checkout::{Ancestry, hash_of, recorded_ancestry};
+use crate::pushes::{Contents, Push, TreeState};
+use dsau_base::text::normalized_host_name;
+
+/// By group: the hosts that have left it.
+pub type Departures = BTreeMap<String, Vec<String>>;
+
+/// Whether git has shown that a revision is on another branch than an earlier one, as a hotfix is. What it lacks was then not removed.
+fn is_other_branch(pushes: &[Push], revision: u64, earlier: u64) -> bool {
+    let first = pushes.iter().find(|push| push.tree == earlier);
+    first.is_some_and(|push| hash_of(&push.commit).is_some())
+        && recorded_ancestry(pushes, revision, earlier) == Some(Ancestry::Missing)
+}
+
+impl Targets {
+    /// For the overview: the hosts that have left a group, each with the group and the revision that says so.
+    pub fn unfinished_departures(&self, master: &Master) -> BTreeMap<String, (String, u64)> {
+        let (by_revision, mut found) = (self.hosts_by_revision(), BTreeMap::new());
+        let pushes = LazyCell::new(|| master.push_log().and_then(|log| log.pushes()).unwrap_or_default());
+        for ((origin, revision), members) in by_revision.iter().skip(1) {
+            let tree = master.push_log().map(|log| log.tree_or_empty(*revision));
+            let is_earlier = |other: u64| other < *origin && !is_other_branch(&pushes, *origin, other);
+            for (group, hosts) in self.departures(master, &tree.unwrap_or_default(), members, &is_earlier) {
+                found.extend(hosts.into_iter().map(|host| (host, (group.clone(), *revision))));
+            }
+        }
+        found
+    }
+
+    /// The hosts that a push of `tree` to `members` leaves behind. `entry` describes that push.
+    pub(crate) fn departures_by_push(
+        &self,
+        master: &Master,
+        (tree, entry): (&TreeState, &Push),
+        members: &[&str],
+    ) -> Departures {
+        let mut pushes = master.push_log().and_then(|log| log.pushes()).unwrap_or_default();
+        // Only a promotion has a revision before it is recorded.
+        let revision = if entry.tree == 0 { u64::MAX } else { entry.tree };
+        pushes.push(Push {
+            tree: revision,
+            ..entry.clone()
+        });
+        let is_earlier = |other: u64| other < revision && !is_other_branch(&pushes, revision, other);
+        self.departures(master, tree, members, &is_earlier)
+    }
+
+    /// By origin and revision, the oldest first.
+    fn hosts_by_revision(&self) -> BTreeMap<(u64, u64), Vec<&str>> {
+        let mut hosts = BTreeMap::<_, Vec<&str>>::new();
+        for name in self.identities.keys() {
+            let target = self.target_of(name);
+            hosts.entry((target.origin(), target.revision)).or_default().push(name);
+        }
+        hosts
+    }
+
+    /// The other hosts with an earlier revision that `tree` takes out of a group of `members`.
+    fn departures(
+        &self,
+        master: &Master,
+        tree: &TreeState,
+        members: &[&str],
+        is_earlier: &dyn Fn(u64) -> bool,
+    ) -> Departures {
+        let contents = Contents::of(&master.records().join("pushes"));
+        let members = BTreeSet::from_iter(members.iter().map(|name| normalized_host_name(name)));
+        let outline = LazyCell::new(|| tree.outline("cfagent.conf", &contents));
+        let groups_now = |name: &str| groups_of(&outline, self, self.known_host(name));
+        let served = LazyCell::new(|| BTreeSet::from_iter(members.iter().flat_map(|name| groups_now(name))));
+        let mut departures = Departures::new();
+        for ((origin, revision), mut others) in self.hosts_by_revision() {
+            others.retain(|name| !members.contains(*name));
+            if others.is_empty() || !is_earlier(origin) {
+                continue;
+            }
+            let old = master
+                .push_log()
+                .map(|log| log.tree_or_empty(revision))
+                .unwrap_or_default();
+            if old.below("inputs").has_files_of(&tree.below("inputs")) {
+                continue;
+            }
+            let old = old.outline("cfagent.conf", &contents);
+            for name in others {
+                let (had, has) = (groups_of(&old, self, self.known_host(name)), groups_now(name));
+                for group in had
+                    .into_iter()
+                    .filter(|group| !has.contains(group) && served.contains(group))
+                {
+                    departures.entry(group).or_default().push(name.into());
+                }
+            }
+        }
+        departures
+    }
+}
