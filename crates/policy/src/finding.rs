@@ -139,7 +139,7 @@ pub static CHECKS: &[Check] = &[
     ),
     (
         "interpreter-line",
-        "save it as UTF-8 with Unix line ends; '* text=auto eol=lf' in .gitattributes keeps those",
+        "save it as UTF-8 with Unix line ends, for example with dos2unix",
     ),
     (
         "dead-link",
@@ -147,7 +147,7 @@ pub static CHECKS: &[Check] = &[
     ),
     (
         "readable-key",
-        "encrypt it as a secret, or give it mode=600 in a files: rule, because git keeps no modes",
+        "git keeps no modes: encrypt it as a secret, or add the rule 'files: PATH mode=600 action=fixplain'",
     ),
     ("empty-group", "list its hosts in cfrun.hosts"),
     ("unknown-check", "cfcheck(7) lists the names"),

@@ -3,7 +3,7 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use predicates::prelude::PredicateBooleanExt;
+use predicates::prelude::{Predicate, PredicateBooleanExt};
 
 use super::*;
 
@@ -384,6 +384,64 @@ fn failed_deployment_concerns_only_its_own_hosts() {
     site.cfrun(&["--rollback", "2"])
         .code(1)
         .stderr(contains("which was rolled back"));
+}
+
+#[test]
+fn refusal_is_remembered_while_other_hosts_are_deployed() {
+    testkit::needs!("git");
+    let site = Site::strict(2, "");
+    let repo = site.repository();
+    commit(&repo, "good");
+    site.deploy(&repo, &[]).success();
+    sh(&repo, "echo 'bogus: ((' >>inputs/cfagent.conf");
+    site.deploy(&repo, &["127.0.0.3"]).code(3);
+    sh(&repo, "git checkout -q .");
+    commit(&repo, "next");
+    site.deploy(&repo, &["127.0.0.2"]).success();
+    site.cfrun(&["--rollback", "127.0.0.3"]).code(1);
+    assert_eq!(site.motds(), ["next", "good"]);
+    site.cfrun(&["--rollback", "127.0.0.3"]).success();
+    assert_eq!(site.motds(), ["next", "one"]);
+}
+
+#[test]
+fn what_no_host_gets_does_not_hide_a_rolled_back_change() {
+    testkit::needs!("git");
+    let site = Site::strict(1, "");
+    let repo = site.repository();
+    site.deploy(&repo, &[]).success();
+    sh(&repo, "mkdir master_files/all/empty; echo one >NEWS");
+    commit(&repo, "bad");
+    site.deploy(&repo, &[])
+        .success()
+        .stderr(contains("from the commit:\n  master_files/all/empty\n"));
+    site.cfrun(&["--rollback"]).success();
+    sh(
+        &repo,
+        "rmdir master_files/all/empty; echo two >NEWS; git commit -qam News",
+    );
+    site.deploy(&repo, &[]).code(1);
+    assert_eq!(site.motds(), ["one"]);
+}
+
+#[test]
+fn only_edits_that_hosts_got_block_a_promotion() {
+    testkit::needs!("git");
+    let site = Site::strict(2, "");
+    let repo = site.repository();
+    for (file, status) in [("notes.txt", 0), ("master_files/all/fix", 1)] {
+        sh(&repo, &format!("echo x >{file}"));
+        site.deploy(&repo, &["127.0.0.3"]).success();
+        sh(&repo, &format!("rm {file}"));
+        commit(&repo, &status.to_string());
+        site.deploy(&repo, &["127.0.0.2"]).success();
+        let revision = site.connect(0).revision().unwrap().number.to_string();
+        let promotion = site.cfrun(&["--revision", &revision, "127.0.0.3"]).code(status);
+        assert_eq!(
+            contains("uncommitted edits").eval(&String::from_utf8_lossy(&promotion.get_output().stderr)),
+            status == 1
+        );
+    }
 }
 
 #[test]

@@ -92,6 +92,7 @@ fn full_shallow_sparse_and_partial_clones() {
         ("git clone -q repo c; git -C c sparse-checkout set --no-cone '/*' '!etc/'", Refused("left out master_files/all/etc/a")),
         ("git clone -q repo c; git -C c update-index --assume-unchanged master_files/all/motd; rm $all/motd", Refused("left out")),
         ("git clone -q -n repo c; cp -r repo/inputs c", Refused("has not finished checking it out")),
+        ("git clone -q -c core.autocrlf=true repo c", Refused("has CRLF line ends")),
         ("git clone -q -c core.symlinks=false repo c", Refused("core.symlinks")),
         ("git clone -q repo c; git -C c config core.fileMode false; chmod +x $all/motd", Refused("core.fileMode")),
     ]);

@@ -45,6 +45,9 @@ fn former_members_are_named_until_they_get_a_push() {
     site.cfrun(&[]).success().stderr(contains("left").not());
     assert!(unfinished(&site).is_empty());
 
+    let rollback = site.cfrun(&["127.0.0.4", "--rollback", "--preview"]).success();
+    rollback.stderr(contains("has also moved 127.0.0.2 into or out of the group billing"));
+
     site.write("inputs/cfagent.conf", &billing("IPRange(127.0.0.9)"));
     site.cfrun(&["@billing"]).stderr(left("127.0.0.4"));
 }

@@ -24,6 +24,8 @@ pub enum GapKind {
     MovedSubmodule,
     /// The file is missing, or still is as the repository stores it. With the name of the filter.
     Unfiltered(String),
+    /// It has CRLF where the commit has LF, and git takes that for no change.
+    LineEnds,
     /// Its type or mode is not that of the commit, and this setting keeps git from seeing that.
     Unsupported(&'static str),
 }
@@ -57,6 +59,7 @@ impl Gap {
                 "set up the filter in this clone, and check the file out again; \
                  if it needs no conversion, run 'git config filter.{name}.smudge cat'"
             ),
+            GapKind::LineEnds => "set core.autocrlf=false, delete the file, and restore it with 'git checkout'".into(),
             GapKind::Unsupported(setting) => format!("clone it on a Linux file system, with {setting}=true"),
         }
     }
@@ -69,6 +72,7 @@ impl fmt::Display for Gap {
         match &self.kind {
             GapKind::NotCheckedOut if path.is_empty() => write!(f, "git has not finished checking it out"),
             GapKind::NotCheckedOut => write!(f, "git has not finished checking out {path}"),
+            GapKind::LineEnds => write!(f, "{path} has CRLF line ends, and the commit has not"),
             GapKind::Sparse => write!(f, "a sparse checkout has left out {path}"),
             GapKind::AbsentSubmodule => write!(f, "the submodule {path} is not checked out"),
             GapKind::MovedSubmodule => write!(f, "the submodule {path} is not at its recorded commit"),

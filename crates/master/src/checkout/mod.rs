@@ -58,7 +58,10 @@ pub(crate) struct Checkout {
     /// Git could not read everything, so it may ignore more.
     pub unread: Option<GitError>,
     pub gaps: Vec<Gap>,
-    is_dirty: bool,
+    /// The files that differ from the commit.
+    pub edits: BTreeSet<BString>,
+    /// Git does not store these, and does not report them.
+    pub empty_directories: Vec<BString>,
 }
 
 /// Why a checkout is not pushed.
@@ -129,7 +132,10 @@ impl Checkout {
             if !path.is_empty() && is_repository(&dir) {
                 self.add(&path, WorkTree::read(&Repository::at(&dir), &dir)?);
             }
-            let entries = fs::read_dir(&dir).into_iter().flatten().flatten();
+            let mut entries = fs::read_dir(&dir).into_iter().flatten().flatten().peekable();
+            if entries.peek().is_none() && self.repository.is_some() {
+                self.empty_directories.push(path.clone());
+            }
             let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
             let names = BTreeSet::from_iter(directories.map(|entry| entry.file_name().into_encoded_bytes()));
             let paths = names.iter().filter(|name| !is_work_file(name));
@@ -147,7 +153,7 @@ impl Checkout {
             ..gap
         }));
         self.unread = self.unread.take().or(work_tree.unread);
-        self.is_dirty |= work_tree.is_dirty;
+        self.edits.extend(work_tree.edits.iter().map(|path| joined(dir, path)));
     }
 
     /// `None` without a commit.
@@ -167,7 +173,7 @@ impl Checkout {
         ];
         let log = repository.ask(&query, b"")?;
         Ok(log.trim_end().split_once_str("\t").map(|(author, title)| {
-            let mark = if self.is_dirty { "-dirty " } else { " " };
+            let mark = if self.edits.is_empty() { " " } else { "-dirty " };
             let (hash, subject) = title.split_once_str(" ").unwrap_or((title, b""));
             Commit {
                 title: git::printable(&[hash, mark.as_bytes(), subject].concat(), MAX_TEXT),

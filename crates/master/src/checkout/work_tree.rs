@@ -18,7 +18,8 @@ const UNREAD: [&str; 2] = ["could not open directory", "unable to access"];
 pub(super) struct WorkTree {
     /// The repository has files there.
     pub is_tracked: bool,
-    pub is_dirty: bool,
+    /// What differs from the last commit, tracked or not.
+    pub edits: Vec<BString>,
     pub ignored: Vec<BString>,
     pub unread: Option<GitError>,
     pub gaps: Vec<Gap>,
@@ -123,7 +124,17 @@ impl WorkTree {
         let index = ask("ls-files -z -v --stage")?.stdout;
         let index = Option::<Vec<_>>::from_iter(records(&index).map(IndexEntry::parse));
         let index = index.ok_or_else(|| repository.failure(b"cannot parse the output of 'git ls-files'"))?;
-        let mut gaps = find_gaps(repository, &index)?;
+        let config = Config::read(repository)?;
+        let mut gaps = find_gaps(repository, &config, &index)?;
+        if gaps.is_empty() {
+            let is_edited = |path: &[u8]| changes.iter().any(|line| line.get(3..) == Some(path));
+            let converted = ask("ls-files -z --eol")?.stdout;
+            let converted = records(&converted).filter_map(|record| path_with_other_line_ends(record, &config));
+            gaps.extend(converted.filter(|path| !is_edited(path)).map(|path| Gap {
+                path: path.into(),
+                kind: GapKind::LineEnds,
+            }));
+        }
         gaps.iter_mut().for_each(|gap| gap.path = below(&gap.path));
         if index.is_empty() && changes.iter().any(|line| line.starts_with(b"D")) {
             gaps.push(Gap {
@@ -133,7 +144,10 @@ impl WorkTree {
         }
         Ok(WorkTree {
             is_tracked: !index.is_empty(),
-            is_dirty: !changes.is_empty(),
+            edits: changes
+                .iter()
+                .map(|line| below(line.get(3..).unwrap_or_default()))
+                .collect(),
             ignored: ignored.map(below).filter(|path| !path.is_empty()).collect(),
             unread: unread.map(|line| repository.failure(line.strip_prefix(b"warning: ").unwrap_or(line))),
             gaps,
@@ -142,14 +156,14 @@ impl WorkTree {
 }
 
 /// Their paths are below the top of the repository.
-fn find_gaps(repository: &Repository, index: &[IndexEntry<'_>]) -> Result<Vec<Gap>, GitError> {
-    let (config, mut gaps, mut files) = (Config::read(repository)?, Vec::new(), Vec::new());
+fn find_gaps(repository: &Repository, config: &Config, index: &[IndexEntry<'_>]) -> Result<Vec<Gap>, GitError> {
+    let (mut gaps, mut files) = (Vec::new(), Vec::new());
     for entry in index {
         let path = repository.top().join(entry.path.to_path_lossy());
         let kind = match (entry.mode, path.symlink_metadata()) {
             (_, Err(_)) if entry.is_hidden => Some(GapKind::Sparse),
             (Mode::Submodule, _) => submodule_gap(&path, entry.object)?,
-            (mode, Ok(found)) => unsupported_setting(mode, &found, &config).map(GapKind::Unsupported),
+            (mode, Ok(found)) => unsupported_setting(mode, &found, config).map(GapKind::Unsupported),
             // Somebody has deleted it, which is an edit.
             (_, Err(_)) => None,
         };
@@ -162,8 +176,20 @@ fn find_gaps(repository: &Repository, index: &[IndexEntry<'_>]) -> Result<Vec<Ga
             None => {}
         }
     }
-    gaps.extend(filters::find_gaps(repository, &config, &files)?);
+    gaps.extend(filters::find_gaps(repository, config, &files)?);
     Ok(gaps)
+}
+
+/// From `git ls-files --eol`: a file with CRLF that git stores with LF, although no attribute asks for CRLF.
+fn path_with_other_line_ends<'a>(record: &'a [u8], config: &Config) -> Option<&'a [u8]> {
+    let (fields, path) = record.split_once_str("\t")?;
+    let (ends, attribute) = fields.split_once_str("attr/")?;
+    let differs = matches!(Vec::from_iter(ends.fields())[..], [b"i/lf", b"w/crlf" | b"w/mixed"]);
+    let is_converted = match attribute.trim() {
+        b"" => config.has("core.autocrlf") && !config.is_false("core.autocrlf"),
+        attribute => attribute != b"-text" && !attribute.ends_with(b"eol=crlf"),
+    };
+    (differs && is_converted).then_some(path)
 }
 
 fn submodule_gap(dir: &Path, commit: &[u8]) -> Result<Option<GapKind>, GitError> {

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use bstr::BString;
+
 use super::{Doubt, Notice, Operator, Origin, PushError, Request, Source};
 use crate::checkout::{Ancestry, hash_of, recorded_ancestry};
-use crate::pushes::{Push, TreeState};
+use crate::pushes::{Push, TreeState, path_of};
 use crate::staging::Staging;
 
 pub(super) struct Deployed<'a> {
@@ -55,9 +57,40 @@ impl<'a> Deployed<'a> {
         (!first.from.is_empty() && !first.commit.is_empty()).then_some(first.commit.as_str())
     }
 
+    /// The paths in which hosts would see a difference between a revision and the tree.
+    fn differences(&self, revision: u64) -> Option<Vec<BString>> {
+        let log = self.staging.master().push_log().ok()?;
+        let old = log.tree_or_empty(revision);
+        let is_delivered = [&old, self.tree].map(|tree| tree.delivered(&log.contents));
+        let mut paths = old.differing_files(self.tree);
+        paths.retain(|path| is_delivered.iter().any(|has| has(path)));
+        Some(paths)
+    }
+
     fn differs_from(&self, revision: u64) -> bool {
-        let log = self.staging.master().push_log();
-        !log.is_ok_and(|log| log.tree_or_empty(revision).has_files_of(self.tree))
+        self.differences(revision).is_none_or(|paths| !paths.is_empty())
+    }
+
+    /// The commit that the tree must contain to lose nothing of a revision. Uncommitted edits count unless the tree has them too, or
+    /// no host gets them.
+    fn required_commit(&self, revision: u64, title: &str) -> String {
+        let edits = self.first_with(revision).map_or(&[][..], |push| &push.edits);
+        let is_edit = |path: &BString| {
+            let mut edits = edits.iter().map(|key| path_of(key));
+            edits.any(|edit| {
+                path.strip_prefix(edit.as_slice())
+                    .is_some_and(|rest| matches!(rest, [] | [b'/', ..]))
+            })
+        };
+        let is_kept = || {
+            self.differences(revision)
+                .is_some_and(|paths| !paths.iter().any(is_edit))
+        };
+        if !edits.is_empty() && is_kept() {
+            title.replacen("-dirty ", " ", 1)
+        } else {
+            title.into()
+        }
     }
 
     /// The revisions that the hosts of the push have now.
@@ -72,7 +105,7 @@ impl<'a> Deployed<'a> {
         let revisions = self.staging.targets().of_checkouts(self.request.hosts);
         revisions.into_iter().rev().find_map(|revision| {
             let Push { from, commit, .. } = self.first_with(revision).cloned().unwrap_or_default();
-            let ancestry = source.ancestry(&commit, &self.pushes);
+            let ancestry = source.ancestry(&self.required_commit(revision, &commit), &self.pushes);
             (ancestry != Some(Ancestry::Contained) && self.differs_from(revision)).then(|| Doubt::Stale {
                 revision,
                 from: if from.is_empty() { "a checkout".into() } else { from },
@@ -106,8 +139,9 @@ impl<'a> Deployed<'a> {
             let Some(commit) = self.commit_of(revision) else {
                 continue;
             };
-            match source.ancestry(commit, &self.pushes) {
-                Some(Ancestry::Contained) => comparison.ancestors.extend(hash_of(commit).map(String::from)),
+            let required = self.required_commit(revision, commit);
+            match source.ancestry(&required, &self.pushes) {
+                Some(Ancestry::Contained) => comparison.ancestors.extend(hash_of(&required).map(String::from)),
                 Some(ancestry) if self.differs_from(revision) => {
                     let is_shallow = ancestry == Ancestry::CutOff;
                     comparison.lacks.push(revision);

@@ -149,6 +149,8 @@ pub enum Notice<'a> {
     GitUnchanged,
     /// These paths of the site in a checkout are left out, because git ignores them.
     Ignored(&'a [BString]),
+    /// Hosts get these paths of a checkout, although they differ from its commit.
+    Uncommitted(&'a [BString]),
     /// This rollback withdraws nothing new. With the push to which a further one would return.
     Repeated(Option<u64>),
     /// The last push was refused, so this rollback withdraws the one before.
@@ -164,6 +166,8 @@ pub enum Notice<'a> {
     NewHosts(&'a NewHosts),
     /// These hosts leave a group of the push, and are not among its hosts.
     Departed(&'a Departures),
+    /// A rollback changes the members of these groups, but these hosts of them are not rolled back.
+    Regrouped(&'a Departures),
     /// With the title of its commit, if the source is not the working tree.
     Pushing(u64, &'a str),
 }

@@ -65,6 +65,13 @@ impl Prepared<'_> {
         // A tree that is new to the hosts gets a whole review when it is recorded.
         for Move { hosts, from, to } in moves.iter().filter(|_| !rollback.is_new) {
             operator.tell(Notice::Review(&staging.review_return([*from, *to], hosts)?));
+            if !request.is_for_all {
+                operator.tell(Notice::Regrouped(&staging.targets().regrouped_by_rollback(
+                    self.master,
+                    [*from, *to],
+                    hosts,
+                )));
+            }
         }
         // On a strict site the next push must not take a change from the hosts that keep it.
         let in_use = rollback.still_in_use().filter(|_| self.is_strict);

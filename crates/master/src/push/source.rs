@@ -10,7 +10,7 @@ use bstr::{BString, ByteSlice};
 use crate::Master;
 use crate::checkout::{Ancestry, Checkout, Commit, Gap, GitError, Refusal};
 use crate::groups::Groups;
-use crate::pushes::{CLIENTS, ObjectKind, Push, PushLog, RECIPIENTS, Snapshot, TreeState, is_work_file};
+use crate::pushes::{CLIENTS, MAX_PATHS, ObjectKind, Push, PushLog, RECIPIENTS, Snapshot, TreeState, is_work_file};
 use dsau_base::hosts::CfrunHosts;
 use dsau_transfer::fsx::PERSON;
 use dsau_transfer::state::key_of;
@@ -194,6 +194,22 @@ impl Source {
         left_out.filter(is_of_site).cloned().collect()
     }
 
+    /// What a checkout has beyond its commit. An empty class directory gives a host nothing.
+    pub(super) fn uncommitted(&self) -> Vec<BString> {
+        let (Origin::Checkout(_), Ok(checkout)) = (&self.origin, self.git()) else {
+            return Vec::new();
+        };
+        let directories = checkout
+            .empty_directories
+            .iter()
+            .filter(|path| path.find_iter("/").count() > 1);
+        let paths = checkout.edits.iter().chain(directories);
+        paths
+            .filter(|path| !path.split_str("/").any(is_work_file))
+            .cloned()
+            .collect()
+    }
+
     /// What the working tree lacks of its commit.
     pub(super) fn gaps(&self) -> &[Gap] {
         self.git().as_ref().map_or(&[], |checkout| &checkout.gaps)
@@ -215,8 +231,11 @@ impl Source {
         if let Origin::Revision(number) = self.origin {
             push.tree = number;
         }
-        let Commit { title, author } = self.git().as_ref()?.commit.clone();
-        (push.commit, push.author) = (title, author);
+        let Checkout { commit, edits, .. } = self.git().as_ref()?;
+        (push.commit, push.author) = (commit.title.clone(), commit.author.clone());
+        if self.is_from_checkout() && edits.len() <= MAX_PATHS {
+            push.edits = edits.iter().map(|path| key_of(path)).collect();
+        }
         Ok(())
     }
 

@@ -89,6 +89,12 @@ impl Prepared<'_> {
         }
         let (frozen, closed) = self.freeze(staging, source, request, operator)?;
         self.is_strict = staging.outline(&frozen).is_strict();
+        let mut uncommitted = source.uncommitted();
+        if !uncommitted.is_empty() {
+            let is_delivered = frozen.delivered(&self.master.push_log().map_err(PushError::History)?.contents);
+            uncommitted.retain(|path| is_delivered(path));
+            operator.tell(Notice::Uncommitted(&uncommitted));
+        }
         // A stale tree is the cause of what the review would find, so it is named first.
         let comparison = Deployed::new(staging, request, &frozen)?.compare(source, operator)?;
         self.review(staging, &frozen, closed, request, operator)?;

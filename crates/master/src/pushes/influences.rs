@@ -62,6 +62,23 @@ pub(super) fn influences(tree: &TreeState, contents: &Contents, path: &[u8]) -> 
     search.found
 }
 
+impl TreeState {
+    /// Tells the paths that some host may get from those that only lie in the repository, such as its README.
+    pub(crate) fn delivered(&self, contents: &Contents) -> impl Fn(&[u8]) -> bool + use<> {
+        let outlines = ["update.conf", "cfagent.conf"].map(|entry| self.outline(entry, contents));
+        let rules = outlines.iter().flat_map(|outline| outline.rules_for(b""));
+        let sources = Vec::from_iter(rules.flat_map(|rule| rule.copies).map(|(source, _)| source));
+        let copies_all = sources.iter().any(|source| source.ends_with(b"/cfengine_master"));
+        move |path| {
+            let top = path.split_str("/").next().unwrap_or_default();
+            let mut sources = sources.iter().filter_map(|source| in_site(source));
+            matches!(top, b"inputs" | b"master_files" | b"values")
+                || copies_all
+                || sources.any(|source| below_source(path, source, false).is_some())
+        }
+    }
+}
+
 /// The part of a source that is below the top of the site. A variable may stand for that top.
 fn in_site(source: &[u8]) -> Option<&[u8]> {
     let golden = source.find("/master_files").map(|at| &source[at + 1..]);

@@ -32,7 +32,7 @@ const MAX_PUSHES: usize = 500;
 /// Bytes of all contents. The oldest trees are dropped beyond that, their entries in the list stay.
 const MAX_BYTES: u64 = 1 << 30;
 /// Changed paths that an entry names.
-const MAX_PATHS: usize = 50;
+pub(crate) const MAX_PATHS: usize = 50;
 /// Bytes of the names of the hosts of one move.
 const MAX_HOST_LIST: usize = 4000;
 /// Pushes beyond [`MAX_PUSHES`] that are dropped together.
@@ -65,6 +65,9 @@ pub struct Push {
     /// The author of that commit.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub author: String,
+    /// The escaped paths in which a checkout differed from that commit, unless they were too many.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub edits: Vec<String>,
     /// The checkout that the tree came from; empty for the working tree.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub from: String,

@@ -27,7 +27,7 @@ mod tests;
 mod tree;
 
 pub(crate) use content::Contents;
-pub(crate) use log::{AMENDED, DRAFT, PLACEHOLDER, file_of};
+pub(crate) use log::{AMENDED, DRAFT, MAX_PATHS, PLACEHOLDER, file_of};
 pub(crate) use recent::{FileStamp, RecentTrees, stamp_of};
 pub(crate) use tree::{
     CLIENTS, MASTER_ONLY, MAX_POLICY, MEMBERS, ObjectKind, RECIPIENTS, TreeObject, path_of, place_of,

@@ -385,12 +385,22 @@ impl TreeState {
         own.clone().count() == other.clone().count() && own.zip(other).all(|(a, b)| a.0 == b.0 && a.1.equals(b.1))
     }
 
-    /// Whether two trees have the same files, whatever their modes and owners. Git has no empty directories.
-    pub(crate) fn has_files_of(&self, other: &TreeState) -> bool {
-        let [own, other] = [self, other].map(|tree| tree.clone().without_clients().objects);
-        let [own, other] = [&own, &other].map(|all| all.iter().filter(|(_, object)| object.kind != ObjectKind::Dir));
-        own.clone().count() == other.clone().count()
-            && own.zip(other).all(|(a, b)| a.0 == b.0 && a.1.has_content_of(b.1))
+    /// The files in which two trees differ, whatever their modes and owners. Git has no empty directories.
+    pub(crate) fn differing_files(&self, other: &TreeState) -> Vec<BString> {
+        let trees = [self, other].map(|tree| tree.clone().without_clients());
+        let differs = |path: &BString| {
+            let file = |tree: usize| trees[tree].get(path).filter(|object| object.kind != ObjectKind::Dir);
+            match (file(0), file(1)) {
+                (Some(own), Some(other)) => !own.has_content_of(other),
+                (own, other) => own.is_some() != other.is_some(),
+            }
+        };
+        trees[0]
+            .changes(&trees[1])
+            .into_iter()
+            .map(|(path, _)| path)
+            .filter(differs)
+            .collect()
     }
 
     /// The objects below a directory, as a tree of their own.

@@ -54,6 +54,38 @@ impl Targets {
         self.departures(master, tree, members, &is_earlier)
     }
 
+    /// For a rollback of `moved` from one revision to another: the other hosts that enter or leave one of their groups by it.
+    pub(crate) fn regrouped_by_rollback(&self, master: &Master, revisions: [u64; 2], moved: &[&str]) -> Departures {
+        let contents = Contents::of(&master.records().join("pushes"));
+        let tree = |number| {
+            master
+                .push_log()
+                .map(|log| log.tree_or_empty(number))
+                .unwrap_or_default()
+        };
+        let outlines = revisions.map(|number| tree(number).outline("cfagent.conf", &contents));
+        let groups = |name: &str| {
+            outlines
+                .each_ref()
+                .map(|outline| BTreeSet::from_iter(groups_of(outline, self, self.known_host(name))))
+        };
+        let moved = BTreeSet::from_iter(moved.iter().map(|name| normalized_host_name(name)));
+        let served = LazyCell::new(|| BTreeSet::from_iter(moved.iter().flat_map(|name| groups(name)).flatten()));
+        let mut regrouped = Departures::new();
+        for name in self.identities.keys().filter(|name| !moved.contains(name.as_str())) {
+            if self.target_of(name).revision == revisions[0] {
+                let [before, after] = groups(name);
+                for group in before
+                    .symmetric_difference(&after)
+                    .filter(|group| served.contains(*group))
+                {
+                    regrouped.entry(group.clone()).or_default().push(name.clone());
+                }
+            }
+        }
+        regrouped
+    }
+
     /// By origin and revision, the oldest first.
     fn hosts_by_revision(&self) -> BTreeMap<(u64, u64), Vec<&str>> {
         let mut hosts = BTreeMap::<_, Vec<&str>>::new();
@@ -87,7 +119,7 @@ impl Targets {
                 .push_log()
                 .map(|log| log.tree_or_empty(revision))
                 .unwrap_or_default();
-            if old.below("inputs").has_files_of(&tree.below("inputs")) {
+            if old.below("inputs").differing_files(&tree.below("inputs")).is_empty() {
                 continue;
             }
             let old = old.outline("cfagent.conf", &contents);

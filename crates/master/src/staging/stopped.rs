@@ -138,6 +138,16 @@ impl Stopped {
         let (base, stopped) = (log.tree(self.base).ok()??, log.tree(self.revision).ok()??);
         let mut paths: Vec<BString> = base.changes(&stopped).into_iter().map(|(path, _)| path).collect();
         paths.retain(|path| MASTER_ONLY.iter().chain([&MEMBERS]).all(|own| path != own));
+        let is_directory = |path: &BString| {
+            let mut objects = [&base, &stopped].into_iter().filter_map(|tree| tree.get(path));
+            objects.all(|object| object.kind == ObjectKind::Dir)
+        };
+        // What no host gets, and the directories that git does not store, must not make the change seem partial.
+        let is_delivered = [&base, &stopped].map(|tree| tree.delivered(&log.contents));
+        paths.retain(|path| is_delivered.iter().any(|has| has(path)));
+        if !paths.iter().all(is_directory) {
+            paths.retain(|path| !is_directory(path));
+        }
         let changed = paths.len();
         paths.retain(|path| has_change([&base, &stopped, tree].map(|tree| tree.get(path)), &log.contents));
         let is_whole = paths.len() == changed;

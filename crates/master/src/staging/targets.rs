@@ -80,6 +80,10 @@ pub struct Targets {
     /// The hosts of that push, or of the unfinished rollout or rollback, unless it was for all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) unfinished_hosts: Option<BTreeSet<String>>,
+    /// On a site that is deployed from checkouts: the hosts whose last deployment was refused or stopped, and was followed by a command
+    /// for others.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) undeployed: BTreeSet<String>,
     /// The last changes that were stopped or rolled back, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) stopped: Vec<Stopped>,

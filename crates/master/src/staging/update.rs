@@ -115,19 +115,41 @@ impl<'a> Staging<'a> {
 
     /// Before a plan for these hosts, or for all, is carried out.
     pub(crate) fn note_hosts(&mut self, hosts: Option<&[&str]>) {
+        self.remember_undeployed(hosts);
         self.targets.unfinished_hosts = normalized(hosts);
     }
 
-    /// Before a rollback of these hosts: what a command for other hosts has left unfinished is not theirs to complete.
-    pub(crate) fn ignore_others(&mut self, hosts: Option<&[&str]>) {
+    /// Before a command for these hosts takes the place of the last one: keeps in mind the other hosts for which that has failed.
+    fn remember_undeployed(&mut self, hosts: Option<&[&str]>) {
         let targets = &mut self.targets;
-        if targets
-            .unfinished_hosts
-            .as_ref()
-            .zip(normalized(hosts))
-            .is_some_and(|(others, own)| others.is_disjoint(&own))
+        let is_stopped = targets
+            .rollout
+            .is_some_and(|rollout| rollout.state == RolloutState::Stopped);
+        if (targets.was_refused || is_stopped) && targets.has_checkouts() {
+            let all = || targets.identities.keys().cloned().collect();
+            let failed = targets.unfinished_hosts.clone().unwrap_or_else(all);
+            targets.undeployed.extend(failed);
+        }
+        let own = normalized(hosts);
+        targets
+            .undeployed
+            .retain(|host| own.as_ref().is_some_and(|own| !own.contains(host)));
+    }
+
+    /// Before a rollback of these hosts: only what was left unfinished for them is theirs to complete.
+    pub(crate) fn ignore_others(&mut self, hosts: Option<&[&str]>) {
+        let Some(own) = normalized(hosts) else { return };
+        let was_refused = own.is_subset(&self.targets.undeployed);
+        self.remember_undeployed(hosts);
+        let targets = &mut self.targets;
+        if was_refused
+            || targets
+                .unfinished_hosts
+                .as_ref()
+                .is_some_and(|others| others.is_disjoint(&own))
         {
-            (targets.rollout, targets.rollback, targets.was_refused) = (None, None, false);
+            (targets.rollout, targets.rollback, targets.was_refused) = (None, None, was_refused);
+            targets.unfinished_hosts = Some(own);
         }
     }
 

@@ -80,6 +80,11 @@ pub fn failed(error: PushError) -> Fail {
         PushError::Refused(Doubt::Outdated { is_shallow: true, .. }) => {
             "nothing was pushed; deploy the same commit from a clone without --depth and repeat this, or confirm with --allow-stale"
         }
+        PushError::Refused(Doubt::Outdated { commit, .. })
+            if commit.split(' ').next().is_some_and(|hash| hash.ends_with("-dirty")) =>
+        {
+            "nothing was pushed; that revision had uncommitted edits, which --preview shows: commit them, or confirm with --allow-stale"
+        }
         PushError::Refused(Doubt::Readable(_)) => {
             "nothing was pushed; git keeps no modes, so set them in 'files:', or confirm with --allow-readable"
         }
@@ -317,6 +322,20 @@ impl Operator for Terminal<'_> {
             Notice::Ignored(paths) => {
                 stderr_line("cfrun: warning: git ignores these files, so they are left out:");
                 print_some("  ", paths, MAX_LISTED);
+            }
+            Notice::Uncommitted([]) => {}
+            Notice::Uncommitted(paths) => {
+                stderr_line("cfrun: warning: these are pushed, although they differ from the commit:");
+                print_some("  ", paths, MAX_LISTED);
+            }
+            Notice::Regrouped(groups) => {
+                for (group, hosts) in groups {
+                    let hosts = folded(&Vec::from_iter(hosts.iter().map(String::as_str)));
+                    stderr_line(&format!(
+                        "cfrun: warning: the withdrawn revision has also moved {hosts} into or out of the group {group}"
+                    ));
+                    stderr_line(&format!("  hint: 'cfrun {hosts} --rollback' takes that back too"));
+                }
             }
             Notice::Repeated(further) => {
                 stderr_line("cfrun: completing the last rollback");
