@@ -1,4 +1,5 @@
-//! One message when hosts become failing or silent, when they have a new failure, and when they recover.
+//! One message when hosts become failing or silent, when they have a new failure, when they recover, and when a pause without an
+//! end has lasted a day.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -10,11 +11,15 @@ use serde::{Deserialize, Serialize};
 use super::names::Fold;
 use super::{HostState, HostView, Overview, PromiseNote, problems};
 use dsau_base::text::counted;
-use dsau_transfer::state::Store;
+use dsau_transfer::state::{Pause, Store};
 
 const FILE: &str = "alerts";
 /// A file of its own, because members of a cluster that run 0.3.0 read and rewrite [`FILE`].
 const FAILURES_FILE: &str = "alerted-failures";
+/// Likewise for the pauses that were reported, each as its host, user and beginning.
+const PAUSES_FILE: &str = "alerted-pauses";
+/// Seconds after which a pause without an end may have been forgotten.
+const LONG_PAUSE: i64 = 24 * 3600;
 /// Causes that one message lists.
 const MAX_CAUSES: usize = 50;
 
@@ -101,10 +106,16 @@ pub fn alert<E>(
     deliver: impl FnOnce(&Alert) -> Result<(), E>,
 ) -> io::Result<Result<(), E>> {
     let mut result = Ok(());
-    let (store, mut saved) = (Store::open(records)?, Ok(None));
+    let (store, mut saved, mut noted) = (Store::open(records)?, Ok(None), Ok(()));
     store.update(FILE, |reported: &mut Reported| {
+        let told_pauses: BTreeSet<String> = Store::peek(&records.join(PAUSES_FILE))
+            .ok()
+            .flatten()
+            .unwrap_or_default();
         saved = store.update(FAILURES_FILE, |known: &mut BTreeMap<String, Failures>| {
-            if let Some(alert) = compose(reported, known, overview, fold) {
+            let mut new_pauses = long_pauses(overview);
+            new_pauses.retain(|key, _| !told_pauses.contains(key));
+            if let Some(alert) = compose(reported, known, &new_pauses, overview, fold) {
                 result = deliver(&alert);
             }
             if result.is_ok() {
@@ -123,9 +134,28 @@ pub fn alert<E>(
             };
             let entry = |host: &HostView| Some((host.name.clone(), state(host)?));
             *reported = overview.hosts.iter().filter_map(entry).collect();
+            let pauses = BTreeSet::from_iter(long_pauses(overview).into_keys());
+            if pauses != told_pauses {
+                noted = store.put(PAUSES_FILE, &pauses);
+            }
         }
     })?;
-    saved.map(|_| result)
+    noted.and(saved).map(|_| result)
+}
+
+/// The pauses that may have been forgotten, each with its host, by their keys in [`PAUSES_FILE`].
+fn long_pauses(overview: &Overview) -> BTreeMap<String, (&str, Pause)> {
+    let mut found = BTreeMap::new();
+    for host in &overview.hosts {
+        let is_long = |pause: &Pause| pause.until.is_none() && overview.now.saturating_sub(pause.since) >= LONG_PAUSE;
+        for pause in host.pause.iter().flat_map(Pause::all).filter(is_long) {
+            found.insert(
+                format!("{} {} {}", host.name, pause.user, pause.since),
+                (host.name.as_str(), pause),
+            );
+        }
+    }
+    found
 }
 
 /// With the output of a program, but without arguments, which a note that has no structured cause may quote.
@@ -157,7 +187,13 @@ fn new_failures(host: &HostView, known: Option<&Failures>) -> Option<HostView> {
     Some(host)
 }
 
-fn compose(reported: &Reported, known: &BTreeMap<String, Failures>, overview: &Overview, fold: Fold) -> Option<Alert> {
+fn compose(
+    reported: &Reported,
+    known: &BTreeMap<String, Failures>,
+    pauses: &BTreeMap<String, (&str, Pause)>,
+    overview: &Overview,
+    fold: Fold,
+) -> Option<Alert> {
     let mut worse = Vec::new();
     let (mut new, mut recovered, mut still) = (Vec::new(), Vec::new(), Vec::new());
     let is_judged = |host: &&HostView| !matches!(host.state, HostState::Unknown | HostState::Paused);
@@ -177,6 +213,10 @@ fn compose(reported: &Reported, known: &BTreeMap<String, Failures>, overview: &O
         (count(HostState::Failing), "failing"),
         (worse.len(), "with new failures"),
         (count(HostState::Silent), "silent"),
+        (
+            BTreeSet::from_iter(pauses.values().map(|(host, _)| host)).len(),
+            "paused for more than a day",
+        ),
         (recovered.len(), "recovered"),
     ];
     let part = |(count, what): (usize, &str)| format!("{} {what}", counted(count, "host"));
@@ -197,6 +237,9 @@ fn compose(reported: &Reported, known: &BTreeMap<String, Failures>, overview: &O
             fold(&problem.names())
         );
     }
+    for (host, pause) in pauses.values().take(MAX_CAUSES) {
+        let _ = writeln!(text, "paused: {host}\n    {pause}");
+    }
     for (what, names) in [("recovered", recovered), ("still failing or silent", still)] {
         if !names.is_empty() {
             let _ = writeln!(text, "{what}: {}", fold(&names));
@@ -213,6 +256,48 @@ fn compose(reported: &Reported, known: &BTreeMap<String, Failures>, overview: &O
 mod tests {
     use super::*;
     use HostState::{Behind, Failing, InSync, Silent, Unknown};
+
+    #[test]
+    fn endless_pause_is_delivered_once_after_a_day() {
+        let dir = tempfile::tempdir().unwrap();
+        let pause = |user: &str, since, until| Pause {
+            user: user.into(),
+            since,
+            until,
+            ..Pause::default()
+        };
+        let pauses = vec![
+            pause("ann", 100, None),
+            pause("bob", 200, None),
+            pause("cy", 0, Some(i64::MAX)),
+        ];
+        let host = HostView {
+            name: "web1".into(),
+            state: HostState::Paused,
+            pause: Pause::of_all(pauses),
+            ..HostView::default()
+        };
+        for (age, expected) in [(99, vec![]), (100, vec!["ann"]), (150, vec![]), (200, vec!["bob"])] {
+            let overview = Overview {
+                now: LONG_PAUSE + age,
+                hosts: vec![host.clone()],
+                ..Overview::default()
+            };
+            let mut named = Vec::new();
+            let deliver = |alert: &Alert| {
+                named.extend(
+                    ["ann", "bob", "cy"]
+                        .into_iter()
+                        .filter(|user| alert.text.contains(user)),
+                );
+                Ok::<(), ()>(())
+            };
+            alert(dir.path(), &overview, |names| names.join(","), deliver)
+                .unwrap()
+                .unwrap();
+            assert_eq!(named, expected, "{age}");
+        }
+    }
 
     #[test]
     fn each_new_failure_is_delivered_once() {

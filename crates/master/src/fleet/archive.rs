@@ -75,10 +75,12 @@ impl StoredReport {
     }
 
     /// The pause of its host, unless that has ended by `now`, which is in milliseconds since the epoch.
-    pub(super) fn pause(&self, now: i64) -> Option<&Pause> {
+    pub(super) fn pause(&self, now: i64) -> Option<Pause> {
         let own_time = self.report.began.saturating_add(now / 1000 - self.received);
-        let lasts = |pause: &&Pause| !pause.is_over && pause.until.is_none_or(|until| until > own_time);
-        self.report.pause.as_ref().filter(lasts)
+        let mut pause = self.report.pause.clone()?;
+        pause.expire(own_time);
+        pause.others.retain(|other| !other.is_over);
+        Some(pause).filter(|pause| !pause.is_over)
     }
 
     /// The sort key among reports and calls. `now` is in milliseconds since the epoch.

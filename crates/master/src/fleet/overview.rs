@@ -334,7 +334,7 @@ impl Sources {
         if report.pause.is_some() {
             view.revision = view.runs.iter().rev().find_map(|run| run.revision);
         }
-        view.pause = stored.pause(self.now).cloned();
+        view.pause = stored.pause(self.now);
         let age = u64::try_from(self.now / 1000 - stored.received).unwrap_or(0);
         view.facts = report.facts.clone().map(|facts| facts.aged(age));
         let leftovers = report.leftovers.iter().map(|leftover| leftover.text.clone());

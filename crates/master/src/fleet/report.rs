@@ -233,10 +233,13 @@ impl RunReport {
             .for_each(super::GenerationsReport::shorten);
         report.awaits_owner.iter_mut().for_each(shorten);
         report.facts.iter_mut().for_each(super::Facts::shorten);
-        if let Some(pause) = &mut report.pause {
+        let mut pauses = report.pause.take().map(|pause| pause.all()).unwrap_or_default();
+        pauses.truncate(MAX_NOTES);
+        for pause in &mut pauses {
             shorten(&mut pause.reason);
             shorten(&mut pause.user);
         }
+        report.pause = Pause::of_all(pauses);
         let leftovers = std::mem::take(&mut report.leftovers);
         report.set_leftovers(leftovers);
         Some(report)

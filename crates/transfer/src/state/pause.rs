@@ -1,4 +1,7 @@
-//! The pause of a host: while it lasts, runs change nothing. Its record stays until the first whole run after it.
+//! The pauses of a host: while one lasts, runs change nothing. Their record stays until the first whole run after the last.
+//!
+//! Each person has at most one. The record is the pause that lasts longest, with the others within it, so that version 0.5.0, which
+//! knows only one, sees the host paused for the right time.
 
 use std::fmt;
 use std::io;
@@ -25,9 +28,37 @@ pub struct Pause {
     pub until: Option<i64>,
     /// The host was resumed, or the time is up.
     pub is_over: bool,
+    /// Those of other persons. One whose time is up stays, so that the `--resume` of its owner ends no other.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub others: Vec<Pause>,
 }
 
 impl Pause {
+    /// The record of these pauses; `None` if there are none.
+    pub fn of_all(mut pauses: Vec<Pause>) -> Option<Pause> {
+        pauses.sort_by_key(|pause| (!pause.is_over, pause.until.is_none(), pause.until));
+        let longest = pauses.pop()?;
+        Some(Pause {
+            others: pauses,
+            ..longest
+        })
+    }
+
+    /// Each pause of this record by itself, the longest first.
+    pub fn all(&self) -> Vec<Pause> {
+        let alone = |pause: &Pause| Pause {
+            others: Vec::new(),
+            ..pause.clone()
+        };
+        [self].into_iter().chain(self.others.iter().rev()).map(alone).collect()
+    }
+
+    /// Ends the pauses whose time is up.
+    pub fn expire(&mut self, now: i64) {
+        self.is_over |= self.until.is_some_and(|until| until <= now);
+        self.others.iter_mut().for_each(|other| other.expire(now));
+    }
+
     /// The record in a state directory. One that cannot be read is a pause without an end.
     pub fn read(state: &Path, now: i64) -> Option<Pause> {
         let mut pause = match Store::peek::<Pause>(&state.join(FILE)) {
@@ -38,7 +69,7 @@ impl Pause {
                 ..Pause::default()
             })?,
         };
-        pause.is_over |= pause.until.is_some_and(|until| until <= now);
+        pause.expire(now);
         Some(pause)
     }
 
@@ -47,11 +78,17 @@ impl Pause {
         Pause::read(state, now).filter(|pause| !pause.is_over)
     }
 
-    /// Replaces the record.
-    pub fn write(&self, state: &Path) -> io::Result<()> {
+    /// Changes the pauses under the lock of the record, and returns the new record. If none is in effect, `change` gets none.
+    pub fn update(state: &Path, now: i64, change: impl FnOnce(&mut Vec<Pause>)) -> io::Result<Option<Pause>> {
         let store = Store::open(state)?;
         let (dir, _lock) = store.lock(FILE)?;
-        store.write(&dir, FILE, &encode(self)?, Durability::Synced)
+        let mut pauses = Pause::current(state, now).map(|pause| pause.all()).unwrap_or_default();
+        change(&mut pauses);
+        let record = Pause::of_all(pauses);
+        if let Some(record) = &record {
+            store.write(&dir, FILE, &encode(record)?, Durability::Synced)?;
+        }
+        Ok(record)
     }
 
     /// Pauses without a reason or an end, by an empty file, which even a full disk takes.
@@ -72,7 +109,8 @@ impl Pause {
     }
 }
 
-/// `paused by ann at 2026-12-01 09:30 UTC until 2026-12-01 11:30 UTC: the disk is full`
+/// `paused by ann at 2026-12-01 09:30 UTC until 2026-12-01 11:30 UTC: the disk is full`, and the same for the others that
+/// are in effect.
 impl fmt::Display for Pause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let time = |at: i64| {
@@ -88,7 +126,9 @@ impl fmt::Display for Pause {
         if let Some(until) = self.until {
             write!(f, " until {}", time(until))?;
         }
-        write!(f, ": {}", clean(&self.reason))
+        write!(f, ": {}", clean(&self.reason))?;
+        let mut others = self.others.iter().rev().filter(|other| !other.is_over);
+        others.try_for_each(|other| write!(f, "; {other}"))
     }
 }
 
@@ -101,12 +141,18 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (state, until) = (dir.path(), Some(100));
         assert_eq!(Pause::read(state, 0), None);
-        Pause {
+        let pause = |until| Pause {
             until,
             ..Pause::default()
-        }
-        .write(state)
-        .unwrap();
+        };
+        let record = Pause::update(state, 0, |pauses| {
+            pauses.extend([pause(Some(50)), pause(until), pause(Some(70))])
+        });
+        assert_eq!(record.unwrap().unwrap().until, until);
+        assert_eq!(
+            Pause::current(state, 60).unwrap().to_string().matches("paused").count(),
+            2
+        );
         Pause::remove_if(state, 99, |pause| pause.is_over).unwrap();
         assert!(Pause::current(state, 99).is_some() && Pause::current(state, 100).is_none());
         Pause::write_empty(state).unwrap();

@@ -26,7 +26,7 @@ pub struct PauseOptions {
     /// With --pause: end the pause after this time, such as 90min or 2h
     #[arg(long = "for", value_name = "DURATION", requires = "pause", value_parser = seconds)]
     duration: Option<i64>,
-    /// End the pause, and exit
+    /// End your pause, or all pauses if you have none, and exit
     #[arg(long, conflicts_with = "pause")]
     resume: bool,
 }
@@ -75,20 +75,21 @@ fn cannot_write(paths: &Paths, error: io::Error) -> Fail {
 
 fn pause(paths: &Paths, reason: &str, seconds: Option<i64>) -> Result<Exit, Fail> {
     let (state, now) = (paths.state(), clock::seconds());
-    let earlier = Pause::current(&state, now);
-    let (user, mut until) = (accounts::caller(), seconds.map(|seconds| now + seconds));
-    // Somebody else relies on the earlier end.
-    if let Some(earlier) = earlier.as_ref().filter(|earlier| earlier.user != user) {
-        until = until.zip(earlier.until).map(|(new, old)| new.max(old));
-    }
     let pause = Pause {
         reason: reason.into(),
-        user,
+        user: accounts::caller(),
         since: now,
-        until,
-        is_over: false,
+        until: seconds.map(|seconds| now + seconds),
+        ..Pause::default()
     };
-    if let Err(error) = pause.write(&state) {
+    let mut earlier = None;
+    let replace = |pauses: &mut Vec<Pause>| {
+        earlier = pauses
+            .extract_if(.., |other| other.user == pause.user)
+            .find(|own| !own.is_over);
+        pauses.push(pause.clone());
+    };
+    if let Err(error) = Pause::update(&state, now, replace) {
         Pause::write_empty(&state).map_err(|error| cannot_write(paths, error).hint("this host is not paused"))?;
         say(format_args!(
             "warning: cannot record the reason, so this pause lasts until --resume: {error}"
@@ -121,19 +122,47 @@ fn pause(paths: &Paths, reason: &str, seconds: Option<i64>) -> Result<Exit, Fail
 
 fn resume(paths: &Paths) -> Result<Exit, Fail> {
     let (state, now) = (paths.state(), clock::seconds());
-    let Some(pause) = Pause::current(&state, now) else {
+    let Some(record) = Pause::current(&state, now) else {
         say("this host is not paused");
         return Ok(Exit::Done);
     };
-    let ended = Pause { is_over: true, ..pause };
-    // Without room for the record, the next run only keeps its locks.
-    let written = ended.write(&state).or_else(|_| Pause::remove_if(&state, now, |_| true));
-    written.map_err(|error| cannot_write(paths, error).hint("this host is still paused"))?;
     let user = accounts::caller();
-    dsau_base::log::notice(c"cfagent", &format!("{user} has resumed this host, which was {ended}"));
-    say(format_args!("resumed this host, which was {ended}"));
-    stderr_line("  hint: the next run applies the policy; 'cfagent -n --diff' shows what it will change");
-    report(paths, ended);
+    // Somebody who has no pause here ends those of the others, who may be away.
+    let has_own = record.all().iter().any(|pause| pause.user == user);
+    let is_ended = |pause: &Pause| !has_own || pause.user == user;
+    let (ended, kept): (Vec<_>, Vec<_>) = record.all().into_iter().partition(is_ended);
+    let ended = Pause::of_all(ended).unwrap_or_default();
+    let over = Pause {
+        is_over: true,
+        others: Vec::new(),
+        ..ended.clone()
+    };
+    let end = |pauses: &mut Vec<Pause>| {
+        pauses.retain(|pause| !is_ended(pause));
+        if pauses.iter().all(|pause| pause.is_over) {
+            *pauses = vec![over.clone()];
+        }
+    };
+    let written = match Pause::update(&state, now, end) {
+        // Without room for the record, the next run only keeps its locks.
+        Err(_) if kept.iter().all(|pause| pause.is_over) => Pause::remove_if(&state, now, |_| true).map(|()| None),
+        written => written,
+    };
+    let record = written.map_err(|error| cannot_write(paths, error).hint("this host is still paused"))?;
+    let record = record.unwrap_or(over);
+    if record.is_over {
+        dsau_base::log::notice(c"cfagent", &format!("{user} has resumed this host, which was {ended}"));
+        say(format_args!("resumed this host, which was {ended}"));
+        stderr_line("  hint: the next run applies the policy; 'cfagent -n --diff' shows what it will change");
+    } else {
+        dsau_base::log::notice(
+            c"cfagent",
+            &format!("the pause of {user} has ended; this host is still {record}"),
+        );
+        say(format_args!("your pause has ended, but this host is still {record}"));
+        stderr_line("  hint: a second --resume would end the pauses of the others too");
+    }
+    report(paths, record);
     Ok(Exit::Done)
 }
 

@@ -37,6 +37,7 @@ pub(super) fn json(host: &HostView, overview: &Overview, with_runs: bool) -> Str
         "target": host.target,
         "rollout": overview.rollout,
         "pause": host.pause.as_ref().map(pause),
+        "pauses": Vec::from_iter(host.pause.iter().flat_map(Pause::all).map(|one| pause(&one))),
         "facts": host.facts.as_ref().map(|facts| super::facts::json(facts, overview.now)),
         "leftovers": host.leftovers,
         "changed": host.last_change.as_ref().and_then(|last| iso(last.at)),
