@@ -86,6 +86,12 @@ impl SshFailure {
                 "the key is marked @revoked in known_hosts, so somebody else may have it: give the host a new key",
             );
         }
+        if self.cause == Cause::Auth && super::locked_key::has_locked_key() {
+            return Some(
+                "your key has a passphrase, and no agent holds it: run 'eval $(ssh-agent); ssh-add'; \
+                 if the host lacks that key, run 'csshsetup HOST'",
+            );
+        }
         self.cause.hint()
     }
 }

@@ -19,6 +19,7 @@ mod command;
 pub mod end_marker;
 mod interactive_settings;
 pub mod known_hosts;
+mod locked_key;
 pub mod multiplex;
 mod quote;
 mod script;
