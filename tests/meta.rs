@@ -355,7 +355,7 @@ const FOREIGN_PAGES: &str = "age chage apt-get awk bash chkconfig chmod corosync
     re_format regex resolv.conf resolver rpm rsync rsyslogd sbd scp sd_notify sendmail \
     services sh sha256sum signal snmp.conf snmptrap snmptrapd ssh ssh-agent ssh-keygen \
     ssh-keyscan ssh_config sshd sshd_config su sudo sudoers sysexits syslog syslogd systemctl \
-    systemd systemd-run systemd.service systemd.time systemd.unit tar umask unlink \
+    systemd systemd-inhibit systemd-run systemd.service systemd.time systemd.unit tar umask unlink \
     update-rc.d useradd userdel usermod vgchange visudo wall xargs zgrep zypper";
 
 #[test]

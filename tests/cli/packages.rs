@@ -1,6 +1,7 @@
 //! `packages:` with the real apt, dnf and zypper and a local repository. Each test has package databases of its own.
 
 mod together;
+mod upgrade;
 
 use support::policy::PolicyFixture;
 

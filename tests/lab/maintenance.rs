@@ -99,8 +99,13 @@ fn emergency_edit_survives_until_the_resume() {
         "SUDO_UID=1 cfagent --pause long && cfagent --pause short --for 1s && echo edit >/etc/app.conf",
     );
     assert!(overview()["pause"]["until"].is_null());
+    // Whether or not its own pause is over, root does not end that of the other user by the first --resume.
+    lab.ok("a", "cfagent --resume && cfagent --health | grep 'paused by daemon'");
     lab.ok("master", "cfrun --rollback --exit-status");
-    lab.ok("a", "! cfagent --pause x --for 5 && cfagent --pause x --for 1s");
+    lab.ok(
+        "a",
+        "cfagent --resume && ! cfagent --pause x --for 5 && cfagent --pause x --for 1s",
+    );
     lab.wait("a", "! cfagent --health | grep paused");
     lab.ok("a", "cfagent -q --exit-status");
     assert_eq!(state("a"), "four active enabled\n");
@@ -205,6 +210,47 @@ fn hosts_without_dsau_reboot_in_turn() {
         let ran = cexec(options);
         assert_eq!((ran.code, boots(&lab)), (0, [3, 2]), "{}", ran.all());
     }
+}
+
+#[test]
+fn reboot_replaces_old_code_and_loses_nothing() {
+    let Some(lab) = Lab::of(&["master", "a:systemd"]) else {
+        return;
+    };
+    lab.install_askpass("master");
+    lab.ok(
+        "master",
+        "SSH_ASKPASS=/root/ask SSH_ASKPASS_REQUIRE=force csshsetup --yes-host-keys a",
+    );
+    lab.write("a", "/root/prepare", include_str!("maintenance.sh"));
+    lab.ok("a", "sh -e /root/prepare");
+    lab.wait("a", "systemd-inhibit --list | grep backup");
+    lab.ok("a", "cfagent --facts | grep 'app.service runs an old app'");
+
+    let run = lab.begin(
+        "master",
+        "cexec --reboot=needed --health-timeout 1 -w a 2>/root/messages",
+    );
+    lab.wait("master", "grep 'blocked by.*backup' /root/messages");
+    lab.ok("a", "touch /root/go");
+    assert_eq!(ended(run).code, 1);
+    lab.ok("a", "test -e /root/saved && cfagent --facts | grep 'reboot needed: no'");
+    let messages = lab.read("master", "/root/messages");
+    for text in [
+        "app.service runs an old app",
+        "/srv/data is no longer mounted",
+        "app.socket",
+    ] {
+        assert!(messages.contains(text), "{text}: {messages}");
+    }
+
+    lab.ok(
+        "a",
+        "mount -t tmpfs data /srv/data && touch /run/ready && systemctl start app.socket",
+    );
+    let ran = lab.sh("master", "cexec --reboot --retry unfinished --health-timeout 60");
+    assert!(ran.code == 0 && ran.err.contains("job.service"), "{}", ran.all());
+    assert_eq!(lab.ok("a", "journalctl --quiet --list-boots").lines().count(), 2);
 }
 
 #[test]

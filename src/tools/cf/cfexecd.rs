@@ -207,9 +207,9 @@ impl Scheduler {
             state: state.clone(),
         };
         let outputs = Outputs::at(self.paths.outputs()).map_err(fail)?;
-        // The run reports this count, and starts no package manager itself.
-        if let Err(error) = dsau_master::fleet::updates::refresh(&self.paths) {
-            warn!("cannot count the pending updates: {error}");
+        // The run reports these facts, and starts no package manager itself.
+        if let Err(error) = dsau_master::fleet::Facts::refresh(&self.paths) {
+            warn!("cannot ask the package manager: {error}");
         }
         debug!("running {}", job.agent.display());
         let (record, differs, outcome) = job.run(&outputs, &self.host.full, &now).map_err(fail)?;

@@ -158,7 +158,7 @@ pub fn list(prog: &str, dir: &Path, json: bool) -> Result<Exit, Fail> {
                 },
                 run.options
                     .iter()
-                    .chain(&run.rolling.reboot.as_ref().map(|_| "--reboot".into()))
+                    .chain(&run.rolling.reboot.as_ref().map(|settings| settings.options().into()))
                     .chain(&run.script)
                     .chain(&run.command)
                     .cloned()

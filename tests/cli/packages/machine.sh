@@ -157,3 +157,48 @@ autoremove() {
     *) "$frontend" -y autoremove "$1" ;;
     esac >/dev/null 2>&1
 }
+
+# Puts dnf5 in the place of dnf, with the libraries that tests/install-dnf5 has unpacked.
+use_dnf5() {
+    use_rpm dnf
+    frontend=dnf5 top=/opt/dsau-dnf5 libraries=/opt/dsau-dnf5/usr/lib/$(uname -m)-linux-gnu
+    cp -r $top/usr/share/dnf5 /usr/share
+    printf '#!/bin/sh\nDNF5_PLUGINS_DIR=%s RPM_CONFIGDIR=%s exec %s --library-path %s %s "$@"\n' "$libraries/dnf5/plugins" \
+        $top/usr/lib/rpm "$(echo "$libraries"/ld-linux*)" "$libraries:$libraries/systemd" $top/usr/bin/dnf5 >/usr/bin/dnf5
+    chmod 755 /usr/bin/dnf5
+    ln -sf dnf5 /usr/bin/dnf
+}
+
+# Runs the package manager, and prints its output only if it fails.
+quietly() { "$frontend" "$@" >"$work/output" 2>&1 </dev/null || cat "$work/output"; }
+
+refresh() {
+    case $frontend in
+    apt-get) quietly update ;;
+    zypper) quietly -n refresh ;;
+    *) quietly --refresh makecache ;;
+    esac
+}
+
+install_now() { quietly install -y "$@"; }
+
+# lock_version NAME
+lock_version() {
+    case $frontend in
+    apt-get) apt-mark hold "$1" >/dev/null ;;
+    zypper) quietly addlock "$1" ;;
+    dnf) use_versionlock && quietly versionlock add "$1" ;;
+    dnf5) quietly versionlock add "$1" ;;
+    esac
+}
+
+# Adds a source that nobody serves, and that dnf would skip.
+add_dead_source() {
+    if [ "$manager" = dpkg ]; then
+        echo 'deb [trusted=yes] http://127.0.0.1:9/ ./' >>/etc/apt/sources.list
+        echo 'Acquire::Retries 0; Acquire::http::Proxy::127.0.0.1 DIRECT;' >>/etc/apt/apt.conf
+        return
+    fi
+    printf '[dead]\nname=dead\nbaseurl=file:///nonexistent\ngpgcheck=0\nskip_if_unavailable=1\n' |
+        tee /etc/zypp/repos.d/dead.repo >/etc/yum.repos.d/dead.repo
+}

@@ -49,6 +49,14 @@ pub fn counted(number: impl ToString, noun: &str) -> String {
     format!("{number} {noun}{}", if number == "1" { "" } else { "s" })
 }
 
+/// The first three clauses of a list, and the number of the others.
+pub fn abridged(clauses: &[String]) -> String {
+    match clauses.split_at_checked(3) {
+        Some((first, others @ [_, ..])) => format!("{}; and {} more", first.join("; "), others.len()),
+        _ => clauses.join("; "),
+    }
+}
+
 /// The words of a message that stay the same from run to run, without the blanks: paths, and words without digits.
 pub fn stable_words(message: &str) -> String {
     let is_stable = |word: &&str| word.contains('/') || !word.contains(|c: char| c.is_ascii_digit());

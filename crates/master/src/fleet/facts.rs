@@ -1,11 +1,15 @@
 //! What a host says about its own upkeep. These facts are only shown: no class, group or access rule depends on them.
 
 mod machine;
-pub mod updates;
+mod reboot;
+mod updates;
+
+use std::io;
 
 use serde::{Deserialize, Serialize};
 
 use super::note::shorten;
+use dsau_base::sys::Paths;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -17,6 +21,9 @@ pub struct Facts {
     pub uptime: u64,
     /// `None`: unknown.
     pub reboot_needed: Option<bool>,
+    /// Empty if none is needed, and from agents before 0.6.0.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub reboot_reason: String,
     pub updates: Option<Updates>,
 }
 
@@ -30,9 +37,15 @@ pub struct Updates {
 }
 
 impl Facts {
+    /// Finds out what takes too long for each run of the agent, and leaves it for [`Facts::read`].
+    pub fn refresh(paths: &Paths) -> io::Result<()> {
+        updates::refresh(paths).and(reboot::refresh(paths))
+    }
+
     pub(super) fn shorten(&mut self) {
         shorten(&mut self.system);
         shorten(&mut self.kernel);
+        shorten(&mut self.reboot_reason);
     }
 
     /// The same facts this many seconds later.

@@ -44,7 +44,7 @@ mod state;
 
 pub use alerts::{Alert, alert};
 pub use archive::{Archive, LastChange, StoredReport};
-pub use facts::{Facts, Updates, updates};
+pub use facts::{Facts, Updates};
 pub use generations::{GenerationsReport, Withdrawn};
 pub use history::{PastRun, RunOutcome};
 pub use leftovers::Leftover;

@@ -4,14 +4,14 @@ use dsau_agent::Ending;
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::sys::{Paths, clock};
 use dsau_base::text::duration_text;
-use dsau_master::fleet::{Facts, updates};
+use dsau_master::fleet::Facts;
 use dsau_transfer::state::Pause;
 
 use super::pending::print;
 
 pub fn facts(paths: &Paths) -> Result<Exit, Fail> {
-    if let Err(error) = updates::refresh(paths) {
-        stderr_line(&format!("cfagent: warning: cannot count the pending updates: {error}"));
+    if let Err(error) = Facts::refresh(paths) {
+        stderr_line(&format!("cfagent: warning: cannot ask the package manager: {error}"));
     }
     let facts = Facts::read(paths);
     let lines = [
@@ -21,7 +21,8 @@ pub fn facts(paths: &Paths) -> Result<Exit, Fail> {
         format!("reboot needed: {}", facts.reboot_word()),
         format!("pending updates: {}", facts.updates_text()),
     ];
-    print(lines.into_iter())
+    let reason = (!facts.reboot_reason.is_empty()).then(|| format!("reason for the reboot: {}", facts.reboot_reason));
+    print(lines.into_iter().chain(reason))
 }
 
 /// Prints the result of a run with [`dsau_agent::RunOptions::checks_health`]. cexec(1) reads these lines.

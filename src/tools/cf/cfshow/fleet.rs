@@ -97,6 +97,10 @@ pub fn show(options: &FleetOptions, regex: Option<&regex::Regex>, as_json: bool)
         facts::table(&overview)
             .print(&mut Out::stdout())
             .map_err(cannot_write)?;
+        // Standard output has only the table, for scripts.
+        for line in facts::reasons(&overview) {
+            stderr_line(&format!("cfshow: {}", dsau_base::log::clean(&line)));
+        }
         Vec::new()
     } else {
         let notes = overview.notes.iter();

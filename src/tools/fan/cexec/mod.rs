@@ -75,7 +75,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
     let kept = retried.as_ref().map(|retried| &retried.run);
     kept.map(|run| reboot::check_retry(&options, &matches, run))
         .transpose()?;
-    let reboots = options.reboot.is_given() || kept.is_some_and(|run| run.rolling.reboot.is_some());
+    let reboots = options.reboot.is_given() && !options.local || kept.is_some_and(|run| run.rolling.reboot.is_some());
     if let Some(run) = kept.filter(|_| reboots || matches!(options.reports.retry, Some(reports::Which::Unfinished))) {
         // A rolling run resumes as one.
         options.batch = options.batch.or(run.rolling.sizes());
@@ -93,7 +93,14 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         }
         Some(retried) => Targets::from_report(&options.targets, retried.hosts.clone(), &retried.run)?,
         None if reboots && options.targets.hosts.is_empty() => {
-            return Err(Fail::usage("--reboot needs a list of hosts").hint("for example -w @cfrun, or -w @cluster"));
+            let option = if options.reboot.upgrade {
+                "--upgrade"
+            } else {
+                "--reboot"
+            };
+            return Err(
+                Fail::usage(format!("{option} needs a list of hosts")).hint("for example -w @cfrun, or -w @cluster")
+            );
         }
         None => Targets::from_args(&options.targets, &profile.groups)?,
     };
@@ -147,12 +154,15 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
             "standard input cannot be used for both the list of hosts and the commands",
         ));
     }
-    let (wrap, script) = remote_command::wrap(&options.command, options.targets.dry_run, kept)?;
+    let (mut wrap, script) = remote_command::wrap(&options.command, options.targets.dry_run, kept)?;
     if kept.is_some_and(|run| run.subst) && !wrap.is_empty() {
         let why = "a command with --subst cannot be repeated with --env, --chdir, --sudo or --script";
         return Err(Fail::usage(why));
     }
-    let needs_command = !(interactive || reboots && words.is_empty());
+    if options.local {
+        wrap.script = options.reboot.upgrade_script().or(wrap.script);
+    }
+    let needs_command = !(interactive || options.reboot.upgrade || reboots && words.is_empty());
     if needs_command && script.is_none() && words.iter().all(|word| word.is_empty()) {
         let fail = Fail::usage("no command given").hint("try 'cexec uptime', or 'cexec -i' for a prompt");
         return Err(split_list::hint_at_empty_variable(fail, &matches));

@@ -3,6 +3,7 @@
 use super::cluster::{Cluster, Obstacle};
 use super::record::Baseline;
 use dsau_base::log::clean;
+use dsau_base::text::abridged;
 
 /// Tells the lines of host.sh from those of a login script.
 const PREFIX: &str = "dsau-reboot ";
@@ -15,13 +16,27 @@ pub struct Condition {
     /// systemd has not finished the boot.
     pub(super) is_booting: bool,
     pub(super) is_stopping: bool,
+    /// The units that its boot waits for.
+    pub(super) jobs: Vec<String>,
     /// The tasks of this or another run that have not ended.
     pub(super) tasks: Vec<String>,
+    /// Whether a reboot would replace something old.
     pub reboot_needed: Option<bool>,
+    reasons: Vec<String>,
+    /// A kernel that is newer than the running one, and that the last boot has passed over.
+    unused_kernel: Option<String>,
+    /// The command of `--upgrade`; `None` without a known package manager.
+    pub upgrade: Option<String>,
+    /// The first package manager that is at work, and the first program that blocks a shutdown.
+    installer: Option<String>,
+    inhibitor: Option<String>,
     /// Who has paused the host or another node of its cluster, and why.
     pub(super) pause: Option<String>,
     failed_units: Vec<String>,
-    /// The daemons that are not started on demand: those that run, and those that are enabled and stopped.
+    /// The failed units that a timer has started.
+    failed_jobs: Vec<String>,
+    mounts: Vec<String>,
+    /// The units that are not started on demand: those that are active, and those that are enabled and are not.
     running_services: Vec<String>,
     stopped_services: Vec<String>,
     /// A sentence for each service of the policy that fails its checks.
@@ -49,6 +64,14 @@ impl Condition {
                 }
                 "task" => condition.tasks.push(value),
                 "needed" => condition.reboot_needed = Some(value == "yes"),
+                "reason" => condition.reasons.push(value),
+                "unused-kernel" => condition.unused_kernel = Some(value),
+                "upgrade" => condition.upgrade = Some(value),
+                "installer" => _ = condition.installer.get_or_insert(value),
+                "inhibitor" => _ = condition.inhibitor.get_or_insert(value),
+                "job" => condition.jobs.push(value),
+                "failed-job" => condition.failed_jobs.push(value),
+                "mount" if !condition.mounts.contains(&value) => condition.mounts.push(value),
                 "pause" => condition.pause = Some(value),
                 "unit" => condition.failed_units.push(value),
                 "running" => condition.running_services.push(value),
@@ -85,9 +108,29 @@ impl Condition {
         obstacle.or_else(|| self.pause.clone())
     }
 
+    /// Why it needs a reboot.
+    pub fn reboot_reason(&self) -> Option<String> {
+        let kernel = self.unused_kernel.iter();
+        let kernel = kernel.map(|release| format!("the last boot did not start the newest kernel, {release}"));
+        let reasons = Vec::from_iter(kernel.chain(self.reasons.iter().cloned()));
+        (!reasons.is_empty()).then(|| abridged(&reasons))
+    }
+
+    /// Fails while a package manager is at work, and before a reboot also while a program blocks that.
+    pub(super) fn is_idle(&self, for_reboot: bool) -> Result<(), Obstacle> {
+        match (&self.installer, &self.inhibitor) {
+            (Some(program), _) => Err(Obstacle::Transient(format!(
+                "{program} holds the lock of the package manager"
+            ))),
+            (_, Some(lock)) if for_reboot => Err(Obstacle::Transient(format!("a shutdown is blocked by {lock}"))),
+            _ => Ok(()),
+        }
+    }
+
     pub(super) fn baseline(&self) -> Baseline {
         Baseline {
-            failed_units: self.failed_units.clone(),
+            failed_units: [&self.failed_units[..], &self.failed_jobs].concat(),
+            mounts: self.mounts.clone(),
             running_services: self.running_services.clone(),
             was_booting: self.is_booting,
         }
@@ -98,6 +141,13 @@ impl Condition {
             .running_services
             .iter()
             .filter(|unit| !self.running_services.contains(unit))
+            .cloned()
+            .collect()
+    }
+
+    pub(super) fn newly_failed_jobs(&self, before: &Baseline) -> Vec<String> {
+        let jobs = self.failed_jobs.iter();
+        jobs.filter(|unit| !before.failed_units.contains(unit))
             .cloned()
             .collect()
     }
@@ -114,6 +164,12 @@ impl Condition {
             .iter()
             .filter(|unit| before.running_services.contains(unit));
         let stopped = stopped.map(|unit| format!("unit {unit} is enabled, and no longer runs"));
-        failed.chain(stopped).chain(self.unhealthy.iter().cloned()).collect()
+        let unmounted = before.mounts.iter().filter(|point| !self.mounts.contains(point));
+        let unmounted = unmounted.map(|point| format!("{point} is no longer mounted"));
+        unmounted
+            .chain(failed)
+            .chain(stopped)
+            .chain(self.unhealthy.iter().cloned())
+            .collect()
     }
 }

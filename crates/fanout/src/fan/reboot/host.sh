@@ -1,6 +1,6 @@
-# shellcheck shell=sh disable=SC2016
-# The steps of cexec --reboot on a host, which needs no dsau. remote.rs appends the call of one function.
-PATH=$PATH:/usr/sbin:/sbin
+# shellcheck shell=sh disable=SC2016,SC2154
+# The steps of cexec --reboot on a host, which needs no dsau. scripts.rs puts packages.sh and needed.sh before them, and the call of one
+# function after them.
 TASKS=/run/dsau-reboot
 PAUSE='test -e /var/opt/dsau/cfengine/state/paused && /opt/dsau/sbin/cfagent --health'
 read -r boot_id </proc/sys/kernel/random/boot_id || exit 1
@@ -12,51 +12,78 @@ has_option() { "$1" --help 2>&1 | grep -q -e "$2"; }
 has_policy() { [ -x /opt/dsau/sbin/cfagent ] && [ -e /var/opt/dsau/cfengine/inputs/cfagent.conf ]; }
 is_running() { [ ! -s "$1/status" ] && read -r pid <"$1/pid" && kill -s 0 "$pid"; } 2>/dev/null
 
-# The rule of "Facts" in cfshow(8). It prints nothing if the answer is unknown.
-reboot_needed() {
-    if [ -e /run/reboot-required ] || [ -e /run/reboot-needed ]; then
-        say needed yes
-        return
-    fi
-    # A container is younger than its kernel.
-    booted=$(($(sed -n 's/^btime //p' /proc/stat) + $(sed 's/.*) //' /proc/1/stat | cut -d ' ' -f 20) / 100))
-    for file in /boot/vmlinu* /lib/libc.so.6 /lib64/libc.so.6 "/lib/$(uname -m)-linux-gnu/libc.so.6"; do
-        [ -e "$file" ] || continue
-        changed=$(stat -L -c %Z "$file") || return
-        [ "$changed" -le "$booted" ] || { say needed yes; return; }
-    done
-    for file in /boot/vmlinu* /var/lib/dpkg/status /var/lib/rpm; do
-        [ ! -e "$file" ] || { say needed no; return; }
-    done
-}
-
 # A unit that is restarted for ever never counts as failed in systemd. Sessions are no services.
 failed_units() {
     units=$(systemctl list-units --state=failed,auto-restart --plain --full --no-legend) || say unhealthy 'systemd does not answer'
     printf '%s\n' "$units" | while read -r unit _; do
-        case $unit in '' | session-*.scope | user@*.service) ;; *) say unit "$unit" ;; esac
+        case $unit in '' | session-*.scope | user@*.service) continue ;; esac
+        case $(systemctl show -p TriggeredBy -- "$unit") in
+        *.timer | *.timer\ *) say failed-job "$unit" ;;
+        *) say unit "$unit" ;;
+        esac
     done
 }
 
-# The services that are meant to run all the time. Those of a cluster are judged with it.
-daemons() {
-    units=$(systemctl list-units --type=service --all --plain --full --no-legend | cut -d ' ' -f 1)
+# The units that are meant to be active all the time. Those of a cluster are judged with it.
+lasting_units() {
+    units=$(systemctl list-units --type=service,socket,timer,path,mount,automount,swap,target --all --plain --full --no-legend | cut -d ' ' -f 1)
+    properties=Id,Type,TriggeredBy,WantedBy,RequiredBy,UnitFileState,ActiveState,SubState,ConditionResult,ConditionTimestampMonotonic
     # shellcheck disable=SC2086 # a list of names
-    { systemctl show -p Id,Type,TriggeredBy,UnitFileState,SubState -- $units; echo; } | while IFS='=' read -r key value; do
+    { systemctl show -p $properties -- $units; echo; } | while IFS='=' read -r key value; do
         case $key=$value in
-        Type=dbus | Type=idle | TriggeredBy=?* | Id=corosync* | Id=cmcluster.service | Id=sbd.service) is_ignored=yes ;;
+        Type=idle | TriggeredBy=?* | Id=corosync* | Id=cmcluster.service | Id=sbd.service) is_ignored=yes ;;
         Id=*) unit=$value ;;
+        Type=*) type=$value ;;
+        WantedBy=?* | RequiredBy=?*) is_wanted=yes ;;
         UnitFileState=*) file=$value ;;
+        ActiveState=*) active=$value ;;
         SubState=*) state=$value ;;
+        ConditionResult=no) is_unmet=yes ;;
+        ConditionTimestampMonotonic=[1-9]*) is_tested=yes ;;
         =)
-            case ${is_ignored-}:$file:$state in
-            :enabled*:running | :disabled:running | :generated:running) say running "$unit" ;;
-            :enabled*:dead) say stopped "$unit" ;;
+            # The bus starts the first kind on demand. The second is a job for some boots only, such as the first.
+            case ${type-}:${is_wanted-}:${is_unmet-}:${is_tested-} in dbus::* | oneshot:*:yes:yes) is_ignored=yes ;; esac
+            case ${unit-}:${file-} in *.swap:generated) file=enabled ;; esac
+            case ${is_ignored-}:${file-}:${active-}:${state-} in
+            *:auto-restart) ;;
+            :enabled*:active:* | :enabled*:reloading:* | :disabled:*:running | :generated:*:running) say running "$unit" ;;
+            :enabled*:inactive:* | :enabled*:activating:*) say stopped "$unit" ;;
             esac
-            is_ignored='' file='' state=''
+            unit='' is_ignored='' type='' is_wanted='' file='' active='' state='' is_unmet='' is_tested=''
             ;;
         esac
     done
+}
+
+# The mount points, without those of the kernel, of sessions, containers and snaps, and those that are mounted on demand.
+mount_points() {
+    on_demand=''
+    while read -r _ point type _; do
+        case $type in
+        autofs) on_demand="$on_demand $point" && continue ;;
+        overlay | squashfs | nsfs | rpc_pipefs | fuse.gvfsd-fuse | fuse.portal | fuse.lxcfs) continue ;;
+        esac
+        case $point/ in
+        /proc/* | /sys/* | /dev/* | /run/* | /tmp/?* | /var/tmp/?* | /snap/?* | /var/snap/?*) continue ;;
+        /var/lib/docker/?* | /var/lib/containers/storage/?* | /var/lib/containerd/?* | /var/lib/kubelet/?* | /var/lib/lx[cd]/?*) continue ;;
+        esac
+        for top in $on_demand; do case $point/ in "$top"/*) continue 2 ;; esac; done
+        say mount "$point"
+    done </proc/1/mounts
+}
+
+# The programs that block a shutdown. Before version 257, systemd lets root pass them.
+inhibitors() {
+    text='"([^"\\]|\\.)*"'
+    busctl --auto-start=no --timeout=10 call org.freedesktop.login1 /org/freedesktop/login1 org.freedesktop.login1.Manager \
+        ListInhibitors 2>/dev/null | grep -oE "\"[-a-z:]*shutdown[-a-z:]*\" $text $text \"block(-weak)?\"" |
+        sed -E "s/^$text ($text) ($text) .*/\2 for \4/"
+}
+
+# What a reboot would cut off.
+unfinished_work() {
+    installers | say_each installer
+    ! has_systemd || inhibitors | say_each inhibitor
 }
 
 policy_services() {
@@ -79,7 +106,7 @@ cluster() {
     done
 }
 
-# look boot|health|preview|recheck: prints what condition.rs reads.
+# look boot|upkeep|health|recheck|preview: prints what condition.rs reads.
 look() {
     export LC_ALL=C
     # A login script may have left a line open.
@@ -88,11 +115,23 @@ look() {
     say hostname "$(uname -n)"
     say uid "$(id -u)"
     if [ "$(id -u)" = 0 ]; then
-        ! has_systemd || say system "$(systemctl is-system-running)"
+        if has_systemd; then
+            system=$(systemctl is-system-running)
+            say system "$system"
+            case $system in
+            initializing | starting) systemctl list-jobs --full --no-legend | sed -nE 's/^ *[0-9]+ +([^ ]+) .* running *$/\1/p' | say_each job ;;
+            esac
+        fi
         for task in "$TASKS"/*; do ! is_running "$task" || say task "${task##*/}"; done
-        reboot_needed
-        if [ "$1" != boot ]; then
-            ! has_systemd || { failed_units; daemons; }
+        if [ "$1" = upkeep ] || [ "$1" = preview ]; then
+            find_manager
+            [ -z "$manager" ] || say upgrade "${refresh:+$refresh && }$install"
+            unfinished_work
+            reboot_needed
+        fi
+        if [ "$1" != boot ] && [ "$1" != upkeep ]; then
+            ! has_systemd || { failed_units; lasting_units; }
+            mount_points
             ! has_policy || policy_services
             [ ! -e /etc/cmcluster/cmclconfig ] || cluster "$1"
             eval "$PAUSE" 2>/dev/null | grep '^paused' | say_each pause
@@ -153,10 +192,15 @@ halt_node() {
 # start_node RUN
 start_node() { task "$1-start-$$" 'cd / && cmrunnode'; }
 
-# reboot_from BOOT_ID
+# reboot_from BOOT_ID. The status 75 means that other work has begun since the last look.
 reboot_from() {
     [ "$1" = "$boot_id" ] || return 0
-    if has_systemd; then systemctl reboot || [ "$(systemctl is-system-running)" = stopping ]; else reboot; fi
+    [ -z "$(unfinished_work)" ] || return 75
+    has_systemd || { reboot; return; }
+    # With /run/nextroot, systemd would only restart the user space.
+    SYSTEMCTL_SKIP_AUTO_SOFT_REBOOT=1 systemctl reboot || [ "$(systemctl is-system-running)" = stopping ] && return 0
+    [ -z "$(inhibitors)" ] || return 75
+    return 1
 }
 
 # clean_up RUN. The next report of the agent then has a current count of the updates.

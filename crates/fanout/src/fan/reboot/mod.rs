@@ -1,4 +1,4 @@
-//! `cexec --reboot`: runs a command on hosts and reboots them in turn. See REBOOTING in cexec(1).
+//! `cexec --reboot` and `--upgrade`: runs a command on hosts and reboots them in turn. See REBOOTING in cexec(1).
 //!
 //! A run surveys all hosts and divides them into batches. Each host of a batch then goes through its phases in a thread of its own. A phase
 //! is written to the report before its first action and begins by looking at the host, so it can be repeated after an interruption. The
@@ -12,6 +12,7 @@
 //! | `plan` | the batches |
 //! | `turn` | the steps of one host, behind the trait `Machine` |
 //! | `remote`, `host.sh` | that machine over ssh |
+//! | `packages.sh`, `needed.sh`, `scripts` | its package manager; whether it needs a reboot; the scripts made of these files |
 //! | `workers` | the turns of a batch, side by side |
 
 mod cluster;
@@ -19,6 +20,7 @@ mod condition;
 mod plan;
 mod record;
 mod remote;
+mod scripts;
 mod turn;
 mod workers;
 
@@ -26,6 +28,7 @@ pub use condition::Condition;
 pub use plan::{Entry, Plan, ThisMachine};
 pub use record::{Phase, Progress, Settings, When};
 pub use remote::{Access, Event};
+pub use scripts::upgrade_script;
 pub use turn::Ending;
 pub use workers::run_batch;
 

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 
 use super::turn::{NOT_ROOT, NOT_SPARE, OTHER_TASK};
-use super::{Condition, Ending, Progress};
+use super::{Condition, Ending, Progress, Settings, When};
 use crate::fan::State;
 use dsau_base::hosts::{BatchSizes, Host, short_name, spelled_alike};
 
@@ -63,11 +63,11 @@ pub struct Plan {
 
 impl Plan {
     /// `all` are the hosts of the run, with those that an earlier run has finished.
-    pub fn new(entries: &[Entry], sizes: &BatchSizes, all: &[Host], here: &ThisMachine) -> Plan {
+    pub fn new(entries: &[Entry], sizes: &BatchSizes, all: &[Host], here: &ThisMachine, settings: &Settings) -> Plan {
         let (open, new): (Vec<usize>, Vec<usize>) = (0..entries.len()).partition(|at| entries[*at].survey.is_none());
         let (mut plan, mut taken_over, mut waiting) = (Plan::default(), Vec::new(), Vec::new());
         for at in new {
-            match exclusion(&entries[at], entries, here) {
+            match exclusion(&entries[at], entries, here, settings) {
                 Some(ending) => plan.excluded.push((at, ending)),
                 None if entries[at].progress.is_touched() => taken_over.push(at),
                 None => waiting.push(at),
@@ -91,15 +91,20 @@ pub struct ThisMachine {
     pub hostname: String,
 }
 
-fn exclusion(entry: &Entry, entries: &[Entry], here: &ThisMachine) -> Option<Ending> {
+fn exclusion(entry: &Entry, entries: &[Entry], here: &ThisMachine, settings: &Settings) -> Option<Ending> {
     let failed = |text: String| Some(Ending::Failed(State::Failed(text)));
+    // The halt of its own node could take the address of this session away.
+    let would_end_run = settings.when != When::Never || entry.progress.cluster.is_some();
     match entry.survey.as_ref()? {
         // It needs no login.
         Err(_) if spelled_alike(&entry.host.name, &here.hostname) => Some(Ending::ThisMachine),
         Err(state) => Some(Ending::Failed(state.clone())),
         Ok(Condition { pause: Some(pause), .. }) => Some(Ending::Paused(pause.clone())),
-        Ok(condition) if condition.boot_id == here.boot_id => Some(Ending::ThisMachine),
+        Ok(condition) if condition.boot_id == here.boot_id && would_end_run => Some(Ending::ThisMachine),
         Ok(condition) if !condition.is_root => failed(NOT_ROOT.into()),
+        Ok(condition) if settings.upgrade && condition.upgrade.is_none() => {
+            failed("it has neither apt, dnf nor zypper".into())
+        }
         Ok(condition) if !condition.tasks.is_empty() => failed(OTHER_TASK.into()),
         Ok(condition) => {
             let obstacle = condition.cluster_obstacle()?;

@@ -11,17 +11,33 @@ pub enum When {
     Always,
     /// All but those that are known not to need it.
     Needed,
+    /// `--upgrade` without `--reboot`.
+    Never,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
     pub when: When,
+    /// The command is the upgrade of all packages.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub upgrade: bool,
     /// The command that replaces the default checks of health.
     pub health: Option<String>,
     /// The limits are in seconds.
     pub command_timeout: Option<u64>,
     pub reboot_timeout: u64,
     pub health_timeout: u64,
+}
+
+impl Settings {
+    /// For the list of reports.
+    pub fn options(&self) -> &'static str {
+        match (self.upgrade, self.when) {
+            (true, When::Never) => "--upgrade",
+            (true, _) => "--upgrade --reboot",
+            (false, _) => "--reboot",
+        }
+    }
 }
 
 /// A phase is recorded before its first action, and may be repeated from its beginning.
@@ -62,7 +78,9 @@ impl Phase {
 #[serde(default)]
 pub struct Baseline {
     pub failed_units: Vec<String>,
+    /// The active units of all types.
     pub running_services: Vec<String>,
+    pub mounts: Vec<String>,
     /// That boot had never finished, so the next one is not waited for.
     pub was_booting: bool,
 }
@@ -81,6 +99,10 @@ pub struct Progress {
     pub baseline: Option<Baseline>,
     /// The services that ran before, and no longer do.
     pub lost_services: Vec<String>,
+    /// The jobs of timers that have newly failed.
+    pub failed_jobs: Vec<String>,
+    /// Why the host needs a reboot at the end of its turn.
+    pub still_needed: Option<String>,
     /// Identifies the cluster of which the host is a node.
     pub cluster: Option<String>,
     pub is_quorum_server: bool,

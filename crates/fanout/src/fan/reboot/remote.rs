@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use bstr::ByteSlice;
 
-use super::turn::{Action, Depth, Machine, NOT_ROOT};
+use super::scripts::host_script;
+use super::turn::{Action, BUSY, Depth, Machine, NOT_ROOT};
 use super::{Condition, Ending, Entry, Progress, Settings};
 use crate::fan::logins::Login;
 use crate::fan::{
@@ -116,12 +117,10 @@ impl Access<'_> {
         outputs.map_err(not_started)?.pop().ok_or(State::Cancelled)
     }
 
-    /// Calls a function of host.sh. The arguments are part of the script, so no process list shows them.
+    /// Calls a function of host.sh.
     fn function(&self, call: &[&[u8]]) -> io::Result<Payload> {
-        let mut script = ssh::without_comments(include_str!("host.sh")).into_bytes();
-        script.extend(bstr::join(" ", call.iter().map(|word| ssh::quote(word))));
         let wrapper = CommandWrapper {
-            script: Some(script),
+            script: Some(host_script(call)),
             sudo: self.wrapper.sudo.clone(),
             ..CommandWrapper::default()
         };
@@ -153,6 +152,7 @@ impl Access<'_> {
 fn depth_name(depth: Depth) -> &'static [u8] {
     match depth {
         Depth::Boot => b"boot",
+        Depth::Upkeep => b"upkeep",
         Depth::Health => b"health",
         Depth::Preview => b"preview",
         Depth::Recheck => b"recheck",
@@ -299,6 +299,7 @@ impl Machine for Remote<'_> {
                 match output.report.state {
                     // The shutdown may end the step with a signal, or cut it off.
                     state @ (State::Exited(128..) | State::TimedOut(_)) => Err(lost(state)),
+                    State::Exited(BUSY) => Err(State::Exited(BUSY)),
                     _ => outcome("the reboot", &output),
                 }
             }

@@ -14,6 +14,17 @@ fn condition(lines: &str) -> Condition {
     .unwrap()
 }
 
+fn settings(when: When) -> Settings {
+    Settings {
+        when,
+        upgrade: false,
+        health: None,
+        command_timeout: None,
+        reboot_timeout: 60,
+        health_timeout: 30,
+    }
+}
+
 /// A healthy cluster whose package runs on n1.
 fn cluster(own: &str) -> String {
     let nodes =
@@ -51,6 +62,10 @@ struct Fake {
     always: &'static str,
     after_command: &'static str,
     while_halted: &'static str,
+    before_reboot: &'static str,
+    after_reboot: &'static str,
+    /// Lines that the looks have until this time.
+    for_a_while: (&'static str, Duration),
 }
 
 impl Fake {
@@ -70,13 +85,7 @@ impl Fake {
     }
 
     fn turn(&mut self, when: When) -> Ending {
-        let settings = Settings {
-            when,
-            health: None,
-            command_timeout: None,
-            reboot_timeout: 60,
-            health_timeout: 30,
-        };
+        let settings = settings(when);
         let progress = self.recorded.clone();
         Turn {
             machine: self,
@@ -102,6 +111,17 @@ impl Machine for Fake {
         if self.is_halted {
             lines += &format!("status node:n1|state=halted\n{}\n", self.while_halted);
         }
+        lines += &format!(
+            "{}\n",
+            if self.boots == 0 {
+                self.before_reboot
+            } else {
+                self.after_reboot
+            }
+        );
+        if self.now < self.for_a_while.1 {
+            lines += &format!("{}\n", self.for_a_while.0);
+        }
         if self.commands > 0 {
             lines += self.after_command;
         }
@@ -111,7 +131,10 @@ impl Machine for Fake {
     fn act(&mut self, action: Action, progress: &Progress) -> Result<(), State> {
         self.login()?;
         match action {
-            Action::Halt | Action::Join => self.is_halted = action == Action::Halt,
+            Action::Halt | Action::Join => {
+                assert!(self.now >= self.for_a_while.1, "halted while it was busy");
+                self.is_halted = action == Action::Halt;
+            }
             Action::Command => {
                 assert!(self.is_halted);
                 if !self.results.contains(&progress.failures) {
@@ -151,14 +174,14 @@ impl Machine for Fake {
 
 #[test]
 fn kills_at_any_point_repeat_nothing() {
-    for (first, second, is_started_by_hand) in (0..40).flat_map(|a| (0..40).map(move |b| (a, b, b % 2 == 1))) {
+    for (first, second, is_started_by_hand) in (0..44).flat_map(|a| (0..44).map(move |b| (a, b, b % 2 == 1))) {
         let mut fake = Fake::default();
         for calls_left in [Some(first), Some(second), None] {
             fake.calls_left = calls_left;
             if fake.turn(When::Always) == Ending::Done {
                 break;
             }
-            assert!(first < 39, "the kills do not reach the end of a turn");
+            assert!(first < 43, "the kills do not reach the end of a turn");
             fake.is_halted &= !is_started_by_hand;
         }
         let result = (
@@ -184,6 +207,79 @@ fn only_a_certain_no_spares_the_reboot() {
             (Ending::Done, boots, false)
         );
     }
+}
+
+#[test]
+fn busy_node_stays_in_its_cluster() {
+    for line in ["installer dpkg (process 7)", "inhibitor backup"] {
+        for (seconds, boots) in [(20, 1), (999, 0)] {
+            let mut fake = Fake {
+                for_a_while: (line, Duration::from_secs(seconds)),
+                ..Fake::default()
+            };
+            fake.recorded.cluster = Some("c".into());
+            let is_done = fake.turn(When::Always) == Ending::Done;
+            assert_eq!(
+                (is_done, fake.boots, fake.commands, fake.is_halted),
+                (boots == 1, boots, boots, false)
+            );
+        }
+    }
+}
+
+#[test]
+fn node_that_becomes_busy_rejoins_without_a_reboot() {
+    let mut fake = Fake {
+        after_command: "inhibitor backup",
+        ..Fake::default()
+    };
+    assert!(fake.failure().contains("blocked by backup"));
+    assert_eq!((fake.boots, fake.is_halted), (0, false));
+    fake.after_command = "";
+    assert_eq!(
+        (fake.turn(When::Always), fake.commands, fake.boots),
+        (Ending::Done, 1, 1)
+    );
+}
+
+#[test]
+fn reboot_that_does_not_help_is_not_repeated() {
+    let old = "needed no\nunused-kernel 9.1";
+    for (when, before_reboot, boots) in [
+        (When::Needed, "needed yes", 1),
+        (When::Needed, old, 0),
+        (When::Never, old, 0),
+    ] {
+        let mut fake = Fake {
+            before_reboot,
+            after_reboot: old,
+            ..Fake::default()
+        };
+        assert_eq!((fake.turn(when), fake.boots), (Ending::Done, boots));
+        assert!(fake.recorded.still_needed.unwrap().contains("9.1"));
+    }
+}
+
+#[test]
+fn host_must_return_with_what_it_had() {
+    for (before_reboot, after_reboot, expected) in [
+        ("mount /srv", "", "/srv is no longer mounted"),
+        ("running a.socket", "stopped a.socket", "a.socket is enabled"),
+        ("", "system starting\njob dev-sdz.device", "waits for dev-sdz.device"),
+    ] {
+        let mut fake = Fake {
+            before_reboot,
+            after_reboot,
+            ..Fake::default()
+        };
+        assert!(fake.failure().contains(expected), "{expected}");
+    }
+    let mut fake = Fake {
+        after_reboot: "failed-job a.service\nmount /new",
+        ..Fake::default()
+    };
+    assert_eq!(fake.turn(When::Always), Ending::Done);
+    assert_eq!(fake.recorded.failed_jobs, ["a.service"]);
 }
 
 #[test]
@@ -336,7 +432,7 @@ fn batches(entries: &[Entry], sizes: &str) -> String {
         boot_id: "here".into(),
         hostname: "here".into(),
     };
-    let plan = Plan::new(entries, &sizes.parse().unwrap(), &all, &here);
+    let plan = Plan::new(entries, &sizes.parse().unwrap(), &all, &here, &settings(When::Always));
     let names = |batch: &Vec<usize>| Vec::from_iter(batch.iter().map(|at| &*all[*at].name)).join(" ");
     Vec::from_iter(plan.batches.iter().map(names)).join(", ")
 }

@@ -11,18 +11,26 @@ pub(super) const NOT_ROOT: &str = "the login is not root; use --sudo";
 pub(super) const NOT_SPARE: &str = "its cluster cannot spare it";
 pub(super) const OTHER_TASK: &str = "a command of another run of cexec --reboot is still running there";
 
+const IS_BUSY: &str = "it is still busy";
+/// The status with which a host puts its reboot off, because other work has just begun.
+pub(super) const BUSY: u8 = 75;
+
+/// How long a host may show another key. One that waits for the passphrase of its disk has an ssh server of its own.
+const OTHER_KEY: Duration = Duration::from_secs(60);
 /// The time between two looks. Health must hold in two that follow each other.
 const INTERVAL: Duration = Duration::from_secs(3);
 
-/// How much a look finds out. Each includes those before it.
+/// How much a look finds out. Each includes [`Depth::Boot`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Depth {
     Boot,
-    /// Units, services and the cluster.
+    /// Whether it needs a reboot, and what that would cut off.
+    Upkeep,
+    /// Units, mounts, services and the cluster.
     Health,
-    /// What a halt of the node would do, and the pauses of the other nodes.
+    /// Both of these, what a halt of the node would do, and the pauses of the other nodes.
     Preview,
-    /// The nodes of the cluster check their readiness first.
+    /// The same without the upkeep. The nodes of the cluster check their readiness first.
     Recheck,
 }
 
@@ -85,6 +93,13 @@ impl<M: Machine> Turn<'_, M> {
             if !condition.tasks.is_empty() {
                 return Err(State::Failed(OTHER_TASK.into()));
             }
+            // A node waits while it still serves.
+            let for_reboot = self.progress.cluster.is_some() && self.settings.when != When::Never;
+            if condition.is_idle(for_reboot).is_err() {
+                self.wait(self.settings.reboot_timeout, IS_BUSY, |turn| {
+                    Ok(turn.machine.look(Depth::Upkeep)?.is_idle(for_reboot))
+                })?;
+            }
         }
         if self.progress.phase <= Phase::Command {
             let condition = self.take_out()?;
@@ -94,7 +109,7 @@ impl<M: Machine> Turn<'_, M> {
             self.run_command()?;
             self.enter(Phase::Rebooting)?;
         }
-        if self.progress.phase == Phase::Rebooting {
+        if self.progress.phase == Phase::Rebooting && self.settings.when != When::Never {
             self.reboot()?;
         }
         if self.progress.is_halted {
@@ -103,6 +118,10 @@ impl<M: Machine> Turn<'_, M> {
         }
         self.enter(Phase::Checking)?;
         self.check_health()?;
+        let condition = self.wait(self.settings.health_timeout, "it is not healthy", |turn| {
+            turn.machine.look(Depth::Upkeep).map(Ok)
+        })?;
+        self.progress.still_needed = condition.reboot_reason();
         // What this leaves is in /run, and harmless.
         let _ = self.machine.act(Action::CleanUp, &self.progress);
         self.progress.baseline = None;
@@ -122,7 +141,7 @@ impl<M: Machine> Turn<'_, M> {
         failure: &str,
         mut check: impl FnMut(&mut Self) -> Checked<T>,
     ) -> Result<T, State> {
-        let (began, mut reported) = (self.machine.elapsed(), String::new());
+        let (began, mut reported, mut key_changed) = (self.machine.elapsed(), String::new(), None);
         loop {
             let waited = self.machine.elapsed() - began;
             let is_late = waited.as_secs() >= seconds;
@@ -135,6 +154,11 @@ impl<M: Machine> Turn<'_, M> {
                 Ok(Err(Obstacle::Transient(cause))) if waited >= 3 * INTERVAL && cause != reported => {
                     self.machine.say(&format!("waiting up to {seconds} s: {cause}"));
                     reported = cause;
+                }
+                Err(State::Unreachable(last)) if last.cause == Cause::HostKeyChanged => {
+                    if is_late || waited - *key_changed.get_or_insert(waited) >= OTHER_KEY {
+                        return Err(State::Unreachable(last));
+                    }
                 }
                 Err(State::Unreachable(last)) if is_late => {
                     let said = format!("{failure} after {seconds} s: {last}");
@@ -246,29 +270,57 @@ impl<M: Machine> Turn<'_, M> {
         result
     }
 
+    /// Waits until a reboot would cut nothing off. False if the host needs none.
+    fn prepare_reboot(&mut self) -> Result<bool, State> {
+        let limit = self.settings.reboot_timeout;
+        // A turn that is continued may find its host down.
+        self.wait(limit, "it has not returned", |turn| {
+            turn.machine.look(Depth::Boot).map(Ok)
+        })?;
+        let prepared = self.wait(limit, IS_BUSY, |turn| {
+            let condition = turn.machine.look(Depth::Upkeep)?;
+            if condition.boot_id != turn.progress.boot_id || condition.is_stopping {
+                return Ok(Ok(true));
+            }
+            let is_due = turn.settings.when == When::Always || condition.reboot_needed != Some(false);
+            let verdict = condition.is_idle(is_due);
+            if let Some(reason) = condition.reboot_reason().filter(|_| is_due && verdict.is_ok()) {
+                turn.machine.say(&format!("it needs a reboot: {reason}"));
+            }
+            Ok(verdict.map(|()| is_due))
+        });
+        match prepared {
+            Err(State::Failed(cause)) if self.progress.is_halted => Err(self.undo_halt(&cause)),
+            result => result,
+        }
+    }
+
     fn reboot(&mut self) -> Result<(), State> {
+        if !self.prepare_reboot()? {
+            return Ok(());
+        }
         let mut is_requested = false;
         self.wait(self.settings.reboot_timeout, "it has not returned", |turn| {
             let condition = turn.machine.look(Depth::Boot)?;
             if condition.boot_id != turn.progress.boot_id {
                 turn.progress.rebooted = true;
                 let was_booting = turn.progress.baseline.as_ref().is_some_and(|before| before.was_booting);
-                let is_booting = condition.is_booting && !was_booting;
-                return Ok(if is_booting {
-                    Err(Obstacle::Transient("it is still booting".into()))
-                } else {
-                    Ok(())
+                return Ok(match condition.jobs.join(", ") {
+                    _ if !condition.is_booting || was_booting => Ok(()),
+                    jobs if jobs.is_empty() => Err(Obstacle::Transient("it is still booting".into())),
+                    jobs => Err(Obstacle::Transient(format!(
+                        "it is still booting, and waits for {jobs}"
+                    ))),
                 });
             }
             if !is_requested && !condition.is_stopping {
-                if turn.settings.when == When::Needed && condition.reboot_needed == Some(false) {
-                    return Ok(Ok(()));
-                }
                 // Since the command began, another node may have failed, or somebody may have started this one.
                 turn.take_out()?;
                 turn.machine.say("rebooting");
-                turn.machine.act(Action::Reboot, &turn.progress)?;
-                is_requested = true;
+                match turn.machine.act(Action::Reboot, &turn.progress) {
+                    Err(State::Exited(BUSY)) => _ = turn.prepare_reboot()?,
+                    result => is_requested = result.map(|()| true)?,
+                }
             }
             Ok(Err(Obstacle::Transient("it has not gone down".into())))
         })
@@ -321,6 +373,7 @@ impl<M: Machine> Turn<'_, M> {
             .is_some_and(|cluster| cluster.is_node_halted());
         let before = self.progress.baseline.clone().unwrap_or_default();
         self.progress.lost_services = condition.lost_services(&before);
+        self.progress.failed_jobs = condition.newly_failed_jobs(&before);
         if self.settings.health.is_some() {
             return self.attempt(Action::Check);
         }

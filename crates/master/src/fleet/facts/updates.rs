@@ -18,13 +18,19 @@ const FILE: &str = "updates";
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 struct Manager {
+    /// The first that exists counts.
+    programs: &'static [&'static str],
     /// A query that neither uses the network nor changes anything.
-    command: &'static [&'static str],
-    /// Whether a line of its output stands for an update.
-    is_update: fn(&[u8]) -> bool,
+    arguments: &'static [&'static str],
+    /// Its exit statuses that are no failure.
+    statuses: &'static [i32],
+    /// The packages in its output that an upgrade would install.
+    count: fn(&[u8]) -> usize,
+    /// The directories with its holds, locks and priorities.
+    settings: &'static [&'static str],
     /// Files that change with the installed packages. The first that exists counts.
     databases: &'static [&'static str],
-    /// Directories with the package lists, and how the names of their indexes end.
+    /// Directories with the package lists, and a part of the name of each index that a refresh touches.
     lists: &'static [&'static str],
     indexes: &'static [&'static str],
 }
@@ -33,58 +39,64 @@ const RPM_DATABASES: &[&str] = &[
     "/var/lib/rpm/rpmdb.sqlite",
     "/var/lib/rpm/Packages.db",
     "/var/lib/rpm/Packages",
+    "/usr/lib/sysimage/rpm/rpmdb.sqlite",
 ];
+
+const DNF: &[&str] = &["/usr/bin/dnf5", "/usr/bin/dnf"];
 
 static MANAGERS: [Manager; 3] = [
     Manager {
-        command: &[
-            "/usr/bin/apt-get",
-            "--simulate",
-            "-o",
-            "Debug::NoLocking=true",
-            "dist-upgrade",
-        ],
-        // `Inst NAME [OLD] (NEW ...)`; a new dependency has no old version.
-        is_update: |line| line.starts_with(b"Inst ") && line.fields().nth(2).is_some_and(|old| old.starts_with(b"[")),
+        programs: &["/usr/bin/apt-get"],
+        arguments: &["--simulate", "-o", "Debug::NoLocking=true", "dist-upgrade"],
+        statuses: &[0],
+        count: |output| {
+            // `Inst NAME [OLD] (NEW ...)`; a new dependency has no old version.
+            let has_old_version = |line: &&[u8]| line.fields().nth(2).is_some_and(|old| old.starts_with(b"["));
+            output
+                .lines()
+                .filter(|line| line.starts_with(b"Inst "))
+                .filter(has_old_version)
+                .count()
+        },
+        settings: &["/etc/apt"],
         databases: &["/var/lib/dpkg/status"],
         lists: &["/var/lib/apt/lists"],
-        indexes: &["Release", "Packages", "Packages.lz4", "Packages.gz"],
+        indexes: &["Release", "Packages"],
     },
     Manager {
-        command: &[
-            "/usr/bin/dnf",
-            "--quiet",
-            "--cacheonly",
-            "repoquery",
-            "--upgrades",
-            "--latest-limit=1",
-            "--queryformat=update %{name}.%{arch}\n",
-        ],
-        is_update: |line| line.starts_with(b"update "),
-        databases: RPM_DATABASES,
-        lists: &["/var/cache/dnf", "/var/cache/libdnf5"],
-        indexes: &["repomd.xml"],
-    },
-    Manager {
-        command: &[
-            "/usr/bin/zypper",
-            "--non-interactive",
-            "--no-refresh",
-            "--xmlout",
-            "list-updates",
-        ],
-        is_update: |line| line.trim_start().starts_with(b"<update "),
+        programs: &["/usr/bin/zypper"],
+        arguments: &["--non-interactive", "--no-refresh", "--xmlout", "list-updates"],
+        statuses: &[0],
+        count: |output| output.find_iter("<update ").count(),
+        settings: &["/etc/zypp"],
         databases: RPM_DATABASES,
         lists: &["/var/cache/zypp/raw"],
         indexes: &["repomd.xml"],
     },
+    Manager {
+        programs: DNF,
+        arguments: &["--quiet", "--cacheonly", "check-update"],
+        statuses: &[0, 100],
+        count: |output| {
+            // `NAME.ARCH VERSION REPOSITORY`, continued on indented lines if it is long. Obsoleting packages are listed again.
+            let upgrades = output.lines().take_while(|line| !line.starts_with(b"Obsoleting"));
+            let names = upgrades.filter_map(|line| line.split_str(" ").next());
+            names.filter(|name| name.contains(&b'.')).count()
+        },
+        settings: &["/etc/dnf", "/etc/yum.repos.d"],
+        databases: RPM_DATABASES,
+        lists: &["/var/cache/dnf", "/var/cache/libdnf5"],
+        indexes: &["repomd.xml", "primary.xml"],
+    },
 ];
 
-/// What a count was made from: the last change of the installed packages, and of the lists in seconds since the epoch.
+/// What a count was made from: the last change of the installed packages, and of the lists and settings in seconds since the epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 struct Basis {
     installed: (i64, i64),
     lists: i64,
+    #[serde(default)]
+    settings: Option<i64>,
 }
 
 fn installed(paths: &Paths, manager: &Manager) -> Option<(i64, i64)> {
@@ -95,6 +107,20 @@ fn installed(paths: &Paths, manager: &Manager) -> Option<(i64, i64)> {
     Some((meta.mtime(), meta.mtime_nsec()))
 }
 
+/// The last change of the installed packages, whatever the manager.
+pub(super) fn installed_packages(paths: &Paths) -> Option<(i64, i64)> {
+    MANAGERS.iter().filter_map(|manager| installed(paths, manager)).max()
+}
+
+fn program(paths: &Paths, names: &[&str]) -> Option<PathBuf> {
+    names.iter().map(|name| paths.at(name)).find(|file| file.exists())
+}
+
+/// The program dnf, on a machine whose packages rpm manages.
+pub(super) fn dnf(paths: &Paths) -> Option<PathBuf> {
+    program(paths, DNF).filter(|_| RPM_DATABASES.iter().any(|file| paths.at(file).exists()))
+}
+
 /// When the newest index below a directory was written.
 fn fetched(dir: &Path, indexes: &[&str], depth: usize) -> Option<i64> {
     let time = |entry: fs::DirEntry| {
@@ -102,7 +128,7 @@ fn fetched(dir: &Path, indexes: &[&str], depth: usize) -> Option<i64> {
         if meta.is_dir() && name != "partial" {
             return fetched(&entry.path(), indexes, depth.checked_sub(1)?);
         }
-        let is_index = indexes.iter().any(|end| name.as_encoded_bytes().ends_with_str(end));
+        let is_index = indexes.iter().any(|part| name.as_encoded_bytes().contains_str(part));
         // The time of modification is that of the server.
         is_index.then(|| meta.ctime())
     };
@@ -123,19 +149,17 @@ pub(super) fn last_count(paths: &Paths) -> Option<Updates> {
     })
 }
 
-/// Counts again if the packages or their lists have changed. A machine without package lists has no count.
-pub fn refresh(paths: &Paths) -> io::Result<()> {
+/// Counts again if the packages, their lists or the settings have changed. A machine without package lists has no count.
+pub(super) fn refresh(paths: &Paths) -> io::Result<()> {
     let find = |manager: &'static Manager| {
-        let lists = manager
-            .lists
-            .iter()
-            .map(|dir| fetched(&paths.at(dir), manager.indexes, 2));
+        let newest =
+            |dirs: &[&str], names: &[&str]| dirs.iter().filter_map(|dir| fetched(&paths.at(dir), names, 2)).max();
         let basis = Basis {
             installed: installed(paths, manager)?,
-            lists: lists.max()??,
+            lists: newest(manager.lists, manager.indexes)?,
+            settings: newest(manager.settings, &[""]),
         };
-        let program: PathBuf = paths.at(manager.command[0]);
-        program.exists().then_some((manager, program, basis))
+        Some((manager, program(paths, manager.programs)?, basis))
     };
     let Some((manager, program, basis)) = MANAGERS.iter().find_map(find) else {
         return stored(paths).map_or(Ok(()), |_| Store::open(&paths.state())?.cache(FILE, b""));
@@ -144,11 +168,11 @@ pub fn refresh(paths: &Paths) -> io::Result<()> {
         return Ok(());
     }
     let mut command = Command::new(&program);
-    let output = child::output(command.args(&manager.command[1..]).env("LC_ALL", "C"), TIMEOUT)?;
-    if !output.status.success() {
+    let output = child::output(command.args(manager.arguments).env("LC_ALL", "C"), TIMEOUT)?;
+    if !manager.statuses.contains(&child::code(output.status)) {
         let cause = output.stderr.lines().next_back().unwrap_or_default().to_str_lossy();
         return Err(io::Error::other(format!("{} failed: {cause}", program.display())));
     }
-    let count = output.stdout.lines().filter(|line| (manager.is_update)(line)).count();
+    let count = (manager.count)(&output.stdout);
     Store::open(&paths.state())?.cache(FILE, &serde_json::to_vec(&(basis, count))?)
 }

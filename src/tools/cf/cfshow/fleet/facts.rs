@@ -1,8 +1,11 @@
 //! `--facts`: the upkeep of each host, as a table and as JSON.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 
 use super::lines::{age, iso};
+use crate::tools::cf::cfrun::folded;
 use crate::tools::fan::table::{Align, Table};
 use dsau_base::text::duration_text;
 use dsau_master::fleet::{Facts, Overview};
@@ -38,12 +41,27 @@ pub(super) fn table(overview: &Overview) -> Table {
     table
 }
 
+/// Each reason for a reboot once, with its hosts.
+pub(super) fn reasons(overview: &Overview) -> Vec<String> {
+    let mut hosts = BTreeMap::<&str, Vec<&str>>::new();
+    for host in &overview.hosts {
+        if let Some(facts) = host.facts.as_ref().filter(|facts| !facts.reboot_reason.is_empty()) {
+            hosts.entry(&facts.reboot_reason).or_default().push(&host.name);
+        }
+    }
+    hosts
+        .iter()
+        .map(|(reason, hosts)| format!("reboot of {}: {reason}", folded(hosts)))
+        .collect()
+}
+
 pub(super) fn json(facts: &Facts, now: i64) -> Value {
     json!({
         "system": facts.system,
         "kernel": facts.kernel,
         "uptime_seconds": facts.uptime,
         "reboot_needed": facts.reboot_word(),
+        "reboot_reason": facts.reboot_reason,
         "pending_updates": facts.updates.map(|updates| updates.count),
         "updates_as_of": facts.updates.and_then(|updates| iso(now.saturating_sub_unsigned(updates.age))),
     })

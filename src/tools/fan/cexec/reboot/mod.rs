@@ -1,9 +1,10 @@
-//! `cexec --reboot`. This file prepares a run, `run` carries it out, and `summary` prints its plan and its end.
+//! `cexec --reboot` and `--upgrade`. This file prepares a run, `run` carries it out, and `summary` prints its plan and its end.
 
 mod options;
 mod run;
 mod summary;
 mod unfinished;
+mod upgraded;
 
 use std::collections::HashMap;
 use std::ffi::OsString;
@@ -20,7 +21,7 @@ use crate::tools::fan::{cannot_run, reports};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::{BatchSizes, Host};
 use dsau_fanout::fan::history::{HostFilter, OpenReport, RunReport};
-use dsau_fanout::fan::reboot::{Access, Entry, Phase, Plan, ThisMachine};
+use dsau_fanout::fan::reboot::{Access, Entry, Phase, Plan, ThisMachine, upgrade_script};
 use dsau_fanout::fan::{Report, State};
 pub use options::RebootOptions;
 
@@ -32,6 +33,15 @@ pub fn check_retry(options: &super::Options, matches: &ArgMatches, earlier: &Run
             return Err(Fail::usage("the run of this report had no --reboot"));
         }
         return Ok(());
+    }
+    if options.reboot.upgrade
+        && earlier
+            .rolling
+            .reboot
+            .as_ref()
+            .is_some_and(|settings| !settings.upgrade)
+    {
+        return Err(Fail::usage("the run of this report had no --upgrade"));
     }
     if let Some(name) = options::CONFLICTS.into_iter().find(is_given) {
         return Err(Fail::usage(format!(
@@ -100,13 +110,17 @@ pub fn run(
     let mut ssh = Arc::clone(&targets.ssh);
     Arc::make_mut(&mut ssh).options.push("ControlPath=none".into());
     let fan_options = targets.options.clone();
+    let mut wrapper = invocation.wrap.clone();
+    if settings.upgrade {
+        wrapper.script = Some(upgrade_script(settings.reboot_timeout));
+    }
     let access = Access {
         run_id: started.chars().filter(char::is_ascii_digit).collect(),
         ssh,
         options: &fan_options,
         stop,
         settings: &settings,
-        wrapper: &invocation.wrap,
+        wrapper: &wrapper,
         words,
     };
     let mut entries = entries(&targets, earlier_run, options.targets.user.is_some());
@@ -129,6 +143,7 @@ pub fn run(
         &sizes,
         all.as_ref().unwrap_or(&targets.hosts),
         &this_machine().map_err(cannot_run)?,
+        &settings,
     );
     summary::warn(&entries, &plan, &settings);
     if options.reboot.plan {
@@ -154,7 +169,7 @@ pub fn run(
         &invocation.reports_dir,
         Ok(report.path().into()),
     );
-    run::Run::new(invocation, &targets, entries, report)
+    run::Run::new(invocation, &targets, entries, report, &settings)
         .carry_out(plan, &access)
         .map(|exit| targets.status(exit))
 }

@@ -1,9 +1,9 @@
-//! The options of `cexec --reboot`.
+//! The options of `cexec --reboot` and `--upgrade`.
 
 use clap::builder::NonEmptyStringValueParser;
 
 use dsau_base::text::parse_duration;
-use dsau_fanout::fan::reboot::{Settings, When};
+use dsau_fanout::fan::reboot::{Settings, When, upgrade_script};
 
 /// Seconds. The firmware of a server may take many minutes.
 const REBOOT_TIMEOUT: u64 = 900;
@@ -22,21 +22,25 @@ pub const CONFLICTS: [&str; 8] = [
 ];
 
 #[derive(clap::Args)]
+#[command(group = clap::ArgGroup::new("turns").args(["reboot", "upgrade"]).multiple(true))]
 pub struct RebootOptions {
     /// Reboot the hosts in turn after the command, and wait until each is healthy
     #[arg(long, value_name = "WHEN", num_args = 0..=1, require_equals = true, conflicts_with_all = CONFLICTS)]
     reboot: Option<Option<WhenOption>>,
-    /// With --reboot: a host is healthy if this command succeeds there [default: no new failure of units and services]
-    #[arg(long, value_name = "COMMAND", requires = "reboot", value_parser = NonEmptyStringValueParser::new())]
+    /// Upgrade all packages of the hosts in turn, with apt, dnf or zypper, instead of running a command
+    #[arg(long, conflicts_with_all = CONFLICTS.iter().filter(|name| **name != "local").chain(&["words", "script"]))]
+    pub upgrade: bool,
+    /// With --reboot or --upgrade: a host is healthy if this command succeeds there [default: no new failure of units and services]
+    #[arg(long, value_name = "COMMAND", requires = "turns", value_parser = NonEmptyStringValueParser::new())]
     health: Option<String>,
-    /// With --reboot: how long a host may take to return [default: 900]
-    #[arg(long, value_name = "SECONDS", requires = "reboot", value_parser = seconds)]
+    /// With --reboot or --upgrade: how long a host may be busy, and take to return [default: 900]
+    #[arg(long, value_name = "SECONDS", requires = "turns", value_parser = seconds)]
     reboot_timeout: Option<u64>,
-    /// With --reboot: how long a host and its cluster may take to become healthy [default: 120]
-    #[arg(long, value_name = "SECONDS", requires = "reboot", value_parser = seconds)]
+    /// With --reboot or --upgrade: how long a host and its cluster may take to become healthy [default: 120]
+    #[arg(long, value_name = "SECONDS", requires = "turns", value_parser = seconds)]
     health_timeout: Option<u64>,
-    /// With --reboot: ask the hosts, print the batches, and change nothing
-    #[arg(long, requires = "reboot")]
+    /// With --reboot or --upgrade: ask the hosts, print the batches, and change nothing
+    #[arg(long, requires = "turns", conflicts_with = "local")]
     pub plan: bool,
 }
 
@@ -56,7 +60,13 @@ fn seconds(text: &str) -> Result<u64, &'static str> {
 
 impl RebootOptions {
     pub fn is_given(&self) -> bool {
-        self.reboot.is_some()
+        self.reboot.is_some() || self.upgrade
+    }
+
+    /// For `--local`, which takes no turns.
+    pub fn upgrade_script(&self) -> Option<Vec<u8>> {
+        self.upgrade
+            .then(|| upgrade_script(self.reboot_timeout.unwrap_or(REBOOT_TIMEOUT)))
     }
 
     /// The options take precedence over the settings of the run that is continued.
@@ -66,8 +76,10 @@ impl RebootOptions {
             when: match self.reboot.flatten() {
                 Some(WhenOption::Always) => When::Always,
                 Some(WhenOption::Needed) => When::Needed,
+                None if self.reboot.is_none() => earlier.map_or(When::Never, |earlier| earlier.when),
                 None => earlier.map_or(When::Always, |earlier| earlier.when),
             },
+            upgrade: earlier.map_or(self.upgrade, |earlier| earlier.upgrade),
             health: self.health.clone().or_else(|| earlier?.health.clone()),
             command_timeout: command_timeout.filter(|seconds| *seconds > 0),
             reboot_timeout: self

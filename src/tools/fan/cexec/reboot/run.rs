@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
+use super::upgraded::Upgraded;
 use super::{not_started, summary};
 use crate::tools::fan::cexec::run::Invocation;
 use crate::tools::fan::exit_status::worst_status;
@@ -15,14 +16,16 @@ use crate::tools::fan::{cannot_run, cannot_write};
 use dsau_base::diag::{Exit, Fail};
 use dsau_base::hosts;
 use dsau_base::sys::wait;
-use dsau_base::text::duration_text;
+use dsau_base::text::{counted, duration_text};
 use dsau_fanout::fan::history::{HostRecord, OpenReport};
-use dsau_fanout::fan::reboot::{Access, Ending, Entry, Event, Phase, Plan, run_batch};
-use dsau_fanout::fan::{Report, Sink, State};
+use dsau_fanout::fan::reboot::{Access, Ending, Entry, Event, Phase, Plan, Settings, When, run_batch};
+use dsau_fanout::fan::{Report, Sink, State, Stream};
 
 pub(super) struct Run<'a> {
     invocation: &'a Invocation<'a>,
+    settings: &'a Settings,
     sink: OutputSink,
+    upgraded: Upgraded,
     entries: Vec<Entry>,
     /// For each entry; `None` until its turn has ended.
     endings: Vec<Option<Ending>>,
@@ -33,13 +36,21 @@ pub(super) struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
-    pub fn new(invocation: &'a Invocation<'a>, targets: &Targets, entries: Vec<Entry>, report: OpenReport) -> Self {
+    pub fn new(
+        invocation: &'a Invocation<'a>,
+        targets: &Targets,
+        entries: Vec<Entry>,
+        report: OpenReport,
+        settings: &'a Settings,
+    ) -> Self {
         let mut sink = invocation.output_sink(targets, invocation.options.output_format(true));
         // This installs the handler of SIGUSR1; `observe` polls.
         sink.watch();
         Run {
             invocation,
+            settings,
             sink,
+            upgraded: Upgraded::default(),
             endings: vec![None; entries.len()],
             entries,
             results: Vec::new(),
@@ -85,9 +96,12 @@ impl<'a> Run<'a> {
         if let Err(error) = self.save() {
             self.sink.notice(&error);
         }
-        let shown = self.sink.finish();
+        let (mut shown, gathers) = (self.sink.finish(), self.gathers_output());
         // It holds the lock on standard output.
         drop(self.sink);
+        if gathers {
+            shown = shown.and(self.upgraded.print(&self.entries));
+        }
         summary::print_end(
             self.invocation,
             access,
@@ -97,10 +111,17 @@ impl<'a> Run<'a> {
         );
         shown.map_err(cannot_write)?;
         let worst = worst_status(&self.results, self.invocation.status_rule);
-        let is_unfinished = self.endings.contains(&None);
+        let is_old = |entry: &Entry| entry.progress.still_needed.is_some() && self.settings.when != When::Never;
+        let is_unfinished = self.endings.contains(&None) || self.entries.iter().any(is_old);
         Ok(Exit::Code(
             self.invocation.stop.code().unwrap_or(worst.max(is_unfinished.into())),
         ))
+    }
+
+    /// Whether the packages of `--upgrade` are printed at the end, instead of as the output of each host.
+    fn gathers_output(&self) -> bool {
+        let options = self.invocation.options;
+        self.settings.upgrade && !options.json && options.outdir.is_none()
     }
 
     fn is_over(&self) -> bool {
@@ -130,6 +151,12 @@ impl<'a> Run<'a> {
             let host = &self.entries[at].host;
             match event {
                 Event::Began => self.sink.started(at),
+                Event::Output(Stream::Out, line, true) if self.settings.upgrade => {
+                    self.upgraded.add(at, &line);
+                    if !self.gathers_output() {
+                        self.sink.line(at, host, Stream::Out, &line);
+                    }
+                }
                 Event::Output(stream, line, true) => self.sink.line(at, host, stream, &line),
                 Event::Output(stream, text, false) => self.sink.partial(at, host, stream, &text),
                 Event::Notice(text) => self.sink.host_notice(at, &text),
@@ -191,13 +218,19 @@ impl<'a> Run<'a> {
             Ending::Failed(state) => state.clone(),
         };
         if ending == Ending::Done {
-            let reboot = if entry.progress.rebooted {
-                "rebooted"
-            } else {
-                "no reboot needed"
+            let reboot = match (entry.progress.rebooted, entry.progress.still_needed.is_some()) {
+                (true, false) => "rebooted",
+                (true, true) => "rebooted but not up to date",
+                (false, false) => "no reboot needed",
+                (false, true) => "not rebooted",
             };
+            // A turn that was continued after its command has not seen the output.
+            let count = Some(self.upgraded.count(at))
+                .filter(|count| *count > 0 || self.settings.upgrade && entry.survey.is_some());
+            let packages = count.map(|count| format!("{} upgraded, ", counted(count, "package")));
+            let (packages, took) = (packages.unwrap_or_default(), duration_text(took.as_secs()));
             self.sink
-                .host_notice(at, &format!("{reboot}, healthy ({})", duration_text(took.as_secs())));
+                .host_notice(at, &format!("{packages}{reboot}, healthy ({took})"));
         }
         let result = Report {
             host: entry.host.clone(),
@@ -214,6 +247,12 @@ impl<'a> Run<'a> {
     fn show(&mut self, at: usize, result: &Report, skipped: Option<&str>) {
         let progress = &self.entries[at].progress;
         let mut fields = vec![("phase", json!(progress.phase)), ("rebooted", json!(progress.rebooted))];
+        fields.extend(
+            progress
+                .still_needed
+                .iter()
+                .map(|reason| ("reboot_needed", json!(reason))),
+        );
         fields.extend(
             skipped
                 .into_iter()

@@ -1,5 +1,6 @@
 //! What `cexec --reboot` prints before and after the turns.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -59,14 +60,17 @@ fn steps(entry: &Entry, access: &Access<'_>) -> String {
             packages => format!("leave {cluster} (runs {packages})"),
         });
     let reboot = match (access.settings.when, condition.reboot_needed) {
-        (When::Needed, Some(false)) => "reboot if then needed",
-        _ => "reboot",
+        (When::Never, _) => None,
+        (When::Needed, Some(false)) => Some("reboot if then needed"),
+        _ => Some("reboot"),
     };
-    let command = access.has_command().then_some("command");
+    let command = access
+        .has_command()
+        .then_some(if access.settings.upgrade { "upgrade" } else { "command" });
     let steps = [
         halt.as_deref(),
         command,
-        Some(reboot),
+        reboot,
         (halt.is_some() || entry.progress.is_halted).then_some("join"),
         Some("check"),
     ];
@@ -92,11 +96,18 @@ pub(super) fn print_plan(entries: &[Entry], plan: &Plan, access: &Access<'_>, as
     }
     let mut table = Table::new(&[("BATCH", Align::Left), ("HOST", Align::Left), ("STEPS", Align::Left)]);
     let mut out = Out::stdout();
+    let mut upgrades = BTreeMap::<&str, Vec<_>>::new();
     for (batch, at, state, text) in rows {
         let host = &entries[at].host.name;
+        let upgrade = entries[at]
+            .condition()
+            .and_then(|condition| condition.upgrade.as_deref());
+        let upgrade = upgrade.filter(|_| access.settings.upgrade && batch.is_some());
+        upgrade.inspect(|command| upgrades.entry(command).or_default().push(&entries[at].host));
         if as_json {
             let (steps, cause) = (batch.and(Some(&text)), batch.is_none().then_some(&text));
-            let object = json!({"host": host, "state": state, "batch": batch, "steps": steps, "cause": cause});
+            let mut object = json!({"host": host, "state": state, "batch": batch, "steps": steps, "cause": cause});
+            upgrade.inspect(|command| object["command"] = json!(command));
             out.line(object.to_string()).map_err(cannot_write)?;
         } else {
             table.add_row(vec![
@@ -108,6 +119,10 @@ pub(super) fn print_plan(entries: &[Entry], plan: &Plan, access: &Access<'_>, as
     }
     if !as_json {
         table.print(&mut out).map_err(cannot_write)?;
+        for (command, hosts) in upgrades {
+            out.line(format!("\nupgrade on {}:\n  {command}", hosts::fold(hosts)))
+                .map_err(cannot_write)?;
+        }
     }
     Ok(Exit::Code(status))
 }
@@ -173,8 +188,13 @@ pub(super) fn print_end(
         } else {
             "; add '-x HOST' to go on without a host"
         };
+        let option = if access.settings.when == When::Never {
+            "--upgrade"
+        } else {
+            "--reboot"
+        };
         stderr_line(&format!(
-            "  hint: 'cexec --reboot --retry unfinished{choice}' continues the run{exclude}"
+            "  hint: 'cexec {option} --retry unfinished{choice}' continues the run{exclude}"
         ));
     }
     if let Some(host) = own.filter(|_| !is_stopped) {
@@ -208,6 +228,16 @@ fn warn_of_leftovers(Entry { host, progress, .. }: &Entry) {
             progress.lost_services.join(", ")
         ));
     }
+    if !progress.failed_jobs.is_empty() {
+        let jobs = progress.failed_jobs.join(", ");
+        stderr_line(&format!(
+            "cexec: warning: the job of a timer has failed on {}: {jobs}",
+            host.name
+        ));
+    }
+    if let Some(reason) = &progress.still_needed {
+        stderr_line(&format!("cexec: warning: {} still needs a reboot: {reason}", host.name));
+    }
     if progress.stays_halted {
         stderr_line(&format!(
             "cexec: warning: {} was halted before the run, and stays out until 'cmrunnode'",
@@ -239,20 +269,24 @@ fn own_command(invocation: &Invocation<'_>, access: &Access<'_>, is_node: bool) 
             .map(|path| format!("--script {}", quoted(path))),
     );
     words.extend(access.words.iter().map(quoted));
-    let command = if wrap.dir.is_none() && wrap.env.is_empty() && wrap.script.is_none() {
+    words.extend(access.settings.upgrade.then(|| "--upgrade".into()));
+    let command = if wrap.dir.is_none() && wrap.env.is_empty() && access.wrapper.script.is_none() {
         format!("$SHELL -c {}", quoted(access.words.join(OsStr::new(" "))))
     } else {
         words.join(" ")
     };
     let reboot = match (access.settings.when, is_node) {
-        (When::Always, _) => "reboot",
-        (When::Needed, false) => "{ cfagent --facts | grep -x 'reboot needed: no' || reboot; }",
-        (When::Needed, true) => "if cfagent --facts | grep -x 'reboot needed: no'; then cmrunnode; else reboot; fi",
+        (When::Always, _) => Some("reboot"),
+        (When::Needed, false) => Some("{ cfagent --facts | grep -x 'reboot needed: no' || reboot; }"),
+        (When::Needed, true) => {
+            Some("if cfagent --facts | grep -x 'reboot needed: no'; then cmrunnode; else reboot; fi")
+        }
+        (When::Never, _) => is_node.then_some("cmrunnode"),
     };
     let steps = [
         is_node.then_some("cmhaltnode -f"),
         access.has_command().then_some(&*command),
-        Some(reboot),
+        reboot,
     ];
     Vec::from_iter(steps.into_iter().flatten()).join(" && ")
 }
