@@ -43,7 +43,7 @@ use dsau_base::hosts::{CfrunHost, CfrunHosts, short_name};
 use dsau_base::text::same_host;
 use dsau_policy::{HostClasses, Outline, PolicyError, Pos, Rule, STRICT_SITE};
 use dsau_transfer::fsx::Kind;
-pub use findings::{Former, Problem, Purpose};
+pub use findings::{Former, Problem, Purpose, Visitor};
 use host::Host;
 use policy::Policies;
 use tree::Tree;

@@ -410,7 +410,10 @@ fn what_no_host_gets_does_not_hide_a_rolled_back_change() {
     let site = Site::strict(1, "");
     let repo = site.repository();
     site.deploy(&repo, &[]).success();
-    sh(&repo, "mkdir master_files/all/empty; echo one >NEWS");
+    sh(
+        &repo,
+        "mkdir master_files/all/empty; echo one | tee NEWS >master_files/README",
+    );
     commit(&repo, "bad");
     site.deploy(&repo, &[])
         .success()
@@ -418,7 +421,7 @@ fn what_no_host_gets_does_not_hide_a_rolled_back_change() {
     site.cfrun(&["--rollback"]).success();
     sh(
         &repo,
-        "rmdir master_files/all/empty; echo two >NEWS; git commit -qam News",
+        "rmdir master_files/all/empty; echo two | tee NEWS >master_files/README; git commit -qam News",
     );
     site.deploy(&repo, &[]).code(1);
     assert_eq!(site.motds(), ["one"]);
@@ -442,6 +445,21 @@ fn only_edits_that_hosts_got_block_a_promotion() {
             status == 1
         );
     }
+}
+
+#[test]
+fn hotfix_that_is_committed_afterwards_blocks_no_promotion() {
+    testkit::needs!("git");
+    let site = Site::strict(2, "");
+    let repo = site.repository();
+    sh(&repo, &format!("printf fix >{MOTD}"));
+    site.deploy(&repo, &[]).success();
+    commit(&repo, "fix");
+    site.deploy(&repo, &[]).success();
+    commit(&repo, "next");
+    site.deploy(&repo, &["127.0.0.2"]).success();
+    site.cfrun(&["--revision", "4"]).success();
+    assert_eq!(site.motds(), ["next"; 2]);
 }
 
 #[test]

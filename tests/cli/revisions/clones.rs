@@ -93,6 +93,7 @@ fn full_shallow_sparse_and_partial_clones() {
         ("git clone -q repo c; git -C c update-index --assume-unchanged master_files/all/motd; rm $all/motd", Refused("left out")),
         ("git clone -q -n repo c; cp -r repo/inputs c", Refused("has not finished checking it out")),
         ("git clone -q -c core.autocrlf=true repo c", Refused("has CRLF line ends")),
+        ("git -c core.autocrlf=true clone -q repo c; touch -d yesterday c/.gitignore; git -C c -c core.autocrlf=true status", Refused("has CRLF line ends")),
         ("git clone -q -c core.symlinks=false repo c", Refused("core.symlinks")),
         ("git clone -q repo c; git -C c config core.fileMode false; chmod +x $all/motd", Refused("core.fileMode")),
     ]);
@@ -191,6 +192,7 @@ fn ignored_files_stay_behind_or_git_says_why_not() {
         (in_subdirectory!("echo junk >.git/HEAD"), Refused("not a git repository")),
         (in_subdirectory!("true"), WHOLE),
         (in_subdirectory!("mkdir doc; touch doc/a; git add -A; git commit -qm Site; git sparse-checkout set site"), WHOLE),
+        (in_subdirectory!("echo cfagent.conf >>.gitignore; git add -A; git commit -qm Site"), Refused("cfagent.conf")),
         // A site that the repository ignores as a whole is no checkout.
         (in_subdirectory!("echo site >.gitignore"), Pushed("db.plain=secret motd=two")),
     ]);

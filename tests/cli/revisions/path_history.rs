@@ -15,7 +15,7 @@ copy:
     $(top)/templates/vhost.cftemplate dest=/etc/sites/$(vhosts).conf server=master
     $(top)/app dest=/opt/app server=master recurse=inf
 editfiles:
-    { /etc/profile AppendIfNoSuchLine "$(greeting)" }
+    { /etc/profile AppendIfNoSuchLine "$(greeting)" InsertFile "/etc/fragment" }
 links:
     /srv/current -> /srv/$(release)
 shellcommands:
@@ -49,6 +49,7 @@ const EDITS: &[(&str, &str)] = &[
     ("echo new >app/lib/x", "/opt/app/lib/x? /opt?"),
     ("rm app/y", "/opt/app/y? /opt?"),
     ("sed -i s/hello/goodbye/ inputs/cfagent.conf", "/etc/profile?"),
+    ("echo new >master_files/all/etc/fragment", "/etc/profile?"),
     ("sed -i s/v1/v2/ values/all.toml", "/srv/current?"),
     ("sed -i 's/touch/touch -c/' inputs/cfagent.conf", "/run/stamp?"),
     ("sed -i 's/shop.conf /shop.conf mode=600 /' inputs/cfagent.conf", "/etc/shop.conf?"),

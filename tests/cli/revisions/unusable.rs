@@ -39,6 +39,7 @@ const HARMLESS: &[&str] = &[
     "echo \"$KEY\" >web/etc/key; chmod 640 web/etc/key",
     "mkdir -m 700 web/etc/keys; echo \"$KEY\" >web/etc/keys/key",
     "echo \"$KEY\" >web/etc/key; rule 'files: web:: /etc/key mode=600 action=fixall'",
+    "echo \"$KEY\" >web/etc/key; rule 'directories: web:: /etc mode=700'",
     "mkdir alpine; echo \"$KEY\" >alpine/key; rule 'files: alpine:: /key mode=600 action=fixall'",
     "echo \"$KEY\" >web/etc/key; rule '# dsau: allow readable-key in master_files/web/etc/key: a test key'",
 ];

@@ -37,6 +37,8 @@ pub enum Purpose<'a> {
     Rollback,
 }
 
+pub type Visitor<'a> = dyn FnMut(Option<&Path>) + 'a;
+
 /// The revisions that a push replaces.
 #[derive(Clone, Copy)]
 pub struct Former<'a> {
@@ -45,7 +47,7 @@ pub struct Former<'a> {
     pub removed: &'a BTreeSet<BString>,
     /// Passes the directory of each, or `None` if it cannot be had. It passes none unless the site is new, so a promotion
     /// introduces nothing.
-    pub visit: &'a dyn Fn(&mut dyn FnMut(Option<&Path>)),
+    pub visit: &'a dyn Fn(&mut Visitor<'_>),
 }
 
 /// A finding, and the hosts that it concerns. None: the site as a whole.

@@ -13,8 +13,10 @@ use super::findings::Former;
 use super::host::{Host, Source};
 use super::output::{Installed, Templates};
 use super::tree::{ENCRYPTED, Tree};
+use crate::BytesPath;
 use crate::file_rules::FileRules;
-use dsau_policy::{ClassExpr, Finding, Flaw, Membership, Rule, Severity, has_private_key};
+use crate::mode::ModeChange;
+use dsau_policy::{ClassExpr, Finding, Flaw, Membership, Rule, Section, Severity, has_private_key};
 use dsau_transfer::fsx::{Entry, Kind};
 
 /// The names of these checks.
@@ -93,6 +95,7 @@ impl Host<'_> {
         let tree = &self.site.tree;
         let provided = LazyCell::new(|| self.provided_paths());
         let possible_rules = LazyCell::new(|| self.possible_file_rules());
+        let closed_directories = LazyCell::new(|| self.closed_directories());
         let judge = |(destination, file): (PathBuf, Installed)| {
             let (check, message) = if file.entry.kind == Kind::Link {
                 let target = target_on_host(&destination, file.entry.target.as_bstr());
@@ -105,6 +108,7 @@ impl Host<'_> {
                     .unwrap_or_else(|| tree.beginning(file.path.as_bstr()));
                 let is_readable = file.is_readable()
                     && !tree.is_enclosed(file.path.as_bstr())
+                    && !closed_directories.iter().any(|dir| destination.starts_with(dir))
                     && (file.is_certain || possible_rules.mode_for(&destination, file.entry.mode, false) & 0o004 != 0);
                 judge_content(&destination, &text, is_readable)?
             };
@@ -112,6 +116,29 @@ impl Host<'_> {
         };
         let installed = self.installed(&|path| suspects.contains(path), Templates::Rendered);
         installed.into_iter().filter_map(judge).collect()
+    }
+
+    /// Those that a rule of `directories:` keeps other users out of.
+    fn closed_directories(&self) -> Vec<PathBuf> {
+        let Ok(prepared) = self.prepare() else {
+            return Vec::new();
+        };
+        let closes = |rule: &&Rule| {
+            let mode = rule
+                .attrs
+                .get("mode")
+                .map(|attr| prepared.context.expand(attr.value.as_bstr()));
+            let mode = mode.and_then(|mode| ModeChange::parse(&mode).ok());
+            rule.section == Section::Directories
+                && self.holds(&rule.class) != Membership::No
+                && mode.is_some_and(|mode| mode.apply_to_dir(0o755, true) & 0o001 == 0)
+        };
+        let paths = prepared
+            .rules
+            .iter()
+            .filter(closes)
+            .flat_map(|rule| prepared.context.iterate(rule.promiser.as_bstr()));
+        paths.map(|path| path.as_path().into()).collect()
     }
 
     /// A file under a class that only the host can evaluate usually has its mode from a rule under the same class.

@@ -18,22 +18,29 @@ const BEGINNING: u64 = 1024;
 /// Characters of the name of a filter.
 const MAX_NAME: usize = 40;
 
+/// For each file: the name of its filter.
+pub(super) fn names<'a>(
+    repository: &Repository,
+    files: impl Iterator<Item = &'a [u8]>,
+) -> Result<Vec<Option<String>>, GitError> {
+    let paths = bstr::concat(files.flat_map(|path| [path, b"\0"]));
+    let attributes = repository.ask(&["check-attr", "-z", "--stdin", "filter"], &paths)?;
+    // Each file has three fields: its path, the attribute, and its value.
+    let values = attributes.split_str("\0").skip(2).step_by(3);
+    let name =
+        |value: &[u8]| (!matches!(value, b"unspecified" | b"unset" | b"set" | b"")).then(|| printable(value, MAX_NAME));
+    Ok(values.map(name).collect())
+}
+
 /// `files` are plain files of the index.
 pub(super) fn find_gaps(
     repository: &Repository,
     config: &Config,
     files: &[&IndexEntry<'_>],
 ) -> Result<Vec<Gap>, GitError> {
-    let paths = bstr::concat(files.iter().flat_map(|file| [file.path, b"\0"]));
-    let attributes = repository.ask(&["check-attr", "-z", "--stdin", "filter"], &paths)?;
-    // Each file has three fields: its path, the attribute, and its value.
-    let names = attributes.split_str("\0").skip(2).step_by(3);
     let mut gaps = Vec::new();
-    for (file, name) in files.iter().zip(names) {
-        if matches!(name, b"unspecified" | b"unset" | b"set" | b"") {
-            continue;
-        }
-        let name = printable(name, MAX_NAME);
+    for (file, name) in files.iter().zip(names(repository, files.iter().map(|file| file.path))?) {
+        let Some(name) = name else { continue };
         if is_unconverted(repository, config, file, &name)? {
             gaps.push(Gap {
                 path: file.path.into(),

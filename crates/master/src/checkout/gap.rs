@@ -59,7 +59,7 @@ impl Gap {
                 "set up the filter in this clone, and check the file out again; \
                  if it needs no conversion, run 'git config filter.{name}.smudge cat'"
             ),
-            GapKind::LineEnds => "set core.autocrlf=false, delete the file, and restore it with 'git checkout'".into(),
+            GapKind::LineEnds => "clone it again with 'git clone -c core.autocrlf=false'".into(),
             GapKind::Unsupported(setting) => format!("clone it on a Linux file system, with {setting}=true"),
         }
     }

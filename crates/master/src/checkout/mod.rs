@@ -109,7 +109,7 @@ impl Checkout {
         if let Some(top) = around {
             let repository = Repository::at(top);
             // A site that its repository ignores as a whole was built there, and is no checkout.
-            if top == dir || !repository.ignores(&dir.join("inputs/cfagent.conf"))? {
+            if top == dir || !repository.ignores_site(dir)? {
                 let work_tree = WorkTree::read(&repository, dir)?;
                 let is_tracked = top == dir || work_tree.is_tracked;
                 checkout.add(b"", work_tree);

@@ -85,13 +85,18 @@ impl Config {
 }
 
 impl Repository {
-    /// Whether git ignores a file of this repository. It ignores none that it tracks.
-    pub(super) fn ignores(&self, file: &Path) -> Result<bool, GitError> {
+    /// Whether git tracks nothing of a site, and ignores its policy.
+    pub(super) fn ignores_site(&self, dir: &Path) -> Result<bool, GitError> {
+        let file = dir.join("inputs/cfagent.conf");
         // Git refuses to judge a path within a submodule.
         if file.parent().is_some_and(is_repository) {
             return Ok(false);
         }
-        self.holds(&[b"check-ignore", &b"-q"[..], b"--", file.as_os_str().as_encoded_bytes()])
+        let pathspec = [b":(literal)", dir.as_os_str().as_encoded_bytes()].concat();
+        Ok(
+            self.holds(&[b"check-ignore", &b"-q"[..], b"--", file.as_os_str().as_encoded_bytes()])?
+                && self.ask(&[b"ls-files", &b"--"[..], &pathspec], b"")?.is_empty(),
+        )
     }
 }
 
@@ -129,8 +134,14 @@ impl WorkTree {
         if gaps.is_empty() {
             let is_edited = |path: &[u8]| changes.iter().any(|line| line.get(3..) == Some(path));
             let converted = ask("ls-files -z --eol")?.stdout;
-            let converted = records(&converted).filter_map(|record| path_with_other_line_ends(record, &config));
-            gaps.extend(converted.filter(|path| !is_edited(path)).map(|path| Gap {
+            let mut converted = Vec::from_iter(records(&converted).filter_map(path_with_other_line_ends));
+            converted.retain(|path| !is_edited(path));
+            let filters = filters::names(repository, converted.iter().copied())?;
+            let unfiltered = converted
+                .into_iter()
+                .zip(filters)
+                .filter(|(_, filter)| filter.is_none());
+            gaps.extend(unfiltered.map(|(path, _)| Gap {
                 path: path.into(),
                 kind: GapKind::LineEnds,
             }));
@@ -181,15 +192,11 @@ fn find_gaps(repository: &Repository, config: &Config, index: &[IndexEntry<'_>])
 }
 
 /// From `git ls-files --eol`: a file with CRLF that git stores with LF, although no attribute asks for CRLF.
-fn path_with_other_line_ends<'a>(record: &'a [u8], config: &Config) -> Option<&'a [u8]> {
+fn path_with_other_line_ends(record: &[u8]) -> Option<&[u8]> {
     let (fields, path) = record.split_once_str("\t")?;
     let (ends, attribute) = fields.split_once_str("attr/")?;
     let differs = matches!(Vec::from_iter(ends.fields())[..], [b"i/lf", b"w/crlf" | b"w/mixed"]);
-    let is_converted = match attribute.trim() {
-        b"" => config.has("core.autocrlf") && !config.is_false("core.autocrlf"),
-        attribute => attribute != b"-text" && !attribute.ends_with(b"eol=crlf"),
-    };
-    (differs && is_converted).then_some(path)
+    (differs && !attribute.trim().ends_with(b"eol=crlf")).then_some(path)
 }
 
 fn submodule_gap(dir: &Path, commit: &[u8]) -> Result<Option<GapKind>, GitError> {

@@ -46,9 +46,14 @@ impl<'a> Deployed<'a> {
         Ok(Comparison::default())
     }
 
-    /// The entry that has given a revision its number, unless it was dropped.
+    /// The entry that has given a revision its number, unless it was dropped. If that had uncommitted edits, and they were committed and
+    /// pushed later, it is the entry of that commit.
     fn first_with(&self, revision: u64) -> Option<&Push> {
-        self.pushes.iter().find(|push| push.tree == revision)
+        let mut entries = self.pushes.iter().filter(|push| push.tree == revision);
+        let first = entries.next()?;
+        let is_dirty = !first.from.is_empty() && hash_of(&first.commit).is_none();
+        let committed = entries.find(|push| is_dirty && !push.from.is_empty() && hash_of(&push.commit).is_some());
+        committed.or(Some(first))
     }
 
     /// That of a revision from a checkout.

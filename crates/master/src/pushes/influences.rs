@@ -2,6 +2,7 @@
 //! these use. If that is the same in two trees, no rule of the site changes the path between them.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bstr::{BString, ByteSlice};
 
@@ -11,7 +12,7 @@ use crate::secrets::SUFFIX;
 use dsau_base::template::GoldenTemplate;
 use dsau_base::text::wildcard::matches;
 use dsau_policy::data::{Layer, TEMPLATE_SUFFIX, ValueFile};
-use dsau_policy::{Statement, canonify, may_be_within};
+use dsau_policy::{Outline, Statement, canonify, may_be_within};
 use dsau_transfer::state::key_of;
 
 /// Each is the escaped path of a file of the site, and a text that changes with what that file contributes.
@@ -20,7 +21,8 @@ pub(super) type Influences = BTreeSet<(String, String)>;
 struct Search<'a> {
     tree: &'a TreeState,
     contents: &'a Contents,
-    path: &'a [u8],
+    /// The path whose rules are being looked for.
+    path: BString,
     found: Influences,
     /// The variables, values and classes that are used.
     names: BTreeSet<String>,
@@ -33,21 +35,17 @@ pub(super) fn influences(tree: &TreeState, contents: &Contents, path: &[u8]) -> 
     let mut search = Search {
         tree,
         contents,
-        path,
+        path: BString::default(),
         found: Influences::new(),
         names: BTreeSet::new(),
         uses_any_value: false,
     };
-    search.add_copy(b"master_files", b"", true);
     let outlines = ["update.conf", "cfagent.conf"].map(|entry| tree.outline(entry, contents));
-    for rule in outlines.iter().flat_map(|outline| outline.rules_for(path)) {
-        // A copy from the site counts only if it has a file for the path.
-        let mut counts = rule.copies.is_empty();
-        for (source, destination) in &rule.copies {
-            counts |= in_site(source).is_none_or(|source| search.add_copy(source, destination, rule.is_class_dirs));
-        }
-        if counts {
-            search.add_statement(rule.statement);
+    // A rule may read other files of the host, which the site manages too.
+    let (mut pending, mut seen) = (vec![BString::from(path)], BTreeSet::new());
+    while let Some(path) = pending.pop() {
+        if seen.insert(path.clone()) {
+            pending.extend(search.add_path(path, &outlines));
         }
     }
     // A value counts for the members of its group, and a variable can name further values.
@@ -70,7 +68,10 @@ impl TreeState {
         let sources = Vec::from_iter(rules.flat_map(|rule| rule.copies).map(|(source, _)| source));
         let copies_all = sources.iter().any(|source| source.ends_with(b"/cfengine_master"));
         move |path| {
-            let top = path.split_str("/").next().unwrap_or_default();
+            let (top, rest) = path.split_once_str("/").unwrap_or((path, b""));
+            if rest.starts_with(b"README") && !rest.contains(&b'/') {
+                return false;
+            }
             let mut sources = sources.iter().filter_map(|source| in_site(source));
             matches!(top, b"inputs" | b"master_files" | b"values")
                 || copies_all
@@ -101,7 +102,42 @@ fn below_source<'p>(file: &'p [u8], source: &[u8], is_class_dirs: bool) -> Optio
     Some(installed_name(&rest[class_end..]))
 }
 
+/// The longest path at the start of a pattern.
+fn fixed_part(pattern: &[u8]) -> Option<BString> {
+    let end = match pattern.find_byteset("*?[") {
+        Some(wildcard) => pattern[..wildcard].rfind_byte(b'/')?,
+        None => pattern.len(),
+    };
+    (end > 0).then(|| pattern[..end].into())
+}
+
 impl Search<'_> {
+    /// Adds the golden files and the rules of a path. Returns the other paths of the host that these rules read.
+    fn add_path(&mut self, path: BString, outlines: &[Arc<Outline>]) -> Vec<BString> {
+        let rules = Vec::from_iter(outlines.iter().flat_map(|outline| outline.rules_for(&path)));
+        self.path = path;
+        self.add_copy(b"master_files", b"", true);
+        let mut read = Vec::new();
+        for rule in rules {
+            read.extend(rule.inserts.iter().filter_map(|file| fixed_part(file)));
+            // A copy from the site counts only if it has a file for the path.
+            let mut counts = rule.copies.is_empty();
+            for (source, destination) in &rule.copies {
+                match in_site(source) {
+                    Some(source) => counts |= self.add_copy(source, destination, rule.is_class_dirs),
+                    None => {
+                        read.extend(fixed_part(source));
+                        counts = true;
+                    }
+                }
+            }
+            if counts {
+                self.add_statement(rule.statement);
+            }
+        }
+        read
+    }
+
     fn add_statement(&mut self, statement: Statement) {
         let file = key_of(format!("inputs/{}", statement.file).as_bytes());
         self.found.insert((file, statement.text));
@@ -121,7 +157,7 @@ impl Search<'_> {
             let Some(rest) = below_source(&file, source, is_class_dirs) else {
                 continue;
             };
-            if may_be_within(&[destination, rest].concat(), self.path) {
+            if may_be_within(&[destination, rest].concat(), &self.path) {
                 self.add_file(key, &file, object);
                 has_file = true;
             }

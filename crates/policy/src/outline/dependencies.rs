@@ -30,6 +30,8 @@ pub struct PathRule {
     /// For a copy: wildcard patterns for each source and its destination.
     pub copies: Vec<(BString, BString)>,
     pub is_class_dirs: bool,
+    /// For an edit: patterns for the files of the host that it inserts.
+    pub inserts: Vec<BString>,
 }
 
 /// A text with `*` in the place of each reference.
@@ -139,7 +141,14 @@ impl Outline {
                 Section::Resolve => may_be_within(b"/etc/resolv.conf", path),
                 _ => false,
             };
+            let commands = match &rule.body {
+                Body::Edit(commands) => commands.as_slice(),
+                _ => &[],
+            };
+            let inserts = commands.iter().filter(|command| command.name.contains("File"));
+            let inserts = inserts.map(|command| pattern_of(self.expand(command.arg.as_bstr()).as_bstr()));
             is_named.then(|| PathRule {
+                inserts: inserts.filter(|file| file.starts_with(b"/")).collect(),
                 statement: Statement::of_rule(rule, guards),
                 copies,
                 is_class_dirs: has("classdirs"),

@@ -9,7 +9,7 @@ use bstr::{BStr, BString, ByteSlice};
 use super::{Options, ask_yes_no, folded, select::warn_of_departure};
 use crate::tools::cf::policy_check::{self, Checked};
 use crate::tools::cf::site;
-use dsau_agent::site_check::{Former, Purpose};
+use dsau_agent::site_check::{Former, Purpose, Visitor};
 use dsau_base::diag::{Exit, Fail, harmless, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_master::Master;
@@ -200,8 +200,7 @@ impl<'a> Terminal<'a> {
 
 impl Operator for Terminal<'_> {
     fn check_policy(&mut self, dir: &Path, name: &str, replaced: Option<&Replaced<'_>>) -> bool {
-        let visit =
-            |look: &mut dyn FnMut(Option<&Path>)| replaced.into_iter().for_each(|replaced| replaced.visit(look));
+        let visit = |look: &mut Visitor<'_>| replaced.into_iter().for_each(|replaced| replaced.visit(look));
         let purpose = replaced.map_or(Purpose::Rollback, |replaced| {
             Purpose::Push(Former {
                 values: &replaced.values,
