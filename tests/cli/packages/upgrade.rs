@@ -40,6 +40,19 @@ fn fails_without_a_source(has_dnf5: bool) {
     check(has_dnf5, script, &["has failed", "status 1\ninstalled: tool=1"]);
 }
 
+fn fails_with_the_script_of_a_package(has_dnf5: bool) {
+    let script = r#"package tool 1; index; refresh; install_now tool
+        if [ $manager = dpkg ]; then deb tool 2-1 '' 'exit 1'; else rpm_package tool 2 '' "%post -p <lua>
+error('broken')"; fi
+        index; cexec_upgrade >"$work/said" 2>&1; grep -e '->' -e '^status' "$work/said" | sort"#;
+    check(has_dnf5, script, &["status 1\ntool 1-1 -> 2-1\n"]);
+}
+
+#[test]
+fn failed_script_fails_the_upgrade() {
+    fails_with_the_script_of_a_package(false);
+}
+
 #[test]
 fn upgrade_installs_what_was_pending() {
     upgrades_all_but_held_packages(false);
@@ -55,6 +68,7 @@ fn dead_source_fails_the_upgrade() {
 fn dnf5_upgrades_and_counts() {
     upgrades_all_but_held_packages(true);
     fails_without_a_source(true);
+    fails_with_the_script_of_a_package(true);
 }
 
 #[test]
@@ -64,7 +78,8 @@ fn apt_waits_for_the_lock_keeps_edits_and_removes_nothing() {
         hold /var/lib/dpkg/lock-frontend; cexec_upgrade --reboot-timeout 1
         cexec_upgrade 2>&1 | while read -r line; do echo "$line"; case $line in *waiting*) kill $holder ;; esac; done
         cat /etc/app/main.conf
-        deb app 3 'Conflicts: old'; index; cexec_upgrade; installed"#;
+        deb app 3 'Conflicts: old'; index; cexec_upgrade; installed
+        lock_version app; cexec_upgrade"#;
     let Some(said) = run(&["apt-get"], &format!("{TOOLS}\n{script}")) else {
         return;
     };
@@ -74,5 +89,6 @@ fn apt_waits_for_the_lock_keeps_edits_and_removes_nothing() {
         "waiting for python3",
         "app 1 -> 2\nstatus 0\nmine\n",
         "status 1\ninstalled: app=2 old=1",
+        "apt has kept back: app\n",
     ]);
 }

@@ -165,7 +165,7 @@ impl Condition {
             .filter(|unit| before.running_services.contains(unit));
         let stopped = stopped.map(|unit| format!("unit {unit} is enabled, and no longer runs"));
         let unmounted = before.mounts.iter().filter(|point| !self.mounts.contains(point));
-        let unmounted = unmounted.map(|point| format!("{point} is no longer mounted"));
+        let unmounted = unmounted.map(|point| format!("{point} is no longer mounted, and must be mounted again"));
         unmounted
             .chain(failed)
             .chain(stopped)

@@ -72,6 +72,11 @@ mount_points() {
     done </proc/1/mounts
 }
 
+unfinished_packages() {
+    names=$(dpkg-query -W -f '${db:Status-Status} ${Package}\n' 2>/dev/null | sed -nE 's/^(half-[a-z]*|unpacked) / /p' | head -n 5 | tr -d '\n')
+    [ -z "$names" ] || say unhealthy "dpkg has not finished with$names; run 'dpkg --configure -a'"
+}
+
 # The programs that block a shutdown. Before version 257, systemd lets root pass them.
 inhibitors() {
     text='"([^"\\]|\\.)*"'
@@ -132,6 +137,7 @@ look() {
         if [ "$1" != boot ] && [ "$1" != upkeep ]; then
             ! has_systemd || { failed_units; lasting_units; }
             mount_points
+            unfinished_packages
             ! has_policy || policy_services
             [ ! -e /etc/cmcluster/cmclconfig ] || cluster "$1"
             eval "$PAUSE" 2>/dev/null | grep '^paused' | say_each pause

@@ -38,7 +38,7 @@ installers() {
 installed_packages() {
     if [ "$manager" = apt ]; then
         # shellcheck disable=SC2016 # the format of dpkg-query
-        dpkg-query -W -f '${db:Status-Status} ${binary:Package} ${Version}\n' | sed -n 's/^installed //p'
+        dpkg-query -W -f '${db:Status-Status} ${binary:Package} ${Version}\n' | grep -v -e '^not-installed ' -e '^config-files ' | cut -d ' ' -f 2-
     else
         rpm -qa --queryformat '%{NAME} %{EVR}\n' | grep -v '^gpg-pubkey '
     fi | sort -u
@@ -68,6 +68,11 @@ run_manager() {
         echo "$(date) $1" >>"$UPGRADE_LOG" || return 1
         { (set -f; $1) </dev/null 2>&1; echo $? >"$work/status"; } | tee -a "$UPGRADE_LOG" >"$work/output"
         read -r status <"$work/status" || status=1
+        # rpm counts a package as installed although its script has failed.
+        if [ "$manager" != apt ] && grep -E 'scriptlet failed|lua script failed|rror in .* scriptlet' "$work/output" >&2; then
+            echo "dsau: the script of a package has failed; see $UPGRADE_LOG" >&2
+            return 1
+        fi
         case $manager:$status in
         # apt before 2.1.16 only warns of a source that it cannot read.
         apt:0) grep -q '^W: Some index files failed' "$work/output" || return 0 ;;
@@ -82,6 +87,12 @@ run_manager() {
     grep . "$work/output" | tail -n 10 >&2
     echo "dsau: '$1' has failed (status $status, attempt $attempt); see $UPGRADE_LOG" >&2
     return 1
+}
+
+# A hold also keeps back the packages that need a newer version of the held one.
+warn_of_kept_packages() {
+    kept=$(sed -n '/^The following packages have been kept back/,/^[^ ]/s/^  */ /p' "$work/output" 2>/dev/null | tr -d '\n')
+    [ -z "$kept" ] || echo "dsau: warning: apt has kept back:$kept" >&2
 }
 
 # upgrade SECONDS: waits that long for other package managers, and prints what has changed, also after a failure.
@@ -99,6 +110,7 @@ upgrade() {
     installed_packages >"$work/before"
     { [ -z "$refresh" ] || run_manager "$refresh"; } && run_manager "$install"
     result=$?
+    [ "$manager" != apt ] || warn_of_kept_packages
     installed_packages >"$work/after"
     print_changes "$work" | tee -a "$UPGRADE_LOG"
     exit $result

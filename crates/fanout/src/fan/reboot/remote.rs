@@ -47,7 +47,7 @@ pub enum Event {
     Output(Stream, Vec<u8>, bool),
     Notice(String),
     /// The turn waits until it gets the result of writing this.
-    Record(Progress, Sender<Result<(), String>>),
+    Record(Box<Progress>, Sender<Result<(), String>>),
     Ended(Ending, Duration),
 }
 
@@ -318,7 +318,7 @@ impl Machine for Remote<'_> {
 
     fn record(&mut self, progress: &Progress) -> Result<(), State> {
         let (reply, result) = mpsc::channel();
-        self.send(Event::Record(progress.clone(), reply));
+        self.send(Event::Record(Box::new(progress.clone()), reply));
         result.recv().map_err(|_| State::Cancelled)?.map_err(State::Failed)
     }
 

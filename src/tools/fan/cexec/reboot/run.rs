@@ -171,7 +171,7 @@ impl<'a> Run<'a> {
                         attempts: 1,
                         ..not_started(host)
                     };
-                    self.entries[at].progress = progress;
+                    self.entries[at].progress = *progress;
                     self.update_record(at, &result);
                     replies.push(reply);
                 }
