@@ -25,7 +25,7 @@ fn upgrades_all_but_held_packages(has_dnf5: bool) {
         refresh; pending
         package tool 3 needs new; index
         cexec_upgrade; installed; pending
-        cexec_upgrade";
+        cexec_upgrade 2>$work/warnings";
     let expected = [
         "pending updates: 2\n",
         "-table 1-1 -> 2-1\nnew (none) -> 1-1\ntool 1-1 -> 3-1\nstatus 0\n",
