@@ -6,12 +6,8 @@ use serde_json::Value;
 
 use super::cannot_write;
 use dsau_base::diag::{Fail, Out, harmless};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Align {
-    Left,
-    Right,
-}
+pub use dsau_base::text::Align;
+use dsau_base::text::columns;
 
 pub struct Table {
     head: &'static [(&'static str, Align)],
@@ -30,29 +26,10 @@ impl Table {
     }
 
     pub fn print(&self, out: &mut Out) -> io::Result<()> {
-        let mut widths: Vec<usize> = self.head.iter().map(|(name, _)| name.len()).collect();
-        for row in &self.rows {
-            for (width, cell) in widths.iter_mut().zip(row) {
-                *width = (*width).max(cell.chars().count());
-            }
-        }
-        let head: Vec<String> = self.head.iter().map(|(name, _)| (*name).to_string()).collect();
-        for row in std::iter::once(&head).chain(&self.rows) {
-            let mut line = String::new();
-            for (at, (cell, width)) in row.iter().zip(&widths).enumerate() {
-                let (pad, last) = (" ".repeat(width - cell.chars().count()), at + 1 == row.len());
-                match self.head[at].1 {
-                    Align::Right => line.push_str(&format!("{pad}{cell}")),
-                    Align::Left if last => line.push_str(cell),
-                    Align::Left => line.push_str(&format!("{cell}{pad}")),
-                }
-                if !last {
-                    line.push_str("  ");
-                }
-            }
-            out.line(line.trim_end())?;
-        }
-        Ok(())
+        let head = Vec::from_iter(self.head.iter().map(|(name, _)| name.to_string()));
+        let alignment = Vec::from_iter(self.head.iter().map(|(_, align)| *align));
+        let rows = Vec::from_iter(std::iter::once(&head).chain(&self.rows));
+        columns(&rows, &alignment).iter().try_for_each(|line| out.line(line))
     }
 }
 

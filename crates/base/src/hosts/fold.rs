@@ -4,17 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 
 use super::host::Host;
-use super::list::expand;
-use super::range::Pattern;
-
-/// A longer run of digits is treated as text.
-const MAX_DIGITS: usize = 18;
-
-/// Numbers that are folded in one name; further ones are treated as text.
-pub(super) const MAX_NUMBERS: usize = 8;
-
-/// The value of a number and its count of digits, which keeps leading zeros.
-pub(super) type Number = (u64, u8);
+use super::numbers::{Number, count_digits, split_numbers};
 
 /// Sorted, without duplicates.
 pub(super) type Set = Vec<Number>;
@@ -132,32 +122,6 @@ pub(super) fn write_products(
     written
 }
 
-/// The hosts in the order in which nodeset folds and expands them: by the texts of their names, then the largest product of
-/// numbers first, then numbers with fewer digits first.
-pub fn in_fold_order(hosts: &[Host]) -> Vec<Host> {
-    let lists = fold_parts(hosts, &FoldStyle::node_set());
-    let ordered: Vec<Host> = lists.iter().flat_map(|list| unfolded(list)).collect();
-    // Expanding folded lists gives the same hosts. If it ever does not, the original order is safe.
-    if ordered.len() == hosts.len() {
-        ordered
-    } else {
-        hosts.to_vec()
-    }
-}
-
-/// The hosts of a list that [`fold_parts`] has written.
-pub fn unfolded(list: &str) -> Vec<Host> {
-    let named = |name| Host {
-        name,
-        user: None,
-        port: None,
-    };
-    match (list.contains([':', '@']), Pattern::parse(list)) {
-        (false, Ok(pattern)) => pattern.names().into_iter().map(named).collect(),
-        _ => expand(list).map(|set| set.into_iter().collect()).unwrap_or_default(),
-    }
-}
-
 fn push(lists: &mut [String], text: &str) {
     lists.iter_mut().for_each(|list| list.push_str(text));
 }
@@ -212,29 +176,6 @@ fn group_by_template<'a>(hosts: &mut dyn Iterator<Item = &'a Host>) -> Vec<Templ
     }
     templates.sort_by(|a, b| (&a.texts, &a.host.user, a.host.port).cmp(&(&b.texts, &b.host.user, b.host.port)));
     templates
-}
-
-/// Splits a name into n texts around n - 1 numbers. `piece` gets each text with the number after it.
-pub(super) fn split_numbers<'a>(name: &'a str, piece: &mut dyn FnMut(&'a str, Option<Number>)) {
-    let (mut start, mut at, mut places) = (0, 0, 0);
-    let bytes = name.as_bytes();
-    let address = name.contains(':');
-    while at < bytes.len() && !address && places < MAX_NUMBERS {
-        if !bytes[at].is_ascii_digit() {
-            at += 1;
-            continue;
-        }
-        let end = at + bytes[at..].iter().take_while(|b| b.is_ascii_digit()).count();
-        if end - at <= MAX_DIGITS
-            && let Ok(value) = name[at..end].parse()
-        {
-            piece(&name[start..at], Some((value, (end - at) as u8)));
-            places += 1;
-            start = end;
-        }
-        at = end;
-    }
-    piece(&name[start..], None);
 }
 
 /// Merges number tuples into products of sets: tuples that differ in one place only become one product.
@@ -363,8 +304,4 @@ fn write_run(first: u64, last: u64, step: u64, width: usize) -> String {
         (_, 1) => format!("{first:0width$}-{last:0width$}"),
         _ => format!("{first:0width$}-{last:0width$}/{step}"),
     }
-}
-
-pub(super) fn count_digits(value: u64) -> u8 {
-    value.checked_ilog10().map_or(1, |n| n as u8 + 1)
 }

@@ -7,6 +7,9 @@ use std::net::Ipv6Addr;
 
 use crate::text::{normalized_host_name, same_host, visible};
 
+/// Hosts in one list.
+pub const HOST_LIMIT: usize = 1_000_000;
+
 /// A target of a fan-out. Two hosts are equal if their names differ only in case or a final dot.
 #[derive(Clone, Debug)]
 pub struct Host {

@@ -18,7 +18,7 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use super::error::ListError;
-use super::host::{Host, HostParts};
+use super::host::{HOST_LIMIT, Host, HostParts};
 use super::lexer::{Token, tokens};
 use super::matcher::Matcher;
 use super::range;
@@ -27,9 +27,6 @@ use super::sources::{GroupName, GroupText, ListSources, TextOnly};
 use super::spelling::{merge_spellings, symmetric_difference};
 use crate::text;
 use filter::{HostFilter, Operand};
-
-/// Hosts in one list.
-pub const HOST_LIMIT: usize = 1_000_000;
 
 /// A word for at least this many hosts is kept as a product until its hosts are needed one by one.
 pub(super) const MIN_PRODUCT: u128 = 256;

@@ -3,8 +3,8 @@
 use regex::{Regex, RegexBuilder};
 
 use super::error::ListError;
+use super::name::HostName;
 use super::range;
-use super::spelling::short_name;
 use crate::text::{normalized_host_name, wildcard};
 
 /// Memory of one compiled expression, in bytes.
@@ -61,7 +61,7 @@ impl Matcher {
             return name_matches;
         }
         let name = normalized_host_name(name);
-        let spellings = [&*name, short_name(&name)];
+        let spellings = [&*name, HostName::new(&name).short()];
         match self {
             Matcher::Regex(regex) => removes && spellings.iter().any(|name| regex.is_match(name)),
             Matcher::Globs(globs) => globs.iter().any(|glob| {

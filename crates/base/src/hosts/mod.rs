@@ -1,6 +1,6 @@
-//! Host lists such as `n[1-10,12]`, groups, `cfrun.hosts` and WCOLL files, and address ranges.
+//! Host names, lists such as `n[1-10,12]`, groups, `cfrun.hosts` and WCOLL files, and address ranges.
 //!
-//! Only [`CfrunHosts::read`] and `groups` do input and output. Names are not resolved here; see `dns`.
+//! Only [`CfrunHosts::read`] and `groups` do input and output. Only [`HostName::is_this_machine`] resolves a name.
 
 mod addr;
 mod batches;
@@ -12,30 +12,35 @@ mod host;
 mod lexer;
 mod list;
 mod matcher;
+mod name;
 mod natural;
 mod nodeset;
+mod numbers;
 mod product;
 mod range;
 mod set;
 mod sources;
 mod spelling;
+mod unfold;
 
 pub use addr::AddrRange;
 pub use batches::{BatchSizes, InvalidBatchSize};
 pub use cfrun_hosts::CfrunHostsFile;
 pub use cfrun_hosts::{CfrunHost, CfrunHosts, OutputLevel};
 pub use error::ListError;
-pub use fold::{FoldStyle, StepThreshold, fold, fold_parts, in_fold_order, unfolded};
+pub use fold::{FoldStyle, StepThreshold, fold, fold_parts};
 pub use groups::{Groups, clustershell};
-pub use host::{Host, InvalidHost};
+pub use host::{HOST_LIMIT, Host, InvalidHost};
 pub use list::filter::HostFilter;
-pub use list::{HOST_LIMIT, expand, expand_lines, expand_with, filter_with, only_filters};
+pub use list::{expand, expand_lines, expand_with, filter_with, only_filters};
+pub use name::{HostName, ThisMachine, kernel_host_name};
 pub use natural::natural;
 pub use nodeset::{exact_set, expand_nodeset, expand_rangeset, written};
 pub use range::indices;
 pub use set::HostSet;
 pub use sources::{GroupName, GroupText, ListNote, ListSources};
 pub use spelling::{merge_spellings, short_name, spelled_alike, symmetric_difference};
+pub use unfold::{in_fold_order, unfolded};
 
 #[cfg(test)]
 mod properties;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::fold::Number;
+use super::numbers::Number;
 
 /// Numbers with the same count of digits: digits, first, last. `1-12` is two of them, `01-12` is one.
 pub(super) type Span = (u8, u64, u64);

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::fold::{MAX_NUMBERS, count_digits, split_numbers};
+use super::numbers::{MAX_NUMBERS, count_digits, split_numbers};
 use super::product::{Spans, joined};
 
 /// Spans in one name that is kept as a product.

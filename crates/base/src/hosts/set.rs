@@ -5,11 +5,12 @@ use std::sync::OnceLock;
 
 use indexmap::IndexSet;
 
-use super::fold::{FoldStyle, Set, fold_parts, split_numbers, write_products};
+use super::fold::{FoldStyle, Set, fold_parts, write_products};
 use super::host::Host;
+use super::name::{HostName, NameKind};
+use super::numbers::split_numbers;
 use super::product::{self, Combination, Member, Operator, Spans};
 use super::range::Pattern;
-use super::spelling::{self, NameKind};
 use crate::text::same_host;
 
 /// The most words that a set keeps unexpanded.
@@ -359,7 +360,7 @@ impl HostSet {
     }
 
     pub(super) fn has_kind(&self, kind: NameKind) -> bool {
-        self.any_word(|host| spelling::kind(&host.name) == kind)
+        self.any_word(|host| HostName::new(&host.name).kind() == kind)
     }
 
     /// Intersection.

@@ -3,39 +3,23 @@
 use std::collections::HashMap;
 
 use super::host::Host;
+use super::name::{HostName, NameKind};
 use super::set::HostSet;
 use super::sources::ListSources;
-use crate::text::{normalized_host_name, same_host};
+use crate::text::normalized_host_name;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NameKind {
-    Short,
-    Full,
-    Address,
-}
-
-/// The name may contain ranges.
-pub(super) fn kind(name: &str) -> NameKind {
-    let is_numeric = |label: &str| label.bytes().all(|b| b.is_ascii_digit() || b"[],-/".contains(&b));
-    match name.trim_end_matches('.').rsplit_once('.') {
-        _ if name.contains(':') => NameKind::Address,
-        Some((_, last)) if is_numeric(last) => NameKind::Address,
-        Some(_) => NameKind::Full,
-        None => NameKind::Short,
-    }
-}
-
-/// A name without its domain. An address stays whole.
+// SHIM: short_name(name) -> HostName::new(name).short()
 pub fn short_name(name: &str) -> &str {
-    match kind(name) {
-        NameKind::Address => name,
-        NameKind::Short | NameKind::Full => name.split('.').next().unwrap_or(name),
-    }
+    HostName::new(name).short()
 }
 
-/// Whether two names are equal apart from case and a final dot, or one is the other without its domain.
+// SHIM: spelled_alike(one, other) -> HostName::new(one).is_alike(other)
 pub fn spelled_alike(one: &str, other: &str) -> bool {
-    same_host(one, other) || same_host(short_name(one), other) || same_host(one, short_name(other))
+    HostName::new(one).is_alike(other)
+}
+
+fn kind(name: &str) -> NameKind {
+    HostName::new(name).kind()
 }
 
 /// Whether one set has short names and the other full ones. Large ranges are not expanded to find out.
@@ -49,7 +33,12 @@ fn pairs<'a>(set: &'a HostSet, other: &'a HostSet) -> Vec<(&'a Host, &'a Host)> 
     if !may_differ_in_spelling(set, other) {
         return Vec::new();
     }
-    let key = |host: &'a Host, kind| (normalized_host_name(short_name(&host.name)), kind == NameKind::Full);
+    let key = |host: &'a Host, kind| {
+        (
+            normalized_host_name(HostName::new(&host.name).short()),
+            kind == NameKind::Full,
+        )
+    };
     let mut by_label: HashMap<_, Vec<&Host>> = HashMap::new();
     for host in other.iter().filter(|host| kind(&host.name) != NameKind::Address) {
         by_label.entry(key(host, kind(&host.name))).or_default().push(host);
@@ -123,23 +112,4 @@ pub fn symmetric_difference(set: &mut HostSet, other: &HostSet, sources: &mut dy
     }
     set.xor(other);
     set.minus(&common);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn short_and_full_names_are_alike() {
-        for (one, other, alike) in [
-            ("web1", "WEB1.example.com.", true),
-            ("web1.", "web1", true),
-            ("web1.a.example", "web1.b.example", false),
-            ("web1", "web11.example.com", false),
-            ("10", "10.0.0.1", false),
-        ] {
-            assert_eq!(spelled_alike(one, other), alike, "{one} {other}");
-            assert_eq!(spelled_alike(other, one), alike, "{other} {one}");
-        }
-    }
 }

@@ -22,24 +22,30 @@
 //! | `diagnostic` | errors and warnings with file, line, column, hint and excerpt |
 //! | `duration` | durations with units |
 //! | `similar` | "did you mean" |
+//! | `columns` | tables |
+//! | `unit_properties` | the output of `systemctl show` |
 //! | `versions` | the order of versions |
 //! | `wildcard` | shell wildcards |
 
 mod characters;
+mod columns;
 mod diagnostic;
 mod duration;
 mod file;
 mod format;
 mod similar;
+mod unit_properties;
 pub mod versions;
 pub mod wildcard;
 
 pub use characters::{Kind, LookAlike, blanks, hint, look_alike, plain, visible, whole_chars};
+pub use columns::{Align, columns};
 pub use diagnostic::{Diagnostic, Pos, format_error};
 pub use duration::{duration_text, parse_duration};
 pub use file::{FILE_LIMIT, FileError, error_text, read_file, read_to_limit};
 pub use format::{TextError, TextFormat, line_break, read, read_lines};
 pub use similar::{did_you_mean, distance, is_typo};
+pub use unit_properties::UnitProperties;
 
 use std::borrow::Cow;
 
@@ -47,6 +53,11 @@ use std::borrow::Cow;
 pub fn counted(number: impl ToString, noun: &str) -> String {
     let number = number.to_string();
     format!("{number} {noun}{}", if number == "1" { "" } else { "s" })
+}
+
+/// Seconds since the epoch as `2027-01-31T12:00:00Z`.
+pub fn iso_time(seconds: i64) -> String {
+    jiff::Timestamp::from_second(seconds).unwrap_or_default().to_string()
 }
 
 /// The first three clauses of a list, and the number of the others.

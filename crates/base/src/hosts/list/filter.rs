@@ -6,9 +6,10 @@ use super::{Expander, Selection, as_seen};
 use crate::hosts::error::ListError;
 use crate::hosts::host::Host;
 use crate::hosts::matcher::Matcher;
+use crate::hosts::name::HostName;
 use crate::hosts::set::HostSet;
 use crate::hosts::sources::{ListNote, ListSources};
-use crate::hosts::spelling::{self, short_name};
+use crate::hosts::spelling;
 use crate::text::normalized_host_name;
 
 /// The hosts that a list names, and those that its patterns match.
@@ -97,7 +98,7 @@ impl HostFilter {
                 .filter(|host| self.matchers.iter().any(|matcher| matches(matcher, host)));
             removed.add(&matching.cloned().collect());
         }
-        let label = |host: &Host| normalized_host_name(short_name(&host.name)).into_owned();
+        let label = |host: &Host| normalized_host_name(HostName::new(&host.name).short()).into_owned();
         let labels = |set: &HostSet| set.iter().map(label).collect::<HashSet<String>>();
         // With one word the hosts of a large range need not be listed.
         let alone = self.words.len() == 1 && self.matchers.is_empty();
@@ -135,7 +136,7 @@ impl HostFilter {
                 continue;
             }
             let mut found = spelling::named_otherwise(set, hosts, sources);
-            found.keep(|host| short_name(&host.name) != host.name);
+            found.keep(|host| HostName::new(&host.name).short() != host.name);
             if !found.is_empty() {
                 set.minus(&found);
                 sources.note(ListNote::OtherSpelling(word.clone(), found.into_iter().collect()));

@@ -1,0 +1,225 @@
+//! The name of a host: its parts, its classes, and whether it means this machine.
+
+use std::net::{IpAddr, ToSocketAddrs};
+
+use crate::text::same_host;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NameKind {
+    Short,
+    Full,
+    Address,
+}
+
+/// A short name, a full name or an address, as somebody wrote it.
+#[derive(Clone, Copy, Debug)]
+pub struct HostName<'a>(&'a str);
+
+/// What this machine knows about itself.
+#[derive(Clone, Debug, Default)]
+pub struct ThisMachine {
+    /// Fully qualified, if a domain is known.
+    pub name: String,
+    /// Those of its interfaces. Loopback addresses need not be among them.
+    pub addresses: Vec<IpAddr>,
+}
+
+/// The name that hostname(1) prints. It is empty if the kernel has none.
+pub fn kernel_host_name() -> String {
+    nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into()
+}
+
+impl<'a> HostName<'a> {
+    pub fn new(name: &'a str) -> Self {
+        HostName(name)
+    }
+
+    /// The name may contain ranges.
+    pub(super) fn kind(self) -> NameKind {
+        let is_numeric = |label: &str| label.bytes().all(|b| b.is_ascii_digit() || b"[],-/".contains(&b));
+        match self.0.trim_end_matches('.').rsplit_once('.') {
+            _ if self.0.contains(':') => NameKind::Address,
+            Some((_, last)) if is_numeric(last) => NameKind::Address,
+            Some(_) => NameKind::Full,
+            None => NameKind::Short,
+        }
+    }
+
+    /// The name without its domain. An address stays whole.
+    pub fn short(self) -> &'a str {
+        match self.0.split_once('.') {
+            Some((label, _)) if self.kind() != NameKind::Address => label,
+            _ => self.0,
+        }
+    }
+
+    /// The part after the first dot. A short name and an address have none.
+    pub fn domain(self) -> Option<&'a str> {
+        match self.0.split_once('.') {
+            Some((_, domain)) if self.kind() == NameKind::Full => Some(domain),
+            _ => None,
+        }
+    }
+
+    /// Whether two names are equal apart from case and a final dot, or one is the other without its domain. Names in two domains are
+    /// not alike, and an empty name is like no other.
+    pub fn is_alike(self, other: &str) -> bool {
+        !self.0.is_empty()
+            && (same_host(self.0, other)
+                || same_host(self.short(), other)
+                || same_host(self.0, HostName(other).short()))
+    }
+
+    /// The full and the short name as classes in lower case. The directories and values with these names belong to the host.
+    pub fn own_classes(self) -> [String; 2] {
+        [self.0, self.short()].map(|name| class_of(name).to_ascii_lowercase())
+    }
+
+    /// All classes that the name gives: `db-1.example.org` has `db_1_example_org`, `db_1`, `example_org` and `org`. DNS ignores case
+    /// and policies do not, so a name with capitals gives each class in lower case too.
+    pub fn classes(self) -> Vec<String> {
+        let domains = std::iter::successors(self.domain(), |domain| HostName(domain).domain());
+        let mut classes = Vec::new();
+        for name in [self.0, self.short()].into_iter().chain(domains) {
+            let written = class_of(name);
+            let lower = written.to_ascii_lowercase();
+            for class in [written, lower] {
+                if !class.is_empty() && !classes.contains(&class) {
+                    classes.push(class);
+                }
+            }
+        }
+        classes
+    }
+
+    /// Whether every machine takes this name for itself.
+    pub fn is_localhost(self) -> bool {
+        same_host(self.0, "localhost") || matches!(self.0, "127.0.0.1" | "::1")
+    }
+
+    /// Whether this is an address, the full name or the short name of this machine.
+    ///
+    /// Its short name in another domain may be a second name of this machine, or a namesake in another data centre. Only then is the
+    /// resolver asked, so a long list of hosts causes few look-ups.
+    pub fn is_this_machine(self, machine: &ThisMachine) -> bool {
+        self.is_machine(machine, &|name| {
+            let found = (name, 0).to_socket_addrs().into_iter().flatten();
+            found.map(|address| address.ip().to_canonical()).collect()
+        })
+    }
+
+    /// As [`HostName::is_this_machine`], for any machine and resolver.
+    pub fn is_machine(self, machine: &ThisMachine, resolve: &dyn Fn(&str) -> Vec<IpAddr>) -> bool {
+        if self.is_localhost() {
+            return true;
+        }
+        if let Ok(address) = self.0.parse() {
+            return machine.addresses.contains(&address);
+        }
+        let own = HostName(&machine.name);
+        if self.0.is_empty() || !same_host(self.short(), own.short()) {
+            return false;
+        }
+        if self.domain().is_none() || same_host(self.0, own.0) {
+            return true;
+        }
+        let addresses = resolve(self.0);
+        if addresses.is_empty() {
+            // Installers write `localdomain` where they know no domain.
+            return own.domain().is_none_or(|domain| domain == "localdomain");
+        }
+        addresses
+            .iter()
+            .any(|address| address.is_loopback() || machine.addresses.contains(address))
+    }
+}
+
+fn class_of(name: &str) -> String {
+    let letter = |byte: u8| {
+        if byte.is_ascii_alphanumeric() {
+            char::from(byte)
+        } else {
+            '_'
+        }
+    };
+    name.bytes().map(letter).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_have_parts_and_classes() {
+        for (name, short, domain, classes) in [
+            (
+                "db-1.example.org",
+                "db-1",
+                Some("example.org"),
+                "db_1_example_org db_1 example_org org",
+            ),
+            ("Web.ORG", "Web", Some("ORG"), "Web_ORG web_org Web web ORG org"),
+            ("web", "web", None, "web"),
+            ("192.0.2.1", "192.0.2.1", None, "192_0_2_1"),
+            ("::ffff:192.0.2.1", "::ffff:192.0.2.1", None, "__ffff_192_0_2_1"),
+            ("", "", None, ""),
+        ] {
+            let host = HostName::new(name);
+            assert_eq!((host.short(), host.domain()), (short, domain), "{name}");
+            assert_eq!(host.classes().join(" "), classes, "{name}");
+        }
+        assert_eq!(HostName::new("DB-1.Example").own_classes(), ["db_1_example", "db_1"]);
+    }
+
+    #[test]
+    fn short_and_full_names_are_alike() {
+        for (one, other, alike) in [
+            ("web1", "WEB1.example.com.", true),
+            ("web1.", "web1", true),
+            ("web1.a.example", "web1.b.example", false),
+            ("web1", "web11.example.com", false),
+            ("10", "10.0.0.1", false),
+            ("", "", false),
+        ] {
+            assert_eq!(HostName::new(one).is_alike(other), alike, "{one} {other}");
+            assert_eq!(HostName::new(other).is_alike(one), alike, "{other} {one}");
+        }
+    }
+
+    #[test]
+    fn namesake_is_another_machine() {
+        let resolve = |name: &str| match name {
+            "admin.dc1" | "admin.backup" => vec![IpAddr::from([192, 0, 2, 1])],
+            "admin.dc2" => vec![IpAddr::from([192, 0, 2, 2])],
+            "admin.lan" => vec![IpAddr::from([127, 0, 1, 1])],
+            "admin.unknown" => Vec::new(),
+            _ => panic!("{name} was looked up"),
+        };
+        for (own, name, is_own) in [
+            ("admin.dc1", "ADMIN.dc1.", true),
+            ("admin.dc1", "admin", true),
+            ("admin.dc1", "localhost", true),
+            ("admin.dc1", "192.0.2.1", true),
+            ("admin.dc1", "admin.backup", true),
+            ("admin.dc1", "admin.lan", true),
+            ("admin.dc1", "admin.dc2", false),
+            ("admin.dc1", "admin.unknown", false),
+            ("admin.dc1", "web.dc1", false),
+            ("admin.dc1", "192.0.2.2", false),
+            ("admin", "admin.dc1", true),
+            ("admin", "admin.dc2", false),
+            ("admin", "admin.unknown", true),
+            ("", "", false),
+        ] {
+            let machine = ThisMachine {
+                name: own.into(),
+                addresses: vec![IpAddr::from([192, 0, 2, 1])],
+            };
+            assert_eq!(
+                HostName::new(name).is_machine(&machine, &resolve),
+                is_own,
+                "{name} on {own}"
+            );
+        }
+    }
+}
