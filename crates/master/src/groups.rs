@@ -41,7 +41,11 @@ impl Groups {
             .unwrap_or_else(|| Groups::read(&paths.edited_inputs()))
     }
 
-    /// Whether the policy has `StrictSite` on.
+    pub fn site_rules(&self) -> dsau_policy::SiteRules {
+        self.0.site_rules()
+    }
+
+    // SHIM: is_strict() -> site_rules().FIELD
     pub fn is_strict(&self) -> bool {
         self.0.is_strict()
     }

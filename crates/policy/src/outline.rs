@@ -15,7 +15,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::ast::{Assignment, Value};
 use super::hard::{Shape, shape};
-use super::{Context, Pos, Rule, STRICT_SITE, Section};
+use super::{Context, Pos, Rule, STRICT_SITE, Section, SiteRules};
 pub use classes::{HostClasses, KnownHost, Membership};
 pub use dependencies::{PathRule, Statement, may_be_within};
 use imports::Guard;
@@ -182,7 +182,12 @@ impl Outline {
         assignments.any(|guards| guards.iter().all(|guard| host.passes(guard) != Membership::No))
     }
 
-    /// Whether `StrictSite` is on for all hosts.
+    /// They are strict only if `StrictSite` is on for all hosts.
+    pub fn site_rules(&self) -> SiteRules {
+        self.constants.site_rules()
+    }
+
+    // SHIM: is_strict() -> site_rules().FIELD
     pub fn is_strict(&self) -> bool {
         self.constants.is_strict()
     }

@@ -3,7 +3,7 @@
 use bstr::ByteSlice;
 
 use super::lint::words;
-use super::{ClassExpr, Context, Program, Section, SequenceEntry};
+use super::{ClassExpr, Context, Program, Section, SequenceEntry, SiteRules};
 
 pub const STRICT_SITE: &str = "StrictSite";
 /// The class that is defined during [`Stage::BeforePackages`].
@@ -46,8 +46,17 @@ pub(crate) fn switch(word: &[u8]) -> Option<bool> {
 }
 
 impl Context {
+    pub fn site_rules(&self) -> SiteRules {
+        if self.get(STRICT_SITE).and_then(|word| switch(&word)) == Some(true) {
+            SiteRules::STRICT
+        } else {
+            SiteRules::default()
+        }
+    }
+
+    // SHIM: is_strict() -> site_rules().FIELD
     pub fn is_strict(&self) -> bool {
-        self.get(STRICT_SITE).and_then(|word| switch(&word)) == Some(true)
+        self.site_rules().is_strict()
     }
 }
 

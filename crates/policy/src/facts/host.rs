@@ -10,6 +10,7 @@ use nix::sys::utsname::uname;
 
 use super::distribution::{self, canonify};
 use super::{Identity, LANGUAGE_VERSION};
+use dsau_base::hosts::ThisMachine;
 use dsau_base::sys::time_limit::DetachedCall;
 use dsau_base::sys::{Paths, names, replace};
 
@@ -73,6 +74,14 @@ impl HostFacts {
         HostFacts {
             identity: Identity::read(&paths.inputs()),
             ..HostFacts::detect()
+        }
+    }
+
+    /// Its own name and addresses, whatever its master calls it.
+    pub fn this_machine(&self) -> ThisMachine {
+        ThisMachine {
+            name: self.full.clone(),
+            addresses: self.interfaces.iter().map(|interface| interface.address).collect(),
         }
     }
 

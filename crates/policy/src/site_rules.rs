@@ -1,0 +1,81 @@
+//! The behaviours that `StrictSite` selects, as cfagent.conf(5) lists them under "Strict sites".
+//!
+//! Code asks for the behaviour that it implements. Only what concerns the setting itself, such as turning it on or a peer that is too
+//! old for it, asks [`SiteRules::is_strict`].
+
+/// The rules of a site. The default is those of a site that is not strict.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SiteRules {
+    // The policy
+    /// All sections run, also those that no `actionsequence` names, and packages and accounts come before files.
+    pub runs_in_stages: bool,
+    /// A rule or function with an unknown name is not run, even if the name may be one of the shell or the environment.
+    pub refuses_unknown_names: bool,
+    /// A subgroup wins over its parent, and two classes that tie for a file are an error. Otherwise the alphabet decides.
+    pub subgroups_win: bool,
+
+    // The hosts
+    /// A host goes by the names that its master lists, and a host that a group names has its private files before it is added.
+    pub names_from_master: bool,
+    /// Files get their owners by name, and each host chooses the owner of a person's file.
+    pub owners_by_name: bool,
+    /// A file that only its directory on the master keeps private is refused. Otherwise it is copied with a warning.
+    pub refuses_exposed_files: bool,
+    /// Files that no longer apply are removed with their backups, and their units stopped, unless a package owns them.
+    pub removes_former: bool,
+    /// A host is failing while it has a file that a rollback could not revert.
+    pub fails_while_unreverted: bool,
+    /// Services that share a changed file always revert their changes together.
+    pub reverts_sharers_together: bool,
+
+    // The master
+    /// A machine that is not listed gets nothing. Otherwise it gets the public files.
+    pub serves_only_listed: bool,
+    /// A likely mistake stops a push, as does an avoidable conflict between the names of hosts. Otherwise they are warnings.
+    pub refuses_likely_mistakes: bool,
+    /// A push asks before a host loses a group, or the login of its master.
+    pub confirms_losses: bool,
+    /// A push asks before it repeats a change that was rolled back, or that of an interrupted rollout. Otherwise it warns.
+    pub confirms_repeated_changes: bool,
+    /// A rollout tries each change on one host first. Otherwise the whole first batch may get it.
+    pub single_canary: bool,
+    /// A host that a rollout has skipped does not get a change that no host has tested.
+    pub withholds_untested: bool,
+    /// A rollback after a refused push only discards the edits, and one after a failed rollback completes that.
+    /// Otherwise it goes back one more push.
+    pub rollback_undoes_last_attempt: bool,
+    /// A rollback of some hosts disregards the others, and the working tree keeps a change as long as any host has it.
+    pub rollback_spares_others: bool,
+    /// A rollback leaves a working tree under git alone.
+    pub rollback_spares_git: bool,
+    /// A new host waits for a push if the clients of its groups have different revisions.
+    pub new_hosts_wait: bool,
+}
+
+impl SiteRules {
+    pub const STRICT: SiteRules = SiteRules {
+        runs_in_stages: true,
+        refuses_unknown_names: true,
+        subgroups_win: true,
+        names_from_master: true,
+        owners_by_name: true,
+        refuses_exposed_files: true,
+        removes_former: true,
+        fails_while_unreverted: true,
+        reverts_sharers_together: true,
+        serves_only_listed: true,
+        refuses_likely_mistakes: true,
+        confirms_losses: true,
+        confirms_repeated_changes: true,
+        single_canary: true,
+        withholds_untested: true,
+        rollback_undoes_last_attempt: true,
+        rollback_spares_others: true,
+        rollback_spares_git: true,
+        new_hosts_wait: true,
+    };
+
+    pub fn is_strict(self) -> bool {
+        self == SiteRules::STRICT
+    }
+}
