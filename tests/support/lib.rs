@@ -6,6 +6,7 @@ pub mod agent;
 pub mod agent_once;
 pub mod clock;
 pub mod fake_ssh;
+pub mod io_faults;
 pub mod lab;
 pub mod lab_site;
 pub mod output;
