@@ -4,7 +4,6 @@ use std::io;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-use super::remote::ScriptOutput;
 use dsau_base::sys::{self, child};
 
 /// Bytes of one output stream that are kept.
@@ -24,4 +23,31 @@ pub fn run_with_input(command: &mut Command, stdin: &[u8]) -> io::Result<ScriptO
         stderr: output.stderr,
         first_output,
     })
+}
+
+/// The result of a script.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ScriptOutput {
+    /// Exit status; 128 + n after signal n.
+    pub status: i32,
+    /// Standard output, at most 1 MiB.
+    pub stdout: Vec<u8>,
+    /// Standard error, at most 1 MiB.
+    pub stderr: Vec<u8>,
+    /// When the first output arrived.
+    pub first_output: Option<SystemTime>,
+}
+
+impl ScriptOutput {
+    /// The last line of standard error, or else of standard output, for error messages.
+    pub fn last_line(&self) -> String {
+        [&self.stderr, &self.stdout]
+            .into_iter()
+            .find_map(|stream| {
+                let text = String::from_utf8_lossy(stream);
+                let line = text.lines().map(str::trim).rfind(|line| !line.is_empty())?;
+                Some(line.chars().take(300).collect())
+            })
+            .unwrap_or_else(|| format!("exit status {}", self.status))
+    }
 }

@@ -10,16 +10,17 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
-use std::time::SystemTime;
 
+use crate::process::run_with_input;
+use calls::{SshCall, fan_out};
 use dsau_base::hosts::{Host, short_name};
 use dsau_fanout::ssh::known_hosts::{HostConfig, Pinned, alias_option};
 use dsau_fanout::ssh::{self, Cause, MultiplexOptions, SshFailure};
-
-use super::process::run_with_input;
-use calls::{SshCall, fan_out};
 pub use sudo::PasswordPrompt;
 use sudo::Sudo;
+
+// SHIM: dsau_setup::remote::ScriptOutput -> dsau_setup::process::ScriptOutput
+pub use crate::process::ScriptOutput;
 
 /// The wrapper of a script on this host.
 pub const LOCAL_WRAPPER: &str = include_str!("remote/locked.sh");
@@ -46,33 +47,6 @@ pub struct ScriptCall {
     /// `$1 …`
     pub args: Vec<String>,
     pub stdin: Arc<[u8]>,
-}
-
-/// The result of a script.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ScriptOutput {
-    /// Exit status; 128 + n after signal n.
-    pub status: i32,
-    /// Standard output, at most 1 MiB.
-    pub stdout: Vec<u8>,
-    /// Standard error, at most 1 MiB.
-    pub stderr: Vec<u8>,
-    /// When the first output arrived.
-    pub first_output: Option<SystemTime>,
-}
-
-impl ScriptOutput {
-    /// The last line of standard error, or else of standard output, for error messages.
-    pub fn last_line(&self) -> String {
-        [&self.stderr, &self.stdout]
-            .into_iter()
-            .find_map(|stream| {
-                let text = String::from_utf8_lossy(stream);
-                let line = text.lines().map(str::trim).rfind(|line| !line.is_empty())?;
-                Some(line.chars().take(300).collect())
-            })
-            .unwrap_or_else(|| format!("exit status {}", self.status))
-    }
 }
 
 /// Why a script did not run.

@@ -5,12 +5,11 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use super::{RemoteError, ScriptCall, sudo};
+use crate::process::{MAX_OUTPUT, STEP_TIMEOUT, ScriptOutput};
 use dsau_base::hosts::Host;
 use dsau_fanout::fan::{self, Input, Job, Report, Sink, Spool, State, Stream};
 use dsau_fanout::ssh::{self, Cause, SshFailure};
-
-use super::{RemoteError, ScriptCall, ScriptOutput, sudo};
-use crate::process::{MAX_OUTPUT, STEP_TIMEOUT};
 
 /// A script call and its connection.
 pub(super) struct SshCall<'a> {

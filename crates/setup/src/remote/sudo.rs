@@ -5,7 +5,8 @@ use std::collections::HashSet;
 use std::ffi::OsString;
 use std::io;
 
-use super::{RemoteError, ScriptCall, ScriptOutput};
+use super::{RemoteError, ScriptCall};
+use crate::process::ScriptOutput;
 use dsau_fanout::fan::{CommandWrapper, OnDisconnect, Spool};
 
 /// The last line of [`CommandWrapper`] if sudo has not let the script start.

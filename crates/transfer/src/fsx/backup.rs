@@ -187,6 +187,43 @@ fn copy(from: &Dir, name: &BStr, to: &Dir, second: &BStr) -> io::Result<()> {
     fresh.commit(second, &wanted, None).map(|_| ())
 }
 
+impl StagedFile<'_> {
+    /// Checks the content, makes a backup if one is wanted, and renames the new file over the old one, durably. After an
+    /// error the old file is unchanged.
+    pub fn commit(mut self, name: &BStr, wanted: &Wanted, keep: Option<&Backup>) -> io::Result<Option<Saved>> {
+        let old = self.finish(name, wanted)?;
+        self.file().sync_all()?;
+        let saved = match (old, keep) {
+            (Some(_), Some(keep)) => Some(save(self.dir, name, keep)?),
+            _ => None,
+        };
+        if let Err(error) = self.take_name(name) {
+            // Unless a mounted file was being overwritten, the old file stays and needs no backup.
+            if let Some(saved) = saved
+                && error.kind() != io::ErrorKind::ResourceBusy
+            {
+                saved.take_back();
+            }
+            return Err(error);
+        }
+        self.dir.sync()?;
+        Ok(saved)
+    }
+}
+
+/// Replaces or makes a file with the given content.
+pub fn write_whole(
+    dir: &Dir,
+    name: &BStr,
+    content: &[u8],
+    wanted: &Wanted,
+    keep: Option<&Backup>,
+) -> io::Result<Option<Saved>> {
+    let mut fresh = StagedFile::new(dir)?;
+    fresh.write_all(content)?;
+    fresh.commit(name, wanted, keep)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

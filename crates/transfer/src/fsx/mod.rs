@@ -2,7 +2,8 @@
 //!
 //! | file | owns |
 //! |---|---|
-//! | `tree` | the entries of a tree, [`Entry`], and where trees come from, [`Source`] |
+//! | `entry` | the entries of a tree: [`Entry`] |
+//! | `source` | where trees come from: [`Source`] |
 //! | `manifest` | many entries in their encoded form: [`Manifest`] |
 //! | `place` | an object by its name in an open directory: [`Place`] |
 //! | `scan` | walking a tree: [`scan()`] |
@@ -12,13 +13,14 @@
 //! | `create` | directories, links and devices with their SELinux label |
 //! | `pipelined_write` | reading and writing a large file in parallel |
 //! | `temp_files` | temporary files, and parts of large files from interrupted transfers |
-//! | `backup` | `F.cfsaved` and the repository: [`Backup`] |
+//! | `backup` | replacement with a backup, as `F.cfsaved` or in the repository: [`Backup`] |
 //! | `link` | replacing a name by a link; restoring what had a name: [`SavedLink`] |
 //! | `remove` | removing trees |
 
 mod backup;
 mod create;
 mod digests;
+mod entry;
 mod link;
 mod local;
 mod manifest;
@@ -27,25 +29,26 @@ mod place;
 mod remove;
 mod replace;
 mod scan;
+mod source;
 mod sparse;
 mod temp_files;
-mod tree;
 
-pub use backup::{Backup, BackupsMade, Saved, canonical, save, save_unsynced};
+pub use backup::{Backup, BackupsMade, Saved, canonical, save, save_unsynced, write_whole};
 pub use create::{make_dir, make_node};
 pub use digests::{Digested, Digests, Stamp, UnsavedDigests};
 pub use dsau_base::sys::at::{Dir, Meta, Node, Object};
 pub use dsau_base::text::wildcard::{any_matches, matches};
+pub use entry::{Entry, EntryRef, Kind, PERSON};
 pub use link::{SavedLink, place_hard_link, place_symlink};
 pub use local::Local;
 pub(crate) use manifest::{MIN_ENTRY, encode as encode_entry, encode_time};
 pub use manifest::{Manifest, manifest_order};
 pub use place::Place;
 pub use remove::remove_tree;
-pub use replace::{StagedFile, Sync, Wanted, rename_or_overwrite, sync_staged, write_staged, write_whole};
+pub use replace::{StagedFile, Sync, Wanted, rename_or_overwrite, sync_staged, write_staged};
 pub use scan::{Bounds, DigestOf, WORK_FILES, digest_of, scan, scan_encoded, scan_in};
-pub use temp_files::{drop_parts, is_temporary, parts, sweep, temp_name};
-pub use tree::{
-    BasisFiles, ContentReader, Deliver, Entry, EntryRef, FileList, Kind, LARGE, OwnerNames, PERSON, RefetchWhole,
-    Revision, Select, Source, SourceError, WriteAt,
+pub use source::{
+    BasisFiles, ContentReader, Deliver, FileList, LARGE, OwnerNames, RefetchWhole, Revision, Select, Source,
+    SourceError, WriteAt,
 };
+pub use temp_files::{drop_parts, is_temporary, parts, sweep, temp_name};

@@ -10,7 +10,7 @@ use bstr::{BStr, BString, ByteSlice};
 use xattr::FileExt;
 
 use super::sparse::{write_sparse, write_sparse_at};
-use super::{Backup, ContentReader, RefetchWhole, backup, pipelined_write, temp_files};
+use super::{ContentReader, RefetchWhole, pipelined_write, temp_files};
 use dsau_base::digest::Blake3;
 use dsau_base::sys::at::{self, Dir, Meta};
 use dsau_base::sys::selinux::{self, Label};
@@ -58,7 +58,7 @@ impl Default for Wanted {
 
 /// A new file under a temporary name. Dropped before it is committed or staged, it is removed.
 pub struct StagedFile<'a> {
-    dir: &'a Dir,
+    pub(super) dir: &'a Dir,
     temp: BString,
     file: File,
     /// The SELinux label that the kernel gave it.
@@ -219,27 +219,6 @@ impl<'a> StagedFile<'a> {
         Ok(bytes.len() as u64)
     }
 
-    /// Checks the content, makes a backup if one is wanted, and renames the new file over the old one, durably. After an
-    /// error the old file is unchanged.
-    pub fn commit(mut self, name: &BStr, wanted: &Wanted, keep: Option<&Backup>) -> io::Result<Option<backup::Saved>> {
-        let old = self.finish(name, wanted)?;
-        self.file.sync_all()?;
-        let saved = match (old, keep) {
-            (Some(_), Some(keep)) => Some(backup::save(self.dir, name, keep)?),
-            _ => None,
-        };
-        if let Err(error) = rename_or_overwrite(self.dir, self.temp.as_ref(), name) {
-            // Unless a mounted file was being overwritten, the old file stays and needs no backup.
-            if let Some(saved) = saved.filter(|_| error.kind() != io::ErrorKind::ResourceBusy) {
-                saved.take_back();
-            }
-            return Err(error);
-        }
-        self.live = false;
-        self.dir.sync()?;
-        Ok(saved)
-    }
-
     /// As [`StagedFile::commit`], without a backup, and only as durable as `sync` says.
     pub fn install(mut self, name: &BStr, wanted: &Wanted, sync: Sync) -> io::Result<()> {
         self.finish(name, wanted)?;
@@ -259,8 +238,15 @@ impl<'a> StagedFile<'a> {
         Ok(std::mem::take(&mut self.temp))
     }
 
+    /// Puts the finished file in the place of `name`, as [`rename_or_overwrite`] does.
+    pub(super) fn take_name(&mut self, name: &BStr) -> io::Result<()> {
+        rename_or_overwrite(self.dir, self.temp.as_ref(), name)?;
+        self.live = false;
+        Ok(())
+    }
+
     /// All steps but sync and rename. Gives the metadata of what has the name now.
-    fn finish(&mut self, name: &BStr, wanted: &Wanted) -> io::Result<Option<Meta>> {
+    pub(super) fn finish(&mut self, name: &BStr, wanted: &Wanted) -> io::Result<Option<Meta>> {
         self.check(wanted)?;
         let old = if wanted.fresh { None } else { self.dir.look(name)? };
         if old.is_some_and(|old| old.is_dir()) {
@@ -445,19 +431,6 @@ pub fn write_staged(dir: &Dir, temp: &BStr, name: &BStr, content: &[u8], wanted:
     let mut fresh = StagedFile::with_file(dir, (temp.to_owned(), file)).vouched();
     fresh.write_all(content)?;
     fresh.stage(name, wanted).map(|_| ())
-}
-
-/// Replaces or makes a file with the given content.
-pub fn write_whole(
-    dir: &Dir,
-    name: &BStr,
-    content: &[u8],
-    wanted: &Wanted,
-    keep: Option<&Backup>,
-) -> io::Result<Option<backup::Saved>> {
-    let mut fresh = StagedFile::new(dir)?;
-    fresh.write_all(content)?;
-    fresh.commit(name, wanted, keep)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 //!
 //! An unsynced version never replaces a synced one. It is written beside it, as `NAME.unsynced`, with a checksum over both. So it is
 //! ignored without a message if it is torn, or if the synced file has been replaced or removed since, also by an earlier release.
-//! After a power cut a file thus has at least all that was synced. [`Store::checkpoint`] limits how old that can be.
+//! After a power cut a file thus has at least all that was synced. [`super::Store::checkpoint`] limits how old that can be.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use bstr::{BStr, ByteSlice};
 
-use super::Store;
 use crate::fsx::{Dir, StagedFile, Sync, Wanted, sweep};
 use dsau_base::sys::clock;
 
@@ -116,67 +115,64 @@ fn remove_if_present(path: &Path) -> io::Result<()> {
     }
 }
 
-impl Store {
-    /// Writes a new version of a file. The caller holds its lock, which has given it `dir`.
-    pub(super) fn write(&self, dir: &Dir, name: &str, content: &[u8], durability: Durability) -> io::Result<()> {
-        self.may_write()?;
-        let path = self.dir().join(name);
-        match durability {
-            Durability::Synced => {
-                install(dir, name.into(), &[content], Sync::Rename)?;
-                // It would stay valid if the content is the same as before.
-                remove_if_present(&unsynced_path(&path))?;
-                dir.sync()
-            }
-            Durability::Unsynced => {
-                let Versions { synced, unsynced } = Versions::read(dir, &path)?;
-                if unsynced.as_deref().or(synced.as_deref()) == Some(content) {
-                    return Ok(());
-                }
-                let (name, header) = (format!("{name}{SUFFIX}"), header(synced.as_deref(), content));
-                install(dir, name.as_str().into(), &[header.as_bytes(), content], Sync::Off)
-            }
-        }
-    }
-
-    /// Removes a file if it exists.
-    pub fn remove(&self, name: &str) -> io::Result<()> {
-        self.may_write()?;
-        let path = self.dir().join(name);
-        remove_if_present(&unsynced_path(&path))?;
-        remove_if_present(&path)
-    }
-
-    /// Syncs the files that have never been synced. If there are none, it syncs the one that has waited longest, provided that this
-    /// is more than `max_age`. Each costs one sync.
-    pub fn checkpoint(&self, max_age: Duration) -> io::Result<()> {
-        let (dir, mut due) = (Dir::open(self.dir())?, Vec::new());
-        for file_name in dir.names()? {
-            if let Some(name) = file_name.to_str().ok().and_then(|name| name.strip_suffix(SUFFIX)) {
-                due.push((dir.look(name.into())?.map(|meta| meta.mtime()), name.to_string()));
-            }
-        }
-        // A time in the future says nothing.
-        let age = |at: i128| u128::try_from(clock::now() - at).ok();
-        due.retain(|(at, _)| at.and_then(age).is_none_or(|age| age > max_age.as_nanos()));
-        due.sort_unstable();
-        let count = due.iter().filter(|(at, _)| at.is_none()).count().max(1);
-        for (_, name) in due.iter().take(count) {
-            let (path, (dir, _lock)) = (self.dir().join(name), self.lock(name)?);
-            // The directory needs no sync: the version that is replaced has all that had to be synced.
-            if let Some(content) = Versions::read(&dir, &path)?.unsynced {
-                install(&dir, name.as_str().into(), &[&content], Sync::Rename)?;
-            }
+/// Writes a new version of a file. The caller holds its lock.
+pub(super) fn write(dir: &Dir, dir_path: &Path, name: &str, content: &[u8], durability: Durability) -> io::Result<()> {
+    let path = dir_path.join(name);
+    match durability {
+        Durability::Synced => {
+            install(dir, name.into(), &[content], Sync::Rename)?;
+            // It would stay valid if the content is the same as before.
             remove_if_present(&unsynced_path(&path))?;
+            dir.sync()
         }
-        Ok(())
+        Durability::Unsynced => {
+            let Versions { synced, unsynced } = Versions::read(dir, &path)?;
+            if unsynced.as_deref().or(synced.as_deref()) == Some(content) {
+                return Ok(());
+            }
+            let (name, header) = (format!("{name}{SUFFIX}"), header(synced.as_deref(), content));
+            install(dir, name.as_str().into(), &[header.as_bytes(), content], Sync::Off)
+        }
     }
+}
+
+/// Removes both versions of a file.
+pub(super) fn remove(path: &Path) -> io::Result<()> {
+    remove_if_present(&unsynced_path(path))?;
+    remove_if_present(path)
+}
+
+/// The names of the files that a checkpoint syncs.
+pub(super) fn due(dir: &Path, max_age: Duration) -> io::Result<Vec<String>> {
+    let (dir, mut due) = (Dir::open(dir)?, Vec::new());
+    for file_name in dir.names()? {
+        if let Some(name) = file_name.to_str().ok().and_then(|name| name.strip_suffix(SUFFIX)) {
+            due.push((dir.look(name.into())?.map(|meta| meta.mtime()), name.to_string()));
+        }
+    }
+    // A time in the future says nothing.
+    let age = |at: i128| u128::try_from(clock::now() - at).ok();
+    due.retain(|(at, _)| at.and_then(age).is_none_or(|age| age > max_age.as_nanos()));
+    due.sort_unstable();
+    let count = due.iter().filter(|(at, _)| at.is_none()).count().max(1);
+    Ok(due.into_iter().take(count).map(|(_, name)| name).collect())
+}
+
+/// Makes the unsynced version of a file the synced one. The caller holds its lock.
+pub(super) fn sync(dir: &Dir, dir_path: &Path, name: &str) -> io::Result<()> {
+    let path = dir_path.join(name);
+    // The directory needs no sync: the version that is replaced has all that had to be synced.
+    if let Some(content) = Versions::read(dir, &path)?.unsynced {
+        install(dir, name.into(), &[&content], Sync::Rename)?;
+    }
+    remove_if_present(&unsynced_path(&path))
 }
 
 #[cfg(test)]
 mod tests {
     use super::Durability::{Synced, Unsynced};
     use super::*;
+    use crate::state::Store;
 
     fn set(store: &Store, name: &str, value: u32, durability: Durability) {
         let damage = store.update_as(name, durability, |old: &mut u32| *old = value);

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bstr::ByteSlice;
 use serde::Serialize;
@@ -130,6 +131,28 @@ impl Store {
             self.set_aside(name, why)?;
         }
         self.write(&dir, name, &encode(value)?, Durability::Synced)
+    }
+
+    /// Writes a new version of a file. The caller holds its lock, which has given it `dir`.
+    pub(super) fn write(&self, dir: &Dir, name: &str, content: &[u8], durability: Durability) -> io::Result<()> {
+        self.may_write()?;
+        durability::write(dir, &self.dir, name, content, durability)
+    }
+
+    /// Removes a file if it exists.
+    pub fn remove(&self, name: &str) -> io::Result<()> {
+        self.may_write()?;
+        durability::remove(&self.dir.join(name))
+    }
+
+    /// Syncs the files that have never been synced. If there are none, it syncs the one that has waited longest, provided that this
+    /// is more than `max_age`. Each costs one sync.
+    pub fn checkpoint(&self, max_age: Duration) -> io::Result<()> {
+        for name in durability::due(&self.dir, max_age)? {
+            let (dir, _lock) = self.lock(&name)?;
+            durability::sync(&dir, &self.dir, &name)?;
+        }
+        Ok(())
     }
 
     /// The directory, and the lock of a file in it.

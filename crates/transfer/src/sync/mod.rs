@@ -6,7 +6,9 @@
 //!
 //! | file | owns |
 //! |---|---|
-//! | `connect` | addresses, keys, the greeting |
+//! | `connect` | finding a server at one of its addresses |
+//! | `options` | how to connect |
+//! | `session` | keys and the greeting |
 //! | `credentials` | the key, user and machine that a client shows |
 //! | `master_address` | where the master was last reached |
 //! | `tcp` | the TCP connection, also to an address that is moving |
@@ -29,20 +31,24 @@ mod frames;
 mod manifest;
 mod manifest_cache;
 mod master_address;
+mod options;
 mod order;
 mod patch;
 mod plan;
 mod remote;
+mod session;
 mod tcp;
 
 pub use assembly::{Assembly, RangeSource};
-pub use connect::{Compress, Options, addresses_of_server, connect, is_disconnect, ping, port, resolve};
+pub use connect::{addresses_of_server, connect, ping, resolve};
 pub use credentials::CredentialsCache;
 pub use manifest::{Listing, ManifestError, ManifestReceiver};
 pub use manifest_cache::ManifestCache;
 pub use master_address::MasterAddress;
+pub use options::{Compress, Options, port};
 pub use plan::Plan;
 pub use remote::Remote;
+pub use session::is_disconnect;
 
 /// The message of cfengine 2, which tools and people look for.
 pub const NO_KEYS: &str = "No public/private key pair exists, create one with cfkey";

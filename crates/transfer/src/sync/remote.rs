@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::connect::{ConnectParams, Session};
 use super::content::Content;
 use super::frames::FrameStream;
 use super::manifest::{Listing, ManifestReceiver};
 use super::manifest_cache::{self, ManifestCache};
+use super::session::{ConnectParams, Session};
 use crate::fsx::{
     BasisFiles, Deliver, Entry, EntryRef, FileList, Manifest, OwnerNames, Revision, Select, Source, SourceError,
 };

@@ -1,4 +1,5 @@
 use super::*;
+use crate::fsx::write_whole;
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 

@@ -1,0 +1,246 @@
+//! One connection to a server: authentication, the greeting, and the translation of its errors.
+
+use std::cell::Cell;
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+
+use bstr::BString;
+
+use super::credentials::Credentials;
+use super::frames::FrameStream;
+use super::options::Options;
+use super::tcp;
+use crate::fsx::{Revision, SourceError};
+use crate::keys::{KeyStore, NamedKey, PublicKey};
+use crate::tls::{Deadline, TlsError};
+use crate::wire::{self, Code, Hello, Reply, Request};
+use dsau_base::sys::clock;
+
+/// A server whose round trip is below this is reconnected with short attempts.
+const QUICK: Duration = Duration::from_millis(100);
+
+/// A connection after the greeting.
+pub(super) struct Session {
+    pub stream: FrameStream,
+    /// Messages for the user.
+    pub notes: Vec<String>,
+    /// The features of the protocol that both sides have.
+    pub features: u32,
+    /// The revision that the server offers.
+    pub revision: Option<Revision>,
+}
+
+/// What is needed to connect, and to connect again.
+pub(super) struct ConnectParams {
+    pub server: String,
+    pub address: SocketAddr,
+    pub options: Options,
+    /// Whether the last error that [`ConnectParams::lost`] translated was the end of the connection.
+    pub disconnected: Cell<bool>,
+    /// Whether the round trip of the last greeting was below [`QUICK`].
+    pub is_near: Cell<bool>,
+    pub credentials: Credentials,
+    pub store: KeyStore,
+    pub named: Option<NamedKey>,
+}
+
+impl ConnectParams {
+    /// Connects once more.
+    pub fn tcp(&self) -> Result<TcpStream, SourceError> {
+        self.disconnected.set(false);
+        tcp::open(self.address, &self.options, self.is_near.get())
+            .map_err(|e| unreachable(&self.server, self.address, &e))
+    }
+
+    /// Authenticates both sides and greets the server.
+    pub fn greet(&self, tcp: TcpStream) -> Result<Session, SourceError> {
+        let known = match &self.named {
+            Some(named) => Ok(Some(named.key)),
+            None => self.store.trusted("root", self.address.ip()),
+        };
+        let known = known.map_err(|fault| SourceError::Authentication(fault.to_string()))?;
+        if known.is_none() && !self.options.trustkey {
+            return Err(SourceError::Authentication(format!(
+                "Not authorized to trust the server={}'s public key (trustkey=false)",
+                self.server
+            )));
+        }
+        let (stream, key) = self
+            .credentials
+            .identity
+            .connect(tcp, known, self.deadline())
+            .map_err(|error| self.tls(error))?;
+        let mut stream = FrameStream::new(stream);
+        let mut notes = Vec::new();
+        if known.is_none() {
+            notes.push(format!(
+                "Trusting server identity and willing to accept key from {}={}",
+                self.server,
+                self.address.ip()
+            ));
+        }
+        let features = self.hello(&mut stream)?;
+        let revision = self.offered_revision(&mut stream, features)?;
+        self.is_near
+            .set(stream.out().round_trip().is_some_and(|time| time < QUICK));
+        if known.is_none() {
+            self.trust(&key)?;
+        }
+        Ok(Session {
+            stream,
+            notes,
+            features,
+            revision,
+        })
+    }
+
+    fn offered_revision(&self, stream: &mut FrameStream, features: u32) -> Result<Option<Revision>, SourceError> {
+        if features & wire::REVISIONS == 0 {
+            return Ok(None);
+        }
+        match stream.next().map_err(|e| self.lost(e))? {
+            (_, Reply::Revision(revision)) => Ok(revision),
+            _ => Err(SourceError::Protocol(format!(
+                "{} did not send its revision",
+                self.server
+            ))),
+        }
+    }
+
+    pub fn deadline(&self) -> Deadline {
+        Deadline::after(self.options.timeout)
+    }
+
+    fn trust(&self, key: &PublicKey) -> Result<(), SourceError> {
+        self.store
+            .trust("root", self.address.ip(), key)
+            .map(|_| ())
+            .map_err(|fault| SourceError::Authentication(fault.to_string()))
+    }
+
+    /// Gives the features that both sides have.
+    fn hello(&self, stream: &mut FrameStream) -> Result<u32, SourceError> {
+        let time = clock::seconds();
+        let offered = if self.options.compress.wants(stream.out().round_trip()) {
+            wire::FEATURES
+        } else {
+            wire::FEATURES & !wire::PACKED
+        };
+        let mut program = self.options.program.clone().into_bytes();
+        program.truncate(wire::MAX_NAME);
+        let hello = Request::Hello(Hello {
+            versions: wire::VERSIONS,
+            features: offered,
+            time,
+            user: self.credentials.user.clone(),
+            program: program.into(),
+        });
+        hello
+            .encode(0, stream.buffer())
+            .map_err(|e| SourceError::Protocol(e.to_string()))?;
+        match stream.next().map_err(|e| self.lost(e))? {
+            (_, Reply::Welcome { version, features, .. })
+                if (wire::VERSIONS.0..=wire::VERSIONS.1).contains(&version) =>
+            {
+                let features = features & offered;
+                if features & wire::PACKED != 0 {
+                    stream.may_pack();
+                }
+                if let (Some(policy), true) = (&self.options.policy, features & wire::FLEET != 0) {
+                    // Sent together with the first request.
+                    let told = Request::Policy(policy.clone()).encode(0, stream.buffer());
+                    told.map_err(|e| SourceError::Protocol(e.to_string()))?;
+                }
+                if let Some(machine) = self.credentials.machine.filter(|_| features & wire::MACHINES != 0) {
+                    let told = Request::Machine(machine.0).encode(0, stream.buffer());
+                    told.map_err(|e| SourceError::Protocol(e.to_string()))?;
+                }
+                Ok(features)
+            }
+            (_, Reply::Busy { again, text }) => {
+                let why = format!("{}: {}", self.server, dsau_base::log::clean(&text.to_string()));
+                Err(SourceError::Busy(why, Some(Duration::from_secs(again.into()))))
+            }
+            (_, Reply::Error { code, text }) => Err(self.server_error(code, &text)),
+            _ => Err(SourceError::Protocol(format!(
+                "{} did not respond to the greeting",
+                self.server
+            ))),
+        }
+    }
+
+    fn tls(&self, error: TlsError) -> SourceError {
+        let (server, address) = (&self.server, self.address.ip());
+        let file = match &self.named {
+            Some(named) if !named.addresses.contains(&address) => format!("host-key@{}.pub", named.name),
+            _ => format!("root-{address}.pub"),
+        };
+        match error {
+            TlsError::OtherKey { shown, known } => SourceError::Authentication(format!(
+                "The public key of {server}={address} is not the trusted one: it presents {}, {file} holds {}",
+                shown.fingerprint(),
+                known.fingerprint()
+            )),
+            TlsError::KeyRefused => SourceError::Authentication(format!("{server} does not accept this host's key")),
+            TlsError::Denied => SourceError::Refused(format!(
+                "{server} refuses connections from this address, or already has a connection from it"
+            )),
+            TlsError::Busy => SourceError::Busy(
+                format!("{server}: Server is currently too busy -- increase MaxConnections or Splaytime?"),
+                None,
+            ),
+            TlsError::Protocol(why) => SourceError::Protocol(format!("{server}: {why}")),
+            TlsError::Io(error) => self.lost(error),
+        }
+    }
+
+    /// Translates an error of the connection.
+    pub fn lost(&self, error: io::Error) -> SourceError {
+        let server = &self.server;
+        self.disconnected.set(is_disconnect(&error));
+        match crate::tls::io_error(error) {
+            TlsError::Io(error) if is_disconnect(&error) => {
+                SourceError::Unreachable(format!("{server} closed the connection"))
+            }
+            TlsError::Io(error) => match error.kind() {
+                ErrorKind::TimedOut => SourceError::Unreachable(format!(
+                    "{server} did not respond within {} seconds",
+                    self.options.timeout.as_secs_f32()
+                )),
+                ErrorKind::InvalidData => SourceError::Protocol(format!("{server}: {error}")),
+                _ => SourceError::Unreachable(format!("{server}: {error}")),
+            },
+            other => self.tls(other),
+        }
+    }
+
+    /// Translates an error that the server sent. Control characters in its text are escaped.
+    pub fn server_error(&self, code: Code, text: &BString) -> SourceError {
+        let text = format!("{}: {}", self.server, dsau_base::log::clean(&text.to_string()));
+        match code {
+            Code::Refused => SourceError::Refused(text),
+            Code::Missing => SourceError::Missing,
+            Code::Changed | Code::Failed | Code::Limit => SourceError::Io(io::Error::other(text)),
+            Code::Busy => SourceError::Busy(text, None),
+            Code::Protocol => SourceError::Protocol(text),
+            Code::Identity => SourceError::Authentication(text),
+        }
+    }
+}
+
+/// Whether an error of a connection means that the other side has ended it.
+pub fn is_disconnect(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe
+    )
+}
+
+pub(super) fn unreachable(server: &str, address: SocketAddr, error: &io::Error) -> SourceError {
+    let why = match error.kind() {
+        ErrorKind::TimedOut | ErrorKind::WouldBlock => "timed out".to_string(),
+        _ => error.to_string(),
+    };
+    SourceError::Unreachable(format!("cannot connect to {server} ({address}): {why}"))
+}
