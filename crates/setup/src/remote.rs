@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use crate::process::run_with_input;
 use calls::{SshCall, fan_out};
-use dsau_base::hosts::{Host, short_name};
+use dsau_base::hosts::{Host, HostName};
 use dsau_fanout::ssh::known_hosts::{HostConfig, Pinned, alias_option};
 use dsau_fanout::ssh::{self, Cause, MultiplexOptions, SshFailure};
 pub use sudo::PasswordPrompt;
@@ -185,7 +185,7 @@ impl SshRemote {
         if let Some(alias) = self.alias(&call.host) {
             host.name = alias;
         } else if short || moved.is_some() {
-            let first = short_name(&call.host);
+            let first = HostName::new(&call.host).short();
             ssh.options
                 .push(format!("HostName={}", moved.as_ref().unwrap_or(&call.host)));
             ssh.options.push(alias_option(first, host.port));
@@ -203,7 +203,7 @@ impl SshRemote {
     /// Whether to try the short name first: it worked before, or only it has a pinned key. This saves a connection that
     /// would fail with an unknown key.
     fn short_first(&self, host: &str) -> bool {
-        let short = short_name(host);
+        let short = HostName::new(host).short();
         if short == host {
             return false;
         }
@@ -248,7 +248,7 @@ impl SshRemote {
         for (place, (call, result)) in scripts.iter().zip(&results).enumerate() {
             if let Err(RemoteError::Unreachable(trouble)) = result
                 && trouble.cause == Cause::HostKeyUnknown
-                && short_name(&call.host) != call.host
+                && HostName::new(&call.host).short() != call.host
                 && self.alias(&call.host).is_none()
             {
                 places.push(place);
@@ -320,7 +320,11 @@ impl ScriptRunner for SshRemote {
     }
 
     fn ssh_login(&self, host: &str) -> Host {
-        let name = if self.short_first(host) { short_name(host) } else { host };
+        let name = if self.short_first(host) {
+            HostName::new(host).short()
+        } else {
+            host
+        };
         Host {
             name: self.alias(host).unwrap_or_else(|| name.to_string()),
             ..self.login(host)
