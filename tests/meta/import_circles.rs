@@ -1,10 +1,19 @@
-//! No two files or folders of the agent import each other, directly or through others: one that is read needs only what is
-//! below it.
+//! No two entries of a source directory import each other, directly or through others. A module may use what its ancestors define.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::sync::LazyLock;
+
+use regex::Regex;
 
 use super::{root, rust_files};
+
+/// The pairs that are mutually recursive by nature.
+const ALLOWED: &[[&str; 2]] = &[];
+
+/// The name of a crate, and those of the modules below it.
+type Module = Vec<String>;
+type Graph = BTreeMap<String, BTreeSet<String>>;
 
 /// The paths of a `use` tree, `a::{b, c::d}`, each as its parts.
 fn leaves(tree: &str) -> Vec<Vec<String>> {
@@ -31,111 +40,129 @@ fn leaves(tree: &str) -> Vec<Vec<String>> {
         .collect()
 }
 
-/// What a file imports or names, without its tests.
+/// The paths that a file imports or names, outside of its tests and comments.
 fn paths(text: &str) -> Vec<Vec<String>> {
-    let code: String = text
-        .split("#[cfg(test)]\nmod tests {")
-        .next()
-        .unwrap_or_default()
-        .lines()
-        .filter(|line| !line.trim_start().starts_with("//"))
-        .collect::<Vec<_>>()
-        .join("\n");
-    let mut out = Vec::new();
-    for statement in code.split(';') {
-        if let Some((_, tree)) = statement.rsplit_once("use ").filter(|(before, _)| {
-            let line = before.rsplit('\n').next().unwrap_or_default();
-            line.trim().is_empty() || line.trim_start().starts_with("pub")
-        }) {
-            out.extend(leaves(tree));
-            continue;
+    static IGNORED: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r"(?m)^ *//.*|^#\[cfg\(test\)\]\n(#.*\n)*(.*;$|(?s:.*?)^\})").unwrap());
+    static PATH: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r"(?m)^ *(?:pub[^ ]* )?use ([^;]+);|(?-u:\b)((?:crate|super)(?:::[A-Za-z0-9_]+)+)").unwrap()
+    });
+    let code = IGNORED.replace_all(text, "");
+    PATH.captures_iter(&code)
+        .flat_map(|found| leaves(found.extract::<1>().1[0]))
+        .collect()
+}
+
+/// The paths that each module names.
+struct Sources(BTreeMap<Module, Vec<Vec<String>>>);
+
+impl Sources {
+    /// `files` are paths from the root of the project, each with its text.
+    fn new<'a>(files: impl Iterator<Item = (&'a str, String)>) -> Sources {
+        let mut modules = BTreeMap::new();
+        for (file, text) in files {
+            let file = file
+                .trim_start_matches("crates/")
+                .trim_end_matches(".rs")
+                .replace("/src/", "/");
+            let parts = file.split('/').filter(|part| !["mod", "lib"].contains(part));
+            let module: Module = parts.map(String::from).collect();
+            if !module.iter().any(|part| part.ends_with("tests") || part == "testing") {
+                modules.insert(module, paths(&text));
+            }
         }
-        for start in ["crate::", "super::"] {
-            for (at, _) in statement.match_indices(start) {
-                if !statement[..at].ends_with(':') {
-                    let is_path = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
-                    let path: String = statement[at..].chars().take_while(|c| is_path(*c)).collect();
-                    out.extend(leaves(&path));
+        Sources(modules)
+    }
+
+    /// The module that defines what a path names in `from`. Re-exports are followed.
+    fn resolve(&self, from: &[String], path: &[String]) -> Module {
+        let mut module = from.to_vec();
+        for (index, part) in path.iter().enumerate() {
+            let child = [&module[..], std::slice::from_ref(part)].concat();
+            match part.as_str() {
+                "crate" => module.truncate(1),
+                "super" => _ = module.pop(),
+                "self" => {}
+                _ if self.0.contains_key(&child) => module = child,
+                _ => {
+                    let mut imports = self.0.get(&module).into_iter().flatten();
+                    return match imports.find(|import| import.last() == Some(part)) {
+                        Some(import) if module != from => self.resolve(&module, &[import, &path[index + 1..]].concat()),
+                        _ => module,
+                    };
                 }
             }
         }
+        module
     }
-    out
+
+    /// The entries of its directory that each file or directory imports.
+    fn graph(&self) -> Graph {
+        let mut graph = Graph::new();
+        for (module, paths) in &self.0 {
+            for target in paths.iter().map(|path| self.resolve(module, path)) {
+                if let Some(fork) = module.iter().zip(&target).position(|(one, other)| one != other) {
+                    graph
+                        .entry(module[..=fork].join("/"))
+                        .or_default()
+                        .insert(target[..=fork].join("/"));
+                }
+            }
+        }
+        graph
+    }
+
+    /// The sets of entries of which each reaches all others.
+    fn circles(&self) -> Vec<Vec<String>> {
+        let graph = self.graph();
+        let mut circles = BTreeSet::new();
+        for start in graph.keys() {
+            let mut circle = reachable(&graph, start);
+            if circle.contains(start) {
+                circle.retain(|other| reachable(&graph, other).contains(start));
+                circles.insert(Vec::from_iter(circle));
+            }
+        }
+        circles.into_iter().collect()
+    }
 }
 
-/// A file or folder directly below `agent` or `agent/actions`, or a file of `copy`.
-fn unit(path: &[String]) -> Option<String> {
-    match path {
-        [actions, copy, file, ..] if actions == "actions" && copy == "copy" => Some(format!("actions/copy/{file}")),
-        [actions, action, ..] if actions == "actions" => Some(format!("actions/{action}")),
-        [first, ..] => Some(first.clone()),
-        [] => None,
+fn reachable(graph: &Graph, start: &String) -> BTreeSet<String> {
+    let (mut seen, mut pending) = (BTreeSet::new(), vec![start]);
+    while let Some(entry) = pending.pop() {
+        pending.extend(
+            graph
+                .get(entry)
+                .into_iter()
+                .flatten()
+                .filter(|next| seen.insert(next.to_string())),
+        );
     }
-}
-
-/// The units that each unit imports.
-fn imports() -> BTreeMap<String, BTreeSet<String>> {
-    let agent = root().join("crates/agent/src");
-    let text = |name: &str| fs::read_to_string(agent.join(name)).unwrap();
-    // `agent::Run` is `agent::run::Run`.
-    let exported: BTreeMap<String, Vec<String>> = paths(&text("lib.rs"))
-        .into_iter()
-        .filter_map(|path| Some((path.last()?.clone(), path)))
-        .collect();
-    let mut out: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for file in rust_files(&agent) {
-        let inside = file.strip_prefix(&agent).unwrap().with_extension("");
-        let mut module: Vec<String> = inside.iter().map(|part| part.to_str().unwrap().into()).collect();
-        if module.last().is_some_and(|last| last == "mod") {
-            module.pop();
-        }
-        // The two that put everything together.
-        if module == ["lib"] || module == ["actions"] {
-            continue;
-        }
-        let ours = unit(&module).unwrap();
-        for path in paths(&fs::read_to_string(&file).unwrap()) {
-            let ups = path.iter().take_while(|part| *part == "super").count();
-            let named = match path.as_slice() {
-                [first, rest @ ..] if first == "crate" => rest.to_vec(),
-                _ if (1..=module.len()).contains(&ups) => [&module[..module.len() - ups], &path[ups..]].concat(),
-                _ => continue,
-            };
-            let named = match named.first().and_then(|first| exported.get(first)) {
-                Some(whole) => whole.clone(),
-                None => named,
-            };
-            out.entry(ours.clone()).or_default().extend(unit(&named));
-        }
-    }
-    out
+    seen
 }
 
 #[test]
-fn agent_has_no_import_circle() {
-    let mut left = imports();
-    for (unit, imported) in &mut left {
-        imported.remove(unit);
-    }
-    // What imports nothing that is left is in no circle.
-    loop {
-        let known: BTreeSet<String> = left.keys().cloned().collect();
-        let free: Vec<String> = left
-            .iter()
-            .filter(|(_, imported)| imported.is_disjoint(&known))
-            .map(|(unit, _)| unit.clone())
-            .collect();
-        if free.is_empty() {
-            break;
-        }
-        left.retain(|unit, _| !free.contains(unit));
-    }
-    let circle: Vec<String> = left
-        .iter()
-        .map(|(unit, imported)| {
-            let known = imported.iter().filter(|name| left.contains_key(*name));
-            format!("{unit} imports {}", known.cloned().collect::<Vec<_>>().join(", "))
-        })
-        .collect();
-    assert!(circle.is_empty(), "a circle, or leads to one:\n{}", circle.join("\n"));
+fn no_directory_has_an_import_circle() {
+    let files = ["crates", "src"].map(|dir| rust_files(&root().join(dir))).concat();
+    let sources = Sources::new(files.iter().map(|file| {
+        let name = file.strip_prefix(root()).unwrap().to_str().unwrap();
+        (name, fs::read_to_string(file).unwrap())
+    }));
+    assert_eq!(sources.circles(), ALLOWED);
+}
+
+#[test]
+fn circle_through_a_reexport_is_found() {
+    let files = [
+        ("crates/x/src/lib.rs", "pub use a::inner::A;"),
+        ("crates/x/src/a/mod.rs", ""),
+        ("crates/x/src/a/inner.rs", "fn f() { crate::b::g() }"),
+        ("crates/x/src/b.rs", "use super::{\n A,\n c::C,\n};"),
+        (
+            "crates/x/src/c.rs",
+            "// crate::b\n#[cfg(test)]\nmod tests {\n use crate::b;\n}",
+        ),
+    ];
+    let sources = Sources::new(files.into_iter().map(|(name, text)| (name, text.into())));
+    assert_eq!(sources.circles(), [["x/a", "x/b"]]);
 }
