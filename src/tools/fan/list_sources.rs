@@ -4,10 +4,12 @@ use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 
 use dsau_base::diag::stderr_line;
-use dsau_base::hosts::{CfrunHosts, GroupName, GroupText, Groups, ListError, ListNote, ListSources, spelled_alike};
+use dsau_base::hosts::{
+    CfrunHosts, GroupName, GroupText, Groups, HostName, ListError, ListNote, ListSources, kernel_host_name,
+};
 use dsau_base::sys::Paths;
 use dsau_base::text;
-use dsau_wizard::names::{NameService, SystemNameService};
+use dsau_policy::facts::HostFacts;
 
 /// The groups `all`, `up` and `down` of the source `cluster`.
 fn cluster_group(paths: &Paths, which: &str) -> Result<Vec<String>, ListError> {
@@ -34,9 +36,15 @@ fn policy_group(paths: &Paths, inputs: Option<&Path>, name: &str) -> Option<Resu
     let clients = CfrunHosts::read(&paths.cfrun_hosts()).ok()?.hosts;
     let mut hosts: Vec<String> = clients.into_iter().map(|host| host.name).collect();
     // A master that the wizard has set up manages itself too.
-    let own = SystemNameService.own().filter(|_| paths.wizard_answers().exists());
-    let own = own.filter(|own| !hosts.iter().any(|host| spelled_alike(host, own)));
-    hosts.extend(own);
+    if paths.wizard_answers().exists() {
+        let machine = HostFacts::detect().this_machine();
+        if !hosts.iter().any(|host| HostName::new(host).is_this_machine(&machine)) {
+            // The short name would also select a namesake in another domain.
+            let own = kernel_host_name();
+            let is_ambiguous = hosts.iter().any(|host| HostName::new(host).is_alike(&own));
+            hosts.push(if is_ambiguous { machine.name } else { own });
+        }
+    }
     Some(dsau_master::staging::group_members(paths, &groups, name, &hosts).map_err(ListError::new))
 }
 

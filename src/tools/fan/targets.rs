@@ -11,7 +11,7 @@ use std::time::Duration;
 pub use super::list_sources::{GroupsOf, SystemSources};
 use super::target_options::TargetOptions;
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_base::hosts::{self, Host, HostFilter, HostSet, ListError, ListNote};
+use dsau_base::hosts::{self, Host, HostFilter, HostName, HostSet, ListError, ListNote, kernel_host_name};
 use dsau_base::sys::Paths;
 use dsau_base::text;
 use dsau_fanout::fan::history::RunReport;
@@ -286,11 +286,10 @@ fn ssh_option(text: &String) -> Result<String, Fail> {
 /// Hosts and labels without the domain if all hosts have the same one, as pdsh does. An IP address in the list keeps all
 /// names whole, and so do hosts that only the domain tells apart.
 pub fn without_domain(hosts: &[Host]) -> (Vec<Host>, Vec<String>) {
-    let domain = |host: &Host| match host.name.parse::<std::net::IpAddr>() {
-        Ok(_) => None,
-        Err(_) => host.name.split_once('.').map(|(_, domain)| domain.to_string()),
-    };
-    let domains: std::collections::HashSet<String> = hosts.iter().filter_map(domain).collect();
+    let domains: std::collections::HashSet<&str> = hosts
+        .iter()
+        .filter_map(|host| HostName::new(&host.name).domain())
+        .collect();
     let address = hosts.iter().any(|host| host.name.parse::<std::net::IpAddr>().is_ok());
     let (full, mut hosts) = (hosts, hosts.to_vec());
     if domains.len() == 1 && !address {
@@ -342,9 +341,7 @@ pub fn default_hosts(source: &mut SystemSources) -> Result<(HostSet, bool), Fail
     if !members.is_empty() {
         return Ok((members, false));
     }
-    let name = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok());
-    let host = name.and_then(|name| Host::named(&name).ok());
-    let host = host.unwrap_or(Host {
+    let host = Host::named(&kernel_host_name()).unwrap_or(Host {
         name: "localhost".into(),
         user: None,
         port: None,

@@ -18,7 +18,7 @@ use super::{Input, Job, Options, Report, Sink, Start, State, StopSignals, Stream
 use crate::ssh::{Cause, Ssh, known_hosts};
 use cache::Cache;
 pub use cache::forget;
-use dsau_base::hosts::{Host, short_name};
+use dsau_base::hosts::{Host, HostName};
 use dsau_base::sys::Paths;
 
 /// What a probe gets beyond the connect time-out. The refusal of a cloud image takes ten seconds.
@@ -58,7 +58,7 @@ impl Login {
         if self.has_key_alias {
             Arc::make_mut(&mut ssh)
                 .options
-                .push(known_hosts::alias_option(short_name(&host.name), self.port));
+                .push(known_hosts::alias_option(HostName::new(&host.name).short(), self.port));
         }
         let destination = (*self != Login::of(host)).then(|| Box::new(self.destination(host)));
         Job {
@@ -96,7 +96,7 @@ impl Search<'_> {
             State::Unreachable(failure) => failure.cause,
             _ => return Progress::Failed,
         };
-        let has_domain = short_name(&self.host.name) != self.host.name;
+        let has_domain = HostName::new(&self.host.name).short() != self.host.name;
         match cause {
             Cause::Busy | Cause::Lost | Cause::Resolve | Cause::Setup => Progress::Failed,
             _ if self.login.port != self.recorded.port => {

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use super::interactive_settings::InteractiveSettings;
 use super::multiplex::{Login, MultiplexOptions, MuxTarget};
 use super::user_config;
+use super::version::version;
 use dsau_base::hosts::Host;
-use dsau_base::sys::child;
 
 /// How ssh is called. [`Ssh::launch`] makes the command line for a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,16 +61,6 @@ pub fn program(variable: &str, name: &str) -> PathBuf {
         Some(path) if !path.is_empty() => PathBuf::from(path),
         _ => PathBuf::from(name),
     }
-}
-
-/// The version of an OpenSSH client: `(9, 2)`.
-pub fn version(program: &std::path::Path) -> Option<(u32, u32)> {
-    let told = child::output(std::process::Command::new(program).arg("-V"), child::QUERY_TIMEOUT).ok()?;
-    let text = String::from_utf8_lossy(&told.stderr).into_owned();
-    let (_, rest) = text.split_once("OpenSSH_")?;
-    let (major, rest) = rest.split_once('.')?;
-    let minor: String = rest.chars().take_while(char::is_ascii_digit).collect();
-    Some((major.parse().ok()?, minor.parse().ok()?))
 }
 
 /// A process on this machine that serves one host.

@@ -4,8 +4,8 @@
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
-use super::command::version;
 use super::user_config;
+use super::version::version;
 
 /// Options that every version has, and the first version that has the others. An older ssh would refuse them.
 const OPTIONS: &[((u32, u32), &str, &str)] = &[

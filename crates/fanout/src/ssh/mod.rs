@@ -4,7 +4,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `command` | the command line of ssh |
+//! | `command`, `version` | the command line of ssh, and its version |
 //! | `script` | commands that any login shell passes on unchanged, and that end with their connection |
 //! | `quote` | bytes on their way through a shell |
 //! | `cause` | what the messages of ssh mean |
@@ -24,14 +24,16 @@ pub mod multiplex;
 mod quote;
 mod script;
 pub mod user_config;
+mod version;
 
 pub use cause::{Cause, SshFailure, explain};
-pub use command::{Launch, Ssh, local, program, version};
+pub use command::{Launch, Ssh, local, program};
 pub use end_marker::EndMarker;
 pub use interactive_settings::InteractiveSettings;
 pub use multiplex::{MultiplexOptions, MuxTarget};
 pub use quote::{encode, quote};
 pub use script::{EXIT_IF_ABANDONED, multiline_script, script, tied, tied_with_input, without_comments};
+pub use version::version;
 
 #[cfg(test)]
 mod tests;

@@ -223,10 +223,7 @@ pub fn normalized(line: &[u8], name: &str) -> Vec<u8> {
 
 /// Replaces the host's name by `mark`, as [`normalized`] does.
 pub fn with_mark(line: &[u8], name: &str, mark: &[u8]) -> Vec<u8> {
-    let short = match name.parse::<std::net::IpAddr>() {
-        Ok(_) => name,
-        Err(_) => name.split('.').next().unwrap_or(name),
-    };
+    let short = dsau_base::hosts::HostName::new(name).short();
     let mut line = replace_word(line, name.as_bytes(), mark);
     if short != name {
         line = replace_word(&line, short.as_bytes(), mark);

@@ -4,7 +4,7 @@ use std::cell::LazyCell;
 use std::collections::HashMap;
 
 use crate::ssh::{Ssh, user_config};
-use dsau_base::hosts::{Host, short_name, spelled_alike};
+use dsau_base::hosts::{Host, HostName};
 use dsau_base::text::same_host;
 
 /// The hosts to which their line in cfrun.hosts adds a user or port, each with the result.
@@ -15,7 +15,7 @@ pub(super) fn candidates<'a>(hosts: &'a [Host], clients: &[Host], ssh: &Ssh) -> 
     {
         return Vec::new();
     }
-    let label = |host: &Host| short_name(&host.name).to_ascii_lowercase();
+    let label = |host: &Host| HostName::new(&host.name).short().to_ascii_lowercase();
     let mut by_label: HashMap<String, Vec<&Host>> = HashMap::new();
     for client in clients {
         by_label.entry(label(client)).or_default().push(client);
@@ -41,7 +41,7 @@ fn find<'a>(clients: &[&'a Host], name: &str) -> Option<&'a Host> {
     let mut alike = clients
         .iter()
         .copied()
-        .filter(|client| spelled_alike(&client.name, name));
+        .filter(|client| HostName::new(&client.name).is_alike(name));
     let first = alike.next()?;
     exact.or(alike
         .all(|other| other.user == first.user && other.port == first.port)

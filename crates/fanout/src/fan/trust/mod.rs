@@ -214,8 +214,7 @@ impl Trust<'_> {
     fn make_key(&self, file: &Path, kind: &str) -> io::Result<()> {
         let user = nix::unistd::User::from_uid(nix::unistd::geteuid()).ok().flatten();
         let user = user.map_or_else(|| "root".to_string(), |user| user.name);
-        let name = nix::unistd::gethostname().unwrap_or_default();
-        let comment = format!("{user}@{}", name.to_string_lossy());
+        let comment = format!("{user}@{}", dsau_base::hosts::kernel_host_name());
         let made = self.keygen(&[
             "-q".into(),
             "-t".into(),

@@ -11,7 +11,7 @@ use std::thread;
 use super::Setup;
 use crate::fan::trust::files::{KeyLocation, Verb, key_location};
 use crate::ssh::known_hosts::{PublicKey, keys_by_name};
-use dsau_base::hosts::Host;
+use dsau_base::hosts::{Host, HostName};
 use dsau_base::sys::names::canonical_name;
 
 /// Names that are resolved at once.
@@ -62,7 +62,7 @@ fn host_and_port(known: &str) -> (&str, &str) {
 }
 
 fn first_label(name: &str) -> String {
-    name.split('.').next().unwrap_or_default().to_ascii_lowercase()
+    HostName::new(name).short().to_ascii_lowercase()
 }
 
 impl Setup<'_> {

@@ -6,7 +6,7 @@ use std::io;
 use super::{Setup, SetupOutcome};
 use crate::fan::trust;
 use crate::fan::trust::files::{HomeReport, Verb};
-use dsau_base::hosts::short_name;
+use dsau_base::hosts::HostName;
 use dsau_base::text::counted;
 
 /// The members that one does not reach, each with the reason; or why that is unknown.
@@ -14,9 +14,11 @@ type Unreached = Result<Vec<(String, String)>, String>;
 
 /// Leaves out the full name of a host whose short name is there too.
 fn once_each(names: &[String]) -> impl Iterator<Item = &String> {
-    names
-        .iter()
-        .filter(|name| !names.iter().any(|other| other != *name && other == short_name(name)))
+    names.iter().filter(|name| {
+        !names
+            .iter()
+            .any(|other| other != *name && other == HostName::new(name).short())
+    })
 }
 
 impl Setup<'_> {
