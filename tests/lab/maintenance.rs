@@ -227,6 +227,21 @@ fn reboot_replaces_old_code_and_loses_nothing() {
     lab.wait("a", "systemd-inhibit --list | grep backup");
     lab.ok("a", "cfagent --facts | grep 'app.service runs an old app'");
 
+    // The command that is left for the own machine stops at the backup, and at a pause.
+    lab.ok(
+        "a",
+        "cexec --reboot --reboot-timeout 1 -w a 'touch /root/ran' 2>&1 | tail -n 1 >/root/own",
+    );
+    let ran = lab.sh("a", "sh /root/own");
+    assert!(ran.code == 1 && ran.err.contains("backup"), "{}", ran.all());
+    let ran = lab.sh("a", "cfagent --pause repair && sh /root/own");
+    assert!(
+        ran.code == 1 && ran.err.contains("cannot go on: paused"),
+        "{}",
+        ran.all()
+    );
+    lab.ok("a", "test ! -e /root/ran && cfagent --resume");
+
     let run = lab.begin(
         "master",
         "cexec --reboot=needed --health-timeout 1 -w a 2>/root/messages",
@@ -235,6 +250,7 @@ fn reboot_replaces_old_code_and_loses_nothing() {
     lab.ok("a", "touch /root/go");
     assert_eq!(ended(run).code, 1);
     lab.ok("a", "test -e /root/saved && cfagent --facts | grep 'reboot needed: no'");
+    lab.ok("a", "cexec --wait-idle");
     let messages = lab.read("master", "/root/messages");
     for text in [
         "app.service runs an old app",

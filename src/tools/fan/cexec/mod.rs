@@ -7,6 +7,7 @@ mod gateways;
 mod options;
 mod prompt;
 mod reboot;
+mod reboot_options;
 mod remote_command;
 mod run;
 
@@ -59,6 +60,9 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
     }
     if options.mux_exit {
         return mux_exit();
+    }
+    if options.reboot.wait_idle {
+        return reboot::wait_idle(&options.reboot);
     }
     let retried = reports::retry(
         TOOL.name,

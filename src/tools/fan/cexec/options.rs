@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::value_parser;
 
 use super::gateways::GatewayOptions;
-use super::reboot::RebootOptions;
+use super::reboot_options::RebootOptions;
 use super::remote_command::CommandOptions;
 use crate::tools::fan::output::{LabelOptions, OutputFormat};
 use crate::tools::fan::reports::ReportOptions;

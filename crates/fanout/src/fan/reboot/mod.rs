@@ -14,9 +14,11 @@
 //! | `remote`, `host.sh` | that machine over ssh |
 //! | `packages.sh`, `needed.sh`, `scripts` | its package manager; whether it needs a reboot; the scripts made of these files |
 //! | `workers` | the turns of a batch, side by side |
+//! | `idle` | the waits of a turn for this machine |
 
 mod cluster;
 mod condition;
+mod idle;
 mod plan;
 mod record;
 mod remote;
@@ -25,7 +27,8 @@ mod turn;
 mod workers;
 
 pub use condition::Condition;
-pub use plan::{Entry, Plan, ThisMachine};
+pub use idle::wait_until_idle;
+pub use plan::{Controller, Entry, Plan};
 pub use record::{Phase, Progress, Settings, When};
 pub use remote::{Access, Event};
 pub use scripts::upgrade_script;

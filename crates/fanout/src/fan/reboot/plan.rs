@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use super::turn::{NOT_ROOT, NOT_SPARE, OTHER_TASK};
 use super::{Condition, Ending, Progress, Settings, When};
 use crate::fan::State;
-use dsau_base::hosts::{BatchSizes, Host, short_name, spelled_alike};
+use dsau_base::hosts::{BatchSizes, Host, HostName};
 
 /// A host at the beginning of a run.
 #[derive(Clone, Debug)]
@@ -38,7 +38,9 @@ impl Entry {
                 .iter()
                 .filter_map(|entry| Some((&entry.host, entry.condition()?))),
         );
-        surveyed.sort_by_key(|(host, condition)| short_name(&host.name) != short_name(&condition.hostname));
+        surveyed.sort_by_key(|(host, condition)| {
+            HostName::new(&host.name).short() != HostName::new(&condition.hostname).short()
+        });
         let (mut machines, mut aliases) = (HashMap::new(), Vec::new());
         for (host, condition) in surveyed {
             let first = *machines
@@ -63,7 +65,13 @@ pub struct Plan {
 
 impl Plan {
     /// `all` are the hosts of the run, with those that an earlier run has finished.
-    pub fn new(entries: &[Entry], sizes: &BatchSizes, all: &[Host], here: &ThisMachine, settings: &Settings) -> Plan {
+    pub fn new(
+        entries: &[Entry],
+        sizes: &BatchSizes,
+        all: &[Host],
+        here: &Controller<'_>,
+        settings: &Settings,
+    ) -> Plan {
         let (open, new): (Vec<usize>, Vec<usize>) = (0..entries.len()).partition(|at| entries[*at].survey.is_none());
         let (mut plan, mut taken_over, mut waiting) = (Plan::default(), Vec::new(), Vec::new());
         for at in new {
@@ -86,18 +94,19 @@ impl Plan {
 }
 
 /// The machine on which the run is carried out.
-pub struct ThisMachine {
+pub struct Controller<'a> {
     pub boot_id: String,
-    pub hostname: String,
+    /// Decides for a host that does not tell its boot ID.
+    pub is_named_by: &'a dyn Fn(&Host) -> bool,
 }
 
-fn exclusion(entry: &Entry, entries: &[Entry], here: &ThisMachine, settings: &Settings) -> Option<Ending> {
+fn exclusion(entry: &Entry, entries: &[Entry], here: &Controller<'_>, settings: &Settings) -> Option<Ending> {
     let failed = |text: String| Some(Ending::Failed(State::Failed(text)));
     // The halt of its own node could take the address of this session away.
     let would_end_run = settings.when != When::Never || entry.progress.cluster.is_some();
     match entry.survey.as_ref()? {
         // It needs no login.
-        Err(_) if spelled_alike(&entry.host.name, &here.hostname) => Some(Ending::ThisMachine),
+        Err(_) if (here.is_named_by)(&entry.host) => Some(Ending::ThisMachine),
         Err(state) => Some(Ending::Failed(state.clone())),
         Ok(Condition { pause: Some(pause), .. }) => Some(Ending::Paused(pause.clone())),
         Ok(condition) if condition.boot_id == here.boot_id && would_end_run => Some(Ending::ThisMachine),

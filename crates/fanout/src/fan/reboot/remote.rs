@@ -22,11 +22,11 @@ use dsau_base::log::clean;
 use dsau_base::sys::wait;
 
 /// Bytes of each output of a step.
-const OUTPUT_LIMIT: usize = 4 << 20;
+pub(super) const OUTPUT_LIMIT: usize = 4 << 20;
 /// What a short step gets beyond the connect time-out. The connection to a host that goes down may hang.
 const SHORT_STEP: Duration = Duration::from_secs(30);
 /// The limit of a step that waits for checks or for a package manager.
-const LONG_STEP: Duration = Duration::from_secs(600);
+pub(super) const LONG_STEP: Duration = Duration::from_secs(600);
 
 /// What the turns of a run share.
 pub struct Access<'a> {

@@ -428,9 +428,9 @@ fn entry(name: &str, lines: &str) -> Entry {
 
 fn batches(entries: &[Entry], sizes: &str) -> String {
     let all = Vec::from_iter(entries.iter().map(|entry| entry.host.clone()));
-    let here = ThisMachine {
+    let here = Controller {
         boot_id: "here".into(),
-        hostname: "here".into(),
+        is_named_by: &|host| host.name == "here",
     };
     let plan = Plan::new(entries, &sizes.parse().unwrap(), &all, &here, &settings(When::Always));
     let names = |batch: &Vec<usize>| Vec::from_iter(batch.iter().map(|at| &*all[*at].name)).join(" ");

@@ -18,7 +18,7 @@ pub(super) const BUSY: u8 = 75;
 /// How long a host may show another key. One that waits for the passphrase of its disk has an ssh server of its own.
 const OTHER_KEY: Duration = Duration::from_secs(60);
 /// The time between two looks. Health must hold in two that follow each other.
-const INTERVAL: Duration = Duration::from_secs(3);
+pub(super) const INTERVAL: Duration = Duration::from_secs(3);
 
 /// How much a look finds out. Each includes [`Depth::Boot`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

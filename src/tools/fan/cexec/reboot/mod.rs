@@ -1,29 +1,31 @@
 //! `cexec --reboot` and `--upgrade`. This file prepares a run, `run` carries it out, and `summary` prints its plan and its end.
 
-mod options;
 mod run;
 mod summary;
 mod unfinished;
 mod upgraded;
 
+use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::ffi::OsString;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 
+use super::reboot_options::{CONFLICTS, RebootOptions};
 use super::run::Invocation;
 use crate::tools::fan::reports::{Retried, Which};
 use crate::tools::fan::targets::Targets;
 use crate::tools::fan::{cannot_run, reports};
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_base::hosts::{BatchSizes, Host};
+use dsau_base::hosts::{BatchSizes, Host, HostName};
 use dsau_fanout::fan::history::{HostFilter, OpenReport, RunReport};
-use dsau_fanout::fan::reboot::{Access, Entry, Phase, Plan, ThisMachine, upgrade_script};
+use dsau_fanout::fan::reboot::{Access, Controller, Entry, Phase, Plan, upgrade_script, wait_until_idle};
 use dsau_fanout::fan::{Report, State};
-pub use options::RebootOptions;
+use dsau_policy::facts::HostFacts;
 
 /// Refuses a `--retry` that could reboot a host twice, or whose options do not fit its report.
 pub fn check_retry(options: &super::Options, matches: &ArgMatches, earlier: &RunReport) -> Result<(), Fail> {
@@ -43,7 +45,7 @@ pub fn check_retry(options: &super::Options, matches: &ArgMatches, earlier: &Run
     {
         return Err(Fail::usage("the run of this report had no --upgrade"));
     }
-    if let Some(name) = options::CONFLICTS.into_iter().find(is_given) {
+    if let Some(name) = CONFLICTS.into_iter().find(is_given) {
         return Err(Fail::usage(format!(
             "a run with --reboot cannot continue with --{}",
             name.replace('_', "-")
@@ -138,11 +140,21 @@ pub fn run(
     targets.hosts = entries.iter().map(|entry| entry.host.clone()).collect();
     let all = earlier_run.and_then(|run| run.select(HostFilter::All).ok());
     let sizes = options.batch.clone().unwrap_or_else(|| BatchSizes::of(1));
+    let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").map_err(cannot_run)?;
+    let machine = LazyCell::new(|| HostFacts::detect().this_machine());
+    let controller = Controller {
+        boot_id: boot_id.trim().into(),
+        is_named_by: &|host| {
+            // A port of a local address may be forwarded to a virtual machine.
+            let name = HostName::new(&host.name);
+            name.is_this_machine(&machine) && (host.port.is_none() || name.is_alike(&machine.name))
+        },
+    };
     let plan = Plan::new(
         &entries,
         &sizes,
         all.as_ref().unwrap_or(&targets.hosts),
-        &this_machine().map_err(cannot_run)?,
+        &controller,
         &settings,
     );
     summary::warn(&entries, &plan, &settings);
@@ -174,13 +186,11 @@ pub fn run(
         .map(|exit| targets.status(exit))
 }
 
-fn this_machine() -> io::Result<ThisMachine> {
-    Ok(ThisMachine {
-        boot_id: std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?
-            .trim()
-            .into(),
-        hostname: nix::unistd::gethostname()?.to_string_lossy().into(),
-    })
+pub fn wait_idle(options: &RebootOptions) -> Result<Exit, Fail> {
+    let seconds = options.local_timeout();
+    let say = |cause: &str| stderr_line(&format!("cexec: waiting up to {seconds} s: {cause}"));
+    wait_until_idle(Duration::from_secs(seconds), &say).map_err(|error| Fail::new(Exit::Failed, error))?;
+    Ok(Exit::Done)
 }
 
 fn cannot_record(error: io::Error) -> Fail {

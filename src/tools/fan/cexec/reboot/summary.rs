@@ -8,6 +8,7 @@ use std::path::Path;
 use serde_json::json;
 
 use crate::tools::fan::cannot_write;
+use crate::tools::fan::cexec::reboot_options::REBOOT_TIMEOUT;
 use crate::tools::fan::cexec::run::Invocation;
 use crate::tools::fan::table::{Align, Table};
 use dsau_base::diag::{Exit, Fail, Out, stderr_line};
@@ -275,18 +276,31 @@ fn own_command(invocation: &Invocation<'_>, access: &Access<'_>, is_node: bool) 
     } else {
         words.join(" ")
     };
-    let reboot = match (access.settings.when, is_node) {
-        (When::Always, _) => Some("reboot"),
-        (When::Needed, false) => Some("{ cfagent --facts | grep -x 'reboot needed: no' || reboot; }"),
-        (When::Needed, true) => {
-            Some("if cfagent --facts | grep -x 'reboot needed: no'; then cmrunnode; else reboot; fi")
-        }
-        (When::Never, _) => is_node.then_some("cmrunnode"),
+    let (when, limit) = (access.settings.when, access.settings.reboot_timeout);
+    let wait = if limit == REBOOT_TIMEOUT {
+        "cexec --wait-idle".to_string()
+    } else {
+        format!("cexec --wait-idle --reboot-timeout {limit}")
     };
-    let steps = [
-        is_node.then_some("cmhaltnode -f"),
-        access.has_command().then_some(&*command),
-        reboot,
-    ];
-    Vec::from_iter(steps.into_iter().flatten()).join(" && ")
+    let mut steps = Vec::new();
+    if is_node || access.has_command() {
+        steps.push(wait.clone());
+    }
+    if is_node {
+        steps.push("cmhaltnode -f".into());
+    }
+    if access.has_command() {
+        steps.push(command);
+    }
+    // Other work may have begun during the command.
+    let reboot = format!("{wait} && reboot");
+    let is_current = "cfagent --facts | grep -x 'reboot needed: no'";
+    match (when, is_node) {
+        (When::Always, _) => steps.push(reboot),
+        (When::Needed, false) => steps.push(format!("if ! {is_current}; then {reboot}; fi")),
+        (When::Needed, true) => steps.push(format!("if {is_current}; then cmrunnode; else {reboot}; fi")),
+        (When::Never, true) => steps.push("cmrunnode".into()),
+        (When::Never, false) => {}
+    }
+    steps.join(" && ")
 }

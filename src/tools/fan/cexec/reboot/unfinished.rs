@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_base::hosts::{Host, spelled_alike};
+use dsau_base::hosts::{Host, HostName};
 use dsau_fanout::fan::history::{self, HostRecord, OpenReport};
 use dsau_fanout::fan::reboot::{Entry, Phase, Progress};
 
@@ -21,7 +21,7 @@ struct PastTurn {
 
 impl PastTurn {
     fn is_of(&self, host: &Host) -> bool {
-        self.host.port == host.port && spelled_alike(&self.host.name, &host.name)
+        self.host.port == host.port && HostName::new(&self.host.name).is_alike(&host.name)
     }
 }
 

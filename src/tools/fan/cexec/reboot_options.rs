@@ -6,7 +6,7 @@ use dsau_base::text::parse_duration;
 use dsau_fanout::fan::reboot::{Settings, When, upgrade_script};
 
 /// Seconds. The firmware of a server may take many minutes.
-const REBOOT_TIMEOUT: u64 = 900;
+pub const REBOOT_TIMEOUT: u64 = 900;
 const HEALTH_TIMEOUT: u64 = 120;
 
 /// The options of `cexec` that a run with reboots cannot have.
@@ -23,6 +23,7 @@ pub const CONFLICTS: [&str; 8] = [
 
 #[derive(clap::Args)]
 #[command(group = clap::ArgGroup::new("turns").args(["reboot", "upgrade"]).multiple(true))]
+#[command(group = clap::ArgGroup::new("waits").args(["reboot", "upgrade", "wait_idle"]).multiple(true))]
 pub struct RebootOptions {
     /// Reboot the hosts in turn after the command, and wait until each is healthy
     #[arg(long, value_name = "WHEN", num_args = 0..=1, require_equals = true, conflicts_with_all = CONFLICTS)]
@@ -33,8 +34,8 @@ pub struct RebootOptions {
     /// With --reboot or --upgrade: a host is healthy if this command succeeds there [default: no new failure of units and services]
     #[arg(long, value_name = "COMMAND", requires = "turns", value_parser = NonEmptyStringValueParser::new())]
     health: Option<String>,
-    /// With --reboot or --upgrade: how long a host may be busy, and take to return [default: 900]
-    #[arg(long, value_name = "SECONDS", requires = "turns", value_parser = seconds)]
+    /// With --reboot, --upgrade or --wait-idle: how long a host may be busy, and take to return [default: 900]
+    #[arg(long, value_name = "SECONDS", requires = "waits", value_parser = seconds)]
     reboot_timeout: Option<u64>,
     /// With --reboot or --upgrade: how long a host and its cluster may take to become healthy [default: 120]
     #[arg(long, value_name = "SECONDS", requires = "turns", value_parser = seconds)]
@@ -42,6 +43,9 @@ pub struct RebootOptions {
     /// With --reboot or --upgrade: ask the hosts, print the batches, and change nothing
     #[arg(long, requires = "turns", conflicts_with = "local")]
     pub plan: bool,
+    /// Wait until a reboot of this machine would cut nothing off; fail if it is paused
+    #[arg(long, conflicts_with_all = ["turns", "words", "script", "hosts", "retry", "interactive"])]
+    pub wait_idle: bool,
 }
 
 #[derive(Clone, Copy, clap::ValueEnum)]
@@ -65,8 +69,12 @@ impl RebootOptions {
 
     /// For `--local`, which takes no turns.
     pub fn upgrade_script(&self) -> Option<Vec<u8>> {
-        self.upgrade
-            .then(|| upgrade_script(self.reboot_timeout.unwrap_or(REBOOT_TIMEOUT)))
+        self.upgrade.then(|| upgrade_script(self.local_timeout()))
+    }
+
+    /// How many seconds this machine may be busy.
+    pub fn local_timeout(&self) -> u64 {
+        self.reboot_timeout.unwrap_or(REBOOT_TIMEOUT)
     }
 
     /// The options take precedence over the settings of the run that is continued.
