@@ -2,8 +2,8 @@
 
 use bstr::{BString, ByteSlice};
 
-use super::job::Job;
-use super::run::{Query, Run};
+use crate::rules::promise::Job;
+use crate::run::{Query, Run};
 use dsau_policy::{Rule, Section};
 
 pub struct Action {
@@ -53,7 +53,7 @@ pub trait Promises {
     /// Leaves a promise open while other actions run. It counts as done, but gets its lock and its result only at its end.
     fn suspend(&mut self, run: &mut Run<'_>, job: &Job);
 
-    /// Continues a promise after [`Promises::suspend`] or [`crate::Effects::park`], so that changes and findings belong to it again.
+    /// Continues a promise after [`Promises::suspend`] or [`crate::run::Effects::park`], so that changes and findings belong to it again.
     fn resume(&mut self, run: &mut Run<'_>, job: &Job);
 
     /// Ends a promise: sets its lock and reports it.

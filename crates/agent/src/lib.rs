@@ -1,37 +1,27 @@
 //! The agent: compares the machine with the rules of a policy and repairs the differences.
 //!
-//! | file | owns |
+//! Each module imports only those below it in this table.
+//!
+//! | module | owns |
 //! |---|---|
-//! | `phases` | a whole run, [`run()`]: update phase, main phase, exit status; `phases/load` reads the policy, `phases/pause` stops at a pause |
+//! | `phases` | a whole run, [`run()`]: `cf.preconf`, `SplayTime`, reading the policy, update phase, main phase, exit status |
 //! | `schedule` | one phase: the passes through the action sequence, and the life of each promise |
-//! | `action` | what an action is: [`Action`] |
 //! | `actions` | the actions, and their table, [`ACTIONS`] |
-//! | `run` | what an action gets: [`Run`], with a part to ask, [`Query`], and a part that changes the machine, [`Effects`] |
-//! | `planned` | the file system as a dry run would leave it |
-//! | `job` | one promise with its attributes |
-//! | `options` | the command line, [`RunOptions`] |
-//! | `report`, `level`, `outcome`, `messages`, `event`, `diff` | messages, `--json`, `--diff` |
-//! | `redaction` | secrets in messages |
-//! | `sources`, `servers` | connections to servers, [`Sources`] |
-//! | `run_state`, `run_record`, `history` | what one run leaves for the next |
-//! | `lastgood` | the last policy that parsed |
-//! | `golden_files` | reads the tree of golden files for `--lint` |
-//! | `site_check` | a whole site for all its hosts, without a master |
-//! | `undo` | the undo log, and the journals that a revert depends on |
+//! | `action` | what an action is: [`Action`] |
+//! | `objects` | the files and processes that a rule names: selection, filters, permissions, checksums |
+//! | `commands` | the commands and modules that a policy starts |
+//! | `run` | what an action gets: [`Run`], with a part to ask, [`Query`], and a part that changes the machine, `Effects` |
+//! | `revisions` | trials and withdrawal, the last policy that parsed, the journal of a policy update |
+//! | `records` | the ledger of copied files, leftovers, triggered commands that have not succeeded |
 //! | `services` | service managers; owed reloads and rejected content |
 //! | `accounts` | the account database, keys, the settings of sshd, and whether a key can log in |
-//! | `triggers`, `owed_commands` | commands that a change triggered, and that have not succeeded |
-//! | `trial` | the revisions of this host: their journals, trials and withdrawal |
-//! | `ledger`, `leftovers` | what copies have put on this host; what no longer applies and stays |
-//! | `policy_journal` | policy files come all or none |
-//! | `perms`, `mode`, `owner` | mode, owner and access list of one object |
-//! | `file_rules` | what `files:` asks of a path that is copied |
-//! | `objects`, `path_text`, `filters` | which paths and processes a rule means |
-//! | `checksums`, `suspicious` | changed content and suspicious names |
-//! | `commands`, `check`, `module` | starting commands; validators and other checks; `module:NAME` in `actionsequence` |
 //! | `method_call` | the files of calls of methods, and the side that is called |
-//! | `no_effect` | what has no effect on Linux |
-//! | `preconf`, `resources`, `splay` | `cf.preconf`, `cfrc`, `SplayTime` |
+//! | `changes` | the files that a dry run plans; the undo log and its journals |
+//! | `quiet_command` | running a validator, a health check or the service manager |
+//! | `reporting` | messages, outcomes, `--json`, `--diff`, the redaction of secrets |
+//! | `options` | the command line, [`RunOptions`] |
+//! | `sources` | connections to servers, [`Sources`] |
+//! | `rules` | what the values in a rule mean: promises, modes, owners, paths |
 
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
@@ -39,74 +29,56 @@
 mod accounts;
 pub mod action;
 mod actions;
-mod check;
-mod checksums;
+pub mod changes;
 mod commands;
-pub mod diff;
-pub mod event;
-mod file_rules;
-mod filters;
-mod golden_files;
-mod history;
-pub mod job;
-pub mod lastgood;
-mod ledger;
-pub mod leftovers;
-mod level;
-mod messages;
 mod method_call;
-mod mode;
-mod module;
-mod no_effect;
 mod objects;
 mod options;
-mod outcome;
-mod owed_commands;
-pub mod owner;
-mod path_text;
-mod perms;
 mod phases;
-mod planned;
-mod policy_journal;
-mod preconf;
-mod prerequisites;
-mod redaction;
-pub mod report;
-mod resources;
+mod quiet_command;
+pub mod records;
+pub mod reporting;
+pub mod revisions;
+pub mod rules;
 mod run;
-mod run_record;
-mod run_state;
 mod schedule;
-mod servers;
 mod services;
-pub mod site_check;
 pub mod sources;
-mod splay;
-mod suspicious;
-pub mod trial;
-mod triggers;
-pub mod undo;
 
 use dsau_policy::Program;
+use revisions::trial::Fetch;
 
 pub use action::{Action, Promises, Work};
-pub use actions::{ACTIONS, editfiles};
-pub use event::Event;
-pub use golden_files::{check_golden_files, check_uncopied_golden_files};
-pub use job::{BadAttr, BytesPath, Job};
-pub use ledger::{dismiss_leftovers, read_leftovers};
-pub use level::Levels;
-pub use level::{Level, RuleSwitches};
-pub use no_effect::names as without_effect;
+pub use actions::{ACTIONS, account_error, editfiles};
 pub use options::RunOptions;
-pub use outcome::{Counts, Outcome, PromiseOutcome};
 pub use phases::{Ending, Setup};
-pub use report::Sink;
+pub use records::ledger::{dismiss_leftovers, read_leftovers};
+pub use records::triggers::dismiss_commands;
+pub use reporting::event::Event;
+pub use reporting::level::{Level, Levels, RuleSwitches};
+pub use reporting::outcome::{Counts, Outcome, PromiseOutcome};
+pub use reporting::report::Sink;
+pub use rules::file_rules::FileRules;
+pub use rules::mode::ModeChange;
+pub use rules::promise::{BadAttr, BytesPath, Job, boolean};
 pub use run::{Query, Run};
-pub use servers::Servers;
+pub use schedule::no_effect::names as without_effect;
 pub use services::{cluster, dismiss_rejections, owe_reloads};
+pub use sources::servers::Servers;
 pub use sources::{OpenOptions, Sources};
-pub use triggers::dismiss_commands;
+
+// SHIM: dsau_agent::undo -> dsau_agent::changes::undo
+pub use changes::undo;
+// SHIM: dsau_agent::event -> dsau_agent::reporting::event
+pub use reporting::event;
+// SHIM: dsau_agent::report -> dsau_agent::reporting::report
+pub use reporting::report;
+// SHIM: dsau_agent::lastgood -> dsau_agent::revisions::last_good
+pub use revisions::last_good as lastgood;
+// SHIM: dsau_agent::trial -> dsau_agent::revisions::trial
+pub use revisions::trial;
+// SHIM: dsau_agent::owner -> dsau_agent::rules::owner
+pub use rules::owner;
 
 /// Runs the agent.
 pub fn run(setup: Setup<'_>) -> Ending {
@@ -114,7 +86,7 @@ pub fn run(setup: Setup<'_>) -> Ending {
 }
 
 /// Tries whether this host can fetch its policy. For [`RunOptions::dry_run`] with [`RunOptions::update_only`].
-pub fn try_fetch(setup: Setup<'_>) -> trial::Fetch {
+pub fn try_fetch(setup: Setup<'_>) -> Fetch {
     phases::run(setup, &actions::TABLE).2.into_fetch()
 }
 

@@ -2,7 +2,7 @@
 
 use bstr::{BStr, BString};
 
-use super::sources::is_local;
+use crate::sources::is_local;
 
 /// The options of a run that the agent needs; the others are handled by the tool.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 use bstr::ByteSlice;
 
 use super::site;
-use dsau_agent::site_check::{Problem, Purpose, Site};
-use dsau_agent::{check_golden_files, check_uncopied_golden_files};
 use dsau_base::sys::Paths;
 use dsau_policy::{self as policy, Finding, NoSite, Pos, Program, Severity, SiteNames};
+use dsau_site_check::{Problem, Purpose, Site, check_golden_files, check_uncopied_golden_files};
 
 /// Also returns whether they are a failure: an error of the site, or a warning about what this machine reads.
 pub fn findings(programs: &[Program], hosts: &[String]) -> (Vec<Problem>, bool) {

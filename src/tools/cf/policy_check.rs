@@ -8,13 +8,13 @@ use bstr::ByteSlice;
 use super::cfrun::folded;
 use super::policy_reader::{PolicyReader, policy_host};
 use super::{lock_out, site};
-use dsau_agent::site_check::{Purpose, Site};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_master::calls::Lacks;
 use dsau_master::groups::Groups;
 use dsau_master::{Master, staging};
 use dsau_policy::{self as policy, About, Severity};
+use dsau_site_check::{Purpose, Site};
 
 /// Findings that a push prints. The rest is only counted.
 const MAX_FINDINGS: usize = 20;

@@ -4,11 +4,11 @@ use std::io::IsTerminal;
 use std::path::Path;
 
 use super::cfrun::folded;
-use dsau_agent::site_check::{Problem, Site};
 use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
 use dsau_base::hosts::CfrunHosts;
 use dsau_base::text::counted;
 use dsau_policy::{PolicyError, Severity, format_error};
+use dsau_site_check::{Problem, Site};
 
 /// The hosts of the `cfrun.hosts` of a site; none without that file.
 pub fn listed_hosts(dir: &Path) -> Result<Vec<String>, Fail> {

@@ -10,7 +10,6 @@ use crate::tools::cf::policy_check;
 use crate::tools::fan::password_prompt;
 use crate::tools::fan::targets::SystemSources;
 use crate::tools::{InstallDir, Tool};
-use dsau_agent::site_check::Purpose;
 use dsau_base::diag::{Exit, Fail, Out};
 use dsau_base::hosts;
 use dsau_base::rcconf::{RcError, RcFile, UnknownLines};
@@ -19,6 +18,7 @@ use dsau_fanout::ssh::MultiplexOptions;
 use dsau_master::groups::Groups;
 use dsau_setup::dialog::{Dialog, ReplayDialog, TextDialog};
 use dsau_setup::remote::{Progress, SshRemote};
+use dsau_site_check::Purpose;
 use dsau_wizard::{
     Action, Answers, CurrentConfig, Package, STRICT, SystemClusterHost, SystemNameService, Wizard, WizardError,
 };

@@ -8,7 +8,7 @@ use bstr::BString;
 
 use super::sshd::Sshd;
 use super::{Expected, UserError};
-use crate::job::Job;
+use crate::rules::promise::Job;
 use dsau_base::digest::Digest;
 
 /// Inode and change time of a file, and mode, owner and group of each directory above it.

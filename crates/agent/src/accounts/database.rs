@@ -327,7 +327,10 @@ impl Database {
         let name = |gid: u32| {
             let mut local = entries(&self.group);
             let local = local.find(|fields| fields.get(2).and_then(|field| number(field)) == Some(gid));
-            local.map_or_else(|| crate::owner::group_name(gid).into(), |fields| fields[0].into())
+            local.map_or_else(
+                || crate::rules::owner::group_name(gid).into(),
+                |fields| fields[0].into(),
+            )
         };
         Identity {
             user: account.name.clone(),

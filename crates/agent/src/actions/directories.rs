@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use bstr::{BString, ByteSlice};
 use nix::libc::S_IFDIR;
 
-use crate::mode::ModeChange;
-use crate::perms::{DesiredPerms, Enforcement};
+use crate::objects::perms::{DesiredPerms, Enforcement};
+use crate::rules::mode::ModeChange;
+use crate::rules::owner;
 use crate::run::{NewObject, Planned};
 use crate::services::Intent;
-use crate::{Action, BadAttr, Job, Level, Outcome, Run, Work, owner};
+use crate::{Action, BadAttr, Job, Level, Outcome, Run, Work};
 use dsau_policy::Section;
 use dsau_transfer::fsx::{Dir, make_dir};
 
@@ -27,7 +28,7 @@ fn run(run: &mut Run<'_>, job: &Job) {
     if !run.is_absolute(job) {
         return;
     }
-    for path in crate::objects::expand(&run.effects.files, job.object.as_bstr()) {
+    for path in crate::objects::selection::expand(&run.effects.files, job.object.as_bstr()) {
         let outcome = match desired(run, job, &path) {
             Ok(desired) if is_changed(&run.effects.files, &path, &desired) && run.is_widened(job) => return,
             Ok(desired) => match ensure_directory(run, &path, &desired) {

@@ -5,9 +5,11 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
+use crate::objects::filters;
+use crate::reporting::diff;
 use crate::run::NewObject;
 use crate::services::Intent;
-use crate::{Action, BytesPath, Job, Level, Outcome, Query, Run, Work, diff, filters};
+use crate::{Action, BytesPath, Job, Level, Outcome, Query, Run, Work};
 use dsau_policy::Section;
 use dsau_transfer::fsx::{Dir, Meta, Place, StagedFile, Wanted};
 
@@ -207,7 +209,7 @@ fn fits(query: &Query<'_>, job: &Job, meta: &Meta) -> Result<bool, String> {
         Some(sign @ (b'<' | b'>')) => (Some(*sign), &text[1..]),
         _ => (None, text.as_slice()),
     };
-    let limit = crate::job::size(number, 1).ok_or_else(|| format!("invalid value for size: {text}"))?;
+    let limit = crate::rules::promise::size(number, 1).ok_or_else(|| format!("invalid value for size: {text}"))?;
     Ok(match sign {
         Some(b'<') => meta.size() < limit,
         Some(_) => meta.size() > limit,

@@ -8,13 +8,14 @@ use bstr::{BStr, BString, ByteSlice};
 use nix::libc::{S_IFDIR, S_IFREG};
 
 use super::mounts::servers::LINK_CHILDREN;
-use crate::event::ChangeKind;
-use crate::mode::ModeChange;
-use crate::perms::{DesiredPerms, Enforcement};
+use crate::objects::perms::{DesiredPerms, Enforcement};
+use crate::objects::suspicious::Suspicion;
+use crate::objects::{checksums, filters, selection};
+use crate::reporting::event::ChangeKind;
+use crate::rules::mode::ModeChange;
 use crate::run::NewObject;
 use crate::services::Intent;
-use crate::suspicious::Suspicion;
-use crate::{Action, BadAttr, BytesPath, Job, Level, Outcome, Run, Work, checksums, filters, objects};
+use crate::{Action, BadAttr, BytesPath, Job, Level, Outcome, Run, Work};
 use dsau_policy::Section;
 use dsau_transfer::fsx::{Dir, Meta, Place, StagedFile, Wanted, any_matches, make_dir};
 
@@ -98,7 +99,7 @@ struct FileCheck<'j> {
     recurse: u32,
     include: Vec<BString>,
     exclude: Vec<BString>,
-    ignore: objects::Ignore,
+    ignore: selection::Ignore,
     suspicion: Suspicion,
     filters: filters::Filters,
     /// `links=traverse`: enter directories behind links.
@@ -186,7 +187,7 @@ fn run(run: &mut Run<'_>, job: &Job) {
 fn places(run: &Run<'_>, object: &BString) -> Vec<PathBuf> {
     let rest = match object.strip_prefix(b"home") {
         Some(rest) if rest.is_empty() || rest.starts_with(b"/") => rest,
-        _ => return objects::expand(&run.effects.files, object.as_bstr()),
+        _ => return selection::expand(&run.effects.files, object.as_bstr()),
     };
     let homes = run.query.homes();
     homes
@@ -551,7 +552,7 @@ fn compress(run: &mut Run<'_>, dir: &Dir, path: &Path, check: &mut FileCheck<'_>
     }
     let mut argv = dsau_base::sys::process::split(&run.query.compress_command());
     // A name in the open directory, because the path may lead elsewhere by now.
-    argv.push(objects::name_argument(path));
+    argv.push(selection::name_argument(path));
     let shown = path.display();
     run.effects.say_change(
         format_args!("Compressing file {shown}"),

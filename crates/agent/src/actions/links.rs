@@ -7,10 +7,11 @@ use std::path::Path;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::mounts::servers;
-use crate::path_text::{normalize, relative};
+use crate::objects::{filters, selection};
+use crate::rules::path_text::{normalize, relative};
 use crate::run::{NewObject, Planned};
 use crate::services::Intent;
-use crate::{Action, BadAttr, BytesPath, Job, Level, Outcome, Query, Run, Work, filters, objects};
+use crate::{Action, BadAttr, BytesPath, Job, Level, Outcome, Query, Run, Work};
 use dsau_policy::{Body, Rule, Section};
 use dsau_transfer::fsx::{self, Backup, Meta, Place, any_matches};
 
@@ -183,7 +184,7 @@ struct ChildFilter {
     include: Vec<BString>,
     exclude: Vec<BString>,
     copy: Vec<BString>,
-    ignore: objects::Ignore,
+    ignore: selection::Ignore,
 }
 
 /// Links to the children of one directory, and to those of its subdirectories down to the depth `recurse`. True: a link was made.

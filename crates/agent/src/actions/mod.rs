@@ -40,8 +40,8 @@ mod shellcommands;
 mod tidy;
 mod users;
 
-use super::action::{Action, ActionTable};
-pub(crate) use users::account_error;
+use crate::action::{Action, ActionTable};
+pub use users::account_error;
 
 /// Every action, by its word in the action sequence.
 pub static ACTIONS: &[&Action] = &[

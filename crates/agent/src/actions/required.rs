@@ -39,7 +39,7 @@ fn room(text: &[u8]) -> Option<FreeSpace> {
         let percent: u64 = digits.to_str().ok()?.trim().parse().ok()?;
         return (percent <= 100).then_some(FreeSpace::Percent(percent));
     }
-    crate::job::size(&text, 1024).map(FreeSpace::Bytes)
+    crate::rules::promise::size(&text, 1024).map(FreeSpace::Bytes)
 }
 
 fn work(run: &mut Run<'_>, job: &Job) {

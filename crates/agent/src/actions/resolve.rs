@@ -5,9 +5,10 @@ use std::path::Path;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use crate::event::Digest;
+use crate::reporting::diff;
+use crate::reporting::event::Digest;
 use crate::services::Intent;
-use crate::{Action, Job, Outcome, Promises, Run, Work, diff};
+use crate::{Action, Job, Outcome, Promises, Run, Work};
 use dsau_policy::Section;
 use dsau_transfer::fsx::{Place, Wanted, write_whole};
 

@@ -7,11 +7,12 @@ use std::time::Duration;
 use bstr::{BStr, BString, ByteSlice};
 
 use crate::action::iterate;
-use crate::check::{self, Exit, Failed};
-use crate::commands::{label, number, surround};
-use crate::event::{ChangeKind, program_of};
-use crate::path_text::absolute_paths;
-use crate::{Action, BytesPath, Job, Level, Outcome, Query, Run, Work, owed_commands};
+use crate::commands::launch::{label, number, surround};
+use crate::commands::owed;
+use crate::quiet_command::{self, Exit, Failed};
+use crate::reporting::event::{ChangeKind, program_of};
+use crate::rules::path_text::absolute_paths;
+use crate::{Action, BytesPath, Job, Level, Outcome, Query, Run, Work};
 use dsau_base::diag::plain;
 use dsau_base::sys::process::{Argv, Command, run_until};
 use dsau_policy::data::Secret;
@@ -86,7 +87,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
         }
         Some(Ok(())) => {
             if !run.effects.dry {
-                owed_commands::conclude(run, job, None);
+                owed::conclude(run, job, None);
             }
             return run.record(job, Outcome::Kept);
         }
@@ -106,20 +107,20 @@ fn work(run: &mut Run<'_>, job: &Job) {
         if !preview {
             return;
         }
-    } else if owed_commands::is_triggered(run, &job.rule) {
+    } else if owed::is_triggered(run, &job.rule) {
         if run
             .effects
             .state
             .trial
             .has_repeated(&job.object, &run.effects.state.undo())
         {
-            owed_commands::conclude(run, job, None);
+            owed::conclude(run, job, None);
             run.effects.mark(job, Outcome::Kept);
             note_triggers(run, job);
             return run.define_all(job, "define");
         }
-        owed_commands::announce(run, std::slice::from_ref(job));
-        let triggers = owed_commands::triggers_of(run, &job.rule);
+        owed::announce(run, std::slice::from_ref(job));
+        let triggers = owed::triggers_of(run, &job.rule);
         // After a withdrawal, the restored rule runs with its own test and secrets.
         let saved = Some(&command).filter(|_| test.is_none() && secrets_of(job).is_empty());
         if let Err(error) = run.effects.state.trial.note_command(&job.object, saved, &triggers) {
@@ -142,7 +143,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
             return ControlFlow::Break(());
         }
         let line = &report.redaction.output(line);
-        check::push_line(&mut output, line);
+        quiet_command::push_line(&mut output, line);
         if preview {
             show_preview(report, mark, line);
         } else if !line.trim().is_empty() {
@@ -185,7 +186,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
     };
     if let (None, Some(Err(failed))) = (&exit, test.filter(|_| exit.is_none()).as_ref().map(Test::run)) {
         report_test(run, job, "has run, but its test still fails", &failed);
-        return owed_commands::conclude(run, job, Some(failed));
+        return owed::conclude(run, job, Some(failed));
     }
     match &exit {
         None => run
@@ -197,7 +198,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
         Some(other) => run.effects.failed(program, other, &output),
     }
     let success = exit.is_none();
-    owed_commands::conclude(run, job, exit.map(|exit| Failed { exit, output }));
+    owed::conclude(run, job, exit.map(|exit| Failed { exit, output }));
     conclude(run, job, success);
 }
 
@@ -231,7 +232,7 @@ impl Test {
     }
 
     fn run(&self) -> Result<(), Failed> {
-        check::run(&self.0).map(drop)
+        quiet_command::run(&self.0).map(drop)
     }
 }
 
@@ -262,7 +263,7 @@ fn note_triggers(run: &mut Run<'_>, job: &Job) {
 /// `define=` for status 0, otherwise `elsedefine=`, and the promise counts as failed.
 fn conclude(run: &mut Run<'_>, job: &Job, success: bool) {
     if success {
-        if owed_commands::is_triggered(run, &job.rule) {
+        if owed::is_triggered(run, &job.rule) {
             note_triggers(run, job);
         }
         run.record(job, Outcome::Repaired);
@@ -277,7 +278,7 @@ fn conclude(run: &mut Run<'_>, job: &Job, success: bool) {
 }
 
 /// `preview=true`: a line may begin with its message level.
-fn show_preview(report: &mut crate::report::Report<'_>, mark: &BStr, line: &[u8]) {
+fn show_preview(report: &mut crate::reporting::report::Report<'_>, mark: &BStr, line: &[u8]) {
     const LEVELS: &[(&[u8], Option<Level>)] = &[
         (b":silent:", Some(Level::Silent)),
         (b":inform:", Some(Level::Inform)),
@@ -303,7 +304,7 @@ fn prepare(run: &mut Run<'_>, job: &Job) -> Result<Command, String> {
     let shell = match run.query.value(job, "useshell") {
         None => true,
         Some(word) if word.eq_ignore_ascii_case(b"dumb") => true,
-        Some(word) => crate::job::boolean(&word).ok_or_else(|| format!("invalid value for useshell: '{word}'"))?,
+        Some(word) => crate::boolean(&word).ok_or_else(|| format!("invalid value for useshell: '{word}'"))?,
     };
     let mut command = Command::new(Argv::from_line(job.object.as_bstr(), shell));
     command.search_path = run.query.flag(job, "noabspath", false);

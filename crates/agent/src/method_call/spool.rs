@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::bundle::{Call, LIMIT, Reply};
-use crate::report::Report;
+use crate::reporting::report::Report;
 use dsau_transfer::fsx::{Dir, Place, Wanted, write_whole};
 
 /// Seconds after which an unreadable file is removed: 7 days.

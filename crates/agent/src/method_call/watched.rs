@@ -8,7 +8,7 @@ use bstr::{BString, ByteSlice};
 use serde::{Deserialize, Serialize};
 
 use super::spool::SpoolDir;
-use crate::undo::{EarlyLoad, Journal, Pattern, Scope, Undo};
+use crate::changes::undo::{EarlyLoad, Journal, Pattern, Scope, Undo};
 
 /// Paths as `OsString`, which need not be UTF-8.
 #[derive(Serialize, Deserialize)]

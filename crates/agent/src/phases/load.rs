@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use bstr::ByteSlice;
 
-use super::super::lastgood::{self, PolicySnapshot, Reader, UsedFiles, check_private};
-use super::super::messages::{say_errors, say_warnings};
-use super::super::run::RunParts;
-use super::super::run::settings::is_on;
 use super::{AgentRun, EarlyExit, UPDATE};
+use crate::phases::messages::{say_errors, say_warnings};
+use crate::revisions::last_good::{self, PolicySnapshot, Reader, UsedFiles, check_private};
+use crate::run::RunParts;
+use crate::run::settings::is_on;
 use dsau_policy::{self as policy, Context, Phase, PolicyError, Pos, Program};
 
 /// Bytes of the largest data file that is reported.
@@ -167,15 +167,15 @@ fn report_files(parts: &mut RunParts<'_>, phase: Phase, used: UsedFiles) {
 
 fn kept_as(phase: Phase) -> &'static str {
     match phase {
-        Phase::Update => lastgood::UPDATE,
-        _ => lastgood::MAIN,
+        Phase::Update => last_good::UPDATE,
+        _ => last_good::MAIN,
     }
 }
 
 /// `SecureInput = ( on )`: refuses files that others own or can write.
 fn check_files(program: Program) -> Result<Program, Vec<PolicyError>> {
     let secure = program.context.get("SecureInput");
-    if secure.and_then(|value| super::super::job::boolean(&value)) != Some(true) {
+    if secure.and_then(|value| crate::boolean(&value)) != Some(true) {
         return Ok(program);
     }
     let wrong = |file: &std::path::PathBuf| {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use bstr::ByteSlice;
 
 use super::{AgentRun, EarlyExit};
-use crate::report::{Level, Report};
+use crate::reporting::report::{Level, Report};
 use dsau_base::sys::at::process_exists;
 use dsau_base::sys::wait;
 use dsau_policy::Context;

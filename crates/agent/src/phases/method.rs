@@ -4,9 +4,9 @@ use std::collections::HashMap;
 
 use bstr::{BString, ByteSlice};
 
-use super::super::method_call::spool::{self, SpoolDir};
-use super::super::method_call::{Called, Watched};
 use super::{AgentRun, EarlyExit};
+use crate::method_call::spool::{self, SpoolDir};
+use crate::method_call::{Called, Watched};
 use dsau_policy::Phase;
 
 impl AgentRun<'_> {

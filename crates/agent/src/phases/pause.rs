@@ -1,8 +1,8 @@
 //! A run on a paused host. It only ends a trial that the master has withdrawn; see "Pausing" in cfagent(8).
 
 use super::{AgentRun, EarlyExit};
-use crate::report::Level;
-use crate::trial;
+use crate::reporting::report::Level;
+use crate::revisions::trial;
 use dsau_base::sys::clock;
 use dsau_policy::Context;
 use dsau_transfer::state::Pause;

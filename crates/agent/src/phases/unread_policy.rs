@@ -3,8 +3,8 @@
 
 use std::fs::File;
 
-use super::super::diff;
-use super::super::run::RunParts;
+use crate::reporting::diff;
+use crate::run::RunParts;
 use dsau_policy::Program;
 
 /// Shows how policy files change that the main phase does not read, and gives their number.

@@ -6,11 +6,11 @@ use bstr::ByteSlice;
 
 use super::{AgentRun, EarlyExit, Setup};
 use crate::Query;
-use crate::event::{Change, Finding, What, program_of};
-use crate::ledger::Ledger;
 use crate::options::RunOptions;
-use crate::report::{Level, Levels, Report, Sink};
-use crate::trial::{self, Promised, Shortcut, Way, Withdrawal};
+use crate::records::ledger::Ledger;
+use crate::reporting::event::{Change, Finding, What, program_of};
+use crate::reporting::report::{Level, Levels, Report, Sink};
+use crate::revisions::trial::{self, Promised, Shortcut, Way, Withdrawal};
 use dsau_policy::{Context, Section};
 
 enum Forecast {

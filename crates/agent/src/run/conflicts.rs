@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
 use super::Effects;
-use crate::report::Level;
+use crate::reporting::report::Level;
 use dsau_policy::Pos;
 
 /// Files for which rules are remembered.

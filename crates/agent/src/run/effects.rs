@@ -10,16 +10,16 @@ use std::time::Instant;
 use bstr::{BStr, BString};
 
 use super::conflicts::Conflicts;
-use crate::diff;
-use crate::event::PromiseLog;
-use crate::job::{BadAttr, Job};
-use crate::ledger::Ledger;
+use crate::changes::planned::Planned;
+use crate::changes::undo::{self, PendingChange, Undo};
 use crate::method_call::Called;
-use crate::outcome::{Counts, Outcome, PromiseOutcome, Tally};
-use crate::planned::Planned;
-use crate::report::{Level, Report};
-use crate::run_state::RunState;
-use crate::undo::{self, PendingChange, Undo};
+use crate::records::ledger::Ledger;
+use crate::reporting::diff;
+use crate::reporting::event::PromiseLog;
+use crate::reporting::outcome::{Counts, Outcome, PromiseOutcome, Tally};
+use crate::reporting::report::{Level, Report};
+use crate::rules::promise::{BadAttr, Job};
+use crate::run::state::RunState;
 use dsau_base::text::counted;
 use dsau_transfer::fsx::{self, Backup, BackupsMade, Dir, Place, Sync};
 
@@ -73,7 +73,7 @@ pub struct Effects<'a> {
 /// What is done of a promise ahead of the rest; see `schedule/turn`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
-    /// Of a tree, the [`crate::prerequisites`].
+    /// Of a tree, the [`crate::rules::prerequisites`].
     Prerequisites,
     /// A missing account is created without its supplementary groups, which packages may bring.
     UserId,

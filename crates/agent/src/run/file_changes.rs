@@ -8,10 +8,10 @@ use bstr::{BStr, BString};
 use nix::libc::{S_IFDIR, S_IFLNK, S_IFREG};
 
 use super::Effects;
-use crate::diff;
-use crate::event::ChangeKind;
-use crate::owner::{group_name, user_name};
-use crate::planned::{NewObject, Node};
+use crate::changes::planned::{NewObject, Node};
+use crate::reporting::diff;
+use crate::reporting::event::ChangeKind;
+use crate::rules::owner::{group_name, user_name};
 use dsau_transfer::fsx::{Dir, Meta, Place};
 
 /// The lines that a preview shows of a change, and whether not everybody may read them.

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use bstr::{BString, ByteSlice};
 
 use super::Effects;
-use crate::event::{Change, ChangeKind, Finding, What};
+use crate::reporting::event::{Change, ChangeKind, Finding, What};
 
 /// Lines that are kept of the output of a failed program.
 const OUTPUT_LINES: usize = 5;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use bstr::BString;
 
-use crate::report::{Listing, ListingObserver};
+use crate::reporting::report::{Listing, ListingObserver};
 use dsau_transfer::fsx::{BasisFiles, Deliver, Entry, FileList, Manifest, Select, Source, SourceError};
 
 /// A source whose manifests are observed.

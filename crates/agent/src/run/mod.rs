@@ -6,9 +6,13 @@ mod file_changes;
 mod findings;
 mod held;
 mod listings;
+mod measurements;
 mod query;
+pub(crate) mod resources;
 mod services;
 pub mod settings;
+pub(crate) mod state;
+pub(crate) mod statistics;
 mod tentative;
 mod withdrawal;
 
@@ -21,23 +25,23 @@ use std::time::Duration;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::job::{BadAttr, Job, boolean};
-use super::method_call::AgentId;
-use super::options::RunOptions;
-use super::outcome::{Counts, Outcome};
-use super::path_text::is_absolute_or_home;
-use super::report::{Report, RuleSwitches};
-use super::resources::Resources;
-use super::run_state::RunState;
-use super::sources::{OpenOptions, Sources};
+use crate::method_call::AgentId;
+use crate::options::RunOptions;
+use crate::reporting::outcome::{Counts, Outcome};
+use crate::reporting::report::{Report, RuleSwitches};
+use crate::rules::path_text::is_absolute_or_home;
+use crate::rules::promise::{BadAttr, Job, boolean};
+use crate::sources::{OpenOptions, Sources};
 use dsau_base::sys::Paths;
 use dsau_policy::data::ElementSet;
 use dsau_policy::facts::Machine;
 use dsau_policy::{Context, Phase, Program};
 use dsau_transfer::fsx::{BackupsMade, Source, SourceError, Sync};
 use dsau_transfer::sync::Compress;
+use resources::Resources;
+use state::RunState;
 
-pub use crate::planned::{NewObject, Node, Planned, PlannedSource};
+pub use crate::changes::planned::{NewObject, Node, Planned, PlannedSource};
 use conflicts::Conflicts;
 pub(crate) use conflicts::Permissions;
 pub use effects::{Effects, StopReason};
@@ -139,7 +143,7 @@ impl<'a> Run<'a> {
             written: HashSet::new(),
             conflicts: Conflicts::default(),
             accounts: crate::accounts::Accounts::default(),
-            ledger: Rc::new(crate::ledger::Ledger::of(&query.paths.state())),
+            ledger: Rc::new(crate::records::ledger::Ledger::of(&query.paths.state())),
             files: parts.files,
             hides_private: parts.options.hide_private,
             sync: Sync::default(),

@@ -7,11 +7,11 @@ use std::rc::Rc;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use crate::job::{BadAttr, BytesPath, Job, boolean};
-use crate::mode::ModeChange;
 use crate::options::RunOptions;
-use crate::path_text::is_pattern;
-use crate::resources::Resources;
+use crate::rules::mode::ModeChange;
+use crate::rules::path_text::is_pattern;
+use crate::rules::promise::{BadAttr, BytesPath, Job, boolean};
+use crate::run::resources::Resources;
 use crate::sources::Sources;
 use dsau_base::sys::Paths;
 use dsau_policy::data::Precedence;

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use super::Effects;
-use crate::check::Failed;
+use crate::changes::undo::Scope;
+use crate::quiet_command::Failed;
 use crate::services::links::with_links;
 use crate::services::{self, Activated, Change, Failure, Files, Retiring, Spec, Status, Step};
-use crate::undo::Scope;
 use dsau_base::sys::Paths;
 
 impl Effects<'_> {

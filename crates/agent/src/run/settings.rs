@@ -3,8 +3,8 @@
 use bstr::{BString, ByteSlice};
 
 use super::Run;
-use crate::job::{BytesPath, boolean};
-use crate::undo::Limits;
+use crate::changes::undo::Limits;
+use crate::rules::promise::{BytesPath, boolean};
 use dsau_policy::facts::Machine;
 use dsau_policy::{Context, Ere};
 use dsau_transfer::fsx::Sync;

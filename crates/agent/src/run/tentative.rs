@@ -6,10 +6,10 @@ use std::fmt::Display;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::{Effects, Query, Run};
-use crate::event::ChangeKind;
-use crate::job::Job;
-use crate::outcome::Outcome;
-use crate::report::Level;
+use crate::reporting::event::ChangeKind;
+use crate::reporting::outcome::Outcome;
+use crate::reporting::report::Level;
+use crate::rules::promise::Job;
 use dsau_policy::ClassExpr;
 
 /// Tentative classes of one predicate whose combinations are tried. With more, any result counts as possible.

@@ -7,11 +7,12 @@ use bstr::{ByteSlice, ByteVec};
 
 use super::conflicts::Permissions;
 use super::{Effects, NewObject, Run};
-use crate::event::ChangeKind;
-use crate::report::Level;
+use crate::changes::undo::{NetChange, ObjectState};
+use crate::reporting::diff;
+use crate::reporting::event::ChangeKind;
+use crate::reporting::report::Level;
+use crate::revisions::trial;
 use crate::services::key_of_name;
-use crate::undo::{NetChange, ObjectState};
-use crate::{diff, trial};
 use dsau_transfer::fsx::digest_of;
 
 impl Run<'_> {

@@ -8,7 +8,7 @@ use bstr::{BStr, BString, ByteSlice};
 use super::promise::identity;
 use super::{Schedule, changes_files, expand};
 use crate::action::Action;
-use crate::job::Job;
+use crate::rules::promise::Job;
 use crate::run::{Run, possible_and_certain};
 use dsau_policy::{Body, ClassExpr, Rule};
 

@@ -5,6 +5,7 @@
 //! has run in part stays open and is counted only once.
 
 mod dependents;
+pub mod no_effect;
 mod promise;
 mod turn;
 
@@ -13,14 +14,15 @@ use std::rc::Rc;
 
 use bstr::{BString, ByteSlice};
 
-use super::action::{Action, ActionTable, Work};
-use super::event::Event;
-use super::job::Job;
-use super::outcome::Outcome;
-use super::perms::acl;
-use super::report::RuleSwitches;
-use super::run::{OpenPromise, Run, StopReason};
-use super::{module, no_effect, owed_commands, owner};
+use crate::action::{Action, ActionTable, Work};
+use crate::commands::{module, owed};
+use crate::objects::perms::acl;
+use crate::reporting::event::Event;
+use crate::reporting::outcome::Outcome;
+use crate::reporting::report::RuleSwitches;
+use crate::rules::owner;
+use crate::rules::promise::Job;
+use crate::run::{OpenPromise, Run, StopReason};
 use dependents::Definer;
 use dsau_policy::{BEFORE_PACKAGES, ClassExpr, Phase, PolicyError, Section, SequenceEntry, Stage};
 use promise::{ActionPromises, Suspended};
@@ -111,7 +113,7 @@ impl Schedule {
             self.report_dependents(run);
         }
         self.end_unfinished(run);
-        owed_commands::report(run);
+        owed::report(run);
         (self.actions.unwatch)(run);
         if let (false, Some(_)) = (run.effects.dry, run.effects.state.store())
             && let Err(error) = run.effects.ledger.save()
@@ -166,7 +168,7 @@ impl Schedule {
         let classes = run.query.classes();
         self.visit(run, self.actions.former);
         if run.effects.counts.repaired != before {
-            owed_commands::note_classes(run, &classes);
+            owed::note_classes(run, &classes);
             if self.more_to_do(run) {
                 self.passes(run, 2);
             }
@@ -340,9 +342,9 @@ impl Schedule {
                 && run.effects.report.tally.repaired != repaired
                 && let Some(commands) = self.actions.find(b"shellcommands")
             {
-                owed_commands::note_classes(run, &classes);
+                owed::note_classes(run, &classes);
                 let due = self.jobs(run, commands);
-                owed_commands::announce(run, &due);
+                owed::announce(run, &due);
             }
         }
         for class in set {

@@ -9,14 +9,14 @@ use super::Schedule;
 use super::dependents::classes_of;
 use super::turn::{self, Turn};
 use crate::action::{Action, Promises};
-use crate::event::{Event, ObjectCounts, Other, PromiseEvent, Promiser, program_of, seconds};
-use crate::history;
-use crate::job::Job;
+use crate::commands::owed;
 use crate::method_call::is_return;
-use crate::outcome::{Outcome, PromiseOutcome, Tally};
-use crate::run::{OpenPromise, Part, Run};
-use crate::run_state::RunState;
-use crate::{owed_commands, trial};
+use crate::reporting::event::{Event, ObjectCounts, Other, PromiseEvent, Promiser, program_of, seconds};
+use crate::reporting::outcome::{Outcome, PromiseOutcome, Tally};
+use crate::revisions::trial;
+use crate::rules::promise::Job;
+use crate::run::state::RunState;
+use crate::run::{OpenPromise, Part, Run, statistics};
 use dsau_policy::{Body, ClassExpr, Phase, Section};
 use dsau_transfer::state::Durability;
 
@@ -364,7 +364,7 @@ fn tell_trial(run: &mut Run<'_>, job: &Job, begun: &OpenPromise, outcome: Promis
         has_changed: begun.objects.repaired > 0 && run.query.phase == Phase::Main,
         is_routine: is_routine(job),
         durability: durability_of(job, begun),
-        triggers: owed_commands::triggers_of(run, &job.rule),
+        triggers: owed::triggers_of(run, &job.rule),
         defined: if begun.objects.repaired > 0 {
             run.query.class_list(job, "define")
         } else {
@@ -380,7 +380,7 @@ fn record_outcome(run: &mut Run<'_>, job: &Job, begun: OpenPromise, took: Durati
     if outcome == PromiseOutcome::Failed {
         note_unchecked(run, begun.action, job);
     }
-    history::note_promise(run, job, begun.action, outcome, took);
+    statistics::note_promise(run, job, begun.action, outcome, took);
     let effects = &mut run.effects;
     match outcome {
         PromiseOutcome::Failed => effects.counts.failed += 1,

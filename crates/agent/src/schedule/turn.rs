@@ -5,10 +5,10 @@ use std::collections::HashSet;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use crate::job::{BytesPath, Job};
-use crate::path_text::is_pattern;
+use crate::rules::path_text::is_pattern;
+use crate::rules::promise::{BytesPath, Job};
+use crate::rules::{owner, prerequisites};
 use crate::run::{Part, Query, Run};
-use crate::{owner, prerequisites};
 use dsau_policy::{BEFORE_PACKAGES, Body, Section, SequenceEntry, Stage};
 
 pub(super) enum Turn {

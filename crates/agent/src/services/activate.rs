@@ -10,7 +10,7 @@ use super::manager::{Finding, Manager, Obstacle, Status, Step};
 use super::plan::{Change, Files, plan};
 use super::spec::Spec;
 use super::verify;
-use crate::check::{Exit, Failed};
+use crate::quiet_command::{Exit, Failed};
 
 /// How long a daemon may need until it can be reloaded.
 const START_TIME: Duration = Duration::from_secs(60);

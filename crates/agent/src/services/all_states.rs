@@ -9,7 +9,7 @@ use super::checks::AcceptedChecks;
 use super::plan::Change;
 use super::spec::Spec;
 use super::watch::{DIR, METHOD_MARK, Watch};
-use crate::undo::Scope;
+use crate::changes::undo::Scope;
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{self, Dir};
 

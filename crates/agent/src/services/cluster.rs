@@ -16,8 +16,8 @@ use super::history::{History, monotonic_now};
 use super::manager::Manager;
 use super::rejection::{key_of_path, state_of};
 use super::watch::{Watch, Watches};
-use crate::check::{self, Failed};
-use crate::undo::Scope;
+use crate::changes::undo::Scope;
+use crate::quiet_command::{self, Failed};
 use dsau_base::sys::lock::{self, LockGuard};
 use dsau_base::sys::{PACKAGE_DROP_IN, PROVISIONAL, Paths, UNIT_DROP_INS, child, replace};
 use dsau_transfer::fsx::Revision;
@@ -78,7 +78,7 @@ pub fn await_health(paths: &Paths, permit: &Path) -> Result<(), Failed> {
         "--".as_ref(),
         package_of(permit),
     ];
-    check::program(&words.map(OsStrExt::as_bytes), HEALTH_TIMEOUT).map(drop)
+    quiet_command::program(&words.map(OsStrExt::as_bytes), HEALTH_TIMEOUT).map(drop)
 }
 
 /// What a standby asks about its changed files.

@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 
 use super::watch::DIR;
-use crate::undo::{Journal, Scope};
+use crate::changes::undo::{Journal, Scope};
 use dsau_transfer::state::Store;
 
 /// In the state directory.

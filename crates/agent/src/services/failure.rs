@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::manager::{Obstacle, Step};
-use crate::check::{self, Failed};
+use crate::quiet_command::{self, Failed};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Failure {
@@ -105,7 +105,7 @@ impl Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.cause(), check::quote(self.output()))
+        write!(f, "{}{}", self.cause(), quiet_command::quote(self.output()))
     }
 }
 

@@ -7,7 +7,7 @@ use bstr::ByteSlice;
 
 use super::script;
 use super::unit::{self, Kind, PROPERTIES, State, Unit};
-use crate::check::{self, Exit, Failed};
+use crate::quiet_command::{self, Exit, Failed};
 use dsau_base::diag::plain;
 use dsau_base::sys::process::{self, Argv, Command};
 
@@ -30,7 +30,7 @@ pub struct Family {
 
 pub fn systemctl(verb: &str, units: &[&str], timeout: Duration) -> Result<Vec<String>, Failed> {
     let words = [&["systemctl", "--no-ask-password", "--no-pager", verb, "--"], units].concat();
-    check::program(&words, timeout)
+    quiet_command::program(&words, timeout)
 }
 
 pub fn show(names: &[String], timeout: Duration) -> Result<Vec<Unit>, Failed> {
@@ -51,7 +51,7 @@ pub fn active_units(timeout: Duration) -> Result<BTreeSet<String>, Failed> {
     Ok(names.filter(|name| name.contains('.')).map(String::from).collect())
 }
 
-/// [`check::program`] keeps too little of the output for this.
+/// [`quiet_command::program`] keeps too little of the output for this.
 fn output_of(words: &[&str], timeout: Duration) -> Result<Vec<String>, Failed> {
     let mut lines = Vec::new();
     let command = Command {

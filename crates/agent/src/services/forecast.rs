@@ -6,7 +6,7 @@ use super::activate::{Activated, activate};
 use super::manager::{Manager, Obstacle, Status, Step};
 use super::plan::{Change, Files};
 use super::spec::Spec;
-use crate::check::Failed;
+use crate::quiet_command::Failed;
 
 /// Assumes that every step and every check succeeds, unless the status rules that out.
 pub fn forecast(spec: &Spec, real: &mut dyn Manager, change: Option<Change>, files: Files) -> Activated {

@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
-use crate::undo::{Pattern, expand, is_wildcard};
+use crate::changes::undo::{Pattern, expand, is_wildcard};
 
 /// As in Linux.
 const MAX_LINKS: usize = 40;
@@ -155,7 +155,7 @@ fn routes(patterns: &[PathBuf]) -> Vec<(Route, bool)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::undo::Scope;
+    use crate::changes::undo::Scope;
     use std::os::unix::fs::symlink;
 
     #[test]

@@ -21,7 +21,7 @@ use super::checks::Passed;
 use super::cluster::Verdict;
 use super::failure::Failure;
 use super::plan::{Change, Files};
-use crate::undo::EarlyLoad;
+use crate::changes::undo::EarlyLoad;
 
 /// The place of a service among the others of its round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

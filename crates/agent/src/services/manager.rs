@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::history::{Restarts, monotonic_now};
-use crate::check::{self, Failed};
-use crate::event::ChangeKind;
+use crate::quiet_command::{self, Failed};
+use crate::reporting::event::ChangeKind;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Status {
@@ -122,7 +122,7 @@ pub trait Manager {
 
     /// Runs a validator or a health check.
     fn check(&mut self, command: &str, timeout: Duration) -> Result<(), Failed> {
-        check::shell(command, timeout).map(drop)
+        quiet_command::shell(command, timeout).map(drop)
     }
 
     /// The clock of the times in a [`Status`].

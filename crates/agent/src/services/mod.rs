@@ -5,7 +5,7 @@
 //!
 //! Decisions are kept apart from effects. `machine` decides without I/O, and `activate` reaches a service only through a `Manager`, which
 //! is systemd, a start script, the forecast of a dry run or the fake of the tests. `actions/services/settle` carries out the decisions for
-//! a run or a dry run, and `trial/restorer` does so for a withdrawal.
+//! a run or a dry run, and `revisions/trial/restorer` does so for a withdrawal.
 //!
 //! | file | owns |
 //! |---|---|

@@ -14,7 +14,7 @@ use super::spec::{HEALTH_TIMEOUT, Spec, TIMEOUT, key_of_name};
 use super::systemd;
 use super::unit::{Kind, Unit};
 use super::{Failure, Files, activate, manager_of};
-use crate::check::Failed;
+use crate::quiet_command::Failed;
 use dsau_base::sys::Paths;
 
 /// The running and the enabled units of the host.

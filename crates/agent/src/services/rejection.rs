@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::failure::Failure;
 use super::links;
 use super::spec::Spec;
-use crate::undo::{Perms, expand};
+use crate::changes::undo::{Perms, expand};
 use dsau_transfer::fsx;
 use dsau_transfer::state::key_of;
 

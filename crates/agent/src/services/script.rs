@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::history::History;
 use super::manager::{Finding, Manager, Status, Step};
 use super::spec::Spec;
-use crate::check::{self, Exit, Failed};
+use crate::quiet_command::{self, Exit, Failed};
 use dsau_base::sys::Paths;
 
 pub struct Script {
@@ -39,7 +39,7 @@ impl Script {
     fn call(&self, program: &Path, arguments: &[&str]) -> Result<(), Failed> {
         let mut words = vec![program.as_os_str().as_bytes()];
         words.extend(arguments.iter().map(|argument| argument.as_bytes()));
-        check::program(&words, self.timeout).map(drop)
+        quiet_command::program(&words, self.timeout).map(drop)
     }
 
     fn tool(&self, name: &str) -> Option<PathBuf> {
@@ -161,6 +161,6 @@ pub fn reports_dead(script: &Path, timeout: Duration) -> bool {
     // Otherwise the function libraries of the distributions pass the action on to systemctl.
     let direct: [&[u8]; 3] = [b"env", b"SYSTEMCTL_SKIP_REDIRECT=1", b"_SYSTEMCTL_SKIP_REDIRECT=1"];
     let words = [&direct[..], &[script.as_os_str().as_bytes(), b"status"]].concat();
-    check::program(&words, timeout)
+    quiet_command::program(&words, timeout)
         .is_err_and(|failed| matches!(failed.exit, Exit::Status(1..=3)) && !prints_usage(&failed))
 }

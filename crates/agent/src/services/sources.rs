@@ -8,7 +8,7 @@ use super::links::{with_future_links, with_links};
 use super::spec::Spec;
 use super::systemd;
 use super::unit::Unit;
-use crate::undo::Pattern;
+use crate::changes::undo::Pattern;
 use dsau_base::sys::Paths;
 
 const UNIT_DIRS: [&str; 5] = ["/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"];

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::links::{with_future_links, with_links};
 use super::sources::{Sources, unit_files};
-use crate::undo::{Pattern, Scope};
+use crate::changes::undo::{Pattern, Scope};
 use dsau_base::sys::Paths;
 
 pub const TIMEOUT: Duration = Duration::from_secs(120);

@@ -15,7 +15,7 @@ use super::manager::{Finding, Manager, Obstacle, Status, Step};
 use super::spec::Spec;
 use super::unit::{Kind, State, Unit};
 use super::verify;
-use crate::check::{self, Exit, Failed};
+use crate::quiet_command::{self, Exit, Failed};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Place, make_dir};
 
@@ -167,7 +167,7 @@ impl Systemd {
 
     /// The messages since the manager was created.
     fn journal(&self, matches: &[String]) -> Vec<String> {
-        let _ = check::program(&["journalctl", "--sync"], self.timeout);
+        let _ = quiet_command::program(&["journalctl", "--sync"], self.timeout);
         let mut words = vec![
             "journalctl",
             "--quiet",
@@ -177,7 +177,7 @@ impl Systemd {
             &self.since,
         ];
         words.extend(matches.iter().map(String::as_str));
-        check::program(&words, self.timeout).unwrap_or_default()
+        quiet_command::program(&words, self.timeout).unwrap_or_default()
     }
 }
 
@@ -461,7 +461,7 @@ impl Manager for Systemd {
         // The lines of the service itself, or else those of systemd about it.
         let own = Some(about("_SYSTEMD_UNIT")).filter(|lines| !lines.is_empty());
         let mut lines = own.unwrap_or_else(|| about("UNIT"));
-        crate::redaction::remove_secret_files(&mut lines, check::MAX_LINE);
+        crate::reporting::redaction::remove_secret_files(&mut lines, quiet_command::MAX_LINE);
         lines
     }
 }

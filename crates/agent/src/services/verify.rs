@@ -8,7 +8,7 @@ use super::manager::{Manager, Status, Step};
 use super::manager_of;
 use super::plan::plan;
 use super::spec::Spec;
-use crate::check::Failed;
+use crate::quiet_command::Failed;
 use dsau_base::sys::Paths;
 
 /// The default waits before the checks. A reload is usually only a signal, and the old processes answer for a moment longer.

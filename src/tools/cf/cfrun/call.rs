@@ -14,7 +14,6 @@ use super::revisions::{self, Revisions};
 use super::select::{self, Selection};
 use super::{Options, hosts_file, interrupt, output_dir, own_host, permitted, refuse_on_client, role, trusted};
 use crate::tools::cf::policy_check;
-use dsau_agent::site_check::Purpose;
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::{CfrunHost, CfrunHosts};
 use dsau_base::sys::Paths;
@@ -26,6 +25,7 @@ use dsau_master::push::{Kind, Prepared, Request, Source};
 use dsau_master::rollout::Batches;
 use dsau_master::staging::Staging;
 use dsau_master::{Master, PushLock};
+use dsau_site_check::Purpose;
 
 /// One call of hosts: a push or a preview.
 pub struct Call<'a> {

@@ -6,10 +6,10 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use crate::tools::cf::site;
-use dsau_agent::site_check::{Purpose, Site};
 use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
 use dsau_base::text::{counted, did_you_mean, same_host};
 use dsau_policy::Severity;
+use dsau_site_check::{Purpose, Site};
 
 #[derive(clap::Args)]
 pub struct CheckOptions {

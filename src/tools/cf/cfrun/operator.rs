@@ -9,7 +9,6 @@ use bstr::{BStr, BString, ByteSlice};
 use super::{Options, ask_yes_no, folded, select::warn_of_departure};
 use crate::tools::cf::policy_check::{self, Checked};
 use crate::tools::cf::site;
-use dsau_agent::site_check::{Former, Purpose, Visitor};
 use dsau_base::diag::{Exit, Fail, harmless, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_master::Master;
@@ -17,6 +16,7 @@ use dsau_master::checkout::{Gap, GitError, Refusal, git_repository};
 use dsau_master::fleet::NewestReports;
 use dsau_master::push::{ClosedByRules, Doubt, Move, Notice, Operator, PushError, Replaced, Request, SourceError};
 use dsau_master::staging::{RollbackError, StagingError, StopCause};
+use dsau_site_check::{Former, Purpose, Visitor};
 
 /// Files or warnings that a push prints.
 const MAX_LISTED: usize = 10;

@@ -2,7 +2,7 @@
 
 use bstr::{BString, ByteSlice};
 
-use crate::history::show_measure;
+use crate::run::statistics::show_measure;
 use crate::{Level, Run};
 use dsau_policy::Ere;
 use dsau_policy::facts::MEASURES;

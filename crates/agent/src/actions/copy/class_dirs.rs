@@ -193,7 +193,7 @@ fn add_withheld(
         .effects
         .state
         .store()
-        .map(|store| store.dir().join(crate::ledger::DIR))
+        .map(|store| store.dir().join(crate::records::ledger::DIR))
     else {
         return Ok(());
     };

@@ -10,8 +10,8 @@ use super::items::Item;
 use super::options::Compare;
 use super::{held, preview, special, type_change};
 use crate::Run;
-use crate::perms::Enforcement;
-use crate::triggers::changed_class;
+use crate::objects::perms::Enforcement;
+use crate::records::triggers::changed_class;
 use dsau_transfer::fsx::{Dir, Meta, any_matches};
 
 /// A file that is to be fetched or linked.

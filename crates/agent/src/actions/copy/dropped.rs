@@ -14,7 +14,7 @@ use super::options::CopyOptions;
 use super::provider::Provider;
 use super::removal::{Removal, Remover, report_failure};
 use super::taken_paths::TakenPaths;
-use crate::ledger::Copied;
+use crate::records::ledger::Copied;
 use crate::{BytesPath, Job, Run};
 use dsau_policy::canonify;
 use dsau_policy::data::TEMPLATE_SUFFIX;

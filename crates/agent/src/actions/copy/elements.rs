@@ -8,7 +8,7 @@ use bstr::ByteSlice;
 
 use super::provider::name_of_set;
 use super::removal::{Removal, Remover};
-use crate::ledger::Copied;
+use crate::records::ledger::Copied;
 use crate::{BytesPath, Job, Outcome, Run};
 use dsau_policy::Section;
 use dsau_transfer::fsx::Place;

@@ -9,7 +9,7 @@ use bstr::{BStr, ByteSlice};
 use super::context::CopyContext;
 use super::items::Items;
 use super::owners::Refusals;
-use crate::file_rules::FileRules;
+use crate::rules::file_rules::FileRules;
 use crate::{Level, Run};
 use dsau_transfer::fsx::Kind;
 

@@ -8,8 +8,8 @@ use nix::unistd::{getegid, geteuid};
 
 use super::context::CopyContext;
 use super::items::{Item, Items};
+use crate::changes::undo::Perms;
 use crate::services::Intent;
-use crate::undo::Perms;
 use crate::{BytesPath, Run};
 use dsau_transfer::fsx::{Kind, any_matches};
 

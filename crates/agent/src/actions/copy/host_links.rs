@@ -10,7 +10,7 @@ use std::rc::Rc;
 use bstr::{BStr, BString, ByteSlice};
 
 use crate::BytesPath;
-use crate::ledger::Ledger;
+use crate::records::ledger::Ledger;
 use crate::run::Planned;
 
 pub(super) struct HostLinks {

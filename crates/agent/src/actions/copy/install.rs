@@ -12,10 +12,11 @@ use super::items::{Item, Items};
 use super::options::{Compare, is_in_future};
 use super::preview::{diff_with_old, old_digest, preview};
 use super::{held, type_change, validate};
-use crate::event::Digest;
-use crate::perms::acl;
-use crate::undo::ExpectedFile;
-use crate::{Level, Outcome, Run, diff};
+use crate::changes::undo::ExpectedFile;
+use crate::objects::perms::acl;
+use crate::reporting::diff;
+use crate::reporting::event::Digest;
+use crate::{Level, Outcome, Run};
 use dsau_transfer::fsx::{
     self, ContentReader, FileList, LARGE, Meta, Place, RefetchWhole, Source, SourceError, StagedFile, Wanted,
     place_hard_link,
@@ -277,7 +278,10 @@ fn stage(
             .flatten()
             .map(Box::new),
         messages,
-        class: copy.options.class_dirs.then(|| crate::triggers::changed_class(&shown)),
+        class: copy
+            .options
+            .class_dirs
+            .then(|| crate::records::triggers::changed_class(&shown)),
         restores: matches!(copy.compare, Compare::Content | Compare::Any),
         digests,
         digest: new_digest,

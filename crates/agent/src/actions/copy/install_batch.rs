@@ -1,5 +1,5 @@
 //! Installs the files of a copy together. Each is written under a temporary name first; then many are made durable at once,
-//! which costs what one costs, and renamed. Policy files come all or none: see [`crate::policy_journal`].
+//! which costs what one costs, and renamed. Policy files come all or none: see [`crate::revisions::policy_journal`].
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -10,10 +10,10 @@ use std::sync::Arc;
 use bstr::{BString, ByteSlice};
 
 use super::background_writer::{BackgroundWriter, WriteJob};
-use crate::event::Digest;
-use crate::policy_journal::{PolicyJournal, Rename};
+use crate::changes::undo::{ExpectedFile, PendingChange, Undo};
+use crate::reporting::event::Digest;
+use crate::revisions::policy_journal::{PolicyJournal, Rename};
 use crate::run::Node;
-use crate::undo::{ExpectedFile, PendingChange, Undo};
 use crate::{BytesPath, Job, Outcome, Run};
 use dsau_base::sys::threads::{Tick, for_each};
 use dsau_policy::Phase;

@@ -1,7 +1,7 @@
 //! `copy:`: files and trees from this machine or a server. One manifest, one stream of the content that is missing, each
 //! file whole or not at all. The attributes are those of `copy` in cfagent.conf(5).
 //!
-//! A copy from a server has these steps. All rules of a run share one connection to each server (`crate::servers`).
+//! A copy from a server has these steps. All rules of a run share one connection to each server (`crate::sources::servers`).
 //!
 //! 1. The client requests the manifest of the tree, which lists paths, owners, modes, times and, if content is compared, digests. An
 //!    unchanged tree costs one short reply, because the client keeps the manifest of the last run. While it waits, the client reads the
@@ -17,9 +17,9 @@
 //! With `classdirs=true`, all class directories are listed before any is copied. A tie between two classes is therefore known before a file
 //! is changed.
 //!
-//! A copy from a revision records its paths in the ledger of the host (`crate::ledger`). Comparing the ledger with what the copies provide
+//! A copy from a revision records its paths in the ledger of the host (`crate::records::ledger`). Comparing the ledger with what the copies provide
 //! now shows which files no longer apply. The copy itself removes the files that its own rule has lost, and `actions/former` handles those
-//! of groups and rules that are gone. What stays is a leftover, which every report names (`crate::leftovers`).
+//! of groups and rules that are gone. What stays is a leftover, which every report names (`crate::records::leftovers`).
 //!
 //! | file | owns |
 //! |---|---|
@@ -80,8 +80,8 @@ use std::time::Duration;
 
 use bstr::{BStr, BString, ByteSlice};
 
+use crate::revisions::trial::Entered;
 use crate::run::{PlannedSource, StopReason};
-use crate::trial::Entered;
 use crate::{Action, BadAttr, BytesPath, Job, Level, OpenOptions, Outcome, Query, Run, Work};
 use dsau_policy::{Phase, Rule, Section};
 use dsau_transfer::fsx::{Local, Revision, Source, SourceError};

@@ -4,10 +4,12 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BString, ByteSlice};
 
-use crate::mode::ModeChange;
-use crate::perms::DesiredPerms;
+use crate::objects::filters;
+use crate::objects::perms::DesiredPerms;
+use crate::rules::mode::ModeChange;
+use crate::rules::{prerequisites, promise};
 use crate::run::Part;
-use crate::{BadAttr, BytesPath, Job, Query, Run, filters, job, prerequisites};
+use crate::{BadAttr, BytesPath, Job, Query, Run};
 use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_transfer::fsx::{Backup, BackupsMade, EntryRef, Kind, Meta, Select};
 
@@ -54,7 +56,7 @@ pub enum Size {
 /// What a rule says, with the defaults of `control:`.
 pub struct CopyOptions {
     pub select: Select,
-    pub ignore: crate::objects::Ignore,
+    pub ignore: crate::objects::selection::Ignore,
     pub filters: filters::Filters,
     pub compare: Compare,
     pub desired: DesiredPerms,
@@ -73,7 +75,7 @@ pub struct CopyOptions {
     pub is_template: bool,
     /// The copy is that of [`super::values`].
     pub is_values: bool,
-    /// Only the [`crate::prerequisites`] are copied, and nothing is purged.
+    /// Only the [`crate::rules::prerequisites`] are copied, and nothing is purged.
     pub only_prerequisites: bool,
     pub typecheck: bool,
     /// See [`super::type_change`].
@@ -177,7 +179,7 @@ impl CopyOptions {
             owners_given: rule.rule.attrs.get("owner").is_some(),
             groups_given: rule.rule.attrs.get("group").is_some(),
             desired,
-            backup: job::boolean(&backup) != Some(false),
+            backup: promise::boolean(&backup) != Some(false),
             backup_stamp: (backup == b"timestamp").then(|| run.query.now.clone()),
             repository: repository(&run.query, rule),
             force: run.query.flag(rule, "force", false),
@@ -209,7 +211,7 @@ impl CopyOptions {
     pub fn of_link_rule(query: &Query<'_>, rule: &Job) -> Result<CopyOptions, BadAttr> {
         Ok(CopyOptions {
             select: Select::default(),
-            ignore: crate::objects::Ignore::default(),
+            ignore: crate::objects::selection::Ignore::default(),
             filters: filters::Filters::default(),
             compare: compare(query, rule, "copytype")?,
             desired: DesiredPerms::default(),
@@ -328,7 +330,7 @@ pub(super) fn is_in_future(entry: &EntryRef<'_>) -> bool {
 
 fn size(text: &[u8]) -> Result<Size, BadAttr> {
     let bad = || BadAttr(format!("Illegal size {}", text.as_bstr()));
-    let number = |text: &[u8]| job::size(text, 1).ok_or_else(bad);
+    let number = |text: &[u8]| promise::size(text, 1).ok_or_else(bad);
     match text.first() {
         Some(b'<') => Ok(Size::Below(number(&text[1..])?)),
         Some(b'>') => Ok(Size::Above(number(&text[1..])?)),

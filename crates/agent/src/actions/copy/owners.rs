@@ -11,9 +11,10 @@ use nix::unistd::{Uid, User};
 use super::context::CopyContext;
 use super::items::{Item, Items};
 use super::options::CopyOptions;
-use crate::file_rules::{FileRule, FileRules};
+use crate::rules::file_rules::{FileRule, FileRules};
+use crate::rules::owner;
 use crate::sources::is_local;
-use crate::{Level, Run, owner};
+use crate::{Level, Run};
 use dsau_base::sys::accounts::PersonalIds;
 use dsau_transfer::fsx::{EntryRef, Kind, OwnerNames, PERSON, Source, SourceError};
 

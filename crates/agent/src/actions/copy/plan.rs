@@ -11,7 +11,7 @@ use super::decide::{Fetch, decide};
 use super::items::{Item, Items};
 use super::{held, preview, special, type_change};
 use crate::Run;
-use crate::perms::Enforcement;
+use crate::objects::perms::Enforcement;
 use dsau_transfer::fsx::{Kind, Node};
 
 /// The files to be fetched, in the order of the manifest.

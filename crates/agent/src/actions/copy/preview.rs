@@ -9,9 +9,10 @@ use bstr::ByteSlice;
 use super::context::CopyContext;
 use super::items::Item;
 use super::type_change;
-use crate::event::Digest;
+use crate::reporting::diff;
+use crate::reporting::event::Digest;
 use crate::run::{NewObject, ShownDiff};
-use crate::{Level, Outcome, Run, diff};
+use crate::{Level, Outcome, Run};
 use dsau_transfer::fsx::{self, Meta, Place, make_dir};
 
 /// Bytes of the largest file that a dry run keeps for the main phase, or for later rules.

@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use super::context::CopyContext;
 use super::items::{Item, Items};
-use crate::ledger::{OF_ELEMENTS, provider_of};
+use crate::records::ledger::{OF_ELEMENTS, provider_of};
 use crate::{BytesPath, Job, Run};
 use dsau_policy::{Phase, Rule};
 use dsau_transfer::fsx::{Kind, Revision};

@@ -10,7 +10,7 @@ use bstr::{BStr, BString, ByteSlice};
 use super::context::CopyContext;
 use super::destination::Destination;
 use super::items::Items;
-use crate::event::ChangeKind;
+use crate::reporting::event::ChangeKind;
 use crate::services::Intent;
 use crate::sources::is_local;
 use crate::{BytesPath, Level, Outcome, Run};

@@ -8,11 +8,11 @@ use std::rc::Rc;
 use bstr::{BStr, BString, ByteSlice};
 use nix::unistd::User;
 
-use crate::ledger::Copied;
-use crate::leftovers::Subject;
+use crate::changes::undo::PackageOwners;
+use crate::records::ledger::Copied;
+use crate::records::leftovers::Subject;
+use crate::records::triggers::changed_class;
 use crate::services::{self, Intent, Spec, Step};
-use crate::triggers::changed_class;
-use crate::undo::PackageOwners;
 use crate::{BytesPath, Job, Level, Outcome, Run};
 use dsau_policy::{Rule, Section};
 use dsau_transfer::fsx::{Backup, Dir, Meta, canonical};

@@ -7,7 +7,7 @@ use bstr::{BStr, ByteSlice};
 use super::context::CopyContext;
 use super::items::Item;
 use super::{held, type_change};
-use crate::perms::Enforcement;
+use crate::objects::perms::Enforcement;
 use crate::run::NewObject;
 use crate::services::Intent;
 use crate::{Outcome, Run};

@@ -10,8 +10,8 @@ use super::context::CopyContext;
 use super::items::Item;
 use super::purge;
 use crate::Run;
-use crate::event::ChangeKind;
-use crate::ledger::Ledger;
+use crate::records::ledger::Ledger;
+use crate::reporting::event::ChangeKind;
 use dsau_transfer::fsx::{Dir, Kind, Meta, Place};
 
 /// Whether the attributes of the rule have the old object moved aside, whatever it is.

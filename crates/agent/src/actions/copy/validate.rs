@@ -10,7 +10,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::context::CopyContext;
 use super::overlay;
-use crate::check::{self, Exit, Failed};
+use crate::quiet_command::{self, Exit, Failed};
 use crate::{BytesPath, Run};
 use dsau_transfer::fsx::{Dir, Place, StagedFile, Wanted, digest_of};
 
@@ -67,7 +67,7 @@ pub(super) fn preview(
     match result {
         // The real run may install the validator first.
         Err(failed)
-            if !(failed.exit == Exit::Status(check::NOT_FOUND)
+            if !(failed.exit == Exit::Status(quiet_command::NOT_FOUND)
                 && run.effects.may_follow(shown.display(), "validate")) =>
         {
             report(run, copy, shown, &failed);
@@ -79,7 +79,7 @@ pub(super) fn preview(
 
 /// Whether the validator ran to its end.
 fn is_verdict(failed: &Failed) -> bool {
-    matches!(failed.exit, Exit::Status(status) if status != check::NOT_FOUND)
+    matches!(failed.exit, Exit::Status(status) if status != quiet_command::NOT_FOUND)
 }
 
 fn validator<'a>(copy: &'a CopyContext<'_>) -> Option<&'a BStr> {
@@ -92,7 +92,7 @@ fn check(command: Option<&BStr>, file: &Path, shown: &Path) -> Result<(), Failed
         return Ok(());
     };
     let line = command.replace("%s", shell_word(file.as_os_str().as_bytes()));
-    check::shell(line, TIMEOUT).map(drop).map_err(|mut failed| {
+    quiet_command::shell(line, TIMEOUT).map(drop).map_err(|mut failed| {
         for line in &mut failed.output {
             *line = line.replace(&*file.to_string_lossy(), &shown.to_string_lossy());
         }

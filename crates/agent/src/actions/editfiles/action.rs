@@ -11,9 +11,10 @@ use bstr::{BStr, BString, ByteSlice};
 use super::save::{self, OnDisk};
 use super::{Block, EditOptions, Edited, edit, held, warn_missing};
 use crate::action::whole;
-use crate::path_text::is_absolute_or_home;
+use crate::objects::filters;
+use crate::rules::path_text::is_absolute_or_home;
 use crate::run::{NewObject, Planned, PlannedSource};
-use crate::{Action, BytesPath, Job, Outcome, Promises, Query, RuleSwitches, Run, Work, filters};
+use crate::{Action, BytesPath, Job, Outcome, Promises, Query, RuleSwitches, Run, Work};
 use dsau_policy::{Body, Section};
 use dsau_transfer::fsx::{Kind, Local, Meta, Place, Select, Source};
 

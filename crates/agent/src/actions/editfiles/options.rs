@@ -128,7 +128,7 @@ impl EditOptions {
             Setting::ElseDefineClasses => self.else_define.push(arg),
             Setting::Inform => self.inform = Some(switch(&word).ok_or(arg)?),
             Setting::Syslog => self.syslog = Some(switch(&word).ok_or(arg)?),
-            // Read by the agent, see `history`.
+            // Read by the agent, see `run/statistics`.
             Setting::Audit => {
                 switch(&word).ok_or(arg)?;
             }

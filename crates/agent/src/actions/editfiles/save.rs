@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use bstr::{BStr, BString, ByteSlice};
 
 use super::{EditBackup, EditOptions, EditWorld, MessageLevel};
-use crate::commands::{environment, label};
-use crate::event::{ChangeKind, Digest, program_of};
+use crate::commands::launch::{environment, label};
+use crate::reporting::diff;
+use crate::reporting::event::{ChangeKind, Digest, program_of};
 use crate::run::NewObject;
-use crate::{BytesPath, Level, Run, diff};
+use crate::{BytesPath, Level, Run};
 use dsau_base::sys::process::{Argv, Command};
 use dsau_policy::{ClassExpr, Section};
 use dsau_transfer::fsx::{Backup, Meta, Place, Wanted, write_whole};

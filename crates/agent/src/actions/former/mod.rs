@@ -14,9 +14,9 @@ use bstr::ByteSlice;
 
 use super::copy::removal::{Removal, Remover, report_failure};
 use crate::action::Promises;
-use crate::event::ChangeKind;
-use crate::ledger::{Copied, Promised};
-use crate::leftovers::{self, Leftover, Subject};
+use crate::records::ledger::{Copied, Promised};
+use crate::records::leftovers::{self, Leftover, Subject};
+use crate::reporting::event::ChangeKind;
 use crate::services::key_of_name;
 use crate::{Action, BytesPath, Job, Level, Run, Work};
 use dsau_policy::{Attrs, Body, ClassExpr, Pos, Rule, Section};

@@ -7,11 +7,12 @@ use bstr::ByteSlice;
 
 use super::outlook::Outlook;
 use crate::actions::{packages, users};
-use crate::ledger::Promised;
-use crate::leftovers::Subject;
+use crate::changes::undo::Scope;
+use crate::records::ledger::Promised;
+use crate::records::leftovers::Subject;
+use crate::rules::owner;
 use crate::services::{self, Spec};
-use crate::undo::Scope;
-use crate::{BytesPath, Query, owner};
+use crate::{BytesPath, Query};
 use dsau_policy::Section;
 
 /// Those of the rules that hold now.

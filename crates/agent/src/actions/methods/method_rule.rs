@@ -3,9 +3,10 @@
 use bstr::{BString, ByteSlice};
 
 use crate::method_call::bundle::{self, RunAs, is_nothing};
-use crate::run_state::RunState;
+use crate::rules::owner;
+use crate::run::state::RunState;
 use crate::sources::is_local;
-use crate::{Job, Query, owner};
+use crate::{Job, Query};
 use dsau_policy::{Body, class_list};
 
 /// `server=`

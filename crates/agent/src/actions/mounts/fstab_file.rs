@@ -8,7 +8,8 @@ use bstr::{BString, ByteSlice};
 
 use super::fstab::Fstab;
 use super::time_limit;
-use crate::{BytesPath, Level, Query, Run, diff};
+use crate::reporting::diff;
+use crate::{BytesPath, Level, Query, Run};
 use dsau_transfer::fsx::{Backup, Place, Wanted, write_whole};
 
 /// Bytes of the largest table that is read.

@@ -10,7 +10,7 @@ use super::manager::Manager;
 use super::plan::Step;
 use super::program::{capture, words};
 use crate::Query;
-use crate::event::ChangeKind;
+use crate::reporting::event::ChangeKind;
 use dsau_base::sys::process;
 use dsau_base::text::versions;
 

@@ -9,7 +9,7 @@ use super::error::PackageError;
 use super::manager::Manager;
 use super::plan::Step;
 use super::rule::{PackageAction, PackageRule};
-use crate::event::ChangeKind;
+use crate::reporting::event::ChangeKind;
 use crate::{Job, Run};
 use dsau_policy::Section;
 

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use bstr::{BString, ByteSlice};
 
 use crate::action::whole;
-use crate::event::ChangeKind;
+use crate::reporting::event::ChangeKind;
 use crate::{Action, Job, Level, Outcome, Promises, RuleSwitches, Run, Work};
 use database::{Database, Installed};
 use demands::Demands;

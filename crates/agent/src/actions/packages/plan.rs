@@ -3,7 +3,7 @@
 use bstr::{BString, ByteSlice};
 
 use super::error::Output;
-use crate::event::ChangeKind;
+use crate::reporting::event::ChangeKind;
 
 /// One package that is installed, upgraded or removed.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use super::program;
 use super::rule::{Comparison, PackageRule};
 use super::tool::{Request, Tool};
 use crate::Run;
-use crate::event::ChangeKind;
+use crate::reporting::event::ChangeKind;
 use dsau_base::sys::procfs;
 
 /// The scripts of these packages restart or stop the daemons of a cluster.

@@ -12,7 +12,7 @@ use super::manager::Manager;
 use super::marks::Marks;
 use super::rule::{PackageAction, PackageRule};
 use super::tool::Tool;
-use crate::event::ChangeKind;
+use crate::reporting::event::ChangeKind;
 use crate::{Level, Run};
 
 /// Caches the marks, so that a run without changes reads each kind once.

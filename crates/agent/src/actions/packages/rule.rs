@@ -7,7 +7,7 @@ use bstr::{BStr, BString, ByteSlice};
 use super::database::{Database, Installed, bare_name};
 use super::error::PackageError;
 use super::manager::Operation;
-use crate::job::boolean;
+use crate::rules::promise::boolean;
 use crate::{Job, Query};
 use dsau_policy::Pos;
 

@@ -13,8 +13,8 @@ use super::planner::{Forecast, Planner, Prepared};
 use super::program;
 use super::rule::{PackageAction, PackageRule};
 use super::tool::Tool;
-use crate::commands::label;
-use crate::event::ChangeKind;
+use crate::commands::launch::label;
+use crate::reporting::event::ChangeKind;
 use crate::{Level, Run};
 
 /// What the transactions of one run share.

@@ -11,9 +11,10 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::action::whole;
-use crate::commands::surround;
-use crate::event::{ChangeKind, program_of};
-use crate::{Action, Job, Level, Outcome, Promises, RuleSwitches, Run, Work, filters};
+use crate::commands::launch::surround;
+use crate::objects::filters;
+use crate::reporting::event::{ChangeKind, program_of};
+use crate::{Action, Job, Level, Outcome, Promises, RuleSwitches, Run, Work};
 use dsau_base::sys::process::{Argv, Command, run, run_until};
 use dsau_base::sys::procfs;
 use dsau_policy::{self as policy, Body, Ere, Section};
@@ -267,7 +268,7 @@ fn restart(run: &mut Run<'_>, job: &Job, command: &BString) -> Result<bool, Stri
     let shell = match run.query.value(job, "useshell") {
         None => true,
         Some(word) if word.eq_ignore_ascii_case(b"dumb") => true,
-        Some(word) => crate::job::boolean(&word).ok_or_else(|| format!("invalid value for useshell: '{word}'"))?,
+        Some(word) => crate::boolean(&word).ok_or_else(|| format!("invalid value for useshell: '{word}'"))?,
     };
     let text = command.to_str_lossy();
     let program = program_of(&text);

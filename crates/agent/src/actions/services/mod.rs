@@ -14,7 +14,7 @@ use std::io;
 use bstr::ByteSlice;
 
 use super::users;
-use crate::report::RuleSwitches;
+use crate::reporting::report::RuleSwitches;
 use crate::services::machine::Turn;
 use crate::services::{
     Change, Failure, Inherited, Member, OtherRules, Spec, Watch, commit, forget_states, key_of_name, manager_of, plan,

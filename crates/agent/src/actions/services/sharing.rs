@@ -11,10 +11,10 @@ use std::time::{Duration, SystemTime};
 
 use super::settle::{self, Settled};
 use super::{other_rules, rules, watch};
+use crate::changes::undo::{Scope, expand};
 use crate::method_call::AgentId;
 use crate::services::machine::Turn;
 use crate::services::{Change, Inherited, OtherRules, Spec, Watch, state_dirs};
-use crate::undo::{Scope, expand};
 use crate::{Outcome, Run};
 
 /// Makes the rules that apply now known to the other agents.

@@ -6,11 +6,12 @@ use std::path::PathBuf;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use crate::filters::Filters;
-use crate::objects::Ignore;
+use crate::objects::filters::Filters;
+use crate::objects::selection::Ignore;
+use crate::objects::suspicious::Suspicion;
+use crate::objects::{filters, selection};
 use crate::run::Planned;
-use crate::suspicious::Suspicion;
-use crate::{Action, BytesPath, Job, Outcome, Query, Run, Work, filters, objects};
+use crate::{Action, BytesPath, Job, Outcome, Query, Run, Work};
 use dsau_policy::Section;
 
 pub static ACTION: Action = Action {
@@ -181,7 +182,7 @@ fn plan(query: &Query<'_>, job: &Job) -> Result<Plan, String> {
 /// Kilobytes, unless the value has `b` or `m`. A `>` before it changes nothing.
 fn size(word: &[u8]) -> Option<u64> {
     let word = word.strip_prefix(b">").unwrap_or(word);
-    crate::job::size(word, 1024)
+    crate::rules::promise::size(word, 1024)
 }
 
 /// Escapes square brackets, which have no meaning in these patterns.
@@ -223,7 +224,7 @@ fn folders(files: &Planned, object: &BStr, homes: impl FnOnce() -> Vec<PathBuf>)
                 .collect()
         }
         _ if !object.contains(&b'*') && !object.contains(&b'?') => vec![object.as_path().to_path_buf()],
-        _ => objects::expand(files, plain_brackets(object).as_bstr()),
+        _ => selection::expand(files, plain_brackets(object).as_bstr()),
     }
 }
 

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use bstr::{BStr, BString, ByteSlice};
 
 use super::{Clock, Empty, Links, Plan, Size};
-use crate::event::{ChangeKind, program_of};
+use crate::reporting::event::{ChangeKind, program_of};
 use crate::run::Planned;
 use crate::services::Intent;
 use crate::{BytesPath, Job, Outcome, Run};
@@ -266,12 +266,12 @@ impl Sweep<'_, '_> {
         }
         let mut words = process::split(&compress);
         // A name in the open directory, because the path may lead elsewhere by now.
-        words.push(crate::objects::name_argument(path));
+        words.push(crate::objects::selection::name_argument(path));
         let mut command = process::Command::new(process::Argv::Direct(words));
         command.chdir = Some(dir.proc_path());
         self.done("Compressing file", path, |run| {
             let outcome = process::run(&command, &mut |line| {
-                run.effects.report.say_bytes(crate::report::Level::Inform, line);
+                run.effects.report.say_bytes(crate::Level::Inform, line);
             })?;
             if outcome.success() {
                 Ok(())

@@ -11,7 +11,7 @@ use super::rule::{self, Attributes, State};
 use super::{CHANGE, CREATE, Edit, LOCK, REMOVE, User, UserError, Verb};
 use crate::BytesPath;
 use crate::accounts::database::{self, Account, Database, LOCKED_EXPIRY, Login};
-use crate::leftovers::{self, Subject};
+use crate::records::leftovers::{self, Subject};
 use dsau_base::sys::child;
 use dsau_base::sys::process::{self, Argv, Command};
 
@@ -183,7 +183,7 @@ impl User<'_, '_> {
             }
             return Ok(None);
         }
-        crate::owner::forget();
+        crate::rules::owner::forget();
         let account = self.verified(wanted)?;
         if makes_home {
             super::home::create(self.run.query.paths, &account).map_err(UserError::file(&home))?;
@@ -240,7 +240,7 @@ impl User<'_, '_> {
         if unlocks {
             self.attempt(BeforeLock::default().save(self.run, &account));
         }
-        crate::owner::forget();
+        crate::rules::owner::forget();
         self.verified(wanted)
     }
 
@@ -298,7 +298,7 @@ impl User<'_, '_> {
             if self.changes() {
                 let is_system = self.run.query.flag(self.job, "system", false);
                 self.execute("groupadd", is_system.then(|| "--system".into()).as_slice(), name)?;
-                crate::owner::forget();
+                crate::rules::owner::forget();
                 database = self.database()?;
             } else {
                 database.plan_group(name);

@@ -11,7 +11,7 @@ use crate::accounts::sshd::{self, Sshd};
 use crate::accounts::sshd_reload::Loaded;
 use crate::accounts::{self, Applied, UserError};
 use crate::action::Promises;
-use crate::report::RuleSwitches;
+use crate::reporting::report::RuleSwitches;
 use crate::{Action, Job, Level, Outcome, Run, Work};
 use dsau_base::sys::wait;
 

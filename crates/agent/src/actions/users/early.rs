@@ -4,9 +4,10 @@ use bstr::ByteSlice;
 
 use super::rule::{self, Attributes, State};
 use super::{User, UserError};
+use crate::Outcome;
 use crate::accounts::database;
+use crate::rules::owner;
 use crate::run::Part;
-use crate::{Outcome, owner};
 
 /// Stands in for a shell that a package or a copy has yet to bring.
 const NO_SHELL: &str = "/bin/false";

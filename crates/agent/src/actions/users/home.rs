@@ -75,7 +75,7 @@ impl User<'_, '_> {
                 "Warning: user {}: the home directory {} already exists and belongs to {}; set its owner in 'directories:'",
                 account.name,
                 account.home,
-                crate::owner::user_name(owner)
+                crate::rules::owner::user_name(owner)
             );
             self.run.effects.report.say(Level::Silent, text);
         }

@@ -10,7 +10,7 @@ use crate::accounts::database::{Account, Database};
 use crate::accounts::key_sources::{self, Files};
 use crate::accounts::sshd::{self, Settings, Sshd};
 use crate::accounts::sshd_reload::Loaded;
-use crate::diff;
+use crate::reporting::diff;
 
 impl User<'_, '_> {
     fn sshd(&mut self) -> &mut Sshd {

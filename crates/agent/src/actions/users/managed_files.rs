@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use bstr::{BString, ByteSlice};
 
 use crate::accounts::Inputs;
+use crate::changes::undo::{Journal, Scope, resolve_parent};
 use crate::services::links::Route;
-use crate::undo::{Journal, Scope, resolve_parent};
 use crate::{BytesPath, Job, Query, Run};
 use dsau_base::sys::at;
 use dsau_policy::Section;

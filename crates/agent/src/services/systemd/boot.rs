@@ -5,7 +5,7 @@ use std::fs::DirEntry;
 use std::path::PathBuf;
 
 use super::Systemd;
-use crate::check::{Exit, Failed};
+use crate::quiet_command::{Exit, Failed};
 use crate::services::family;
 use crate::services::unit::Unit;
 use dsau_base::sys::Paths;

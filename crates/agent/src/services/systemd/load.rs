@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use super::Systemd;
-use crate::check::{Exit, Failed};
+use crate::quiet_command::{Exit, Failed};
 use crate::services::family;
 use crate::services::history::monotonic_now;
 use crate::services::manager::{Manager, Step};

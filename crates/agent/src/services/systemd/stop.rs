@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Systemd;
-use crate::check::{Exit, Failed};
+use crate::quiet_command::{Exit, Failed};
 use crate::services::family;
 use crate::services::history::History;
 use crate::services::spec::key_of_name;

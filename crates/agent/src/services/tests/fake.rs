@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::check::{Exit, Failed};
+use crate::quiet_command::{Exit, Failed};
 use crate::services::manager::{Manager, Obstacle};
 use crate::services::{Spec, Status, Step};
 

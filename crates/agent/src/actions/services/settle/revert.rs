@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 use super::Promise;
 use crate::actions::services::{report, sharing};
 use crate::actions::users;
-use crate::event::ChangeKind;
+use crate::changes::undo::ObjectState;
+use crate::commands::owed;
+use crate::reporting::event::ChangeKind;
 use crate::services::machine::{Assessment, Reverted};
 use crate::services::{self, Failure, PromiseId, Step, Watch};
-use crate::undo::ObjectState;
-use crate::{Level, Query, owed_commands};
+use crate::{Level, Query};
 
 /// Changed paths that a message names.
 const NAMED_PATHS: usize = 3;
@@ -100,7 +101,7 @@ impl Promise<'_, '_> {
         let run = &*self.run;
         let is_triggered = |(rule, _): PromiseId| {
             let rule = run.query.all_rules().get(rule);
-            rule.is_some_and(|rule| owed_commands::is_triggered(run, rule))
+            rule.is_some_and(|rule| owed::is_triggered(run, rule))
         };
         // An error must not prevent the revert. The next run then makes the changes once more.
         let _ = self.watch.note_intents(&run.effects.state.services, &is_triggered);

@@ -1,0 +1,489 @@
+//! The file system as an action sees it. In a dry run that is the disk overlaid with what earlier rules would have done, so
+//! that later rules are evaluated as in a real run. Otherwise every call goes straight to the open directory.
+
+mod source;
+mod world;
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ffi::OsString;
+use std::io::{self, Read};
+use std::ops::Bound;
+use std::path::{Component, Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bstr::{BStr, BString};
+use nix::libc::{ELOOP, ENOENT, ENOTDIR, S_IFDIR, S_IFMT};
+
+use crate::rules::promise::BytesPath;
+use dsau_transfer::fsx::{self, Dir, Meta, Place};
+pub use source::PlannedSource;
+
+/// Links that one path may lead through, as in the kernel.
+const MAX_LINKS: usize = 40;
+/// Bytes of content that are kept. Files beyond that are known by size and digest.
+const MAX_CONTENT: usize = 256 << 20;
+/// Stands for directories that do not exist yet. Nothing can be created in it, and none of its names is a plain word.
+const STAND_IN: &str = "/proc/self/fdinfo";
+
+/// An object on the disk, or one that a dry run would have made.
+#[derive(Clone, Debug)]
+pub struct Node {
+    pub meta: Meta,
+    /// Of a link.
+    pub target: BString,
+    /// The object on the disk that has its content or its children.
+    disk: Option<PathBuf>,
+    content: Option<Rc<[u8]>>,
+    digest: Option<[u8; 32]>,
+}
+
+/// What a dry run would create.
+#[derive(Clone, Debug, Default)]
+pub struct NewObject {
+    /// With the bits of its type.
+    pub mode: u32,
+    /// `None`: those that a new object gets by itself.
+    pub uid: Option<u32>,
+    pub gid: Option<u32>,
+    pub target: BString,
+    pub size: u64,
+    /// `None` where it was not read.
+    pub content: Option<Vec<u8>>,
+    pub digest: Option<[u8; 32]>,
+    /// In nanoseconds since the epoch; `None`: now.
+    pub mtime: Option<i128>,
+}
+
+/// Clones share their state.
+#[derive(Clone, Default)]
+pub struct Planned(Rc<RefCell<Overlay>>);
+
+#[derive(Default)]
+struct Overlay {
+    /// By path without links. `None`: removed.
+    nodes: BTreeMap<PathBuf, Option<Node>>,
+    /// Changed modes and owners, by inode: all names of a file share them.
+    attributes: HashMap<(u64, u64), Meta>,
+    /// The directory that was resolved last. The objects of one directory come together.
+    last: Option<(PathBuf, PathBuf, Node)>,
+    /// See [`Planned::back_up`].
+    backups: BTreeSet<PathBuf>,
+    inodes: u64,
+    content_size: usize,
+}
+
+fn error(code: i32) -> io::Error {
+    io::Error::from_raw_os_error(code)
+}
+
+impl Node {
+    /// Whether its content is that of an object on the disk, under this or another name.
+    pub fn is_on_disk(&self) -> bool {
+        self.disk.is_some()
+    }
+
+    /// Of a name in an open directory.
+    pub fn of(dir: &Dir, name: &BStr, meta: Meta) -> io::Result<Node> {
+        let target = meta.is_link().then(|| dir.read_link(name)).transpose()?;
+        Ok(Node {
+            target: target.unwrap_or_default(),
+            ..Node::without_target(meta)
+        })
+    }
+
+    pub(crate) fn without_target(meta: Meta) -> Node {
+        Node {
+            meta,
+            target: BString::default(),
+            disk: None,
+            content: None,
+            digest: None,
+        }
+    }
+
+    fn on_disk(path: PathBuf) -> io::Result<Option<Node>> {
+        let meta = match nix::sys::stat::lstat(&path) {
+            Ok(stat) => Meta::following(Path::new("/"))?.edited(|own| *own = stat),
+            Err(nix::Error::ENOENT) => return Ok(None),
+            Err(errno) => return Err(errno.into()),
+        };
+        let target = meta.is_link().then(|| std::fs::read_link(&path)).transpose()?;
+        Ok(Some(Node {
+            meta,
+            target: target.unwrap_or_default().into_os_string().into_encoded_bytes().into(),
+            disk: Some(path),
+            content: None,
+            digest: None,
+        }))
+    }
+
+    /// Its content; `None` for a planned file that was not read.
+    pub fn open(&self) -> io::Result<Option<Box<dyn Read>>> {
+        Ok(match (&self.content, &self.disk) {
+            (Some(content), _) => Some(Box::new(io::Cursor::new(Rc::clone(content)))),
+            (None, Some(disk)) => Some(Box::new(dsau_base::sys::at::open_plain(disk)?)),
+            (None, None) => None,
+        })
+    }
+
+    /// The digest of its content, where that is known.
+    pub fn digest(&self) -> io::Result<Option<[u8; 32]>> {
+        match self.digest {
+            Some(digest) => Ok(Some(digest)),
+            None => self.open()?.map(fsx::digest_of).transpose(),
+        }
+    }
+}
+
+impl Overlay {
+    fn child(&self, (key, parent): (&Path, &Node), name: &std::ffi::OsStr) -> io::Result<Option<Node>> {
+        if !parent.meta.is_dir() {
+            return Err(error(ENOTDIR));
+        }
+        let mut node = match (self.nodes.get(&key.join(name)), &parent.disk) {
+            (Some(planned), _) => planned.clone(),
+            (None, Some(disk)) => Node::on_disk(disk.join(name))?,
+            (None, None) => None,
+        };
+        if let Some(node) = &mut node
+            && let Some(meta) = self.attributes.get(&node.meta.inode())
+        {
+            node.meta = *meta;
+        }
+        Ok(node)
+    }
+
+    /// The object that a path leads to through all links, and its path without them.
+    fn follow(&mut self, path: &Path) -> io::Result<(PathBuf, Node)> {
+        if let Some((_, key, node)) = self.last.as_ref().filter(|(last, ..)| last == path) {
+            return Ok((key.clone(), node.clone()));
+        }
+        let parts = |path: &Path| -> Vec<OsString> {
+            let parts = path.components().rev().filter(|part| *part != Component::CurDir);
+            parts.map(|part| part.as_os_str().to_owned()).collect()
+        };
+        let root = Node::on_disk("/".into())?.ok_or_else(|| error(ENOENT))?;
+        let (mut key, mut nodes) = (PathBuf::from("/"), Vec::new());
+        let (mut rest, mut links) = (parts(&std::path::absolute(path)?), 0);
+        while let Some(name) = rest.pop() {
+            if name == "/" {
+                (key, nodes) = ("/".into(), Vec::new());
+            } else if name == ".." {
+                key.pop();
+                nodes.pop();
+            } else {
+                let node = self.child((&key, nodes.last().unwrap_or(&root)), &name)?;
+                let node = node.ok_or_else(|| error(ENOENT))?;
+                if !node.meta.is_link() {
+                    key.push(name);
+                    nodes.push(node);
+                } else if links < MAX_LINKS {
+                    links += 1;
+                    rest.extend(parts(node.target.as_path()));
+                } else {
+                    return Err(error(ELOOP));
+                }
+            }
+        }
+        let node = nodes.pop().unwrap_or(root);
+        if node.meta.is_dir() {
+            self.last = Some((path.to_path_buf(), key.clone(), node.clone()));
+        }
+        Ok((key, node))
+    }
+
+    /// As [`Overlay::follow`], without following the last component.
+    fn find(&mut self, path: &Path) -> io::Result<(PathBuf, Option<Node>)> {
+        let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
+            return self.follow(path).map(|(key, node)| (key, Some(node)));
+        };
+        let (key, parent) = self.follow(parent)?;
+        Ok((key.join(name), self.child((&key, &parent), name)?))
+    }
+
+    fn below<'o>(&'o self, key: &'o Path) -> impl Iterator<Item = (&'o PathBuf, &'o Option<Node>)> {
+        let later = self.nodes.range::<Path, _>((Bound::Excluded(key), Bound::Unbounded));
+        later.take_while(move |(path, _)| path.starts_with(key))
+    }
+
+    /// Gives what was planned below the old object.
+    fn put(&mut self, key: PathBuf, node: Option<Node>) -> Vec<(PathBuf, Option<Node>)> {
+        // A new file leaves the last directory as it is, unless it takes the place of something on the way there.
+        if !node.as_ref().is_some_and(|node| node.meta.is_file())
+            || self
+                .last
+                .as_ref()
+                .is_some_and(|(path, real, _)| path != real || real.starts_with(&key))
+        {
+            self.last = None;
+        }
+        let below: Vec<PathBuf> = self.below(&key).map(|(path, _)| path.clone()).collect();
+        self.nodes.insert(key, node);
+        below.iter().filter_map(|path| self.nodes.remove_entry(path)).collect()
+    }
+}
+
+/// Looking. `dir` and `name` are those of `path`, as [`Planned::place`] and [`Planned::enter`] gave them.
+impl Planned {
+    /// Whether the disk is all there is.
+    pub fn is_empty(&self) -> bool {
+        let overlay = self.0.borrow();
+        overlay.nodes.is_empty() && overlay.attributes.is_empty()
+    }
+
+    /// The object with this path; a link is not followed.
+    pub fn node(&self, path: &Path) -> io::Result<Option<Node>> {
+        match self.0.borrow_mut().find(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            found => found.map(|(_, node)| node),
+        }
+    }
+
+    /// The object that a path leads to, and its path without links.
+    pub fn follow(&self, path: &Path) -> io::Result<(PathBuf, Node)> {
+        self.0.borrow_mut().follow(path)
+    }
+
+    /// As [`Meta::following`].
+    pub fn meta(&self, path: &Path) -> io::Result<Meta> {
+        if self.is_empty() {
+            return Meta::following(path);
+        }
+        self.follow(path).map(|(_, node)| node.meta)
+    }
+
+    /// The object with this path, if it is not simply the one on the disk.
+    pub fn changed(&self, path: &Path) -> Option<Node> {
+        if self.is_empty() {
+            return None;
+        }
+        let (key, node) = self.0.borrow_mut().find(path).ok()?;
+        node.filter(|node| node.disk.as_ref() != Some(&key))
+    }
+
+    /// As [`Dir::open`].
+    pub fn open(&self, path: &Path) -> io::Result<Dir> {
+        let on_disk = Dir::open(path);
+        if self.is_empty()
+            || on_disk
+                .as_ref()
+                .is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
+        {
+            return on_disk;
+        }
+        match self.follow(path)?.1 {
+            node if !node.meta.is_dir() => Err(error(ENOTDIR)),
+            node => Dir::open(node.disk.as_deref().unwrap_or(Path::new(STAND_IN))),
+        }
+    }
+
+    /// As [`Place::of`].
+    pub fn place(&self, path: &Path) -> io::Result<Place> {
+        match (path.parent(), path.file_name()) {
+            (Some(parent), Some(name)) if !self.is_empty() => Ok(Place {
+                dir: Arc::new(self.open(parent)?),
+                name: name.as_encoded_bytes().into(),
+                path: path.to_path_buf(),
+            }),
+            _ => Place::of(path),
+        }
+    }
+
+    /// As [`Dir::dir`].
+    pub fn enter(&self, dir: &Dir, name: &BStr, path: &Path) -> io::Result<Dir> {
+        if self.is_empty() {
+            dir.dir(name)
+        } else {
+            self.open(path)
+        }
+    }
+
+    /// As [`Dir::dir_following`].
+    pub fn enter_following(&self, dir: &Dir, name: &BStr, path: &Path) -> io::Result<Dir> {
+        if self.is_empty() {
+            dir.dir_following(name)
+        } else {
+            self.open(path)
+        }
+    }
+
+    /// As [`Dir::look`].
+    pub fn look(&self, dir: &Dir, name: &BStr, path: &Path) -> io::Result<Option<Meta>> {
+        if self.is_empty() {
+            return dir.look(name);
+        }
+        Ok(self.node(path)?.map(|node| node.meta))
+    }
+
+    /// As [`Place::look`].
+    pub fn look_at(&self, place: &Place) -> io::Result<Option<Meta>> {
+        self.look(&place.dir, place.name(), &place.path)
+    }
+
+    /// As [`Dir::look_through`].
+    pub fn look_through(&self, dir: &Dir, name: &BStr, path: &Path) -> io::Result<Option<Meta>> {
+        if self.is_empty() {
+            return dir.look_through(name);
+        }
+        match self.meta(path) {
+            Err(error) if matches!(error.raw_os_error(), Some(ENOENT | ENOTDIR | ELOOP)) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    /// As [`Dir::read_link`].
+    pub fn read_link(&self, place: &Place) -> io::Result<BString> {
+        match self.changed(&place.path) {
+            Some(node) => Ok(node.target),
+            None => place.dir.read_link(place.name()),
+        }
+    }
+
+    /// As [`Dir::read`]; `None` for a planned file whose content was not read.
+    pub fn read(&self, place: &Place) -> io::Result<Option<Box<dyn Read>>> {
+        match self.changed(&place.path) {
+            Some(node) => node.open(),
+            None => Ok(Some(Box::new(place.dir.read(place.name())?))),
+        }
+    }
+
+    /// As [`Dir::names`], of the directory with this path.
+    pub fn names(&self, dir: &Dir, path: &Path) -> io::Result<Vec<BString>> {
+        if self.is_empty() {
+            return dir.names();
+        }
+        let (key, node) = self.follow(path)?;
+        let on_disk = node.disk.map(|disk| Dir::open(&disk)?.names()).transpose()?;
+        let mut names: BTreeSet<BString> = on_disk.into_iter().flatten().collect();
+        let overlay = self.0.borrow();
+        for (child, node) in overlay.below(&key).filter(|(child, _)| child.parent() == Some(&key)) {
+            let name = BString::from(child.file_name().unwrap_or_default().as_encoded_bytes());
+            match node {
+                Some(_) => names.insert(name),
+                None => names.remove(&name),
+            };
+        }
+        Ok(names.into_iter().collect())
+    }
+}
+
+/// Changing, in a dry run only. Actions do that through [`crate::run::Effects`], which reports it.
+impl Planned {
+    /// An object that is not in any directory yet.
+    pub(crate) fn new_node(&self, path: &Path, new: NewObject) -> io::Result<Node> {
+        let mut overlay = self.0.borrow_mut();
+        let parent = overlay.follow(path.parent().unwrap_or(path))?.1.meta;
+        let own_group = nix::unistd::getegid().as_raw();
+        let group = if parent.mode() & 0o2000 == 0 {
+            own_group
+        } else {
+            parent.gid()
+        };
+        overlay.inodes += 1;
+        let now = jiff::Timestamp::now();
+        let mtime = new
+            .mtime
+            .and_then(|at| jiff::Timestamp::from_nanosecond(at).ok())
+            .unwrap_or(now);
+        let meta = parent.edited(|stat| {
+            stat.st_ino = (u64::MAX - overlay.inodes) as _;
+            stat.st_mode = new.mode;
+            stat.st_nlink = if new.mode & S_IFMT == S_IFDIR { 2 } else { 1 };
+            stat.st_uid = new.uid.unwrap_or_else(|| nix::unistd::geteuid().as_raw());
+            stat.st_gid = new.gid.unwrap_or(group);
+            stat.st_size = new.size as _;
+            (stat.st_mtime, stat.st_mtime_nsec) = (mtime.as_second() as _, mtime.subsec_nanosecond().into());
+            (stat.st_atime, stat.st_atime_nsec) = (stat.st_mtime, stat.st_mtime_nsec);
+            (stat.st_ctime, stat.st_ctime_nsec) = (now.as_second() as _, now.subsec_nanosecond().into());
+        });
+        overlay.content_size += new.content.as_ref().map_or(0, Vec::len);
+        let digest = new.content.as_ref().map(|content| dsau_base::digest::blake3(content));
+        Ok(Node {
+            meta,
+            target: new.target,
+            disk: None,
+            digest: digest.or(new.digest),
+            content: new
+                .content
+                .filter(|_| overlay.content_size <= MAX_CONTENT)
+                .map(Rc::from),
+        })
+    }
+
+    /// Gives the path to this object, or removes it. Returns the object that had it.
+    pub(crate) fn put(&self, path: &Path, node: Option<Node>) -> io::Result<Option<Node>> {
+        let mut overlay = self.0.borrow_mut();
+        let (key, old) = overlay.find(path)?;
+        overlay.put(key, node);
+        Ok(old)
+    }
+
+    pub(crate) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let mut overlay = self.0.borrow_mut();
+        let ((from, node), (to, old)) = (overlay.find(from)?, overlay.find(to)?);
+        let is_dir = |node: &Option<Node>| node.as_ref().map(|node| node.meta.is_dir());
+        match (is_dir(&node), is_dir(&old)) {
+            (None, _) => return Err(error(ENOENT)),
+            (Some(false), Some(true)) => return Err(error(nix::libc::EISDIR)),
+            (Some(true), Some(false)) => return Err(error(ENOTDIR)),
+            _ if to.starts_with(&from) => return Err(error(nix::libc::EINVAL)),
+            _ => {}
+        }
+        let below = overlay.put(from.clone(), None);
+        overlay.put(to.clone(), node);
+        for (path, node) in below {
+            overlay
+                .nodes
+                .insert(to.join(path.strip_prefix(&from).unwrap_or(&path)), node);
+        }
+        Ok(())
+    }
+
+    /// Sets mode and owner of the object with this metadata.
+    pub(crate) fn set_attributes(&self, meta: &Meta, mode: u32, uid: u32, gid: u32) {
+        let now = jiff::Timestamp::now();
+        let changed = meta.edited(|stat| {
+            (stat.st_mode, stat.st_uid, stat.st_gid) = (stat.st_mode & S_IFMT | mode, uid, gid);
+            (stat.st_ctime, stat.st_ctime_nsec) = (now.as_second() as _, now.subsec_nanosecond().into());
+        });
+        let mut overlay = self.0.borrow_mut();
+        overlay.attributes.insert(meta.inode(), changed);
+        overlay.last.take_if(|(.., node)| node.meta.inode() == meta.inode());
+    }
+
+    /// Gives an object a second name, if it exists. That is a side effect of another change, and not reported.
+    pub fn duplicate(&self, from: &Path, to: &Path) {
+        if let Ok(Some(node)) = self.node(from) {
+            let _ = self.put(to, Some(node));
+        }
+    }
+
+    /// Gives a file the second name that its backup would have. Of several changes in a run, the first makes the backup.
+    pub fn back_up(&self, path: &Path, backup: &fsx::Backup) {
+        let name = backup.name_of(path.file_name().unwrap_or_default().as_encoded_bytes().into());
+        let saved = path.with_file_name(name.as_path());
+        if backup.repository.is_none() && self.0.borrow_mut().backups.insert(saved.clone()) {
+            self.duplicate(path, &saved);
+        }
+    }
+
+    /// Whether anything is planned at, above or below this path.
+    fn affects(&self, path: &Path) -> bool {
+        if self.is_empty() {
+            return false;
+        }
+        let mut overlay = self.0.borrow_mut();
+        let Ok((key, _)) = overlay
+            .follow(path)
+            .or_else(|_| overlay.follow(path.parent().unwrap_or(path)))
+        else {
+            return true;
+        };
+        let is_planned = |path: &Path| overlay.nodes.contains_key(path);
+        !overlay.attributes.is_empty()
+            || key.ancestors().chain(path.ancestors()).any(is_planned)
+            || overlay.below(&key).next().is_some()
+    }
+}

@@ -1,0 +1,274 @@
+//! The undo log: what a run changes can be taken back. Before an object is changed, its state is logged and its content
+//! saved, by a hard link where that is safe, otherwise by a copy. Content that cannot be saved is reported, and the run goes
+//! on. A run that changes nothing writes nothing.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `record` | the format of a log, and the changes of a run: [`RunRecord`] |
+//! | `store` | the logs of all runs, and their limits: [`UndoStore`] |
+//! | `recording` | what actions call around a change: [`PendingChange`] |
+//! | `log` | writing the log of one run |
+//! | `journal` | durable logs of watched paths, which a change depends on: [`Journal`] |
+//! | `scope` | which paths a journal records: [`Scope`] |
+//! | `net_change` | the net effect of a journal on each object, and reverting it: [`NetChange`] |
+//! | `retyped` | objects whose directory has become a link, or was one |
+//! | `packaged` | new objects that a package has adopted, which a revert does not remove |
+//! | `content` | saving and restoring content |
+//! | `compare` | whether an object is as a run left it |
+//! | `describe` | the changes of a run as text and JSON |
+//! | `restore`, `command` | restoring one object: [`Restore`]; a whole run: [`undo_run`] |
+
+mod command;
+mod compare;
+mod content;
+pub mod describe;
+mod journal;
+mod log;
+mod net_change;
+mod packaged;
+mod record;
+mod recording;
+mod restore;
+mod retyped;
+mod scope;
+mod store;
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use bstr::{BStr, BString};
+
+use dsau_transfer::state::key_of;
+use log::OpenLog;
+use record::LogLine;
+
+pub use command::{Progress, Refusal, UndoError, Undone, undo_run};
+pub use journal::{EarlyLoad, Journal, Reverted};
+pub use net_change::NetChange;
+pub use packaged::PackageOwners;
+pub use record::{After, ExpectedFile, FileState, ObjectChange, ObjectState, OldContent, Perms, RunHeader, RunRecord};
+pub use recording::PendingChange;
+pub use restore::{Restore, Restored, Verdict};
+pub use scope::{Pattern, Scope, expand, is_wildcard, resolve_parent};
+pub use store::{Limits, UndoStore};
+
+/// The undo log of a run. Clones write to the same log.
+#[derive(Clone, Debug, Default)]
+pub struct Undo(Rc<RefCell<Inner>>);
+
+#[derive(Debug, Default)]
+struct Inner {
+    /// The state directory; `None`: nothing is logged.
+    state: Option<PathBuf>,
+    header: RunHeader,
+    limits: Limits,
+    open: Option<OpenLog>,
+    /// Why logging ended, until that is reported.
+    trouble: Option<String>,
+    /// This is the log of a [`Journal`].
+    is_durable: bool,
+    /// It is the journal of a revision.
+    is_for_revision: bool,
+    /// A change is made even if this log cannot record it.
+    is_optional: bool,
+    /// The number of changes so far.
+    changes: u64,
+    /// They also get the changes of the paths in their scope.
+    journals: Vec<Journal>,
+    /// The lock key of the current promise, for the journals.
+    cause: String,
+    /// The escaped paths whose content is not saved.
+    secrets: BTreeSet<String>,
+}
+
+impl Undo {
+    /// The log of a run in that state directory.
+    pub fn below(state: &Path, at: i64) -> Undo {
+        let undo = Undo::default();
+        {
+            let mut inner = undo.0.borrow_mut();
+            inner.state = Some(state.to_path_buf());
+            inner.header.at = at;
+        }
+        undo
+    }
+
+    fn durable(state: &Path, is_for_revision: bool, is_optional: bool) -> Undo {
+        let undo = Undo::below(state, jiff::Timestamp::now().as_second());
+        {
+            let inner = &mut *undo.0.borrow_mut();
+            (inner.is_durable, inner.is_for_revision, inner.is_optional) = (true, is_for_revision, is_optional);
+        }
+        undo
+    }
+
+    /// From now on the journal also gets the changes in its scope.
+    pub fn attach(&self, journal: &Journal) {
+        self.0.borrow_mut().journals.push(journal.clone());
+    }
+
+    pub fn detach(&self, journal: &Journal) {
+        self.0.borrow_mut().journals.retain(|other| !other.is_same(journal));
+    }
+
+    /// The attached journals of watched paths.
+    pub fn service_journals(&self) -> Vec<Journal> {
+        let is_of_service = |journal: &&Journal| matches!(*journal.scope(), Scope::Below(_));
+        self.0.borrow().journals.iter().filter(is_of_service).cloned().collect()
+    }
+
+    /// See [`Undo::set_cause`].
+    pub fn cause(&self) -> String {
+        self.0.borrow().cause.clone()
+    }
+
+    /// Names the promise that makes the next changes. The closure is called only if there are journals.
+    pub fn set_cause(&self, cause: impl FnOnce() -> String) {
+        let mut inner = self.0.borrow_mut();
+        if !inner.journals.is_empty() {
+            inner.cause = cause();
+        }
+    }
+
+    /// Whether a service watches the path. Such a file gets no backup beside it, which the service might read.
+    pub fn is_watched(&self, path: &Path) -> bool {
+        let watches = |journal: &Journal| matches!(&*journal.scope(), scope @ Scope::Below(_) if scope.contains(path));
+        self.0.borrow().journals.iter().any(watches)
+    }
+
+    /// In a dry run: tells the journals that the path would change.
+    pub fn would_change(&self, path: &Path) {
+        let inner = self.0.borrow();
+        let journals = inner.journals.iter();
+        journals
+            .filter(|journal| journal.scope().contains(path))
+            .for_each(|journal| journal.touch(path));
+    }
+
+    /// The number of changes that this run has made to files.
+    pub fn changes(&self) -> u64 {
+        self.0.borrow().changes
+    }
+
+    /// Sets the policy that runs from now on.
+    pub fn set_policy(&self, policy: &str) {
+        let mut inner = self.0.borrow_mut();
+        inner.header.policy = policy.to_string();
+        let line = LogLine::Run(inner.header.clone());
+        if let Some(open) = &mut inner.open {
+            open.line(&line);
+        }
+    }
+
+    /// This run undoes another one.
+    pub(crate) fn set_undo_of(&self, run: u32) {
+        self.0.borrow_mut().header.undo_of = Some(run);
+    }
+
+    pub fn set_secrets(&self, paths: BTreeSet<String>) {
+        self.0.borrow_mut().secrets = paths;
+    }
+
+    pub fn set_limits(&self, limits: Limits) {
+        self.0.borrow_mut().limits = limits;
+    }
+
+    /// Why nothing is logged any more. Given once.
+    pub(crate) fn take_failure(&self) -> Option<String> {
+        self.0.borrow_mut().trouble.take()
+    }
+
+    /// The number of this run; none where it changed nothing.
+    pub fn run(&self) -> Option<u32> {
+        self.0.borrow().open.as_ref().map(|open| open.run)
+    }
+
+    /// Logs which object is restored next: after a kill the next undo knows that it may be half done.
+    pub(crate) fn record_restore(&self, path: &BStr) {
+        self.write(true, |open| {
+            open.line(&LogLine::Back { path: key_of(path) });
+            Ok(0)
+        });
+    }
+
+    /// Writes what is buffered.
+    pub fn flush(&self) {
+        let mut inner = self.0.borrow_mut();
+        inner.journals.iter().for_each(Journal::flush);
+        if let Some(Err(error)) = inner.open.as_mut().map(OpenLog::flush) {
+            inner.fail(&error);
+        }
+    }
+
+    /// To be called at the end of the run.
+    pub fn close(&self) {
+        self.flush();
+        let inner = self.0.borrow();
+        if let Some(open) = &inner.open {
+            // An error only means that the files are counted again.
+            let _ = store::note_bytes(&open.dir, open.bytes);
+        }
+    }
+
+    fn failed(&self, error: &io::Error) {
+        self.0.borrow_mut().fail(error);
+    }
+
+    fn write(&self, at_once: bool, what: impl FnOnce(&mut OpenLog) -> io::Result<u32>) -> Option<u32> {
+        let mut inner = self.0.borrow_mut();
+        if !inner.is_on() {
+            return None;
+        }
+        let is_for_service = inner.is_durable && !inner.is_for_revision;
+        let result = inner.open().and_then(|open| {
+            open.notes_real_paths = is_for_service;
+            let n = what(open)?;
+            if at_once || open.is_buffer_full() {
+                open.flush()?;
+            }
+            Ok(n)
+        });
+        result.map_err(|error| inner.fail(&error)).ok()
+    }
+}
+
+impl Inner {
+    fn is_on(&self) -> bool {
+        self.state.is_some() && self.limits.days > 0
+    }
+
+    fn open(&mut self) -> io::Result<&mut OpenLog> {
+        if self.open.is_none() {
+            let state = self.state.as_deref().unwrap_or(Path::new("/"));
+            self.open = Some(OpenLog::create(state, &self.header, self.limits, self.is_durable)?);
+        }
+        self.open.as_mut().ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
+    fn fail(&mut self, error: &io::Error) {
+        self.state = None;
+        self.trouble = Some(error.to_string());
+        if self.is_durable {
+            // No line may follow one that was cut off.
+            self.open = None;
+        }
+    }
+}
+
+/// Reports that the undo log ended.
+pub(crate) fn tell(report: &mut crate::reporting::report::Report<'_>, why: &str) {
+    report.error(format_args!(
+        "Cannot write the undo log; the changes of this run cannot be undone: {why}"
+    ));
+}
+
+fn hex(digest: &[u8; 32]) -> String {
+    blake3::Hash::from_bytes(*digest).to_hex().to_string()
+}
+
+pub fn path_of(path: &BString) -> PathBuf {
+    crate::BytesPath::as_path(path).to_path_buf()
+}

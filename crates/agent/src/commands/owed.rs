@@ -1,0 +1,173 @@
+//! Keeps the record of triggered commands ([`crate::records::triggers`]) during a run.
+
+use bstr::{BString, ByteSlice};
+
+use crate::quiet_command::Failed;
+use crate::records::triggers::{self, CommandId, Owed, OwedCommands};
+use crate::reporting::event::program_of;
+use crate::reporting::outcome::Outcome;
+use crate::rules::promise::Job;
+use crate::run::{Query, Run};
+use dsau_policy::{Phase, Rule, Section};
+use dsau_transfer::state::key_of;
+
+fn policy_name(query: &Query<'_>) -> String {
+    match (&query.options.file, query.phase) {
+        (Some(file), _) => key_of(file),
+        (None, Phase::Update) => "update.conf".into(),
+        (None, Phase::Method) => "method".into(),
+        (None, _) => "cfagent.conf".into(),
+    }
+}
+
+fn id_of(query: &Query<'_>, job: &Job) -> CommandId {
+    CommandId {
+        policy: policy_name(query),
+        written: key_of(&job.rule.promiser),
+        expansion: job.id.1,
+    }
+}
+
+fn update(run: &mut Run<'_>, change: impl FnOnce(&mut OwedCommands)) {
+    let Some(store) = run.effects.state.store().filter(|_| !run.effects.dry) else {
+        return;
+    };
+    if let Err(error) = triggers::update(store.dir(), change) {
+        run.effects
+            .report
+            .error(format_args!("Cannot record unfinished commands: {error}"));
+    }
+}
+
+fn owed(run: &Run<'_>, job: &Job, failed: Option<Failed>) -> Owed {
+    Owed {
+        command: job.object.to_string(),
+        at: run.query.now.timestamp().as_second(),
+        failed,
+    }
+}
+
+/// Whether a rule holds only because of changes of this run.
+pub fn is_triggered(run: &Run<'_>, rule: &Rule) -> bool {
+    let classes = &run.effects.state.triggers.classes;
+    !classes.is_empty() && !rule.class.eval(&|name| run.query.has(name) && !classes.contains(name))
+}
+
+/// The classes by which changes of this run have triggered a rule.
+pub fn triggers_of(run: &Run<'_>, rule: &Rule) -> Vec<BString> {
+    if !is_triggered(run, rule) {
+        return Vec::new();
+    }
+    let names = rule
+        .class
+        .names()
+        .into_iter()
+        .filter(|name| run.effects.state.triggers.classes.contains(*name));
+    names.map(BString::from).collect()
+}
+
+/// A command with `elsedefine=` is a test, whose failure the policy handles.
+fn is_owed(run: &Run<'_>, job: &Job) -> bool {
+    let attrs = &job.rule.attrs;
+    is_triggered(run, &job.rule) && (attrs.get("elsedefine").is_none() || attrs.get("unless").is_some())
+}
+
+/// After an action has changed files: the classes that it has defined trigger commands.
+pub fn note_classes(run: &mut Run<'_>, before: &[BString]) {
+    let rules = run.query.all_rules().iter();
+    let attrs = rules.flat_map(|rule| rule.attrs.all("elsedefine").chain(rule.attrs.all("failover")));
+    let lists = attrs.map(|attr| run.query.expand(attr.value.as_bstr()));
+    let unchanged: Vec<BString> = lists.flat_map(|list| dsau_policy::class_list(&list)).collect();
+    let mut classes = run.query.classes();
+    classes.retain(|class| !before.contains(class) && !unchanged.contains(class));
+    if run.query.phase == Phase::Main {
+        run.effects.state.trial.note_classes(classes.iter());
+    }
+    run.effects.state.triggers.classes.extend(classes);
+}
+
+/// Records the triggered ones among the commands that are due, in case the agent is terminated before they start.
+pub fn announce(run: &mut Run<'_>, due: &[Job]) {
+    let triggered = due.iter().filter(|job| is_owed(run, job));
+    let mut new: Vec<_> = triggered
+        .map(|job| (id_of(&run.query, job), owed(run, job, None)))
+        .collect();
+    let known = triggers::read(&run.query.paths.state()).unwrap_or_default();
+    new.retain(|(id, _)| !known.contains_key(id));
+    if !new.is_empty() {
+        run.effects
+            .state
+            .triggers
+            .announced
+            .extend(new.iter().map(|(id, _)| id.clone()));
+        update(run, |all| all.extend(new));
+    }
+}
+
+/// After a command has ended.
+pub fn conclude(run: &mut Run<'_>, job: &Job, failed: Option<Failed>) {
+    let id = id_of(&run.query, job);
+    let was_owed = triggers::read(&run.query.paths.state()).is_ok_and(|known| known.contains_key(&id));
+    let triggers = &mut run.effects.state.triggers;
+    triggers.announced.remove(&id);
+    triggers.started.insert(id.clone());
+    if failed.is_some() && (was_owed || is_owed(run, job)) {
+        let entry = owed(run, job, failed);
+        update(run, |all| drop(all.insert(id, entry)));
+    } else if was_owed {
+        update(run, |all| drop(all.remove(&id)));
+    }
+}
+
+/// At the end of a phase: reports what earlier runs have left. A command that is no longer in the policy is forgotten.
+pub fn report(run: &mut Run<'_>) {
+    let triggers = std::mem::take(&mut run.effects.state.triggers);
+    let known = match triggers::read(&run.query.paths.state()) {
+        Ok(known) => known,
+        Err(_) if run.effects.state.store().is_none() => return,
+        Err(error) => {
+            run.effects
+                .report
+                .error(format_args!("Cannot read the list of unfinished commands: {error}"));
+            // Sets a damaged file aside.
+            return update(run, |_| ());
+        }
+    };
+    let (policy, rules) = (policy_name(&run.query), run.query.rules(Section::ShellCommands));
+    let mut obsolete = Vec::new();
+    for (id, owed) in known.into_iter().filter(|(id, _)| id.policy == policy) {
+        if triggers.announced.contains(&id) || !rules.iter().any(|rule| key_of(&rule.promiser) == id.written) {
+            obsolete.push(id);
+        } else if !triggers.started.contains(&id) {
+            report_one(run, &owed);
+        }
+    }
+    if !obsolete.is_empty() {
+        update(run, |all| all.retain(|id, _| !obsolete.contains(id)));
+    }
+}
+
+fn report_one(run: &mut Run<'_>, owed: &Owed) {
+    let at = jiff::Timestamp::from_second(owed.at).unwrap_or_default();
+    let at = at
+        .to_zoned(run.query.now.time_zone().clone())
+        .strftime("%Y-%m-%d %H:%M");
+    let (program, effects) = (program_of(&owed.command), &mut run.effects);
+    let what = match &owed.failed {
+        Some(failed) => {
+            effects.failed(
+                program,
+                format_args!("failed after a change ({})", failed.exit),
+                &failed.output,
+            );
+            format!("failed {failed}")
+        }
+        None => "did not finish".into(),
+    };
+    effects.report.error(format_args!(
+        "Command {} is still pending: a change triggered it at {at}, but it {what}. Run it by hand, then run 'cfagent --dismiss'",
+        owed.command
+    ));
+    effects.owes(program, "triggered by a change, but has not yet succeeded");
+    effects.count(Outcome::Failed);
+}

@@ -1,0 +1,344 @@
+//! `filters:`: conditions on files and processes, used by `filter=`.
+//!
+//! A filter names criteria, and `Result` combines them like classes. An unknown filter matches everything, as in cfengine 2.
+
+mod bound;
+mod facts;
+
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use crate::rules::mode::ModeChange;
+use crate::rules::owner;
+use crate::{Job, Query, Run};
+use dsau_policy::{Body, ClassExpr, Criterion, Ere, Section};
+use dsau_transfer::fsx::{Dir, EntryRef, Kind, Meta};
+use facts::{Facts, file};
+
+/// The filters of a rule. An object must match all of them.
+#[derive(Debug, Default)]
+pub struct Filters(Vec<Filter>);
+
+#[derive(Debug)]
+struct Filter {
+    criteria: Vec<(&'static str, Test)>,
+    result: ClassExpr,
+    define: Vec<BString>,
+    else_define: Vec<BString>,
+}
+
+/// One criterion.
+#[derive(Debug)]
+enum Test {
+    /// IDs of users or groups; `None`: those without a name.
+    Ids(Vec<Option<u32>>),
+    Mode(ModeChange),
+    Kinds(Vec<BString>),
+    /// From and to, inclusive.
+    Range(i128, i128),
+    Regex(Ere),
+    Program(BString),
+    Output(BString, Ere),
+}
+
+/// The columns of ps for one process, by criterion.
+pub type Columns<'a> = dyn Fn(&str) -> Option<BString> + 'a;
+
+pub(crate) fn named(query: &Query<'_>, job: &Job) -> Result<Filters, String> {
+    by_name(query, &query.values(job, "filter"))
+}
+
+/// As [`named`], for rules that remove things or end processes. A filter that does not exist is an error here; elsewhere it lets
+/// everything pass, as in cfengine 2.
+pub(crate) fn named_strictly(query: &Query<'_>, job: &Job) -> Result<Filters, String> {
+    let names = query.values(job, "filter");
+    let exists = |name: &&BString| {
+        let mut filters = query.rules(Section::Filters).into_iter();
+        filters.any(|rule| query.expand(rule.promiser.as_bstr()) == **name && query.holds(&rule.class))
+    };
+    match names.iter().find(|name| !exists(name)) {
+        Some(name) => Err(format!("undefined filter {name}; the rule is skipped")),
+        None => by_name(query, &names),
+    }
+}
+
+pub(crate) fn by_name(query: &Query<'_>, names: &[BString]) -> Result<Filters, String> {
+    let mut filters = Vec::new();
+    if names.is_empty() {
+        return Ok(Filters::default());
+    }
+    for rule in query.rules(Section::Filters) {
+        if !names.contains(&query.expand(rule.promiser.as_bstr())) || !query.holds(&rule.class) {
+            continue;
+        }
+        if let Body::Pairs(pairs) = &rule.body {
+            let now = query.now.clone();
+            let expand = |text: &BString| query.expand(text.as_bstr());
+            let filter = read(pairs.iter().map(|(key, value, _)| (key.as_bstr(), expand(value))), &now);
+            filters.push(filter.map_err(|why| format!("filter {}: {why}", rule.promiser))?);
+        }
+    }
+    Ok(Filters(filters))
+}
+
+fn read<'a>(pairs: impl Iterator<Item = (&'a BStr, BString)>, now: &jiff::Zoned) -> Result<Filter, String> {
+    let mut criteria: Vec<(&'static str, Test)> = Vec::new();
+    let mut result = None;
+    let (mut define, mut else_define) = (Vec::new(), Vec::new());
+    for (key, value) in pairs {
+        let key = key.trim_end_with(|c| c == ':');
+        let (name, criterion) = Criterion::find(key).ok_or_else(|| format!("unknown criterion {}", key.as_bstr()))?;
+        match criterion {
+            Criterion::From(range) | Criterion::To(range) => {
+                let bound = bound::read(range, value.as_bstr(), now)?;
+                let at = criteria.iter().position(|(known, _)| *known == range);
+                let at = at.unwrap_or_else(|| {
+                    criteria.push((range, Test::Range(i128::MIN, i128::MAX)));
+                    criteria.len() - 1
+                });
+                if let Some((_, Test::Range(low, high))) = criteria.get_mut(at) {
+                    *(if criterion == Criterion::From(range) { low } else { high }) = bound;
+                }
+            }
+            Criterion::Regex => criteria.push((name, Test::Regex(Ere::new(&value).map_err(|e| e.to_string())?))),
+            Criterion::Owner => criteria.push((name, Test::Ids(ids(&value, owner::uid)?))),
+            Criterion::Group => criteria.push((name, Test::Ids(ids(&value, owner::gid)?))),
+            Criterion::Mode => criteria.push((name, Test::Mode(ModeChange::parse(&value)?))),
+            Criterion::Type => criteria.push((name, Test::Kinds(words(&value)))),
+            Criterion::ExecProgram => criteria.push((name, Test::Program(value))),
+            Criterion::ExecRegex => {
+                let (command, regex) = exec_regex(&value)?;
+                criteria.push((name, Test::Output(command, regex)));
+            }
+            Criterion::Result => result = Some(ClassExpr::parse(&value).map_err(|e| e.to_string())?),
+            Criterion::DefineClasses => define = classes(&value),
+            Criterion::ElseDefineClasses => else_define = classes(&value),
+        }
+    }
+    Ok(Filter {
+        criteria,
+        result: result.ok_or("it has no Result")?,
+        define,
+        else_define,
+    })
+}
+
+fn words(value: &[u8]) -> Vec<BString> {
+    value
+        .split(|byte| *byte == b'|')
+        .map(|word| BString::from(word.trim().to_ascii_lowercase()))
+        .collect()
+}
+
+fn classes(value: &[u8]) -> Vec<BString> {
+    let parts = value.split(|byte| matches!(byte, b':' | b',' | b'.'));
+    parts
+        .map(|class| BString::from(class.trim()))
+        .filter(|class| !class.is_empty())
+        .collect()
+}
+
+fn ids(value: &[u8], find: fn(&BStr) -> Result<u32, String>) -> Result<Vec<Option<u32>>, String> {
+    let parts = value.split(|byte| *byte == b'|').map(|name| name.trim().as_bstr());
+    parts
+        .map(|name| {
+            if name.eq_ignore_ascii_case(b"none") {
+                Ok(None)
+            } else {
+                find(name).map(Some)
+            }
+        })
+        .collect()
+}
+
+/// `"/cmd $(this) (regex)"`
+fn exec_regex(value: &[u8]) -> Result<(BString, Ere), String> {
+    let wrong = || "ExecRegex requires a command and a regular expression in parentheses".to_string();
+    let text = value.trim_end().strip_suffix(b")").ok_or_else(wrong)?;
+    // The last one: `$(this)` has a bracket, too.
+    let at = text.rfind(b" (").ok_or_else(wrong)?;
+    Ok((text[..at].into(), Ere::new(&text[at + 2..]).map_err(|e| e.to_string())?))
+}
+
+impl Filters {
+    /// Runs the programs of filters and sets their classes.
+    pub fn pass(&self, run: &mut Run<'_>, dir: &Dir, name: &BStr, path: &Path, meta: &Meta) -> bool {
+        let target = || dir.read_link(name).ok();
+        let facts = Facts {
+            kind: Kind::of(meta),
+            mode: meta.mode(),
+            uid: meta.uid(),
+            gid: meta.gid(),
+            size: meta.size(),
+            ctime: meta.ctime(),
+            mtime: meta.mtime(),
+            atime: Some(meta.atime()),
+            name,
+            path: Some(path),
+            target: &target,
+        };
+        self.pass_facts(run, &facts)
+    }
+
+    /// For an object of a copy source. What the source does not tell, such as access times, does not match.
+    pub fn pass_entry(&self, run: &mut Run<'_>, entry: &EntryRef<'_>, path: &Path, local: bool) -> bool {
+        let target = || Some(entry.target.to_owned());
+        let facts = Facts {
+            kind: entry.kind,
+            mode: entry.mode,
+            uid: entry.uid,
+            gid: entry.gid,
+            size: entry.size,
+            ctime: entry.ctime,
+            mtime: entry.mtime,
+            atime: None,
+            name: path
+                .file_name()
+                .map_or(BStr::new(""), |name| BStr::new(name.as_bytes())),
+            path: local.then_some(path),
+            target: &target,
+        };
+        self.pass_facts(run, &facts)
+    }
+
+    fn pass_facts(&self, run: &mut Run<'_>, facts: &Facts<'_>) -> bool {
+        self.0.iter().all(|filter| {
+            let holds = filter.result.eval(&|criterion: &BStr| {
+                filter.passes(criterion, |test, name_of_test| file(test, name_of_test, facts))
+            });
+            filter.define_classes(run, holds)
+        })
+    }
+
+    pub fn pass_process(&self, run: &mut Run<'_>, columns: &Columns<'_>) -> bool {
+        self.0.iter().all(|filter| {
+            let holds = filter.result.eval(&|criterion: &BStr| {
+                filter.passes(criterion, |test, name_of_test| {
+                    process_fits(test, name_of_test, columns)
+                })
+            });
+            filter.define_classes(run, holds)
+        })
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl Filter {
+    /// A name in `Result` without a criterion is false.
+    fn passes(&self, criterion: &BStr, answer: impl Fn(&Test, &str) -> bool) -> bool {
+        let mut tests = self
+            .criteria
+            .iter()
+            .filter(|(name, _)| name.as_bytes().eq_ignore_ascii_case(criterion))
+            .peekable();
+        tests.peek().is_some() && tests.all(|(name, test)| answer(test, name))
+    }
+
+    fn define_classes(&self, run: &mut Run<'_>, holds: bool) -> bool {
+        for class in if holds { &self.define } else { &self.else_define } {
+            run.define(class.as_bstr());
+        }
+        holds
+    }
+}
+
+fn process_fits(test: &Test, criterion: &str, columns: &Columns<'_>) -> bool {
+    let Some(value) = columns(criterion) else { return false };
+    match test {
+        Test::Ids(ids) => ids.iter().any(|id| *id == owner::uid(value.as_bstr()).ok()),
+        Test::Regex(ere) => ere.matches(&value),
+        Test::Range(low, high) => {
+            let value = value.to_str().ok().and_then(|text| text.parse::<i128>().ok());
+            value.is_some_and(|value| (*low..=*high).contains(&value))
+        }
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn now() -> jiff::Zoned {
+        "2026-11-21T20:00:00+00:00[UTC]".parse().unwrap()
+    }
+
+    fn filter(pairs: &[(&str, &str)]) -> Result<Filter, String> {
+        read(
+            pairs
+                .iter()
+                .map(|(key, value)| (BStr::new(*key), BString::from(*value))),
+            &now(),
+        )
+    }
+
+    #[test]
+    fn incomplete_filter_is_refused() {
+        assert_eq!(filter(&[("Owner", "root")]).unwrap_err(), "it has no Result");
+        assert_eq!(
+            filter(&[("Colour", "red"), ("Result", "Colour")]).unwrap_err(),
+            "unknown criterion Colour"
+        );
+    }
+
+    #[test]
+    fn criteria_and_results() {
+        let top = tempfile::tempdir().unwrap();
+        std::fs::write(top.path().join("a.c"), "x".repeat(300)).unwrap();
+        std::fs::write(top.path().join("b.o"), "x".repeat(9000)).unwrap();
+        std::os::unix::fs::symlink("a.c", top.path().join("ln")).unwrap();
+        let dir = Dir::open(top.path()).unwrap();
+        let pass = |pairs: &[(&str, &str)], name: &str| {
+            let filter = filter(pairs).unwrap();
+            let meta = dir.meta(name.into()).unwrap();
+            let path = top.path().join(name);
+            let target = || dir.read_link(name.into()).ok();
+            let facts = Facts {
+                kind: Kind::of(&meta),
+                mode: meta.mode(),
+                uid: meta.uid(),
+                gid: meta.gid(),
+                size: meta.size(),
+                ctime: meta.ctime(),
+                mtime: meta.mtime(),
+                atime: Some(meta.atime()),
+                name: name.into(),
+                path: Some(&path),
+                target: &target,
+            };
+            filter.result.eval(&|criterion: &BStr| {
+                filter.passes(criterion, |test, name_of_test| file(test, name_of_test, &facts))
+            })
+        };
+        let sized = [
+            ("FromSize", "5k"),
+            ("ToSize", "inf"),
+            ("NameRegex", r".*\.[co]"),
+            ("Result", "Size.NameRegex"),
+        ];
+        assert!(pass(&sized, "b.o") && !pass(&sized, "a.c"));
+        let links = [
+            ("Type", "link|dir"),
+            ("IsSymLinkTo", "a.*"),
+            ("Result", "Type.IsSymLinkTo"),
+        ];
+        assert!(pass(&links, "ln") && !pass(&links, "a.c"));
+        let either = [("Type", "link"), ("NameRegex", "b.*"), ("Result", "Type|NameRegex")];
+        assert!(pass(&either, "ln") && pass(&either, "b.o") && !pass(&either, "a.c"));
+        let program = [("ExecProgram", "/usr/bin/test -L $(this)"), ("Result", "!ExecProgram")];
+        assert!(!pass(&program, "ln") && pass(&program, "b.o"));
+        let output = [
+            ("ExecRegex", r"/bin/echo size $(this) (size .*/a\.c)"),
+            ("Result", "ExecRegex"),
+        ];
+        assert!(pass(&output, "a.c") && !pass(&output, "b.o"));
+        let old = [("ToMtime", "tminus(0,0,1,0,0,0)"), ("Result", "Mtime")];
+        // New files are younger than a day, unless the clock of the test is ahead.
+        assert!(!pass(&old, "a.c") || now().timestamp() > jiff::Timestamp::now());
+    }
+}

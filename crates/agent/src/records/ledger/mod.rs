@@ -1,0 +1,300 @@
+//! What copies have put at each path of this host. Its difference from what they provide now is what no longer applies.
+
+mod progress;
+
+use std::cell::{RefCell, RefMut};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use bstr::{BStr, ByteSlice, ByteVec};
+use serde::{Deserialize, Serialize};
+
+use crate::records::leftovers::{self, Leftover};
+use dsau_transfer::fsx::{self, Dir, Meta};
+use dsau_transfer::state::{Durability, Store, key_of};
+pub use progress::{Progress, Promised};
+
+/// In the state directory. A generation saves it, and its withdrawal restores it.
+pub const DIR: &str = "classdirs";
+const ENTRIES: &str = "ledger";
+/// How the provider of the elements of a list ends. Version 0.4 has a file for each provider, with its name.
+pub const OF_ELEMENTS: &str = ".elements";
+/// Versions of a file that are remembered: the newest may have failed to arrive, or have been reverted.
+const MAX_DIGESTS: usize = 4;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Copied {
+    /// The copy that has last provided it: see [`provider_of`].
+    #[serde(default)]
+    pub provider: String,
+    /// The class directory; empty for other copies.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub from: String,
+    /// The path was free when a copy first wrote it.
+    pub created: bool,
+    /// Of the content of a file, or the target of a link.
+    digests: Vec<String>,
+    /// It is a directory now. The digests stay, because a service may revert the change of type.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_dir: bool,
+}
+
+impl Copied {
+    pub fn is_blank(&self) -> bool {
+        self.digests.is_empty()
+    }
+
+    pub fn note(&mut self, is_new: bool, digest: Option<[u8; 32]>) {
+        self.created |= is_new;
+        if let Some(digest) = digest.as_ref().map(short) {
+            self.digests.retain(|known| *known != digest);
+            self.digests.insert(0, digest);
+            self.digests.truncate(MAX_DIGESTS);
+        }
+    }
+
+    /// For a file that passes to another rule.
+    pub fn without_provider(self) -> Copied {
+        Copied {
+            provider: String::new(),
+            from: String::new(),
+            ..self
+        }
+    }
+
+    /// Whether this is the content that a copy has provided last.
+    pub fn is_newest(&self, digest: &[u8; 32]) -> bool {
+        self.digests.first() == Some(&short(digest))
+    }
+
+    pub fn has_target(&self, target: &[u8]) -> bool {
+        self.digests.contains(&short(blake3::hash(target).as_bytes()))
+    }
+
+    /// Whether a file or link is still as a copy has left it.
+    pub fn is_unchanged(&self, dir: &Dir, name: &BStr, meta: &Meta) -> io::Result<bool> {
+        if meta.is_link() {
+            return Ok(self.has_target(&dir.read_link(name)?));
+        }
+        Ok(meta.is_file() && self.digests.contains(&short(&fsx::digest_of(dir.read(name)?)?)))
+    }
+}
+
+fn short(digest: &[u8; 32]) -> String {
+    blake3::Hash::from_bytes(*digest).to_hex()[..32].to_string()
+}
+
+/// The name of a copy, from the texts that identify it.
+pub fn provider_of(parts: &[&[u8]]) -> String {
+    short(blake3::hash(&bstr::join([0], parts)).as_bytes())
+}
+
+/// By the escaped absolute path.
+type Entries = BTreeMap<String, Copied>;
+
+fn key(path: &Path) -> String {
+    key_of(path.as_os_str().as_bytes())
+}
+
+fn path_of(key: &str) -> PathBuf {
+    Vec::unescape_bytes(key).to_path_lossy().into()
+}
+
+/// What the copies of this phase have shown. Only runs that compare with the ledger fill in the paths.
+#[derive(Default)]
+pub struct Observed {
+    pub jobs: HashSet<(usize, usize)>,
+    /// The rules with a copy that has failed, by their numbers.
+    pub failed: HashSet<usize>,
+    pub providers: HashSet<String>,
+    pub provided: HashSet<PathBuf>,
+    /// The paths that came from the directory of a class which the host has left.
+    pub unwanted: BTreeSet<PathBuf>,
+}
+
+impl Observed {
+    pub fn note_job(&mut self, id: (usize, usize), provider: String) {
+        self.jobs.insert(id);
+        self.providers.insert(provider);
+    }
+}
+
+#[derive(Default)]
+struct Loaded {
+    entries: Entries,
+    /// Only these are written, because a method or an agent with `-K` may change others meanwhile.
+    changed: BTreeSet<String>,
+    /// The files of version 0.4 that were merged.
+    imported: Vec<String>,
+}
+
+/// The ledger during one phase. It is read when first needed; a damaged file reads as empty. A dry run changes it only in memory.
+pub struct Ledger {
+    store: Store,
+    loaded: RefCell<Option<Loaded>>,
+    /// As it was read, and as it is now.
+    progress: RefCell<Option<(Progress, Progress)>>,
+    pub observed: RefCell<Observed>,
+}
+
+impl Ledger {
+    pub fn of(state: &Path) -> Ledger {
+        Ledger {
+            store: Store::reading(&state.join(DIR)),
+            loaded: RefCell::default(),
+            progress: RefCell::default(),
+            observed: RefCell::default(),
+        }
+    }
+
+    pub fn dir(&self) -> &Path {
+        self.store.dir()
+    }
+
+    fn loaded(&self) -> io::Result<RefMut<'_, Loaded>> {
+        let mut loaded = self.loaded.borrow_mut();
+        if loaded.is_none() {
+            let mut new = Loaded {
+                entries: self.store.read(ENTRIES)?.0,
+                ..Loaded::default()
+            };
+            let names = self.dir().read_dir().into_iter().flatten().flatten();
+            let names = names.filter_map(|file| file.file_name().into_string().ok());
+            for name in names.filter(|name| name.ends_with(OF_ELEMENTS)) {
+                new.import(&self.store, name, Path::new("/"))?;
+            }
+            *loaded = Some(new);
+        }
+        Ok(RefMut::map(loaded, Option::get_or_insert_default))
+    }
+
+    /// Merges what version 0.4 has recorded for class directories. Only their rule knows the destination.
+    pub fn import(&self, provider: &str, destination: &Path) -> io::Result<()> {
+        if !self.dir().join(provider).exists() {
+            return Ok(());
+        }
+        self.loaded()?.import(&self.store, provider.into(), destination)
+    }
+
+    pub fn get(&self, path: &Path) -> io::Result<Option<Copied>> {
+        Ok(self.loaded()?.entries.get(&key(path)).cloned())
+    }
+
+    /// Returns whether that is a change.
+    pub fn set(&self, path: &Path, entry: Option<Copied>) -> io::Result<bool> {
+        Ok(self.loaded()?.set(key(path), entry))
+    }
+
+    /// In the order for their removal: files before their directories, and unit files first of all. A service ends with its unit,
+    /// and may need its other files to stop.
+    pub fn select(&self, mut is_wanted: impl FnMut(&Path, &Copied) -> bool) -> io::Result<Vec<(PathBuf, Copied)>> {
+        let loaded = self.loaded()?;
+        let all = loaded.entries.iter().rev().map(|(key, entry)| (path_of(key), entry));
+        let wanted = all.filter(|(path, entry)| is_wanted(path, entry));
+        let mut selected = Vec::from_iter(wanted.map(|(path, entry)| (path, entry.clone())));
+        selected.sort_by_cached_key(|(path, _)| crate::services::Spec::of_unit_file(path).is_none());
+        Ok(selected)
+    }
+
+    pub fn progress(&self) -> RefMut<'_, Progress> {
+        RefMut::map(self.progress.borrow_mut(), |progress| {
+            let read = || {
+                self.store
+                    .read::<Progress>(Progress::FILE)
+                    .map(|(read, _)| read)
+                    .unwrap_or_default()
+            };
+            &mut progress.get_or_insert_with(|| (read(), read())).1
+        })
+    }
+
+    pub fn save_entries(&self) -> io::Result<()> {
+        let mut loaded = self.loaded.borrow_mut();
+        let Some(loaded) = loaded
+            .as_mut()
+            .filter(|loaded| !loaded.changed.is_empty() || !loaded.imported.is_empty())
+        else {
+            return Ok(());
+        };
+        let store = Store::open(self.dir())?;
+        store.update(ENTRIES, |stored: &mut Entries| {
+            for key in &loaded.changed {
+                match loaded.entries.get(key) {
+                    Some(entry) => stored.insert(key.clone(), entry.clone()),
+                    None => stored.remove(key),
+                };
+            }
+        })?;
+        loaded.changed.clear();
+        loaded.imported.drain(..).try_for_each(|name| store.remove(&name))
+    }
+
+    /// At the end of a phase.
+    pub fn save(&self) -> io::Result<()> {
+        self.save_entries()?;
+        if let Some((old, new)) = self.progress.borrow().as_ref().filter(|(old, new)| old != new) {
+            let (store, lasting) = (Store::open(self.dir())?, new.without_revision());
+            if lasting != old.without_revision() {
+                store.update(Progress::FILE, |stored| *stored = lasting)?;
+            }
+            store.update_as(Progress::FILE, Durability::Unsynced, |stored| *stored = new.clone())?;
+        }
+        Ok(())
+    }
+}
+
+impl Loaded {
+    fn set(&mut self, key: String, entry: Option<Copied>) -> bool {
+        if self.entries.get(&key) == entry.as_ref() {
+            return false;
+        }
+        match entry {
+            Some(entry) => self.entries.insert(key.clone(), entry),
+            None => self.entries.remove(&key),
+        };
+        self.changed.insert(key);
+        true
+    }
+
+    fn import(&mut self, store: &Store, provider: String, top: &Path) -> io::Result<()> {
+        if self.imported.contains(&provider) {
+            return Ok(());
+        }
+        for (old_key, mut entry) in store.read::<Entries>(&provider)?.0 {
+            let key = key(&top.join(path_of(&old_key)));
+            entry.created |= self.entries.get(&key).is_some_and(|other| other.created);
+            entry.provider.clone_from(&provider);
+            self.set(key, Some(entry));
+        }
+        self.imported.push(provider);
+        Ok(())
+    }
+}
+
+/// All that this host lists as left behind or not undone.
+pub fn read_leftovers(state: &Path) -> Vec<Leftover> {
+    let former = Store::peek::<Progress>(&state.join(DIR).join(Progress::FILE));
+    [
+        former.ok().flatten().unwrap_or_default().leftovers,
+        leftovers::not_undone(state),
+    ]
+    .concat()
+}
+
+/// Empties that list, and returns it. The files in it are no longer dsau's.
+pub fn dismiss_leftovers(state: &Path) -> io::Result<Vec<Leftover>> {
+    let (all, ledger) = (read_leftovers(state), Ledger::of(state));
+    let former = std::mem::take(&mut ledger.progress().leftovers);
+    for Leftover { subject, .. } in &former {
+        ledger
+            .progress()
+            .promised
+            .retain(|promised| promised.subject != *subject);
+        subject.path().map(|path| ledger.set(&path, None)).transpose()?;
+    }
+    ledger.save()?;
+    leftovers::forget_not_undone(state, &all)?;
+    Ok(all)
+}

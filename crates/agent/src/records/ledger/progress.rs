@@ -1,0 +1,83 @@
+//! How far this host has got with removing what its revision no longer has.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use crate::records::leftovers::{Leftover, Subject};
+
+/// Leftovers that are listed. Further files stay in the ledger, and are listed when there is room.
+const MAX_LEFTOVERS: usize = 1000;
+
+/// A service, package or account that a rule for this host has named.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Promised {
+    pub subject: Subject,
+    /// The files of a service.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub watch: Vec<PathBuf>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Progress {
+    /// The ID of the revision to which the next two fields refer.
+    revision: String,
+    /// The providers that have nothing left to record or remove.
+    settled: BTreeSet<String>,
+    /// The files of providers that are gone were removed or listed.
+    pub is_swept: bool,
+    /// With those of the leftovers.
+    pub promised: BTreeSet<Promised>,
+    /// The classes that have been groups or names of this host. Such a class does not come back by itself.
+    pub named: BTreeSet<String>,
+    pub leftovers: Vec<Leftover>,
+}
+
+impl Progress {
+    pub(super) const FILE: &str = "progress";
+
+    /// To be called before anything else, with the revision that the run is served.
+    pub fn of(&mut self, revision: &str) -> &mut Progress {
+        if self.revision != revision {
+            (self.revision, self.is_swept) = (revision.into(), false);
+            self.settled.clear();
+        }
+        self
+    }
+
+    /// Without what only saves work: a run that lacks it compares the ledger with its revision again.
+    pub(super) fn without_revision(&self) -> Progress {
+        let mut lasting = self.clone();
+        lasting.of("");
+        lasting
+    }
+
+    /// Whether a run in which a provider changes nothing need not read the entries.
+    pub fn is_current(&self, provider: &str) -> bool {
+        self.is_swept && self.settled.contains(provider)
+    }
+
+    pub fn set_settled(&mut self, provider: &str, is_settled: bool) {
+        if is_settled {
+            self.settled.insert(provider.into());
+        } else {
+            self.settled.remove(provider);
+        }
+    }
+
+    /// Lists something, or updates its reason.
+    pub fn leave(&mut self, subject: Subject, why: &str) {
+        let mut new = Leftover::behind(subject, why);
+        let has_room = self.leftovers.len() < MAX_LEFTOVERS;
+        match self.leftovers.iter_mut().find(|old| old.subject == new.subject) {
+            Some(old) => old.text = new.text,
+            None if has_room => {
+                new.is_new = true;
+                self.leftovers.push(new);
+            }
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Commands that a changed file triggers through a class, such as a reload behind `define=`. The class is gone in the next run,
+//! so a command that failed or was cut off is recorded, and reported until it succeeds or is dismissed. It is never repeated:
+//! that may be unsafe.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::io;
+use std::path::Path;
+
+use bstr::BString;
+use serde::{Deserialize, Serialize};
+
+use crate::quiet_command::Failed;
+use dsau_transfer::state::Store;
+
+const FILE: &str = "owed-commands";
+
+/// The policy that has the rule, the command as it is written there, and the number of its expansion.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CommandId {
+    pub policy: String,
+    pub written: String,
+    pub expansion: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Owed {
+    pub command: String,
+    /// Seconds since the epoch.
+    pub at: i64,
+    /// `None`: the agent was terminated before the command ended.
+    pub failed: Option<Failed>,
+}
+
+#[derive(Debug, Default)]
+pub struct Triggers {
+    /// The classes that changes of this run have defined.
+    pub classes: HashSet<BString>,
+    /// Recorded by this run when their class was defined, and not started yet.
+    pub announced: BTreeSet<CommandId>,
+    /// Started by this run.
+    pub started: BTreeSet<CommandId>,
+}
+
+pub type OwedCommands = BTreeMap<CommandId, Owed>;
+
+pub fn read(state: &Path) -> io::Result<OwedCommands> {
+    let list: Option<Vec<(CommandId, Owed)>> = Store::peek(&state.join(FILE))?;
+    Ok(list.into_iter().flatten().collect())
+}
+
+pub fn update(state: &Path, change: impl FnOnce(&mut OwedCommands)) -> io::Result<()> {
+    let updated = Store::open(state)?.update(FILE, |list: &mut Vec<(CommandId, Owed)>| {
+        let mut owed = list.drain(..).collect();
+        change(&mut owed);
+        list.extend(owed);
+    });
+    updated.map(drop)
+}
+
+/// Forgets all owed commands, and returns them.
+pub fn dismiss_commands(state: &Path) -> io::Result<Vec<String>> {
+    let mut commands = Vec::new();
+    update(state, |owed| {
+        commands.extend(std::mem::take(owed).into_values().map(|owed| owed.command))
+    })?;
+    Ok(commands)
+}
+
+/// The class that is defined when a file has changed: `etc_motd_changed`.
+pub(crate) fn changed_class(path: &Path) -> BString {
+    let path = path.as_os_str().as_encoded_bytes();
+    let mut class = dsau_policy::canonify(path.strip_prefix(b"/").unwrap_or(path));
+    class.extend_from_slice(b"_changed");
+    class
+}

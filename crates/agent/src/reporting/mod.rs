@@ -1,0 +1,17 @@
+//! What a run tells its caller: messages, events and outcomes.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `report` | the messages of a run, and their receiver: [`report::Sink`] |
+//! | `level` | which messages are printed |
+//! | `outcome` | the outcomes of promises, and their counts |
+//! | `event` | `--json` |
+//! | `diff` | `--diff` |
+//! | `redaction` | secrets in messages |
+
+pub mod diff;
+pub mod event;
+pub(crate) mod level;
+pub(crate) mod outcome;
+pub(crate) mod redaction;
+pub mod report;

@@ -1,0 +1,71 @@
+//! The outcome of a promise or of one of its objects, and how many had each outcome.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// Nothing had to be done: sets `elsedefine=`.
+    Kept,
+    /// Sets `define=`.
+    Repaired,
+    /// Sets no class.
+    Failed,
+}
+
+/// The worst outcome of a promise's objects.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum PromiseOutcome {
+    #[default]
+    Kept,
+    Repaired,
+    Failed,
+    Skipped,
+}
+
+impl PromiseOutcome {
+    /// The word in events and in the audit log.
+    pub fn name(self) -> &'static str {
+        match self {
+            PromiseOutcome::Kept => "kept",
+            PromiseOutcome::Repaired => "repaired",
+            PromiseOutcome::Failed => "failed",
+            PromiseOutcome::Skipped => "skipped",
+        }
+    }
+}
+
+/// Objects, counted by outcome, for the message at the end of a phase.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Tally {
+    pub kept: u64,
+    pub repaired: u64,
+    pub failed: u64,
+}
+
+impl Tally {
+    pub(crate) fn add(&mut self, outcome: Outcome) {
+        *match outcome {
+            Outcome::Kept => &mut self.kept,
+            Outcome::Repaired => &mut self.repaired,
+            Outcome::Failed => &mut self.failed,
+        } += 1;
+    }
+}
+
+/// Promises, each counted once.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    pub kept: u64,
+    /// Or would have been repaired in a dry run.
+    pub repaired: u64,
+    pub failed: u64,
+    pub skipped: u64,
+}
+
+impl Counts {
+    pub(crate) fn add(&mut self, other: Counts) {
+        self.kept += other.kept;
+        self.repaired += other.repaired;
+        self.failed += other.failed;
+        self.skipped += other.skipped;
+    }
+}

@@ -1,0 +1,155 @@
+//! The end of a trial. `cfagent --confirm` keeps a revision once the host has proved it; without that in time the watchdog,
+//! `cfagent --await-confirm`, reverts it. A run starts the watchdog before its first change, and cfservd again after a reboot.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use super::record::Record;
+use super::stack::{Generations, Stack};
+use super::state::{Event, State};
+use super::withdraw::{Withdrawal, revert_marked};
+use crate::changes::undo::Undo;
+use crate::revisions::last_good::{self, PolicySnapshot};
+use crate::services;
+use dsau_base::sys::{Paths, clock};
+use dsau_transfer::state::{AgentLock, Store};
+
+const POLL: Duration = Duration::from_millis(250);
+
+#[derive(Debug, thiserror::Error)]
+pub enum ConfirmError {
+    #[error("cannot update the pending confirmation: {0}")]
+    State(#[from] io::Error),
+    #[error("this host has no revision")]
+    NoRevision,
+    #[error("this host has revision {has}, not {wanted}")]
+    OtherRevision { has: u64, wanted: u64 },
+    #[error("revision {0} was not confirmed in time and has been reverted")]
+    Reverted(u64),
+    #[error("{0}")]
+    Objection(String),
+    #[error("it can no longer fetch the policy: {0}")]
+    CannotFetch(String),
+    #[error("update.conf no longer fetches {}", .0.display())]
+    NotFetched(PathBuf),
+    #[error("service {0}: {1}")]
+    Unhealthy(String, String),
+}
+
+/// The result of a dry run of the update phase on new connections.
+#[derive(Debug, Default)]
+pub struct Fetch {
+    /// The promises that have failed, each with its digest.
+    pub(super) failures: Vec<(u64, String)>,
+    /// The destinations below the inputs directory that it has compared with their sources.
+    pub(super) covered: BTreeSet<PathBuf>,
+    /// The messages of the run.
+    pub errors: Vec<String>,
+}
+
+/// The record of the top generation, if that has this revision.
+fn record_of(generations: &Generations, stack: &Stack, wanted: u64) -> Result<Record, ConfirmError> {
+    let is_reverted = stack.leftovers.last().is_some_and(|last| last.number == wanted);
+    match stack.generations.last() {
+        Some(top) if top.number == wanted && top.state != State::Reverting => Ok(generations.record(top)),
+        top if is_reverted || top.is_some_and(|top| top.number == wanted) => Err(ConfirmError::Reverted(wanted)),
+        Some(top) => Err(ConfirmError::OtherRevision {
+            has: top.number,
+            wanted,
+        }),
+        None => Err(ConfirmError::NoRevision),
+    }
+}
+
+fn check_services(paths: &Paths, record: &Record) -> Result<(), ConfirmError> {
+    let mut loaded = record.services.values().filter(|service| service.is_loaded());
+    loaded.try_for_each(|service| {
+        let checked = services::check_health(&service.spec, paths);
+        checked.map_err(|failure| ConfirmError::Unhealthy(service.spec.name.clone(), failure.to_string()))
+    })
+}
+
+/// A policy file that the old update.conf fetched, and that is still in use, must be fetched by the new one.
+fn check_fetch(paths: &Paths, record: &Record, fetch: &Fetch) -> Result<(), ConfirmError> {
+    let store = Store::reading(&paths.state());
+    let policies = [last_good::UPDATE, last_good::MAIN].map(|name| PolicySnapshot::load(&store, name));
+    let mut in_use = policies.into_iter().flatten().flat_map(|policy| policy.paths());
+    let lost = in_use.find(|path| record.fetched.contains(path) && !fetch.covered.contains(path));
+    let is_new = |promise: &u64| !record.failing.contains(promise);
+    let failure = fetch
+        .failures
+        .iter()
+        .find(|(promise, _)| lost.is_some() || is_new(promise));
+    match (failure, lost) {
+        (Some((_, promise)), _) => Err(ConfirmError::CannotFetch(
+            fetch.errors.first().unwrap_or(promise).clone(),
+        )),
+        (None, Some(path)) => Err(ConfirmError::NotFetched(path)),
+        (None, None) => Ok(()),
+    }
+}
+
+/// `cfagent --confirm`: keeps the revision if its run has reverted nothing and has no failure that the revision caused, the host
+/// can still fetch its policy, and the services that it has loaded are healthy.
+pub fn confirm(paths: &Paths, wanted: u64, fetch: &mut dyn FnMut() -> Fetch) -> Result<(), ConfirmError> {
+    let generations = Generations::of(&paths.state());
+    let mut stack = generations.open()?;
+    let record = record_of(&generations, &stack, wanted)?;
+    if let Some(objection) = record.objection.clone() {
+        return Err(ConfirmError::Objection(objection));
+    }
+    check_fetch(paths, &record, &fetch())?;
+    check_services(paths, &record)?;
+    if let Some(top) = stack.generations.last_mut().filter(|top| top.state.is_on_trial()) {
+        top.state = top.state.after(Event::Confirmed);
+        generations.save(&stack)?;
+    }
+    Ok(())
+}
+
+/// `cfagent --verify`: checks that the host still has the revision, and that the services that it has loaded are healthy.
+pub fn verify(paths: &Paths, wanted: u64) -> Result<(), ConfirmError> {
+    let generations = Generations::of(&paths.state());
+    check_services(paths, &record_of(&generations, &generations.peek(), wanted)?)
+}
+
+/// The watchdog. Returns when the revision is confirmed or reverted.
+pub fn await_confirmation(paths: &Paths) -> Result<Option<Withdrawal>, ConfirmError> {
+    let state = paths.state();
+    // The deadline by the monotonic clock, in case the other one is set back.
+    let mut seen: Option<(i64, Instant)> = None;
+    loop {
+        let generations = Generations::of(&state);
+        let mut stack = match generations.open() {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
+            other => other?,
+        };
+        let Some(top) = stack.generations.last_mut().filter(|top| top.state != State::Kept) else {
+            return Ok(None);
+        };
+        let (before, mut time) = (top.state, clock::milliseconds());
+        if let State::Waiting { timeout, deadline } = before {
+            seen = seen.filter(|(known, _)| *known == deadline);
+            if seen.get_or_insert((deadline, Instant::now())).1.elapsed() >= timeout {
+                time = deadline;
+            }
+        }
+        // The lock is free, so no run is applying it.
+        top.state = before.after(Event::Idle(time));
+        if top.state == State::Reverting {
+            // An agent that has not reached its server yet must not change files meanwhile.
+            if let Ok(_alone) = AgentLock::take(&state, clock::seconds())? {
+                let undo = Undo::below(&state, clock::seconds());
+                let withdrawal = revert_marked(paths, &undo, &generations, stack);
+                undo.close();
+                return Ok(Some(withdrawal?));
+            }
+        } else if top.state != before {
+            generations.save(&stack)?;
+        }
+        drop(generations);
+        std::thread::sleep(POLL);
+    }
+}

@@ -1,0 +1,116 @@
+//! The services that withdrawn generations concern, and the state to which each returns.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use super::record::{Record, Service};
+use crate::changes::undo::{NetChange, Verdict};
+use crate::services::{self, Change, Neighbours, Spec};
+use dsau_base::sys::Paths;
+
+pub(super) struct Goal {
+    /// With its latest rule, and its status before the earliest generation.
+    pub service: Service,
+    /// The rule of the generation that the host returns to.
+    earlier: Option<Spec>,
+}
+
+/// By their keys. `withdrawn` has the latest first. A service that only the `earlier` rules watch is among them: it may have loaded
+/// the new files at a restart.
+pub(super) fn goals<'a>(withdrawn: impl Iterator<Item = &'a Record>, earlier: &Record) -> BTreeMap<String, Goal> {
+    let mut goals = BTreeMap::new();
+    for (key, service) in withdrawn.flat_map(|record| &record.services) {
+        let goal = goals.entry(key.clone()).or_insert_with(|| Goal {
+            service: service.clone(),
+            earlier: None,
+        });
+        if service.before.is_some() {
+            (goal.service.before, goal.service.was_on_demand) = (service.before, service.was_on_demand);
+            goal.service.has_neighbours = service.has_neighbours;
+        }
+    }
+    for (key, service) in earlier.services.iter().filter(|(_, service)| service.applies) {
+        let goal = goals.entry(key.clone()).or_insert_with(|| Goal {
+            service: Service::of(service.spec.clone()),
+            earlier: None,
+        });
+        goal.service.spec.watch.extend(service.spec.watch.iter().cloned());
+        goal.earlier = Some(service.spec.clone());
+    }
+    goals
+}
+
+/// The earliest state of each unit that a step on another one has changed. `withdrawn` has the latest first.
+pub(super) fn neighbours<'a>(withdrawn: impl Iterator<Item = &'a Record>) -> Neighbours {
+    withdrawn.fold(Neighbours::default(), |mut later, record| {
+        later.forget(|key| record.has_acted_on(key));
+        let mut neighbours = record.neighbours.clone();
+        neighbours.add_later(later);
+        neighbours
+    })
+}
+
+impl Goal {
+    /// The state and the checks of its earlier rule, else the state that it had. The checks of a withdrawn rule say nothing about
+    /// the old files. What is not known stays as it is now.
+    pub fn spec(&self, paths: &Paths) -> Spec {
+        let mut spec = self.service.spec.clone();
+        (spec.validate, spec.health) = Default::default();
+        let (running, enabled) = match (self.service.before, &self.earlier) {
+            // An optional rule was skipped if the service was not there.
+            (Some((running, _)), Some(earlier)) if running || !earlier.optional => {
+                (Some(earlier.running), Some(earlier.enabled))
+            }
+            (Some((running, enabled)), _) => (Some(running), enabled),
+            (None, _) => (None, None),
+        };
+        let status = enabled
+            .is_none()
+            .then(|| services::manager_of(&spec, paths).status().ok())
+            .flatten();
+        spec.running = running.or(status.map(|status| status.running)).unwrap_or(spec.running);
+        spec.enabled = enabled
+            .or(status.and_then(|status| status.enabled))
+            .unwrap_or(spec.running);
+        if let Some(earlier) = &self.earlier {
+            (spec.validate, spec.health) = (earlier.validate.clone(), earlier.health.clone());
+            (spec.health_timeout, spec.settle) = (earlier.health_timeout, earlier.settle);
+            spec.restart |= earlier.restart;
+        }
+        spec
+    }
+
+    /// As [`Goal::spec`], after these files were reverted. It is restarted if either rule asks for that for one of them.
+    pub fn spec_after(&self, paths: &Paths, reverted: &BTreeSet<PathBuf>) -> Spec {
+        let mut spec = self.spec(paths);
+        let scope = spec.scope(paths);
+        spec.changed = reverted.iter().filter(|path| scope.contains(path)).cloned().collect();
+        let mut rules = self.earlier.iter().chain([&self.service.spec]);
+        spec.restart &= spec.changed.is_empty() || rules.any(|rule| rule.restarts_for(&spec.changed));
+        spec
+    }
+}
+
+/// What reverting a journal changes for each service. One that was reloaded may have any version of the files; any other has
+/// reverted by itself what it rejected.
+pub(super) fn changes_for(
+    paths: &Paths,
+    goals: &BTreeMap<String, Goal>,
+    changes: &[NetChange],
+) -> BTreeMap<String, Change> {
+    let all: BTreeSet<PathBuf> = changes.iter().map(NetChange::path).collect();
+    let change_for = |Goal { service, .. }: &Goal| {
+        if service.spec.has_unit_file(paths, &all) {
+            return Some(Change::Unit);
+        }
+        let scope = service.spec.scope(paths);
+        let may_be_loaded =
+            |change: &NetChange| service.before.is_some() || !matches!(change.verdict(), Ok(Verdict::Already));
+        let mut watched = changes.iter().filter(|change| scope.contains(&change.path()));
+        watched.any(may_be_loaded).then_some(Change::Files)
+    };
+    goals
+        .iter()
+        .filter_map(|(key, goal)| Some((key.clone(), change_for(goal)?)))
+        .collect()
+}

@@ -1,0 +1,124 @@
+//! Takes over what version 0.3 kept: the revision of the last run, and the journal of a trial.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use super::record::{Record, SavedCommand, Service};
+use super::stack::{Generation, Generations, OLD_APPLIED, OLD_PENDING, Stack};
+use super::state::State;
+use crate::changes::undo::{Journal, Scope};
+use crate::services::Spec;
+use dsau_transfer::fsx::Dir;
+use dsau_transfer::state::Store;
+
+#[derive(Deserialize)]
+struct Applied {
+    number: u64,
+    id: String,
+    is_reverted: bool,
+}
+
+#[derive(Deserialize)]
+struct Pending {
+    number: u64,
+    id: String,
+    timeout: Duration,
+    deadline: Option<i64>,
+    services: BTreeMap<String, (Spec, Option<(bool, Option<bool>)>)>,
+    commands: Vec<SavedCommand>,
+}
+
+impl Generations {
+    /// Whether that version has run since this one. Its runs have made the journals here useless.
+    pub fn has_old_state(&self) -> bool {
+        [OLD_APPLIED, OLD_PENDING]
+            .iter()
+            .any(|name| self.state.join(name).exists())
+    }
+
+    /// As [`Generations::lock`], after the import. An interrupted import is repeated.
+    pub fn open(&self) -> io::Result<Stack> {
+        let mut stack = self.lock()?;
+        if !self.has_old_state() {
+            return Ok(stack);
+        }
+        // The watchdog of that version may still run. It ends when it finds no state under this lock.
+        let old = Journal::new(self.state.join("confirm"), Scope::Everything);
+        old.lock()?;
+        let pending: Option<Pending> = Store::peek(&self.state.join(OLD_PENDING)).ok().flatten();
+        let applied: Option<Applied> = Store::peek(&self.state.join(OLD_APPLIED)).ok().flatten();
+        let known = |number: u64, id: &str, state| Generation {
+            name: number,
+            number,
+            id: id.to_string(),
+            state,
+            ..Generation::default()
+        };
+        if let Some(pending) = pending {
+            let timeout = pending.timeout;
+            let waiting = |deadline| State::Waiting { timeout, deadline };
+            let generation = known(
+                pending.number,
+                &pending.id,
+                pending.deadline.map_or(State::Running { timeout }, waiting),
+            );
+            self.import_trial(&mut stack, generation, pending, &old)?;
+        } else {
+            stack.generations.clear();
+            self.set_incomplete(None);
+            if let Some(applied) = applied.filter(|applied| !applied.is_reverted) {
+                let generation = self.push(&mut stack, known(applied.number, &applied.id, State::Kept))?;
+                self.set_incomplete(Some(&generation));
+            }
+            self.save(&stack)?;
+        }
+        let state = Store::open(&self.state)?;
+        state.remove(OLD_APPLIED)?;
+        state.remove(OLD_PENDING)?;
+        Ok(stack)
+    }
+
+    fn import_trial(
+        &self,
+        stack: &mut Stack,
+        generation: Generation,
+        pending: Pending,
+        old: &Journal,
+    ) -> io::Result<()> {
+        let is_begun = |top: &&Generation| top.id == generation.id && top.state.is_on_trial();
+        let generation = match stack.generations.last().filter(is_begun) {
+            Some(begun) => begun.clone(),
+            None => {
+                stack.generations.clear();
+                self.push(stack, generation)?
+            }
+        };
+        let service = |(key, (spec, before))| {
+            (
+                key,
+                Service {
+                    applies: true,
+                    before,
+                    ..Service::of(spec)
+                },
+            )
+        };
+        let record = Record {
+            services: pending.services.into_iter().map(service).collect(),
+            commands: pending.commands,
+            has_effect: true,
+            ..Record::default()
+        };
+        self.save_record(&generation, &record)?;
+        self.save(stack)?;
+        if !old.is_empty() {
+            let to = Dir::open(&self.dir_of(&generation))?;
+            Dir::open(old.dir())?.rename("undo".into(), &to, "undo".into())?;
+            to.sync()?;
+        }
+        Ok(())
+    }
+}

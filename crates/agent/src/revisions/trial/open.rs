@@ -1,0 +1,252 @@
+//! Begins and ends a run's use of its generation.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bstr::BString;
+
+use super::record::{INTERRUPTED, Record, Service};
+use super::stack::{FollowUp, Generation, Generations, Stack, generation_of, is_pending};
+use super::state::{Event, State};
+use super::withdraw::save_ledgers;
+use crate::changes::undo::Journal;
+use crate::options::RunOptions;
+use crate::services::Spec;
+use dsau_base::sys::Paths;
+use dsau_base::sys::process::{self, Argv, Command};
+use dsau_transfer::fsx::Revision;
+use dsau_transfer::state::{Durability, Store};
+
+/// Runs whose changes one journal records.
+const MAX_RUNS: usize = 50;
+/// The files in the inputs directory that have an effect by themselves.
+const EFFECTIVE_POLICY: [&str; 2] = ["update.conf", "cfservd.conf"];
+
+/// The generation that a run applies.
+#[derive(Debug)]
+pub(super) struct Open {
+    generations: Generations,
+    generation: Generation,
+    pub journal: Journal,
+    pub record: Record,
+    /// The record as it is on the disk.
+    saved: Record,
+    pub follow_up: Option<FollowUp>,
+    /// The run holds the lock of the stack.
+    is_locked: bool,
+    /// The master has changed its own settings in the revision. A revert must not bring the old ones back.
+    pub is_amended: bool,
+    /// The changes of the current promise belong to the revision.
+    pub is_recording: bool,
+    /// The digests of the parts of the current promise; they settle with it.
+    pub parts: Vec<u64>,
+    pub ran_programs: bool,
+    /// The highest durability that a promise of this run needs.
+    pub durability: Durability,
+    pub objection: Option<String>,
+    /// [`Undo::changes`] when the main phase began.
+    pub changes_before: u64,
+}
+
+fn start_watchdog(program: &[BString]) -> io::Result<()> {
+    let command = Command {
+        background: true,
+        chdir: Some("/".into()),
+        ..Command::new(Argv::Direct([program, &["--await-confirm".into()]].concat()))
+    };
+    process::run(&command, &mut |_| ()).map(drop)
+}
+
+/// Starts a watchdog if a confirmation is pending. Several of them do no harm.
+pub fn resume(state: &Path, program: &[BString]) -> io::Result<()> {
+    if is_pending(state) {
+        start_watchdog(program)
+    } else {
+        Ok(())
+    }
+}
+
+impl Open {
+    /// `None`: a generation must be withdrawn first.
+    pub fn begin(state: &Path, revision: &Revision, options: &RunOptions) -> io::Result<Option<Open>> {
+        let generations = Generations::of(state);
+        let mut stack = generations.peek();
+        let is_current = |top: &Generation| {
+            (top.name, top.number, top.state) == (generation_of(revision), revision.number, State::Kept)
+                && top.id == revision.id
+        };
+        let is_settled = stack.generations.last().is_some_and(is_current) && stack.follow_up.is_none();
+        let is_locked = !is_settled || generations.has_old_state();
+        if is_locked {
+            stack = generations.open()?;
+        }
+        if stack.clone().mark(&[], Some(revision)) > 0 {
+            return Ok(None);
+        }
+        let (before, mut is_amended) = (stack.clone(), false);
+        let generation = match stack.generations.last_mut().filter(|top| top.is(revision)) {
+            Some(top) => {
+                is_amended = top.id != revision.id;
+                (top.name, top.number, top.id) = (generation_of(revision), revision.number, revision.id.clone());
+                top.state = top.state.after(Event::Served {
+                    timeout: revision.confirm_timeout,
+                    is_pushed: options.pushed,
+                });
+                top.clone()
+            }
+            None => Open::push(&generations, &mut stack, revision, options)?,
+        };
+        if stack != before {
+            generations.save(&stack)?;
+        }
+        let (record, journal) = (generations.record(&generation), generations.journal(&generation));
+        if generation.state.is_on_trial() {
+            start_watchdog(&options.program)?;
+        } else {
+            journal.set_optional();
+        }
+        Ok(Some(Open {
+            generations,
+            generation,
+            journal,
+            saved: record.clone(),
+            record,
+            follow_up: stack.follow_up,
+            is_locked,
+            is_amended,
+            is_recording: false,
+            parts: Vec::new(),
+            ran_programs: false,
+            durability: Durability::Unsynced,
+            objection: None,
+            changes_before: 0,
+        }))
+    }
+
+    fn push(
+        generations: &Generations,
+        stack: &mut Stack,
+        revision: &Revision,
+        options: &RunOptions,
+    ) -> io::Result<Generation> {
+        let name = generation_of(revision);
+        let has_expired = stack.leftovers.last().is_some_and(|last| last.generation == name);
+        if has_expired && revision.confirm_timeout.is_some() && !options.pushed {
+            return Err(io::Error::other("it was not confirmed in time and has been reverted"));
+        }
+        stack.leftovers.retain(|left| left.generation != name);
+        let generation = Generation {
+            slot: 0,
+            name,
+            number: revision.number,
+            id: revision.id.clone(),
+            state: State::first(revision.confirm_timeout),
+            is_trimmed: false,
+        };
+        let generation = generations.push(stack, generation)?;
+        save_ledgers(&generations.state, &generations.dir_of(&generation))?;
+        // No generation below implies its record.
+        if stack.generations.len() == 1 {
+            let record = Record {
+                objection: Some(INTERRUPTED.into()),
+                ..Record::default()
+            };
+            generations.save_record(&generation, &record)?;
+        }
+        Ok(generation)
+    }
+
+    /// Writes the record, if it has changed.
+    pub fn save(&mut self) -> io::Result<()> {
+        self.save_as(Durability::Synced)
+    }
+
+    fn save_as(&mut self, durability: Durability) -> io::Result<()> {
+        if self.record != self.saved {
+            if self.record.is_implied() {
+                self.record.objection = Some(INTERRUPTED.into());
+            }
+            let written = self
+                .generations
+                .save_record_as(&self.generation, &self.record, durability);
+            written.inspect_err(|_| self.generations.set_incomplete(Some(&self.generation)))?;
+            self.saved = self.record.clone();
+        }
+        Ok(())
+    }
+
+    /// Whether the changes of a promise belong to the revision. Those of a routine that earlier revisions had, too, do only in its
+    /// first run.
+    pub fn records(&self, promise: u64, is_routine: bool) -> bool {
+        let record = &self.record;
+        let is_old = is_routine && record.inherited.contains(&promise) && !record.failing.contains(&promise);
+        !record.is_applied || !(is_old || record.settled.contains(&promise))
+    }
+
+    /// Whether what happens now may be a consequence of the revision.
+    pub fn is_affected(&self) -> bool {
+        self.is_recording || self.journal.is_touched()
+    }
+
+    pub fn watch(&mut self, spec: Spec) -> &mut Service {
+        let service = self.record.services.entry(spec.key().to_string());
+        let service = service.or_insert_with(|| Service::of(spec.clone()));
+        service.spec = spec;
+        service
+    }
+
+    pub fn object(&mut self, objection: impl FnOnce() -> String) {
+        self.objection.get_or_insert_with(objection);
+    }
+
+    pub fn finish(&mut self, paths: &Paths, is_whole: bool, fetched: BTreeSet<PathBuf>) -> io::Result<()> {
+        let journaled = self.journal.finish(self.ran_programs);
+        if journaled.is_err() {
+            self.generations.set_incomplete(Some(&self.generation));
+        }
+        // A file that changes in every run must not fill the disk.
+        if self.journal.is_touched() && !self.is_locked && self.journal.size()?.0 > MAX_RUNS {
+            self.generations.set_incomplete(Some(&self.generation));
+            self.record.is_closed = true;
+        }
+        let (inputs, record) = (paths.inputs(), &mut self.record);
+        let is_effective = |path: &Path| EFFECTIVE_POLICY.iter().any(|name| path == inputs.join(name));
+        record.has_effect |= self.journal.has_touched(is_effective);
+        record.is_applied |= is_whole;
+        record.objection = self.objection.take();
+        if record.fetched.is_empty() {
+            record.fetched = fetched;
+        }
+        let saved = self.save_at_end();
+        if self.is_locked {
+            let before = self.generations.lock()?;
+            let mut stack = before.clone();
+            if let Some(top) = stack
+                .generations
+                .last_mut()
+                .filter(|top| matches!(top.state, State::Running { .. }))
+            {
+                top.state = top.state.after(Event::Idle(jiff::Timestamp::now().as_millisecond()));
+            }
+            stack.follow_up.take_if(|_| is_whole);
+            self.generations.trim(&stack)?;
+            if stack != before {
+                self.generations.save(&stack)?;
+            }
+        }
+        journaled.and(saved)
+    }
+
+    fn save_at_end(&mut self) -> io::Result<()> {
+        if self.record.only_completes(&self.saved, &self.journal.touched()) && !self.generation.state.is_on_trial() {
+            return self.save_as(self.durability);
+        }
+        self.save()?;
+        // The first run may have left it unsynced. After an error the next run tries again.
+        let _ =
+            Store::open(&self.generations.dir_of(&self.generation)).and_then(|store| store.checkpoint(Duration::ZERO));
+        Ok(())
+    }
+}

@@ -1,0 +1,283 @@
+//! What each promise means for the generation: whether its changes belong to it, whether they can be reverted, and whether a failure
+//! is new.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::Trial;
+use super::open::Open;
+use super::record::INTERRUPTED;
+use crate::changes::undo::Scope;
+use crate::reporting::outcome::PromiseOutcome;
+use dsau_base::text::stable_words;
+use dsau_transfer::state::{Durability, key_of};
+
+/// Promises whose digests a record keeps.
+const MAX_PROMISES: usize = 200_000;
+/// Files that a record names for each promise that defines classes.
+const MAX_SOURCES: usize = 20;
+/// Irreversible changes that a record names.
+const MAX_IRREVERSIBLE: usize = 100;
+
+/// A promise that has ended.
+pub struct PromiseEnd<'a> {
+    /// Its lock key.
+    pub key: &'a str,
+    pub action: &'a str,
+    /// Without arguments of commands.
+    pub name: &'a str,
+    /// Its path or command line.
+    pub object: &'a BStr,
+    pub outcome: PromiseOutcome,
+    /// Its error messages, without the position of its rule.
+    pub errors: Vec<String>,
+    /// For a method: the directory of its policy.
+    pub method_dir: Option<&'a Path>,
+    /// A revert takes back what its action does.
+    pub is_reversible: bool,
+    /// It has repaired something or run a command.
+    pub has_acted: bool,
+    /// The classes that changes have defined, and without which its rule would not hold.
+    pub triggers: Vec<BString>,
+    /// The classes of `define=`, if it has changed something.
+    pub defined: Vec<BString>,
+    /// It has changed something in the main phase.
+    pub has_changed: bool,
+    /// Its action makes changes on any ordinary day, as `tidy` does.
+    pub is_routine: bool,
+    /// What its records need, so that it does nothing twice.
+    pub durability: Durability,
+}
+
+fn digest(key: &[u8]) -> u64 {
+    let hash = blake3::hash(key);
+    hash.as_bytes().first_chunk().copied().map_or(0, u64::from_le_bytes)
+}
+
+/// Whether a path or command line has this path, or one below it.
+fn names_path(text: &BStr, path: &Path) -> bool {
+    let path = path.as_os_str().as_encoded_bytes();
+    let is_of_name = |byte: &u8| byte.is_ascii_alphanumeric() || b"._-".contains(byte);
+    text.find_iter(path)
+        .any(|at| !text.get(at + path.len()).is_some_and(is_of_name))
+}
+
+impl Open {
+    /// Records which files have defined the classes of a promise: its own, and those behind its triggers.
+    fn note_sources(&mut self, end: &PromiseEnd<'_>) {
+        let (recent, sources) = (self.journal.take_recent(), &mut self.record.sources);
+        if end.defined.is_empty() || recent.is_empty() && end.triggers.is_empty() {
+            return;
+        }
+        let mut files: BTreeSet<PathBuf> = recent
+            .into_iter()
+            .filter(|path| !path.is_dir())
+            .take(MAX_SOURCES)
+            .collect();
+        for trigger in &end.triggers {
+            // The empty path never stays, so the class is defined again in any case.
+            files.extend(
+                sources
+                    .get(&key_of(trigger))
+                    .cloned()
+                    .unwrap_or_else(|| [PathBuf::new()].into()),
+            );
+        }
+        files.extend((files.len() >= MAX_SOURCES).then(PathBuf::new));
+        for class in &end.defined {
+            sources.entry(key_of(class)).or_default().extend(files.iter().cloned());
+        }
+    }
+
+    /// Whether this run has changed a file that the promise names, or that its method may read.
+    fn has_changed_input(&self, end: &PromiseEnd<'_>) -> bool {
+        let methods = end.method_dir.map(|dir| Scope::below([dir.to_path_buf()]));
+        self.journal.has_touched(|path| {
+            names_path(end.object, path) || methods.as_ref().is_some_and(|methods| methods.contains(path))
+        })
+    }
+
+    /// Records a failure; returns why it is not excused.
+    fn note_failure(&mut self, promise: u64, end: &PromiseEnd<'_>) -> Option<&'static str> {
+        let errors: BTreeSet<u64> = end
+            .errors
+            .iter()
+            .map(|text| digest(stable_words(text).as_bytes()))
+            .collect();
+        // Version 0.4 has recorded the digests of whole texts.
+        let is_new = |text: &String| {
+            [&stable_words(text), text]
+                .iter()
+                .all(|text| self.record.is_new_failure(digest(text.as_bytes())))
+        };
+        let why = if self.record.is_new_failure(promise) {
+            Some("fails, and did not before")
+        } else if end.errors.iter().any(is_new) {
+            Some("has a new error")
+        } else {
+            (!end.triggers.is_empty() || self.has_changed_input(end)).then_some("fails after a change")
+        };
+        if self.has_room() {
+            self.record.failing.insert(promise);
+            self.record.errors.insert(promise, errors);
+        }
+        why
+    }
+
+    fn has_room(&self) -> bool {
+        self.record.settled.len() + self.record.failing.len() < MAX_PROMISES
+    }
+
+    fn note_irreversible(&mut self, what: String) {
+        // Saved in case the run is killed. An error marks the generation as incomplete.
+        if self.record.irreversible.len() < MAX_IRREVERSIBLE && self.record.irreversible.insert(what) {
+            let _ = self.save();
+        }
+    }
+}
+
+impl Trial {
+    /// Sets the promise that is carried out from now on, by its lock key.
+    pub fn begin_promise(&mut self, key: impl FnOnce() -> String, is_routine: bool) {
+        if let Some(open) = &mut self.open {
+            open.is_recording = open.records(digest(key().as_bytes()), is_routine);
+            open.parts.clear();
+            open.journal.take_recent();
+            open.journal.set_only_known(!open.is_recording);
+        }
+    }
+
+    /// Before something may run that no revert takes back. If the run is killed, its record must say so.
+    pub fn begin_irreversible(&mut self) {
+        if let Some(open) = self.open.as_mut().filter(|open| open.record.is_implied()) {
+            open.record.objection = Some(INTERRUPTED.into());
+            // An error marks the generation as incomplete.
+            let _ = open.save();
+        }
+    }
+
+    /// The current promise has a part that depends on a class. With a new part it counts as one that has never succeeded.
+    pub fn note_part(&mut self, name: &[u8]) {
+        let Some(open) = &mut self.open else { return };
+        let part = digest(name);
+        open.is_recording |= open.records(part, false);
+        open.parts.push(part);
+        open.journal.set_only_known(!open.is_recording);
+    }
+
+    pub fn end_promise(&mut self, end: &PromiseEnd<'_>) {
+        let (promise, title) = (digest(end.key.as_bytes()), || format!("{} {}", end.action, end.name));
+        let has_failed = end.outcome == PromiseOutcome::Failed;
+        if has_failed {
+            self.failures.push((promise, title()));
+        }
+        if let Some(promised) = &mut self.promised {
+            promised.titles.insert(title());
+            promised.has_failed_copy |= has_failed && end.action == "copy";
+        }
+        let Some(open) = &mut self.open else { return };
+        let (is_new, is_triggered) = (!open.record.inherited.contains(&promise), !end.triggers.is_empty());
+        let records = open.records(promise, end.is_routine);
+        open.durability = open.durability.max(end.durability);
+        open.note_sources(end);
+        if end.has_changed && records && !open.record.has_effect {
+            open.record.has_effect = is_new || !end.is_routine || open.has_changed_input(end);
+        }
+        let objection = has_failed.then(|| open.note_failure(promise, end)).flatten();
+        if let Some(why) = objection {
+            open.object(|| format!("{} {why}", title()));
+        }
+        // A new failure may have come halfway.
+        let may_have_acted = end.has_acted || objection.is_some();
+        if !end.is_reversible && may_have_acted && (records || is_triggered && open.is_affected()) {
+            open.ran_programs = true;
+            open.record.has_triggered_processes |= is_triggered && end.action == "processes";
+            // A reload that the earlier revision has, too, is undone by running it again.
+            if !(is_triggered && !is_new && end.action == "shellcommands") {
+                let doubt = if end.has_acted {
+                    ""
+                } else {
+                    " (failed, perhaps halfway)"
+                };
+                open.note_irreversible(title() + doubt);
+            }
+        }
+        if matches!(end.outcome, PromiseOutcome::Kept | PromiseOutcome::Repaired) && open.has_room() {
+            open.record.failing.remove(&promise);
+            open.record.errors.remove(&promise);
+            open.record.settled.extend(open.parts.drain(..).chain([promise]));
+        }
+    }
+
+    /// A validator has refused the content with this digest. That it refused other content before is no excuse.
+    pub fn note_refusal(&mut self, path: &Path, content: &[u8; 32]) {
+        let Some(open) = &mut self.open else { return };
+        let refusal = digest(&[path.as_os_str().as_encoded_bytes(), content].concat());
+        open.record.failing.insert(refusal);
+        if !open
+            .record
+            .failed_before
+            .as_ref()
+            .is_some_and(|before| before.contains(&refusal))
+        {
+            open.object(|| format!("the new content of {} is invalid", path.display()));
+        }
+    }
+
+    pub fn note_secret(&mut self, path: &Path) {
+        if let Some(open) = &mut self.open {
+            open.record.secrets.insert(key_of(path.as_os_str().as_encoded_bytes()));
+        }
+    }
+
+    /// A service has rejected a change.
+    pub fn note_revert(&mut self, object: &dyn std::fmt::Display) {
+        if let Some(open) = &mut self.open {
+            open.object(|| format!("the change to {object} was reverted"));
+        }
+    }
+
+    /// For a change that the journal does not have, although its action is reversible.
+    pub fn note_irreversible(&mut self, what: impl FnOnce() -> String) {
+        if let Some(open) = self.open.as_mut().filter(|open| open.is_recording) {
+            open.note_irreversible(what());
+        }
+    }
+
+    /// A module has run. Most only define classes, and their status means nothing, so only a new or changed one counts.
+    pub fn note_module(&mut self, name: &BStr, program: PathBuf, status: i32) {
+        let Some(open) = &mut self.open else { return };
+        let (module, program) = (digest(name), Scope::below([program]));
+        let is_new = open.record.settled.insert(module) && !open.record.inherited.contains(&module);
+        let title = format!("module {name}");
+        if is_new
+            || open.record.irreversible.contains(&title)
+            || open.journal.has_touched(|path| program.contains(path))
+        {
+            open.record.has_effect = true;
+            open.note_irreversible(title);
+            if status != 0 && open.record.is_new_failure(module) {
+                open.object(|| format!("module {name} ends with status {status}, and did not before"));
+            }
+        }
+        if status == 0 {
+            open.record.failing.remove(&module);
+        } else {
+            open.record.failing.insert(module);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn path_is_named_only_as_a_whole() {
+        let names = |text: &str| names_path(text.into(), Path::new("/etc/app"));
+        assert!(names("/etc/app") && names("/etc/app/conf") && names("/bin/check -c'/etc/app' now"));
+        assert!(!names("/etc/apparmor/local") && !names("/etc/app.allow"));
+    }
+}

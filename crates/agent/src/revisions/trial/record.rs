@@ -1,0 +1,243 @@
+//! What a generation has done besides changing files, and what its runs have shown.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bstr::{BString, ByteSlice};
+use serde::{Deserialize, Serialize};
+
+use crate::records::triggers::changed_class;
+use crate::reporting::event::program_of;
+use crate::services::{Change, Neighbours, Spec};
+use dsau_base::sys::process::{Argv, Command};
+use dsau_transfer::state::key_of;
+
+/// The objection until a run has ended.
+pub(super) const INTERRUPTED: &str = "its run was interrupted";
+/// The objection of a generation without a stored record. Unlike [`INTERRUPTED`], it means that only files have changed.
+const UNRECORDED: &str = "the end of its run was not recorded";
+/// The limit of a repeated command that has none of its own.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Record {
+    /// By their keys.
+    pub services: BTreeMap<String, Service>,
+    /// The other units that steps on these services have changed.
+    pub neighbours: Neighbours,
+    /// Commands that changed files triggered. They load the old files after a revert.
+    pub commands: Vec<SavedCommand>,
+    /// The classes that its changes defined, escaped. The run after a revert has them too.
+    pub classes: BTreeSet<String>,
+    /// For some of these classes: the files whose changes defined them.
+    pub sources: BTreeMap<String, BTreeSet<PathBuf>>,
+    /// A change has triggered a `processes` rule.
+    pub has_triggered_processes: bool,
+    /// What a revert does not take back: `packages nginx`.
+    pub irreversible: BTreeSet<String>,
+    /// The files that it has installed with a secret, escaped. A revert keeps no copy of them.
+    pub secrets: BTreeSet<String>,
+    /// A run has gone through the whole policy.
+    pub is_applied: bool,
+    /// Its journal is full, and records no further runs.
+    pub is_closed: bool,
+    /// It has changed something on this host besides the policy, and so was tested here.
+    pub has_effect: bool,
+    /// Digests of the promises that have succeeded. What they change from now on is drift.
+    pub settled: BTreeSet<u64>,
+    /// The same for earlier generations.
+    pub inherited: BTreeSet<u64>,
+    /// Digests of the promises that failed when they last ran.
+    pub failing: BTreeSet<u64>,
+    /// For those promises: digests of their error messages.
+    pub errors: BTreeMap<u64, BTreeSet<u64>>,
+    /// All these digests at the end of the generation before; `None` if they are unknown.
+    pub failed_before: Option<BTreeSet<u64>>,
+    /// Why its last run does not allow a confirmation.
+    pub objection: Option<String>,
+    /// The policy files that the update phase of its first run covered.
+    pub fetched: BTreeSet<PathBuf>,
+    /// Set once its files are reverted.
+    pub reverted: Option<Reverted>,
+}
+
+/// What is still to be done for a generation whose files are reverted.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Reverted {
+    /// One line for each thing that was not undone.
+    pub remains: Vec<String>,
+    /// What has changed for each service.
+    pub services: BTreeMap<String, Change>,
+    /// The reverted paths that services watch, as far as JSON can hold them.
+    #[serde(default)]
+    pub watched: BTreeSet<PathBuf>,
+    /// The classes whose files were restored.
+    pub classes: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Service {
+    pub spec: Spec,
+    /// The class of its rule has held.
+    pub applies: bool,
+    /// Whether it was running and enabled before the generation acted on it; `None` if it has not.
+    pub before: Option<(bool, Option<bool>)>,
+    /// It was its socket that did.
+    #[serde(default)]
+    pub was_on_demand: bool,
+    /// The effects of its steps are in [`Record::neighbours`]. False in the records of version 0.3.0 and of killed runs.
+    #[serde(default)]
+    pub has_neighbours: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct SavedCommand {
+    pub line: Vec<u8>,
+    shell: bool,
+    timeout: Option<Duration>,
+    umask: Option<u32>,
+    uid: Option<u32>,
+    gid: Option<u32>,
+    chdir: Option<PathBuf>,
+    chroot: Option<PathBuf>,
+    #[serde(default)]
+    background: bool,
+    /// The classes that triggered it; empty if they are not known.
+    #[serde(default)]
+    triggers: BTreeSet<String>,
+}
+
+impl SavedCommand {
+    pub fn of(line: &[u8], command: &Command, triggers: BTreeSet<String>) -> SavedCommand {
+        SavedCommand {
+            line: line.to_vec(),
+            shell: matches!(command.argv, Argv::Shell(_)),
+            timeout: command.timeout,
+            umask: command.umask,
+            uid: command.uid,
+            gid: command.gid,
+            chdir: command.chdir.clone(),
+            chroot: command.chroot.clone(),
+            background: command.background,
+            triggers,
+        }
+    }
+
+    pub fn program(&self) -> String {
+        program_of(&self.line.to_str_lossy()).to_string()
+    }
+
+    pub fn is_triggered(&self, classes: &BTreeSet<String>) -> bool {
+        self.triggers.is_empty() || !self.triggers.is_disjoint(classes)
+    }
+
+    pub fn command(&self) -> Command {
+        let line = BString::from(self.line.clone());
+        Command {
+            timeout: self.timeout.or(Some(COMMAND_TIMEOUT)).filter(|_| !self.background),
+            umask: self.umask,
+            uid: self.uid,
+            gid: self.gid,
+            chdir: self.chdir.clone(),
+            chroot: self.chroot.clone(),
+            background: self.background,
+            search_path: true,
+            ..Command::new(Argv::from_line(line.as_ref(), self.shell))
+        }
+    }
+}
+
+fn classes_of(changed: &BTreeSet<PathBuf>) -> BTreeSet<String> {
+    changed.iter().map(|path| key_of(&changed_class(path))).collect()
+}
+
+impl Record {
+    pub fn is_interrupted(&self) -> bool {
+        self.objection.as_deref() == Some(INTERRUPTED)
+    }
+
+    /// See [`Record::implied_successor`].
+    pub fn is_implied(&self) -> bool {
+        self.objection.as_deref() == Some(UNRECORDED)
+    }
+
+    /// Whether it has the earlier state of a service by its rule.
+    pub fn has_acted_on(&self, key: &str) -> bool {
+        self.services.get(key).is_some_and(|service| service.before.is_some())
+    }
+
+    /// Whether the generation before is known not to have had this failure.
+    pub fn is_new_failure(&self, digest: u64) -> bool {
+        self.failed_before
+            .as_ref()
+            .is_some_and(|before| !before.contains(&digest))
+    }
+
+    /// Its classes without those whose files all stay. A command that set up a new directory, too, must not run again.
+    pub fn classes_restored(&self, staying: &BTreeSet<PathBuf>) -> BTreeSet<String> {
+        let is_restored = |class: &&String| self.sources.get(*class).is_none_or(|files| !files.is_subset(staying));
+        self.classes.iter().filter(is_restored).cloned().collect()
+    }
+
+    /// Whether it adds no more to an implied record than that a run has ended without a failure. Without that, the next run counts as
+    /// the first one, and a revert is the same.
+    pub fn only_completes(&self, earlier: &Record, journaled: &BTreeSet<PathBuf>) -> bool {
+        let implied = &earlier.classes | &classes_of(journaled);
+        let completed = Record {
+            is_applied: true,
+            objection: None,
+            has_effect: self.has_effect,
+            settled: self.settled.clone(),
+            fetched: self.fetched.clone(),
+            classes: &self.classes & &implied,
+            ..earlier.clone()
+        };
+        earlier.is_implied() && *self == completed
+    }
+
+    /// The record of the next generation as long as none is stored; with the paths in its journal.
+    pub fn implied_successor(&self, journaled: &BTreeSet<PathBuf>) -> Record {
+        Record {
+            objection: Some(UNRECORDED.into()),
+            classes: classes_of(journaled),
+            ..self.successor()
+        }
+    }
+
+    /// The record with which the next generation begins.
+    pub fn successor(&self) -> Record {
+        /// Older digests are dropped beyond that.
+        const MAX_INHERITED: usize = 50_000;
+        let mut inherited = self.settled.clone();
+        let room = MAX_INHERITED.saturating_sub(inherited.len());
+        inherited.extend(self.inherited.iter().take(room));
+        let failures = self.failing.iter().chain(self.errors.values().flatten());
+        Record {
+            inherited,
+            // A lock may keep one from running.
+            failing: self.failing.clone(),
+            errors: self.errors.clone(),
+            failed_before: self.is_applied.then(|| failures.copied().collect()),
+            ..Record::default()
+        }
+    }
+}
+
+impl Service {
+    pub fn of(spec: Spec) -> Service {
+        Service {
+            spec,
+            applies: false,
+            before: None,
+            was_on_demand: false,
+            has_neighbours: false,
+        }
+    }
+
+    /// Whether the generation has started or reloaded it.
+    pub fn is_loaded(&self) -> bool {
+        self.before.is_some() && self.spec.running
+    }
+}

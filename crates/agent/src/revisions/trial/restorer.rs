@@ -1,0 +1,182 @@
+//! Returns the services of withdrawn generations, and the units around them, to their earlier state.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::PathBuf;
+
+use super::goals::Goal;
+use super::withdraw::Withdrawal;
+use crate::quiet_command::Failed;
+use crate::services::machine::{self, Action, Event, Load, Report, State, Write};
+use crate::services::{self, Change, Failure, Neighbours, Restored, Spec, Survey, Watch};
+use dsau_base::sys::Paths;
+
+pub(super) struct Restorer<'a> {
+    paths: &'a Paths,
+    /// Those of the generations, and then those of its own steps.
+    neighbours: Neighbours,
+    /// The services that get a state of their own.
+    keys: BTreeSet<String>,
+}
+
+impl<'a> Restorer<'a> {
+    pub fn new<'g>(paths: &'a Paths, neighbours: Neighbours, goals: impl Iterator<Item = &'g Goal>) -> Self {
+        let acted_on = goals.filter(|goal| goal.service.before.is_some());
+        let keys = acted_on.map(|goal| goal.service.spec.key().into()).collect();
+        Restorer {
+            paths,
+            neighbours,
+            keys,
+        }
+    }
+
+    /// Before the files are reverted, which may remove the start script or unit that is needed to stop a service.
+    pub fn stop_first<'g>(&mut self, goals: impl Iterator<Item = &'g Goal>, out: &mut Withdrawal) -> io::Result<()> {
+        let acted_on = Vec::from_iter(goals.filter(|goal| goal.service.before.is_some()));
+        for goal in &acted_on {
+            let spec = goal.spec(self.paths);
+            if !spec.running {
+                self.activate(goal, &spec, None, out)?;
+            }
+        }
+        if self.neighbours == Neighbours::default() {
+            return Ok(());
+        }
+        // A service that is to stay enabled gets its links from the earlier unit file.
+        out.remains.extend(self.neighbours.remove_links());
+        // The services that this stops as well are started again with their earlier files.
+        let survey = Survey::take(self.paths);
+        report(self.neighbours.take_down(self.paths, &self.keys), out);
+        for goal in acted_on {
+            let lost = survey
+                .as_ref()
+                .map_err(Failed::clone)
+                .and_then(|survey| survey.losses(&goal.service.spec, self.paths));
+            self.add_losses(lost, out);
+        }
+        Ok(())
+    }
+
+    pub fn restore_all<'g>(
+        &mut self,
+        services: impl Iterator<Item = (&'g Goal, Option<Change>)>,
+        reverted: &BTreeSet<PathBuf>,
+        out: &mut Withdrawal,
+    ) -> io::Result<()> {
+        let mut results = Vec::new();
+        for (goal, change) in services {
+            let failure = self.restore(goal, change, reverted, out)?;
+            results.push(failure.map(|failure| (goal, failure, change)));
+        }
+        // A service may depend on a unit that is restored after it.
+        let needs_retry = results.iter().any(Option::is_some);
+        let restored = needs_retry.then(|| self.neighbours.restore(self.paths).ok()).flatten();
+        let steps = restored.unwrap_or_default().steps;
+        if steps.is_empty() {
+            results.pop();
+        }
+        out.add_steps(steps);
+        for (goal, failure, change) in results.into_iter().flatten() {
+            if failure.blames_files() && !failure.precedes_load() {
+                let first = (goal.service.spec.name.clone(), failure.to_string());
+                out.failures.retain(|failure| *failure != first);
+                self.restore(goal, change.filter(|_| failure.leaves_reload()), reverted, out)?;
+            }
+        }
+        report(self.neighbours.restore(self.paths), out);
+        Ok(())
+    }
+
+    fn restore(
+        &mut self,
+        goal: &Goal,
+        change: Option<Change>,
+        reverted: &BTreeSet<PathBuf>,
+        out: &mut Withdrawal,
+    ) -> io::Result<Option<Failure>> {
+        let (spec, paths) = (goal.spec_after(self.paths, reverted), self.paths);
+        if goal.service.was_on_demand && spec.running {
+            let is_installed = |socket: &Spec| {
+                services::manager_of(socket, paths)
+                    .status()
+                    .is_ok_and(|status| status.installed)
+            };
+            if let Some(socket) = spec.sockets().into_iter().find(is_installed) {
+                self.activate(goal, &socket, None, out)?;
+            }
+        }
+        let failure = self.activate(goal, &spec, change, out)?;
+        if goal.service.before.is_some()
+            && let Err(failed) = services::manager_of(&spec, paths).forget_if_removed()
+        {
+            out.failures
+                .push((spec.name, format!("cannot remove its links {failed}")));
+        }
+        Ok(failure)
+    }
+
+    fn add_losses(&mut self, lost: Result<Neighbours, Failed>, out: &mut Withdrawal) {
+        let mut lost = lost
+            .inspect_err(|failed| report_unknown(failed, out))
+            .unwrap_or_default();
+        lost.forget(|key| self.keys.contains(key));
+        self.neighbours.add_later(lost);
+    }
+
+    /// A reload that fails stays owed.
+    fn activate(
+        &mut self,
+        goal: &Goal,
+        spec: &Spec,
+        change: Option<Change>,
+        out: &mut Withdrawal,
+    ) -> io::Result<Option<Failure>> {
+        let (paths, mut survey, mut failure, mut recorded) = (self.paths, None, None, Ok(()));
+        // Without the record of what the revision has started, stopping that would look like a side effect.
+        let is_stop_safe = spec.running || goal.service.has_neighbours || goal.service.before.is_none();
+        let mut begin = |_| survey = survey.take().or_else(|| is_stop_safe.then(|| Survey::take(paths)));
+        let restart = spec.restart;
+        machine::drive(State::Idle, Event::Withdrawn(Load { change, restart }), |action| {
+            match action {
+                Action::Activate(load, files) => {
+                    let mut manager = services::manager_of(spec, paths);
+                    let _claim = services::cluster::claim(manager.as_mut(), paths);
+                    let result = services::activate(spec, manager.as_mut(), load.change, files, &mut begin);
+                    out.add_steps(result.steps.iter().map(|step| (spec.name.clone(), *step)));
+                    return Some(Event::Activated(result));
+                }
+                Action::Report(Report::FailureWithPreviousFiles(cause)) => failure = Some(cause),
+                Action::Write(Write::Owe(load)) => {
+                    recorded = Watch::open(&paths.state(), spec.key(), spec.scope(paths)).add_owed(load.change)
+                }
+                // The others concern the journal of the service, which a withdrawal does not use.
+                _ => {}
+            }
+            None
+        });
+        if let Some(survey) = survey {
+            self.add_losses(survey.and_then(|survey| survey.losses(spec, paths)), out);
+        }
+        out.failures
+            .extend(failure.iter().map(|failure| (spec.name.clone(), failure.to_string())));
+        recorded.map(|()| failure)
+    }
+}
+
+fn report(restored: Result<Restored, Failed>, out: &mut Withdrawal) {
+    let restored = restored
+        .inspect_err(|failed| report_unknown(failed, out))
+        .unwrap_or_default();
+    out.add_steps(restored.steps);
+    let failures = restored.failures.into_iter();
+    out.failures
+        .extend(failures.map(|(unit, failure)| (unit, failure.to_string())));
+    out.remains.extend(restored.remains);
+}
+
+fn report_unknown(failed: &Failed, out: &mut Withdrawal) {
+    out.failures.push((
+        "systemctl".into(),
+        format!("cannot get the state of other units {failed}"),
+    ));
+}

@@ -1,0 +1,338 @@
+//! A run's part in its generation. The journal gets all changes until a run has gone through the whole policy. After that it
+//! gets those of promises that have never succeeded, and further changes of its own paths, but no repairs of drift.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use bstr::{BString, ByteVec};
+
+use super::open::Open;
+use super::record::{SavedCommand, Service};
+use super::shortcut::Promised;
+use super::stack::{FollowUp, Generations, Leftovers};
+use crate::changes::undo::Undo;
+use crate::options::RunOptions;
+use crate::quiet_command::Failed;
+use crate::services::{Neighbours, Spec, Status, Survey, manager_of};
+use dsau_base::sys::Paths;
+use dsau_base::sys::process::Command;
+use dsau_transfer::fsx::Revision;
+use dsau_transfer::state::key_of;
+
+/// What a run may do with the revision that it is served.
+#[derive(Debug)]
+pub enum Entered {
+    Apply,
+    /// It applies the revision, which cannot be reverted exactly for this reason.
+    ApplyUnrecorded(io::Error),
+    /// Nothing, until an earlier generation is reverted.
+    WithdrawFirst,
+}
+
+/// What the master learns about the generations of a host.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RevisionOutcome {
+    /// The revision has changed something on this host, in this run or an earlier one.
+    pub has_effect: bool,
+    /// It has started or reloaded services.
+    pub has_services: bool,
+    /// A confirmation is refused for any failure that the revision before did not have.
+    pub knows_earlier_failures: bool,
+    pub leftovers: Vec<Leftovers>,
+    /// See [`Trial::ahead_of`].
+    pub ahead_with: Option<u64>,
+}
+
+/// A run and its generation.
+#[derive(Debug, Default)]
+pub struct Trial {
+    /// The revision of the first staging server of this run.
+    revision: Option<Revision>,
+    pub(super) open: Option<Open>,
+    /// The services that are watched, for a generation that begins later.
+    watched: Vec<Spec>,
+    /// The promises that have failed, with the digest of each.
+    pub(super) failures: Vec<(u64, String)>,
+    /// The destinations below the inputs directory that the update phase has covered.
+    fetched: BTreeSet<PathBuf>,
+    /// The units before the steps on the present service.
+    survey: Option<Survey>,
+    ahead_with: Option<u64>,
+    /// Filled in by the dry run that precedes a shortcut.
+    pub(crate) promised: Option<Promised>,
+}
+
+fn unlisted(failed: Failed) -> io::Error {
+    io::Error::other(format!(
+        "Cannot list the units for a rollback: systemctl failed {failed}"
+    ))
+}
+
+impl Trial {
+    pub fn revision(&self) -> Option<&Revision> {
+        self.revision.as_ref()
+    }
+
+    /// For a run that takes no part in the generation.
+    pub fn see(&mut self, revision: &Revision) {
+        self.revision.get_or_insert_with(|| revision.clone());
+    }
+
+    /// To be called before anything is copied from a revision; after an error nothing may be.
+    pub fn enter(
+        &mut self,
+        paths: &Paths,
+        revision: &Revision,
+        undo: &Undo,
+        options: &RunOptions,
+    ) -> io::Result<Entered> {
+        if self.revision.is_some() {
+            return Ok(Entered::Apply);
+        }
+
+        // The server may name another generation than the one that the run has continued. An error has marked that as incomplete.
+        let _ = self.finish(paths, undo, false);
+        self.open = None;
+        let state = &paths.state();
+        let entered = match Open::begin(state, revision, options) {
+            Ok(Some(open)) => {
+                self.attach(open, undo);
+                Entered::Apply
+            }
+            Ok(None) => Entered::WithdrawFirst,
+            // Only a trial depends on the journal.
+            Err(error) if revision.confirm_timeout.is_none() => {
+                Generations::of(state).set_incomplete(None);
+                Entered::ApplyUnrecorded(error)
+            }
+            Err(error) => return Err(error),
+        };
+        self.revision = Some(revision.clone());
+        Ok(entered)
+    }
+
+    fn attach(&mut self, mut open: Open, undo: &Undo) {
+        for spec in &self.watched {
+            open.watch(spec.clone());
+        }
+        open.is_recording = !open.record.is_applied;
+        open.journal.set_only_known(!open.is_recording);
+        if !open.is_amended && !open.record.is_closed {
+            undo.attach(&open.journal);
+        }
+        self.open = Some(open);
+    }
+
+    /// For a main phase that has not reached the master: its policy is that of the last generation.
+    pub fn continue_last(&mut self, state: &Path, undo: &Undo, options: &RunOptions) -> io::Result<()> {
+        if self.revision.is_none()
+            && let Some(last) = Generations::of(state).peek().generations.last()
+            && let Some(open) = Open::begin(state, &last.revision(), options)?
+        {
+            self.attach(open, undo);
+        }
+        Ok(())
+    }
+
+    pub fn is_ahead(&self) -> bool {
+        self.ahead_with.is_some()
+    }
+
+    /// The number of this host's revision if that is later than the served one, as after a restore of the master. Nothing may be copied
+    /// then, except in a push.
+    pub fn ahead_of(&mut self, state: &Path, served: &Revision, options: &RunOptions) -> Option<u64> {
+        if self.revision.is_none() && (!options.pushed || options.keeps_newer) {
+            let stack = Generations::of(state).peek();
+            // A real run reverts what is withdrawn, and then comes here again.
+            let is_due = !options.dry_run && stack.clone().mark(&[], Some(served)) > 0;
+            self.ahead_with = stack.later_than(served).filter(|_| !is_due);
+        }
+        self.ahead_with
+    }
+
+    /// Whether the run has a generation.
+    pub fn is_open(&self) -> bool {
+        self.open.is_some()
+    }
+
+    /// When the main phase begins. Returns the classes that the changes of a reverted generation had defined.
+    pub fn begin_main(&mut self, undo: &Undo) -> Vec<BString> {
+        let Some(open) = &mut self.open else { return Vec::new() };
+        if std::mem::take(&mut open.is_amended) && !open.record.is_closed {
+            undo.attach(&open.journal);
+        }
+        open.changes_before = undo.changes();
+        let classes = open.follow_up.iter().flat_map(|follow_up| &follow_up.classes);
+        classes.map(|class| Vec::unescape_bytes(class).into()).collect()
+    }
+
+    /// Whether the host has never had a whole run with its revision.
+    pub fn is_first_run(&self) -> bool {
+        self.open.as_ref().is_some_and(|open| !open.record.is_applied)
+    }
+
+    /// Whether the host has not had a whole run with its revision since that arrived, or since a revert. No lock delays that.
+    pub fn is_due(&self) -> bool {
+        let is_due = |open: &Open| !open.record.is_applied || open.follow_up.is_some();
+        self.open.as_ref().is_some_and(is_due)
+    }
+
+    /// Whether a revert has run a triggered command, and no file has changed since.
+    pub fn has_repeated(&self, line: &[u8], undo: &Undo) -> bool {
+        self.open.as_ref().is_some_and(|open| {
+            let is_repeated = |follow_up: &FollowUp| follow_up.commands.contains(line);
+            open.changes_before == undo.changes() && open.follow_up.as_ref().is_some_and(is_repeated)
+        })
+    }
+
+    /// The update phase has compared a file with its source.
+    pub fn note_fetched(&mut self, path: PathBuf) {
+        self.fetched.insert(path);
+    }
+
+    /// Before the files of these services change.
+    pub fn watch_services(&mut self, specs: Vec<Spec>) -> io::Result<()> {
+        self.watched.extend_from_slice(&specs);
+        let Some(open) = self.open.as_mut().filter(|_| !specs.is_empty()) else {
+            return Ok(());
+        };
+        for spec in specs {
+            open.watch(spec);
+        }
+        open.save()
+    }
+
+    /// The rules of a service hold on this host.
+    pub fn note_service(&mut self, spec: &Spec) {
+        if let Some(promised) = &mut self.promised {
+            promised.services.insert(spec.key().into());
+        }
+        if let Some(open) = &mut self.open {
+            open.watch(spec.clone()).applies = true;
+        }
+    }
+
+    /// The watched services that are not installed.
+    pub fn absent_services(&self, paths: &Paths) -> Vec<Spec> {
+        let open = self.open.iter().filter(|open| open.is_affected());
+        let services = open.flat_map(|open| open.record.services.values());
+        let untouched = services
+            .filter(|service| service.before.is_none())
+            .map(|service| &service.spec);
+        let is_absent = |spec: &&Spec| manager_of(spec, paths).status().is_ok_and(|status| !status.installed);
+        untouched.filter(is_absent).cloned().collect()
+    }
+
+    /// After packages were installed. Those stay after a revert, but a service that came with them is stopped and disabled.
+    pub fn note_installed(&mut self, absent: Vec<Spec>, paths: &Paths) -> io::Result<()> {
+        let Some(open) = &mut self.open else { return Ok(()) };
+        for spec in absent {
+            if let Some(status) = manager_of(&spec, paths).status().ok().filter(|status| status.installed) {
+                open.watch(spec).before = Some((false, status.enabled.map(|_| false)));
+                open.save()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Before a service is started, stopped or reloaded.
+    pub fn note_status(&mut self, spec: &Spec, status: Status, paths: &Paths) -> io::Result<()> {
+        let Some(open) = self.open.as_mut().filter(|open| open.is_affected()) else {
+            return Ok(());
+        };
+        open.record.has_effect = true;
+        let service = open.watch(spec.clone());
+        service.applies = true;
+        if service.before.is_none() {
+            service.before = Some((status.running, status.enabled));
+            service.was_on_demand = status.is_on_demand;
+        }
+        open.save()?;
+        if self.survey.is_none() {
+            self.survey = Some(Survey::take(paths).map_err(unlisted)?);
+        }
+        Ok(())
+    }
+
+    /// After these steps.
+    pub fn note_neighbours(&mut self, spec: &Spec, paths: &Paths) -> io::Result<()> {
+        let (Some(survey), Some(open)) = (self.survey.take(), &mut self.open) else {
+            return Ok(());
+        };
+        let mut neighbours = survey.changes(spec, paths).map_err(unlisted)?;
+        neighbours.forget(|key| open.record.has_acted_on(key));
+        let has_none = neighbours == Neighbours::default();
+        open.record.neighbours.add_later(neighbours);
+        let service = open.watch(spec.clone());
+        service.has_neighbours = true;
+        // That there are none matters only to a revert that stops the service, so it can wait for the next write.
+        if has_none && service.before.is_some_and(|(was_running, _)| was_running) {
+            return Ok(());
+        }
+        open.save()
+    }
+
+    /// After changes have defined classes.
+    pub fn note_classes<'c>(&mut self, classes: impl Iterator<Item = &'c BString>) {
+        if let Some(open) = self.open.as_mut().filter(|open| open.journal.is_touched()) {
+            open.record.classes.extend(classes.map(|class| key_of(class)));
+        }
+    }
+
+    /// Before a command runs that a changed file has triggered.
+    pub fn note_command(&mut self, line: &[u8], command: Option<&Command>, triggers: &[BString]) -> io::Result<()> {
+        let Some(open) = self.open.as_mut().filter(|open| open.journal.is_touched()) else {
+            return Ok(());
+        };
+        let saved = command
+            .map(|command| SavedCommand::of(line, command, triggers.iter().map(|class| key_of(class)).collect()));
+        open.record.classes.extend(triggers.iter().map(|class| key_of(class)));
+        let saved = saved.filter(|saved| !open.record.commands.contains(saved));
+        open.record.commands.extend(saved);
+        open.save()
+    }
+
+    /// The promises that have failed in this run, and the policy files that it has covered.
+    pub(crate) fn into_fetch(self) -> super::confirm::Fetch {
+        super::confirm::Fetch {
+            failures: self.failures,
+            covered: self.fetched,
+            errors: Vec::new(),
+        }
+    }
+
+    /// At the end of the run: the time for a confirmation begins. `is_whole`: the run has gone through the whole policy.
+    pub fn finish(&mut self, paths: &Paths, undo: &Undo, is_whole: bool) -> io::Result<()> {
+        undo.flush();
+        let Some(open) = &mut self.open else { return Ok(()) };
+        undo.detach(&open.journal);
+        open.finish(paths, is_whole, std::mem::take(&mut self.fetched))
+    }
+
+    /// Releases the generation, and gives what the master should know. Leftovers of the generations `asked` are always included.
+    pub fn outcome(&mut self, state: &Path, asked: &[u64], is_reported: bool) -> Option<RevisionOutcome> {
+        let record = self.open.take().map(|open| open.record);
+        if record.is_none() && asked.is_empty() && !self.is_ahead() {
+            return None;
+        }
+        let (generations, record) = (Generations::of(state), record.unwrap_or_default());
+        let mut leftovers = generations.peek().leftovers;
+        leftovers.retain(|left| !left.is_reported || asked.contains(&left.generation));
+        if is_reported
+            && leftovers.iter().any(|left| !left.is_reported)
+            && let Ok(mut stack) = generations.lock()
+        {
+            stack.leftovers.iter_mut().for_each(|left| left.is_reported = true);
+            // After an error they are reported once more.
+            let _ = generations.save(&stack);
+        }
+        Some(RevisionOutcome {
+            has_effect: record.has_effect,
+            has_services: record.services.values().any(Service::is_loaded),
+            knows_earlier_failures: record.failed_before.is_some(),
+            leftovers,
+            ahead_with: self.ahead_with,
+        })
+    }
+}

@@ -1,0 +1,339 @@
+//! Goes from withdrawn generations straight to the next revision, where a revert would pass through another state: an older revision or
+//! none, if the host has never had the next one, or drift that the generations have repaired.
+//!
+//! A dry run shows the result of the revert and the next revision together. Only what would then differ from now is reverted, and the
+//! run of that revision loads it with its own changes. If it is new to the host, it takes over the journals.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::files::{RevertedFiles, is_shown};
+use super::goals::{Goal, changes_for};
+use super::record::{INTERRUPTED, Record, Reverted, SavedCommand};
+use super::restorer::Restorer;
+use super::stack::{Generation, Generations, Stack, generation_of};
+use super::state::State;
+use super::withdraw::{Marked, Withdrawal, net_changes};
+use crate::changes::planned::{Node, Planned};
+use crate::changes::undo::{NetChange, ObjectState, Undo};
+use crate::records::ledger::Ledger;
+use crate::records::leftovers;
+use crate::records::triggers::changed_class;
+use crate::services::Watch;
+use dsau_base::sys::Paths;
+use dsau_transfer::fsx::{Revision, digest_of};
+use dsau_transfer::state::key_of;
+
+/// What the rules of a dry run have promised.
+#[derive(Debug, Default)]
+pub struct Promised {
+    /// By their keys.
+    pub services: BTreeSet<String>,
+    /// Action and name of each promise.
+    pub titles: BTreeSet<String>,
+    /// The paths that copies provide.
+    pub copies: HashSet<PathBuf>,
+    pub has_failed_copy: bool,
+}
+
+/// How the marked generations are left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Way {
+    /// A revert leads to the next revision, or has begun.
+    Revert,
+    /// A revert leads to the next revision with drift, so a shortcut is better.
+    PreferShortcut,
+    /// The host has never had the next revision. If it cannot fetch that, it keeps the one with this number, unless that is on trial.
+    Shortcut { number: u64, is_on_trial: bool },
+}
+
+/// Whether a generation has replaced a copied file that was not as the copy had left it.
+fn has_repaired_drift(generations: &Generations, generation: &Generation) -> bool {
+    let saved = Ledger::of(&generations.dir_of(generation));
+    let is_drift = |change: &NetChange| {
+        let entry = saved
+            .get(&change.path())
+            .ok()
+            .flatten()
+            .filter(|entry| !entry.is_dir && !entry.is_blank());
+        entry.is_some_and(|entry| match change.was() {
+            ObjectState::Nothing => true,
+            ObjectState::File(_) if !change.is_of_permissions() => {
+                let digest = change.old_content().and_then(|old| digest_of(old).ok());
+                digest.is_some_and(|digest| !entry.is_newest(&digest))
+            }
+            _ => false,
+        })
+    };
+    generations
+        .journal(generation)
+        .net_changes(&Undo::default())
+        .unwrap_or_default()
+        .iter()
+        .any(is_drift)
+}
+
+/// `target` is the generation that takes the place of the withdrawn ones, if the master has named it and has not `served` it yet.
+pub fn way(state: &Path, withdrawn: &[u64], served: Option<&Revision>, target: Option<u64>) -> Way {
+    let generations = Generations::of(state);
+    let before = generations.peek();
+    let count = before.clone().mark(withdrawn, served);
+    let (below, marked) = before.generations.split_at(before.generations.len() - count);
+    let Some(top) = marked.last().filter(|top| top.state != State::Reverting) else {
+        return Way::Revert;
+    };
+    let named = target.map(|generation| Revision {
+        generation,
+        ..Revision::default()
+    });
+    let next = served.or(named.as_ref());
+    match below.last() {
+        // It is ahead of a restored master.
+        Some(below) if next.is_some_and(|next| !below.is(next) && next.precedes(below.name)) => Way::Revert,
+        Some(below) if next.is_none_or(|next| below.is(next)) => {
+            let has_drift = marked
+                .iter()
+                .any(|generation| has_repaired_drift(&generations, generation));
+            if has_drift { Way::PreferShortcut } else { Way::Revert }
+        }
+        _ => Way::Shortcut {
+            number: top.number,
+            is_on_trial: top.state.is_on_trial(),
+        },
+    }
+}
+
+/// Reverts `update.conf` alone: that of a withdrawn revision may be the reason why the host cannot fetch.
+pub fn revert_update_conf(paths: &Paths, undo: &Undo, withdrawn: &[u64]) {
+    let (generations, path) = (Generations::of(&paths.state()), paths.inputs().join("update.conf"));
+    let mut stack = generations.peek();
+    stack.mark(withdrawn, None);
+    for generation in stack
+        .generations
+        .iter()
+        .rev()
+        .filter(|one| one.state == State::Reverting)
+    {
+        let mut changes = net_changes(&generations, generation, undo);
+        changes.retain(|change| change.path() == path && matches!(change.was(), ObjectState::File(_)));
+        // The attempt to fetch shows whether it has helped.
+        let _ = RevertedFiles::of(paths, changes);
+    }
+}
+
+impl std::fmt::Debug for Shortcut {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "shortcut to revision {}", self.revision.number)
+    }
+}
+
+pub struct Shortcut {
+    pub revision: Revision,
+    pub promised: Promised,
+    /// The disk after the revert and a run of the revision.
+    pub outcome: Planned,
+    /// What copies have installed so far.
+    pub ledger: Ledger,
+    /// The host has had the revision: it is the generation below the withdrawn ones.
+    pub is_known: bool,
+}
+
+fn has_same_content(one: &Node, other: &Node) -> bool {
+    let digest = |node: &Node| node.digest().ok().flatten();
+    one.target == other.target && (!one.meta.is_file() || digest(one).is_some_and(|own| Some(own) == digest(other)))
+}
+
+impl Shortcut {
+    /// Whether a change stays, because the revision makes the object as it is now, or replaces it as a whole.
+    fn spares(&self, change: &NetChange) -> bool {
+        let path = change.path();
+        if self.promised.has_failed_copy && self.ledger.get(&path).is_ok_and(|entry| entry.is_some()) {
+            return true;
+        }
+        let kind = |node: &Node| (node.meta.is_file(), node.meta.is_dir(), node.meta.is_link());
+        let permissions = |node: &Node| (node.meta.mode() & 0o7777, node.meta.uid(), node.meta.gid());
+        match (Planned::default().node(&path), self.outcome.node(&path)) {
+            (Ok(Some(now)), Ok(Some(then))) if kind(&now) == kind(&then) => {
+                let is_new_directory = now.meta.is_dir() && *change.was() == ObjectState::Nothing;
+                let is_whole = self.promised.copies.contains(&path) || has_same_content(&now, &then);
+                is_new_directory || is_whole && (now.meta.is_link() || permissions(&now) == permissions(&then))
+            }
+            (Ok(None), Ok(None)) => true,
+            _ => false,
+        }
+    }
+
+    /// Keeps the changes that must be reverted. The update phase replaces the policy.
+    pub(super) fn spare(&self, paths: &Paths, changes: &mut Vec<NetChange>) {
+        let reverted = changes
+            .iter()
+            .filter(|change| is_shown(paths, change) && !self.spares(change));
+        let reverted = BTreeSet::from_iter(reverted.map(NetChange::path));
+        changes.retain(|change| {
+            reverted.contains(&change.path()) || change.is_backup() && reverted.contains(&change.main_path())
+        });
+    }
+
+    /// Takes out the services that the revision has a rule for. Their run sets their state, and that of the units around them.
+    pub(super) fn take_services(&self, marked: &mut Marked) -> BTreeMap<String, Goal> {
+        let all = std::mem::take(&mut marked.goals).into_iter();
+        let (own, others): (BTreeMap<_, _>, _) = all.partition(|(key, _)| self.promised.services.contains(key));
+        marked.goals = others;
+        marked.spares_neighbours = !self.is_known && own.values().any(|goal| goal.service.before.is_some());
+        own
+    }
+
+    fn has_promise(&self, line: &str) -> bool {
+        let mut ends = line.match_indices([' ', ':']).map(|(end, _)| end).chain([line.len()]);
+        ends.any(|end| self.promised.titles.contains(&line[..end]))
+    }
+
+    /// As [`Reverted::of`], when only the paths `restored` have changed.
+    pub(super) fn reverted(
+        &self,
+        record: &Record,
+        incomplete: Option<u64>,
+        restored: &BTreeSet<PathBuf>,
+        remains: Vec<String>,
+    ) -> Reverted {
+        let by_name = BTreeSet::from_iter(restored.iter().map(|path| key_of(&changed_class(path))));
+        let has_source = |class: &String| {
+            record
+                .sources
+                .get(class)
+                .is_some_and(|files| !files.is_disjoint(restored))
+        };
+        let mut record = record.clone();
+        record.irreversible.retain(|line| !self.has_promise(line));
+        record.commands.clear();
+        Reverted {
+            classes: record
+                .classes
+                .iter()
+                .filter(|class| by_name.contains(*class) || has_source(class))
+                .cloned()
+                .collect(),
+            ..Reverted::of(&record, incomplete, &BTreeSet::new(), remains)
+        }
+    }
+
+    /// Whether a triggered command must run now, because the run of the revision does not have it.
+    pub(super) fn must_repeat(&self, marked: &Marked, command: &SavedCommand) -> bool {
+        marked.reverted().any(|(_, reverted)| !reverted.classes.is_empty())
+            && !self.has_promise(&format!("shellcommands {}", command.program()))
+    }
+
+    /// After an error or a crash the next run begins again: the generations stay withdrawn until the end.
+    pub fn take(&self, paths: &Paths, undo: &Undo, withdrawn: &[u64]) -> io::Result<Withdrawal> {
+        let generations = Generations::of(&paths.state());
+        let mut stack = generations.open()?;
+        stack.mark(withdrawn, Some(&self.revision));
+        let (mut marked, mut withdrawal) = (Marked::of(&generations, &stack), Withdrawal::default());
+        let (Some((top, _)), Some((first, _))) = (marked.generations.first(), marked.generations.last()) else {
+            return Ok(withdrawal);
+        };
+        let (top, first) = (top.clone(), generations.dir_of(first));
+        let own = self.take_services(&mut marked);
+        let mut restorer = Restorer::new(paths, marked.neighbours(), marked.goals.values());
+        restorer.stop_first(marked.goals.values(), &mut withdrawal)?;
+        // With the revert in it, the journal still leads from the first state to the last.
+        let journal = generations.journal(&top);
+        journal.set_optional();
+        if !self.is_known {
+            undo.attach(&journal);
+        }
+        let restored = self.revert_files(paths, undo, &generations, (&mut marked, &own), &mut withdrawal);
+        undo.flush();
+        undo.detach(&journal);
+        if journal.finish(false).is_err() {
+            generations.set_incomplete(Some(&top));
+        }
+        let (restored, saved) = (restored?, Ledger::of(&first));
+        for path in &restored {
+            self.ledger.set(path, saved.get(path)?)?;
+        }
+        self.ledger.progress().clone_from(&saved.progress());
+        self.ledger.save()?;
+        withdrawal.repeat_commands(&marked, &mut stack, |command| self.must_repeat(&marked, command));
+        restorer.restore_all(marked.services(), &restored, &mut withdrawal)?;
+        if self.is_known {
+            withdrawal.conclude(&generations, marked, stack)?;
+        } else {
+            withdrawal.add_leftovers(&marked, &mut stack);
+            self.rename(&generations, marked, stack)?;
+        }
+        let _ = leftovers::add_not_undone(&paths.state(), &withdrawal.remains);
+        Ok(withdrawal)
+    }
+
+    /// Returns the restored paths. The services in `own` owe a reload for them.
+    fn revert_files(
+        &self,
+        paths: &Paths,
+        undo: &Undo,
+        generations: &Generations,
+        (marked, own): (&mut Marked, &BTreeMap<String, Goal>),
+        withdrawal: &mut Withdrawal,
+    ) -> io::Result<BTreeSet<PathBuf>> {
+        let mut all = BTreeSet::new();
+        for (generation, record) in &mut marked.generations {
+            let mut changes = net_changes(generations, generation, undo);
+            self.spare(paths, &mut changes);
+            for (key, change) in changes_for(paths, own, &changes) {
+                Watch::open(&paths.state(), &key, own[&key].service.spec.scope(paths)).add_owed(Some(change))?;
+            }
+            let services = changes_for(paths, &marked.goals, &changes);
+            let mut restored = BTreeSet::from_iter(changes.iter().map(NetChange::path));
+            undo.set_secrets(record.secrets.clone());
+            let files = RevertedFiles::of(paths, changes);
+            undo.set_secrets(BTreeSet::new());
+            let files = files?;
+            restored.retain(|path| !files.staying.contains(path));
+            withdrawal.changes.extend(files.changes);
+            let incomplete = generations.is_incomplete(generation).then_some(generation.number);
+            record.reverted = Some(Reverted {
+                services,
+                ..self.reverted(record, incomplete, &restored, files.remains)
+            });
+            all.extend(restored);
+        }
+        Ok(all)
+    }
+
+    /// Makes the marked generations that of the revision, which no run has applied yet.
+    fn rename(&self, generations: &Generations, marked: Marked, mut stack: Stack) -> io::Result<()> {
+        let first = marked.earlier.unwrap_or_default().successor();
+        let top = marked.generations.first().map_or(0, |(top, _)| top.slot);
+        for (generation, mut old) in marked.generations {
+            old.services.retain(|key, _| self.promised.services.contains(key));
+            old.irreversible.retain(|line| self.has_promise(line));
+            let record = Record {
+                services: old.services,
+                neighbours: Some(old.neighbours)
+                    .filter(|_| marked.spares_neighbours)
+                    .unwrap_or_default(),
+                commands: old.commands,
+                classes: old.classes,
+                sources: old.sources,
+                irreversible: old.irreversible,
+                secrets: old.secrets,
+                objection: Some(INTERRUPTED.into()).filter(|_| generation.slot == top),
+                ..first.clone()
+            };
+            generations.save_record(&generation, &record)?;
+        }
+        let mut state = State::first(self.revision.confirm_timeout);
+        for generation in stack
+            .generations
+            .iter_mut()
+            .rev()
+            .filter(|one| one.state == State::Reverting)
+        {
+            (generation.name, generation.number) = (generation_of(&self.revision), self.revision.number);
+            generation.id.clone_from(&self.revision.id);
+            generation.state = std::mem::take(&mut state);
+        }
+        generations.save(&stack)
+    }
+}

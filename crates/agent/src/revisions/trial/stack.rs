@@ -1,0 +1,319 @@
+//! The generations of this host, in `revisions` of the state directory: the file `stack`, and for each generation a directory
+//! with its record and its journal. Whoever changes the stack holds its lock.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::record::Record;
+use super::state::{Event, State};
+use crate::changes::undo::{Journal, Scope};
+use dsau_transfer::fsx::{Dir, Revision, remove_tree};
+use dsau_transfer::state::{Durability, Store};
+
+const DIR: &str = "revisions";
+const STACK: &str = "stack";
+const RECORD: &str = "record";
+/// An empty file, which even a full disk takes. In the directory of a generation: its journal lacks changes. Beside the stack: a
+/// run could not begin a generation.
+const INCOMPLETE: &str = "incomplete";
+/// The file in which version 0.3 kept the revision of the last run.
+pub(super) const OLD_APPLIED: &str = "revision";
+/// The file that version 0.3 had while a confirmation was pending.
+pub(super) const OLD_PENDING: &str = "confirm/state";
+
+/// Three rollbacks must be possible after a rollout was stopped. One more generation is kept without its journal, for its rules.
+const MAX_JOURNALS: usize = 4;
+/// Bytes of old content in all journals. A journal on trial is kept in any case.
+const MAX_BYTES: u64 = 1 << 30;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Generation {
+    /// The name of its directory.
+    pub slot: u64,
+    /// The master's name for it; see [`generation_of`].
+    pub name: u64,
+    pub number: u64,
+    pub id: String,
+    pub state: State,
+    /// It is too old to keep its journal, of which any part may be gone. Unlike [`INCOMPLETE`] this is synced with the stack.
+    #[serde(default)]
+    pub is_trimmed: bool,
+}
+
+/// What is left of a generation that was reverted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Leftovers {
+    pub generation: u64,
+    pub number: u64,
+    /// One line for each thing that was not undone.
+    pub remains: Vec<String>,
+    /// A run that cfrun started has reported it.
+    pub is_reported: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Stack {
+    /// The oldest first.
+    pub generations: Vec<Generation>,
+    pub next_slot: u64,
+    /// Of the last reverts, the oldest first.
+    pub leftovers: Vec<Leftovers>,
+    /// After a revert, until a run has gone through the whole policy.
+    pub follow_up: Option<FollowUp>,
+}
+
+/// What the run after a revert needs, so that the rules of its own policy react to the restored files.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct FollowUp {
+    pub classes: BTreeSet<String>,
+    /// The commands that have succeeded with the restored files already.
+    pub commands: BTreeSet<Vec<u8>>,
+}
+
+/// A master of version 0.3 names no generations, and a later one uses the number for those that it took over.
+pub(super) fn generation_of(revision: &Revision) -> u64 {
+    match revision.generation {
+        0 => revision.number,
+        generation => generation,
+    }
+}
+
+impl Generation {
+    /// As the master has served it.
+    pub fn revision(&self) -> Revision {
+        Revision {
+            number: self.number,
+            id: self.id.clone(),
+            confirm_timeout: self.state.timeout(),
+            generation: self.name,
+            withdrawn: Vec::new(),
+        }
+    }
+
+    pub fn is(&self, revision: &Revision) -> bool {
+        self.name == generation_of(revision) && (revision.generation != 0 || self.id == revision.id)
+            || (self.number, &self.id) == (revision.number, &revision.id)
+    }
+}
+
+impl Stack {
+    /// Marks the generations to revert: the withdrawn ones, one on trial that is no longer served, and all above these. Returns
+    /// their number. An older revision alone withdraws nothing: a host that the master fails to recognize is served one.
+    pub fn mark(&mut self, withdrawn: &[u64], served: Option<&Revision>) -> usize {
+        let withdrawn = [withdrawn, served.map_or(&[], |served| &served.withdrawn)].concat();
+        let mut is_above = false;
+        for generation in &mut self.generations {
+            if is_above || withdrawn.contains(&generation.name) {
+                generation.state = generation.state.after(Event::Withdrawn);
+            } else if served.is_some_and(|served| !generation.is(served)) {
+                generation.state = generation.state.after(Event::Replaced);
+            }
+            is_above = generation.state == State::Reverting;
+        }
+        let marked = self.generations.iter().filter(|one| one.state == State::Reverting);
+        marked.count()
+    }
+
+    /// The number of the last revision that is not withdrawn, if it was pushed after the served one.
+    pub fn later_than(mut self, served: &Revision) -> Option<u64> {
+        self.mark(&[], Some(served));
+        let kept = self.generations.iter().rfind(|one| one.state != State::Reverting)?;
+        (!kept.is(served) && served.precedes(kept.name)).then_some(kept.number)
+    }
+}
+
+/// The directory of the generations.
+#[derive(Debug)]
+pub(super) struct Generations {
+    pub state: PathBuf,
+    /// Only its lock is used.
+    lock: Journal,
+}
+
+impl Generations {
+    pub fn of(state: &Path) -> Generations {
+        Generations {
+            state: state.to_path_buf(),
+            lock: Journal::new(state.join(DIR), Scope::Below(Vec::new())),
+        }
+    }
+
+    fn dir(&self) -> &Path {
+        self.lock.dir()
+    }
+
+    pub fn dir_of(&self, generation: &Generation) -> PathBuf {
+        self.dir().join(generation.slot.to_string())
+    }
+
+    /// The stack without the lock; empty if it is damaged.
+    pub fn peek(&self) -> Stack {
+        Store::peek(&self.dir().join(STACK)).ok().flatten().unwrap_or_default()
+    }
+
+    /// Takes the lock until this value is dropped, and reads the stack. A damaged one is set aside.
+    pub fn lock(&self) -> io::Result<Stack> {
+        self.lock.lock()?;
+        let (stack, damage) = Store::open(self.dir())?.read(STACK)?;
+        if damage.is_some() {
+            self.set_incomplete(None);
+        }
+        Ok(stack)
+    }
+
+    /// Writes the stack, and then removes the directories that it no longer names.
+    pub fn save(&self, stack: &Stack) -> io::Result<()> {
+        Store::open(self.dir())?.update(STACK, |old| *old = stack.clone())?;
+        let dir = Dir::open(self.dir())?;
+        for name in dir.names()? {
+            let slot = name.to_string().parse::<u64>();
+            if slot.is_ok_and(|slot| stack.generations.iter().all(|one| one.slot != slot)) {
+                remove_tree(&dir, name.as_ref(), &mut |_, _, _| ())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Puts a generation on top, with an empty directory, and drops the oldest beyond the limit. The caller saves the stack.
+    pub fn push(&self, stack: &mut Stack, mut generation: Generation) -> io::Result<Generation> {
+        generation.slot = stack.next_slot;
+        stack.next_slot += 1;
+        let dir = Dir::open(self.dir())?;
+        remove_tree(&dir, generation.slot.to_string().as_str().into(), &mut |_, _, _| ())?;
+        Store::open(&self.dir_of(&generation))?;
+        if self.dir().join(INCOMPLETE).exists() {
+            dir.rename(
+                INCOMPLETE.into(),
+                &Dir::open(&self.dir_of(&generation))?,
+                INCOMPLETE.into(),
+            )?;
+        }
+        stack.generations.push(generation.clone());
+        let surplus = stack.generations.len().saturating_sub(MAX_JOURNALS + 1);
+        stack.generations.drain(..surplus);
+        for old in stack.generations.iter_mut().rev().skip(MAX_JOURNALS) {
+            old.is_trimmed |= old.state == State::Kept;
+        }
+        Ok(generation)
+    }
+
+    pub fn journal(&self, generation: &Generation) -> Journal {
+        Journal::new(self.dir_of(generation), Scope::Everything)
+    }
+
+    /// A damaged record counts as an empty one of an incomplete generation. A missing one follows from its journal and the generation below.
+    pub fn record(&self, generation: &Generation) -> Record {
+        let read = Store::peek(&self.dir_of(generation).join(RECORD));
+        let read = read.inspect_err(|_| self.set_incomplete(Some(generation)));
+        let from_below = || {
+            let below = self
+                .peek()
+                .generations
+                .into_iter()
+                .rfind(|one| one.slot < generation.slot)?;
+            let journaled = self.journal(generation).earlier_paths().unwrap_or_default();
+            Some(self.record(&below).implied_successor(&journaled))
+        };
+        read.ok()
+            .and_then(|record| record.or_else(from_below))
+            .unwrap_or_default()
+    }
+
+    pub fn save_record(&self, generation: &Generation, record: &Record) -> io::Result<()> {
+        self.save_record_as(generation, record, Durability::Synced)
+    }
+
+    pub fn save_record_as(&self, generation: &Generation, record: &Record, durability: Durability) -> io::Result<()> {
+        let store = Store::open(&self.dir_of(generation))?;
+        store
+            .update_as(RECORD, durability, |old| *old = record.clone())
+            .map(drop)
+    }
+
+    /// Notes that reverting a generation, or the next one that begins, does not take back all that it has done.
+    pub fn set_incomplete(&self, generation: Option<&Generation>) {
+        let dir = generation.map_or(self.dir().into(), |generation| self.dir_of(generation));
+        let _ = Dir::open(&dir).and_then(|dir| dir.open_or_create(INCOMPLETE.into(), 0o600));
+    }
+
+    pub fn is_incomplete(&self, generation: &Generation) -> bool {
+        generation.is_trimmed || self.dir_of(generation).join(INCOMPLETE).exists()
+    }
+
+    /// Removes the oldest journals beyond the limits.
+    pub fn trim(&self, stack: &Stack) -> io::Result<()> {
+        let mut bytes = 0;
+        for (depth, generation) in stack.generations.iter().rev().enumerate() {
+            let journal = self.journal(generation);
+            bytes += journal.size()?.1;
+            if (depth >= MAX_JOURNALS || bytes > MAX_BYTES) && generation.state == State::Kept {
+                self.set_incomplete(Some(generation));
+                if generation.is_trimmed {
+                    journal.clear_as(Durability::Unsynced)?;
+                } else {
+                    journal.clear()?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether this host has been served a revision.
+pub fn has_revision(state: &Path) -> bool {
+    state.join(DIR).join(STACK).exists() || state.join(OLD_APPLIED).exists()
+}
+
+/// Whether a revision is on trial or being reverted, so that a watchdog must run.
+pub fn is_pending(state: &Path) -> bool {
+    let stack = Generations::of(state).peek();
+    stack.generations.iter().any(|one| one.state != State::Kept) || state.join(OLD_PENDING).exists()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The generations 10, 20 and 30 of the revisions 1, 2 and 3.
+    fn marked(top: State, withdrawn: &[u64], served: Option<(u64, u64)>) -> usize {
+        let generation = |number: u64| Generation {
+            name: number * 10,
+            number,
+            id: number.to_string(),
+            state: if number == 3 { top } else { State::Kept },
+            ..Generation::default()
+        };
+        let mut stack = Stack {
+            generations: [1, 2, 3].map(generation).into(),
+            ..Stack::default()
+        };
+        let served = served.map(|(number, generation)| Revision {
+            number,
+            id: number.to_string(),
+            generation,
+            ..Revision::default()
+        });
+        stack.mark(withdrawn, served.as_ref())
+    }
+
+    #[test]
+    fn only_withdrawn_generations_are_marked() {
+        let trial = State::first(Some(std::time::Duration::from_secs(1)));
+        assert_eq!(marked(State::Kept, &[], Some((3, 30))), 0);
+        assert_eq!(marked(State::Kept, &[], Some((4, 40))), 0, "a new revision");
+        assert_eq!(marked(State::Kept, &[99], None), 0, "one that the host never had");
+        assert_eq!(marked(State::Kept, &[20], Some((4, 40))), 2);
+        assert_eq!(
+            marked(State::Kept, &[30], Some((3, 31))),
+            1,
+            "withdrawn and pushed again"
+        );
+        assert_eq!(marked(State::Kept, &[], Some((1, 10))), 0, "an older revision");
+        assert_eq!(marked(trial, &[], Some((4, 40))), 1, "silence means revert");
+        assert_eq!(marked(trial, &[], None), 0);
+    }
+}

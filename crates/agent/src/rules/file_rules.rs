@@ -1,0 +1,122 @@
+//! The mode and owner that `files:` gives to a path. A copy installs its files with them: git keeps neither on the master.
+
+use std::path::{Path, PathBuf};
+
+use bstr::{BStr, BString, ByteSlice};
+
+use crate::BytesPath;
+use crate::rules::mode::ModeChange;
+use dsau_policy::{Context, Rule, Section};
+use dsau_transfer::fsx::{any_matches, matches};
+
+/// One path or pattern of a rule.
+pub struct FileRule {
+    pattern: PathBuf,
+    recurse: usize,
+    has_files: bool,
+    has_directories: bool,
+    include: Vec<BString>,
+    exclude: Vec<BString>,
+    mode: Option<ModeChange>,
+    has_search_bits: bool,
+    /// As the rule has them; empty if it has none.
+    pub owner: BString,
+    pub group: BString,
+}
+
+#[derive(Default)]
+pub struct FileRules(Vec<FileRule>);
+
+impl FileRules {
+    /// The rules that repair, and whose classes hold. Those with filters, or that skip directories, depend on the disk and are left out.
+    pub fn of<'r>(rules: impl Iterator<Item = &'r Rule> + Clone, context: &Context) -> FileRules {
+        let holding =
+            rules.filter(|rule| matches!(rule.section, Section::Files | Section::Ignore) && context.holds(&rule.class));
+        let ignores = holding.clone().any(|rule| rule.section == Section::Ignore);
+        let mut all = Vec::new();
+        for rule in holding.filter(|rule| rule.section == Section::Files) {
+            let values = |name| Vec::from_iter(rule.attrs.all(name).map(|attr| context.expand(attr.value.as_bstr())));
+            let value = |name| values(name).pop().unwrap_or_default();
+            let (has_files, has_directories) = match value("action").to_ascii_lowercase().as_slice() {
+                b"fixall" | b"touch" | b"create" => (true, true),
+                b"fixplain" => (true, false),
+                b"fixdirs" => (false, true),
+                _ => continue,
+            };
+            let recurse = match value("recurse").to_ascii_lowercase().as_slice() {
+                _ if ignores || ["ignore", "xdev"].iter().any(|name| rule.attrs.get(name).is_some()) => 0,
+                b"inf" | b"*" => usize::MAX,
+                levels => levels.to_str_lossy().trim().parse().unwrap_or(0),
+            };
+            let paths = context.iterate(rule.promiser.as_bstr()).into_iter();
+            all.extend(paths.filter(|_| rule.attrs.get("filter").is_none()).map(|path| {
+                FileRule {
+                    pattern: path.as_path().components().collect(),
+                    recurse,
+                    has_files,
+                    has_directories,
+                    include: values("include"),
+                    exclude: values("exclude"),
+                    mode: rule
+                        .attrs
+                        .get("mode")
+                        .and_then(|_| ModeChange::parse(&value("mode")).ok()),
+                    has_search_bits: crate::boolean(&value("rxdirs")) != Some(false),
+                    owner: value("owner"),
+                    group: value("group"),
+                }
+            }));
+        }
+        FileRules(all)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// In the order in which they run.
+    pub fn naming(&self, path: &Path, is_dir: bool) -> impl Iterator<Item = &FileRule> {
+        self.0.iter().filter(move |rule| rule.names(path, is_dir))
+    }
+
+    /// Whether a rule sets the mode of a plain file.
+    pub fn sets_mode(&self, path: &Path) -> bool {
+        self.naming(path, false).any(|rule| rule.mode.is_some())
+    }
+
+    pub fn mode_for(&self, path: &Path, mode: u32, is_dir: bool) -> u32 {
+        self.naming(path, is_dir).fold(mode, |mode, rule| match rule.mode {
+            Some(change) if is_dir => change.apply_to_dir(mode, rule.has_search_bits),
+            Some(change) => change.apply(mode),
+            None => mode,
+        })
+    }
+}
+
+impl FileRule {
+    fn names(&self, path: &Path, is_dir: bool) -> bool {
+        let mut names = path.components();
+        let is_below = self.pattern.iter().all(|wanted| {
+            let (wanted, name) = (
+                wanted.as_encoded_bytes(),
+                names.next().map(|name| name.as_os_str().as_encoded_bytes()),
+            );
+            name.is_some_and(|name| {
+                name == wanted || matches(wanted, name) && (wanted.starts_with(b".") || !name.starts_with(b"."))
+            })
+        });
+        let rest = names.as_path();
+        let below = BStr::new(rest.as_os_str().as_encoded_bytes());
+        let is_selected = || {
+            let mut above = below.find_iter("/").map(|end| &below[..end]).chain([below]);
+            !above.any(|path| any_matches(&self.exclude, path))
+                && (self.include.is_empty() || !is_dir && any_matches(&self.include, below))
+        };
+        let is_kind = if is_dir { self.has_directories } else { self.has_files };
+        let has_selection = !self.include.is_empty() || !self.exclude.is_empty();
+        is_below
+            && is_kind
+            && rest.iter().count() <= self.recurse
+            && (!has_selection || !below.is_empty() && is_selected())
+    }
+}

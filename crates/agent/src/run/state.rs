@@ -1,0 +1,331 @@
+//! What one run leaves for the next: the locks of promises, digests, the undo log.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use super::measurements::RunRecord;
+use crate::changes::undo::Undo;
+use crate::records::triggers::Triggers;
+use crate::reporting::report::Report;
+use crate::revisions::trial::{Shortcut, Trial};
+use crate::rules::promise::Job;
+use crate::services::Watches;
+use dsau_policy::Phase;
+use dsau_transfer::fsx::Digests;
+use dsau_transfer::state::{DamagedFile, Digests as FileDigests, Durability, Promises, Store, key_of};
+
+/// How long locks may stay unwritten. Writing them all takes longer than checking many promises.
+const UNWRITTEN: Duration = Duration::from_secs(1);
+
+/// The age of a state file at which a run syncs its latest version. One that has changed files has made enough syncs already.
+const CHECKPOINT_AGE: Duration = Duration::from_secs(3600);
+const CHECKPOINT_AGE_AFTER_CHANGES: Duration = Duration::from_secs(24 * 3600);
+
+/// Seconds after which an unused lock is dropped: 90 days.
+const FORGET: i64 = 90 * 24 * 3600;
+
+/// The state of earlier runs and of this one.
+#[derive(Debug)]
+pub struct RunState {
+    store: Option<Store>,
+    known: Promises,
+    fresh: Promises,
+    /// The highest durability that one of the fresh locks needs.
+    durability: Durability,
+    /// Locks to remove.
+    released: Vec<String>,
+    /// The locks that would hide a failure since the last [`RunState::save`].
+    pub(crate) failed: Vec<String>,
+    /// The digests of `checksum=`.
+    pub watched: WatchedDigests,
+    /// For [`super::statistics`].
+    pub history: RunRecord,
+    /// The services that this phase watches.
+    pub(crate) services: Watches,
+    pub(crate) triggers: Triggers,
+    pub(crate) trial: Trial,
+    /// The policy of the main phase is the one that this run has fetched.
+    pub(crate) has_current_policy: bool,
+    /// No whole run has followed the end of a pause, so locks count no more than in a push.
+    pub(crate) is_resumed: bool,
+    /// This dry run has shown a revert, which a real one would have carried out first.
+    pub(crate) has_planned_withdrawal: bool,
+    /// The one that this dry run shows in the place of a revert.
+    pub(crate) shortcut: Option<Shortcut>,
+    /// `None` unless the run has examined them.
+    pub(crate) leftovers: Option<Vec<crate::records::leftovers::Leftover>>,
+    written: Instant,
+    /// Digests of copied files; read when first needed.
+    digests: Option<Rc<Digests>>,
+    undo: Undo,
+}
+
+/// The files of [`Digests`].
+const SUMS: &str = "sums";
+const RECENT_SUMS: &str = "sums.recent";
+
+impl RunState {
+    /// Without a state directory.
+    pub fn none() -> RunState {
+        RunState {
+            store: None,
+            known: Promises::default(),
+            fresh: Promises::default(),
+            durability: Durability::Unsynced,
+            released: Vec::new(),
+            failed: Vec::new(),
+            watched: WatchedDigests::default(),
+            history: RunRecord::default(),
+            services: Watches::default(),
+            triggers: Triggers::default(),
+            trial: Trial::default(),
+            has_current_policy: false,
+            is_resumed: false,
+            has_planned_withdrawal: false,
+            shortcut: None,
+            leftovers: None,
+            written: Instant::now(),
+            digests: None,
+            undo: Undo::default(),
+        }
+    }
+
+    pub fn digests(&mut self) -> Rc<Digests> {
+        let store = &self.store;
+        let digests = self.digests.get_or_insert_with(|| {
+            let file = |name| store.as_ref().and_then(|store| store.file(name));
+            let digests = Digests::from_files(file(SUMS), file(RECENT_SUMS));
+            if let Some(store) = store {
+                digests.spill_into(store.dir());
+            }
+            Rc::new(digests)
+        });
+        Rc::clone(digests)
+    }
+
+    /// Writes new digests. An error only means that the files are read again.
+    pub fn save_digests(&self) {
+        let (Some(store), Some(digests)) = (&self.store, &self.digests) else {
+            return;
+        };
+        let Some(unsaved) = digests.unsaved() else { return };
+        let name = if unsaved.is_whole { SUMS } else { RECENT_SUMS };
+        // A crash between the two steps leaves digests in both files, which does no harm.
+        if store.keep_with(name, |file| unsaved.write_to(file)).is_ok() && unsaved.is_whole {
+            let _ = store.remove(RECENT_SUMS);
+        }
+    }
+
+    /// Without the locks; see [`RunState::read_locks`].
+    pub fn open(store: Store) -> RunState {
+        RunState {
+            store: Some(store),
+            ..RunState::none()
+        }
+    }
+
+    /// A lock must not outlast the result of its promise: if the results are damaged, removes them and all locks, and returns false.
+    pub fn verify_results(&self, report: &mut Report<'_>) -> bool {
+        let Some(store) = &self.store else { return true };
+        let file = store.dir().join(Promises::RESULTS);
+        if !file.is_file() || store.cached(Promises::RESULTS).is_some() {
+            return true;
+        }
+        report.error(format_args!(
+            "{} is damaged; all promises are checked again",
+            file.display()
+        ));
+        // If this fails, as in a dry run, the next run finds the same file.
+        let released = store.update(Promises::FILE, |promises: &mut Promises| promises.last.clear());
+        let _ = released.and_then(|_| store.remove(Promises::RESULTS));
+        false
+    }
+
+    /// Reads the locks that earlier runs have left.
+    pub fn read_locks(&mut self, report: &mut Report<'_>) {
+        let Some(store) = &self.store else { return };
+        match store.read::<Promises>(Promises::FILE) {
+            Ok((known, damage)) => {
+                self.known = known;
+                if let Some(damage) = damage {
+                    report.error(damage);
+                }
+            }
+            Err(error) => report.error(format_args!(
+                "Cannot read the promise locks in {}: {error}",
+                store.dir().display()
+            )),
+        }
+    }
+
+    /// Begins the undo log of this run.
+    pub fn note_changes(&mut self, at: i64) {
+        if let Some(store) = &self.store {
+            self.undo = Undo::below(store.dir(), at);
+        }
+    }
+
+    pub fn undo(&self) -> Undo {
+        self.undo.clone()
+    }
+
+    pub fn store(&self) -> Option<&Store> {
+        self.store.as_ref()
+    }
+
+    /// The lock of a promise: phase, action and objects for a reader, and a digest of the attributes, so that two rules for
+    /// one object have two locks.
+    pub fn key(phase: Phase, operator: &str, job: &Job) -> String {
+        let mut hasher = blake3::Hasher::new();
+        for attr in &job.rule.attrs.0 {
+            hasher.update(attr.name.as_bytes());
+            hasher.update(&[0]);
+            hasher.update(&attr.value);
+            hasher.update(&[0]);
+        }
+        hasher.update(format!("{:?}", bodies(job)).as_bytes());
+        let digest = hasher.finalize().to_hex();
+        let phase = if phase == Phase::Update { "update" } else { "main" };
+        format!(
+            "{phase}.{operator}.{}.{}.{}",
+            key_of(&job.object),
+            key_of(&job.other),
+            &digest.as_str()[..16]
+        )
+    }
+
+    /// The promise in messages.
+    pub fn shown(operator: &str, job: &Job) -> String {
+        format!("{operator}.{}", job.object)
+    }
+
+    /// Minutes since the promise was last checked.
+    pub fn elapsed(&self, key: &str, now: i64) -> Option<i64> {
+        let last = self.fresh.last.get(key).or_else(|| self.known.last.get(key))?;
+        // Another run may have set the lock while this one waited.
+        let now = if *last <= now {
+            now
+        } else {
+            jiff::Timestamp::now().as_second()
+        };
+        // After the clock was set back the lock would hold too long.
+        (*last <= now).then(|| (now - last) / 60)
+    }
+
+    /// Locks a promise.
+    pub fn record(&mut self, key: String, now: i64, durability: Durability) {
+        self.fresh.last.insert(key, now);
+        self.durability = self.durability.max(durability);
+    }
+
+    /// Lets the next run check a promise.
+    pub fn unlock(&mut self, key: String) {
+        self.fresh.last.remove(&key);
+        self.known.last.remove(&key);
+        self.released.push(key);
+    }
+
+    /// As [`RunState::save`], at most once a second.
+    pub fn save_at_times(&mut self, report: &mut Report<'_>) {
+        if self.written.elapsed() >= UNWRITTEN {
+            self.save(report);
+        }
+    }
+
+    /// Writes the new locks, merged with those of other runs.
+    pub fn save(&mut self, report: &mut Report<'_>) {
+        let Some(store) = &self.store else { return };
+        self.watched.save(store, report);
+        if let Err(error) = report.before_locks() {
+            let dir = store.dir().display();
+            let text = format_args!("Cannot write the results of promises in {dir}: {error}; no locks are set");
+            report.error_once("results", text);
+            self.known.last.append(&mut self.fresh.last);
+            self.released.append(&mut self.failed);
+        }
+        self.failed.clear();
+        if self.fresh.last.is_empty() && self.released.is_empty() {
+            return;
+        }
+        let newest = self.fresh.last.values().max().copied().unwrap_or(0);
+        self.written = Instant::now();
+        let (fresh, released) = (std::mem::take(&mut self.fresh), std::mem::take(&mut self.released));
+        let mut durability = std::mem::replace(&mut self.durability, Durability::Unsynced);
+        if !released.is_empty() {
+            durability = Durability::Synced;
+        }
+        let result = store.update_as(Promises::FILE, durability, |promises: &mut Promises| {
+            for key in &released {
+                promises.last.remove(key);
+            }
+            promises.merge(&fresh, newest - FORGET)
+        });
+        match result {
+            Ok(None) => {}
+            Ok(Some(damage)) => report.error(damage),
+            Err(error) => report.error(format_args!(
+                "Cannot write the promise locks in {}: {error}",
+                store.dir().display()
+            )),
+        }
+        self.known.merge(&fresh, newest - FORGET);
+    }
+
+    /// At the end of a run: limits what a power cut can take of the unsynced state. After an error the next run tries again.
+    pub fn checkpoint(&self) {
+        let max_age = match self.undo.changes() {
+            0 => CHECKPOINT_AGE,
+            _ => CHECKPOINT_AGE_AFTER_CHANGES,
+        };
+        if let Some(store) = &self.store {
+            let _ = store.checkpoint(max_age);
+        }
+    }
+}
+
+/// Without positions, which change when other lines of the policy do.
+fn bodies(job: &Job) -> Vec<String> {
+    use dsau_policy::Body;
+    match &job.rule.body {
+        Body::Edit(commands) => commands
+            .iter()
+            .map(|command| format!("{} {:?}", command.name, command.arg))
+            .collect(),
+        Body::Link { to, children, force } => vec![format!("{to:?} {children} {force}")],
+        Body::Restart(command) => vec![format!("{command:?}")],
+        Body::Call(args) => args.iter().map(|arg| format!("{arg:?}")).collect(),
+        Body::None | Body::SetOptionString | Body::Pairs(_) | Body::Words(_) | Body::Members(_) => Vec::new(),
+    }
+}
+
+/// The digests of `checksum=`. Read once in a run, and written together with the locks.
+#[derive(Debug, Default)]
+pub struct WatchedDigests {
+    pub known: Option<FileDigests>,
+    pub fresh: BTreeMap<String, BTreeMap<String, String>>,
+}
+
+impl WatchedDigests {
+    pub fn save(&mut self, store: &Store, report: &mut Report<'_>) {
+        if self.fresh.is_empty() {
+            return;
+        }
+        let fresh = std::mem::take(&mut self.fresh);
+        let written = store.update(FileDigests::FILE, |digests: &mut FileDigests| {
+            for (key, news) in fresh {
+                digests.files.entry(key).or_default().extend(news);
+            }
+        });
+        report_result(written, report);
+    }
+}
+
+fn report_result(written: io::Result<Option<DamagedFile>>, report: &mut Report<'_>) {
+    match written {
+        Ok(None) => {}
+        Ok(Some(damage)) => report.error(damage),
+        Err(error) => report.error(format_args!("Cannot record checksums: {error}")),
+    }
+}

@@ -1,0 +1,254 @@
+//! Connections to servers over the csync protocol: one for each server, kept for the whole run.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use bstr::{BStr, ByteSlice};
+
+use super::{OpenOptions, Sources, is_local};
+use dsau_base::sys::Paths;
+use dsau_transfer::fsx::{Local, Source, SourceError};
+use dsau_transfer::state::{CurrentPolicy, Direction, Sighting, Store};
+use dsau_transfer::sync::{self, ManifestCache, Remote};
+use dsau_transfer::wire::{self, RunningPolicy};
+
+/// How long a busy server is tried again.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// How long a server may take to accept a connection for a report.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The [`Sources`] of a run.
+pub struct Servers {
+    paths: Paths,
+    port: u16,
+    own: Vec<IpAddr>,
+    force_net: bool,
+    open: BTreeMap<String, Remote>,
+    /// Servers that did not answer, and the error: many copies from a dead server wait for it only once.
+    away: BTreeMap<String, String>,
+    seen: Vec<Sighting>,
+    /// The policy that was reported to the servers.
+    policy: Option<CurrentPolicy>,
+    /// `--candidate`
+    candidate: Option<String>,
+    /// Opens the revision of this machine, if it is a master with staging.
+    open_own: Option<OpenRevision>,
+    /// Kept for the whole run, which pins it.
+    own_revision: Option<Box<dyn Source>>,
+    /// The name of the master, if that was this machine. In a cluster it may be another one by the next report.
+    own_master: Option<String>,
+}
+
+type OpenRevision = Box<dyn Fn() -> Result<Option<Box<dyn Source>>, SourceError>>;
+
+impl Servers {
+    /// `own`: the addresses of this machine. Copies from a server with one of them are local, unless `force_net` is set
+    /// (`-b`).
+    pub fn new(paths: &Paths, own: Vec<IpAddr>, force_net: bool) -> Self {
+        let port = sync::Options::default().port;
+        Servers {
+            paths: paths.clone(),
+            port,
+            own,
+            force_net,
+            open: BTreeMap::new(),
+            away: BTreeMap::new(),
+            seen: Vec::new(),
+            policy: None,
+            candidate: None,
+            open_own: None,
+            own_revision: None,
+            own_master: None,
+        }
+    }
+
+    /// Asks the master for this unpushed tree instead of the revision of this host.
+    pub fn with_candidate(self, candidate: Option<String>) -> Self {
+        Servers { candidate, ..self }
+    }
+
+    /// Where a server is this machine, copies read what `open` returns instead of the working tree. `None`: no staging.
+    pub fn with_own_revision(self, open: impl Fn() -> Result<Option<Box<dyn Source>>, SourceError> + 'static) -> Self {
+        Servers {
+            open_own: Some(Box::new(open)),
+            ..self
+        }
+    }
+
+    fn this_machine(&mut self, options: &OpenOptions) -> Result<Box<dyn Source + '_>, SourceError> {
+        if let Some(open) = &self.open_own {
+            self.own_revision = open()?;
+            self.open_own = None;
+        }
+        Ok(match &mut self.own_revision {
+            Some(revision) => Box::new(revision.as_mut()),
+            None => Box::new(Local::new(options.stealth)),
+        })
+    }
+
+    /// Sends the report of the run to the servers that it was connected to, or otherwise to those of `known` that answer at
+    /// once. Returns the names to know: those that accepted it, and that of this machine as the master.
+    pub fn report(&mut self, report: &[u8], known: &[String]) -> Vec<String> {
+        if self.open.is_empty() && self.own_master.is_none() {
+            for name in known.iter().filter(|name| !self.away.contains_key(*name)) {
+                let options = sync::Options {
+                    paths: self.paths.clone(),
+                    port: self.port,
+                    connect: REPORT_TIMEOUT,
+                    timeout: REPORT_TIMEOUT,
+                    ..sync::Options::default()
+                };
+                let addresses = sync::addresses_of_server(name, self.port, &self.paths);
+                if addresses.is_ok_and(|addresses| self.is_here(&addresses)) {
+                    self.own_master = Some(name.clone());
+                } else if let Ok(remote) = sync::connect(name, &options) {
+                    self.open.insert(name.clone(), remote);
+                }
+            }
+        }
+        let took = |(name, remote): (&String, &mut Remote)| remote.send_report(report).then(|| name.clone());
+        self.open
+            .iter_mut()
+            .filter_map(took)
+            .chain(self.own_master.clone())
+            .collect()
+    }
+
+    fn is_here(&self, addresses: &[SocketAddr]) -> bool {
+        !self.force_net
+            && addresses
+                .iter()
+                .all(|a| a.ip().is_loopback() || self.own.contains(&a.ip()))
+    }
+
+    /// For servers on another port than `cfengine` of /etc/services.
+    pub fn on_port(self, port: u16) -> Self {
+        Servers { port, ..self }
+    }
+}
+
+impl Sources for Servers {
+    fn open(&mut self, server: &BStr, options: &OpenOptions) -> Result<Box<dyn Source + '_>, SourceError> {
+        if is_local(server) && !self.force_net {
+            return Ok(Box::new(Local::new(options.stealth)));
+        }
+        let name = server
+            .to_str()
+            .map_err(|_| SourceError::Unreachable(format!("invalid host name {server}")))?;
+        // Each name is resolved once a run.
+        if let Some(why) = self.away.get(name) {
+            return Err(SourceError::Unreachable(why.clone()));
+        }
+        if !self.open.contains_key(name) {
+            let is_own_name = || nix::unistd::gethostname().is_ok_and(|own| own.eq_ignore_ascii_case(name));
+            let addresses = match sync::addresses_of_server(name, self.port, &self.paths) {
+                Err(_) if is_own_name() => Vec::new(),
+                resolved => resolved?,
+            };
+            if self.is_here(&addresses) {
+                if options.is_master {
+                    self.own_master = Some(name.into());
+                }
+                return self.this_machine(options);
+            }
+            let mut how = sync::Options {
+                paths: self.paths.clone(),
+                port: self.port,
+                ..sync::Options::default()
+            };
+            how.trustkey = options.trust;
+            how.bind = options.bind;
+            how.compress = options.compress;
+            how.ipv4_only = options.ipv4_only;
+            how.patience = PATIENCE;
+            how.candidate.clone_from(&self.candidate);
+            let file = self.paths.state().join(CurrentPolicy::FILE);
+            let policy = || Store::peek(&file).ok().flatten();
+            self.policy = self.policy.take().or_else(policy);
+            how.policy = self.policy.as_ref().map(running_policy);
+            how.timeout = options.timeout.unwrap_or(how.timeout);
+            how.connect = options.timeout.unwrap_or(how.connect);
+            match sync::connect(name, &how) {
+                Ok(remote) => {
+                    if options.is_master {
+                        // The next run tries again.
+                        let _ = sync::MasterAddress::record(&self.paths, name, remote.address().ip());
+                    }
+                    self.seen.push(Sighting {
+                        direction: Direction::Out,
+                        address: remote.address().ip(),
+                        name: name.to_string(),
+                        at: jiff::Timestamp::now().as_second(),
+                        policy: None,
+                        refused: None,
+                    });
+                    self.open.insert(name.to_string(), remote)
+                }
+                Err(SourceError::Unreachable(why)) => {
+                    self.away.insert(name.to_string(), why.clone());
+                    return Err(SourceError::Unreachable(why));
+                }
+                Err(error) => return Err(error),
+            };
+        }
+        match self.open.get_mut(name) {
+            Some(remote) => {
+                let manifest_cache = options
+                    .manifest_store
+                    .clone()
+                    .map(|store| Box::new(Manifests(store)) as _);
+                remote.set_manifest_cache(manifest_cache);
+                Ok(Box::new(remote))
+            }
+            None => Err(SourceError::Missing),
+        }
+    }
+
+    fn runs(&mut self, policy: &CurrentPolicy) {
+        if self.policy.as_ref() == Some(policy) {
+            return;
+        }
+        self.policy = Some(policy.clone());
+        for remote in self.open.values_mut() {
+            remote.tell_policy(running_policy(policy));
+        }
+    }
+
+    fn take_sightings(&mut self) -> Vec<Sighting> {
+        std::mem::take(&mut self.seen)
+    }
+
+    fn take_notes(&mut self) -> Vec<String> {
+        self.open.values_mut().flat_map(Remote::take_notes).collect()
+    }
+}
+
+fn running_policy(policy: &CurrentPolicy) -> RunningPolicy {
+    let short = |text: &str| {
+        let bytes = <Vec<u8> as bstr::ByteVec>::unescape_bytes(text);
+        bytes.into_iter().take(wire::MAX_NAME).collect::<Vec<u8>>().into()
+    };
+    RunningPolicy {
+        id: short(&policy.id),
+        since: policy.since,
+        version: short(&policy.version),
+    }
+}
+
+/// The cache of manifests in the state directory, one file for each. Its checksum is the digest of the manifest.
+struct Manifests(Store);
+
+const MANIFESTS: &str = "manifests";
+
+impl ManifestCache for Manifests {
+    fn find(&self, name: &str) -> Option<(Vec<u8>, [u8; 32])> {
+        self.0.cached(&format!("{MANIFESTS}/{name}"))
+    }
+
+    fn keep(&self, name: &str, body: &[u8], _digest: &[u8; 32]) {
+        // An error only means that the manifest is sent again.
+        let _ = self.0.cache_in(MANIFESTS, name, body);
+    }
+}

@@ -1,0 +1,139 @@
+//! Whether a golden link leads anywhere on a host. The check does not know the files of the system, so a link is suspect only if the
+//! site shows that it was meant to lead to a golden file.
+
+use std::cell::OnceCell;
+use std::collections::{BTreeSet, HashSet};
+use std::path::{Component, Path, PathBuf};
+
+use bstr::{BStr, BString, ByteSlice};
+
+use crate::host::{Host, Source, in_site};
+use crate::output::Templates;
+use crate::tree::{ENCRYPTED, GOLDEN, Tree};
+use dsau_agent::BytesPath;
+use dsau_policy::data::TEMPLATE_SUFFIX;
+use dsau_policy::{GoldenFile, Section};
+use dsau_transfer::fsx::{Entry, Kind};
+
+/// The directories at the top of every Linux system.
+const SYSTEM_DIRECTORIES: [&str; 19] = [
+    "bin", "boot", "dev", "etc", "home", "lib", "lib64", "media", "mnt", "opt", "proc", "root", "run", "sbin", "srv",
+    "sys", "tmp", "usr", "var",
+];
+
+pub(super) struct Links<'a> {
+    tree: &'a Tree,
+    /// See [`crate::Former::removed`].
+    removed: &'a BTreeSet<BString>,
+    /// The paths on the hosts of the files in class directories.
+    golden: OnceCell<HashSet<BString>>,
+}
+
+/// What the rules of a host put there.
+pub(super) struct Provided {
+    paths: BTreeSet<PathBuf>,
+    /// Links, and the destinations of rules that the check cannot follow. Anything may be below them.
+    opaque: HashSet<PathBuf>,
+}
+
+/// Resolves `.` and `..` without a disk. Also returns whether the path climbs above its start.
+fn resolve(path: &Path) -> (PathBuf, bool) {
+    let (mut resolved, mut climbs) = (PathBuf::new(), false);
+    for component in path.components() {
+        match component {
+            Component::ParentDir => climbs |= !resolved.pop(),
+            Component::CurDir => {}
+            name => resolved.push(name),
+        }
+    }
+    (resolved, climbs)
+}
+
+fn follow(link: &Path, target: &BStr) -> (PathBuf, bool) {
+    resolve(&link.with_file_name("").join(target.as_path()))
+}
+
+pub(super) fn target_on_host(link: &Path, target: &BStr) -> PathBuf {
+    follow(link, target).0
+}
+
+impl<'a> Links<'a> {
+    pub fn new(tree: &'a Tree, removed: &'a BTreeSet<BString>) -> Self {
+        Links {
+            tree,
+            removed,
+            golden: OnceCell::new(),
+        }
+    }
+
+    /// Whether a link is dead unless the host gets its target from a rule. `name` is its path below the source.
+    pub fn is_suspect(&self, source: &Source<'_>, name: &BStr, link: &Entry) -> bool {
+        // In these cases the agent copies the target, or rewrites the link.
+        if name.is_empty() || source.rule.attrs.get("linktype").is_some() {
+            return false;
+        }
+        let target = link.target.as_bstr();
+        let (on_host, passes_root) = follow(&source.destination.as_path().join(name.as_path()), target);
+        if target.starts_with(b"/") {
+            return in_site(target).is_some() || self.is_golden(&on_host);
+        }
+        let (in_tree, leaves_site) = follow(link.path.as_path(), target);
+        let in_tree = in_tree.as_os_str().as_encoded_bytes().as_bstr();
+        if !leaves_site && self.tree.entries.contains_key(in_tree) {
+            let is_renamed = in_tree.ends_with(TEMPLATE_SUFFIX) || in_tree.ends_with(ENCRYPTED);
+            return is_renamed || follow(name.as_path(), target).1;
+        }
+        let is_of_system = |top: &&str| on_host.starts_with(Path::new("/").join(top));
+        passes_root && !SYSTEM_DIRECTORIES.iter().any(is_of_system) || self.is_golden(&on_host)
+    }
+
+    /// Whether some class has a file at this path of a host, or had one before this push.
+    fn is_golden(&self, path: &Path) -> bool {
+        let place = |(name, ..): (&BStr, _, _)| {
+            let file = GoldenFile {
+                path: name.into(),
+                ..GoldenFile::default()
+            };
+            file.parts().1
+        };
+        let files = Tree::below(&self.tree.entries, GOLDEN.as_bytes()).filter(|(.., entry)| entry.kind != Kind::Dir);
+        let path = path.as_os_str().as_encoded_bytes().as_bstr();
+        self.removed.contains(path)
+            || path != "/" && self.golden.get_or_init(|| files.map(place).collect()).contains(path)
+    }
+}
+
+impl Host<'_> {
+    pub(super) fn provided_paths(&self) -> Provided {
+        let installed = self.installed(&|_| true, Templates::Named);
+        let links = installed.iter().filter(|(_, file)| file.entry.kind == Kind::Link);
+        let mut provided = Provided {
+            opaque: links.map(|(path, _)| path.clone()).collect(),
+            paths: installed.into_iter().map(|(path, _)| path).collect(),
+        };
+        let Ok(prepared) = self.prepare() else { return provided };
+        for rule in &prepared.rules {
+            let paths = |text: &BString| {
+                let paths = prepared.context.iterate(text.as_bstr());
+                Vec::from_iter(paths.iter().map(|path| resolve(path.as_path()).0))
+            };
+            let is_from_site = || in_site(&prepared.context.expand(rule.promiser.as_bstr())).is_some();
+            match (rule.section, rule.attrs.get("destination")) {
+                (Section::Copy, Some(to)) if !is_from_site() => provided.opaque.extend(paths(&to.value)),
+                (Section::Links, _) => provided.opaque.extend(paths(&rule.promiser)),
+                (Section::Directories | Section::Files | Section::EditFiles, _) => {
+                    provided.paths.extend(paths(&rule.promiser));
+                }
+                _ => {}
+            }
+        }
+        provided
+    }
+}
+
+impl Provided {
+    pub fn has(&self, path: &Path) -> bool {
+        let next = self.paths.range(path.to_path_buf()..).next();
+        next.is_some_and(|next| next.starts_with(path)) || path.ancestors().any(|above| self.opaque.contains(above))
+    }
+}

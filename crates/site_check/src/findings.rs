@@ -1,0 +1,223 @@
+//! The findings of a site as one list. On a strict site, this is where warnings become errors.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use bstr::BString;
+
+use crate::allow::Allowance;
+use crate::host::Host;
+use crate::{Site, unusable};
+use dsau_policy::data::{TEMPLATE_SUFFIX, ValueNames};
+use dsau_policy::{Finding, PolicyError, Pos, Program, STRICT_SITE, Severity};
+
+/// Checks that can report the same cause at the same place. The first one that does is shown.
+const OVERLAPPING: &[&str] = &[
+    "removed-value",
+    "site-error",
+    "helper-arguments",
+    "unknown-helper",
+    "jinja-syntax",
+    "missing-source",
+    "unset-variable",
+    "unknown-name",
+    "possible-error",
+    "contradiction",
+    "edited-copy",
+    "made-and-removed",
+];
+
+/// Why a site is checked.
+#[derive(Clone, Copy)]
+pub enum Purpose<'a> {
+    /// The site may be a clone, and its hosts may lack the master.
+    Check,
+    Push(Former<'a>),
+    /// It has been pushed before, so a likely mistake must not block the way back.
+    Rollback,
+}
+
+pub type Visitor<'a> = dyn FnMut(Option<&Path>) + 'a;
+
+/// The revisions that a push replaces.
+#[derive(Clone, Copy)]
+pub struct Former<'a> {
+    pub values: &'a ValueNames,
+    /// The paths on the hosts of their golden files that the site no longer has.
+    pub removed: &'a BTreeSet<BString>,
+    /// Passes the directory of each, or `None` if it cannot be had. It passes none unless the site is new, so a promotion
+    /// introduces nothing.
+    pub visit: &'a dyn Fn(&mut Visitor<'_>),
+}
+
+/// A finding, and the hosts that it concerns. None: the site as a whole.
+pub struct Problem {
+    pub finding: Finding,
+    pub hosts: Vec<String>,
+}
+
+impl Problem {
+    /// False for an error that an agent or the master would report too.
+    pub fn can_be_allowed(&self) -> bool {
+        self.finding.check != "site-error"
+    }
+}
+
+pub(super) fn site_error(error: PolicyError) -> Finding {
+    Finding::new("site-error", Severity::Error, error)
+}
+
+pub(super) fn possible_error(error: PolicyError) -> Finding {
+    Finding::new("possible-error", Severity::Warning, error)
+}
+
+/// Equal findings of several hosts are one.
+#[derive(Default)]
+struct Problems(BTreeMap<(Pos, &'static str, String), Problem>);
+
+impl Problems {
+    fn add(&mut self, findings: impl IntoIterator<Item = Finding>, hosts: &[String]) {
+        for finding in findings {
+            let key = (finding.what.pos.clone(), finding.check, finding.what.message.clone());
+            let problem = self.0.entry(key).or_insert(Problem {
+                finding,
+                hosts: Vec::new(),
+            });
+            problem.hosts.extend_from_slice(hosts);
+        }
+    }
+}
+
+impl Site {
+    /// Errors first, and otherwise in the order of their places.
+    pub fn findings(&self, purpose: Purpose<'_>) -> Vec<Problem> {
+        let mut all = Problems::default();
+        all.add(
+            self.tree
+                .errors()
+                .into_iter()
+                .chain(self.undecided_strict())
+                .map(site_error),
+            &[],
+        );
+        all.add(self.tree.empty_secrets.clone(), &[]);
+        all.add(self.tree.allowances.iter().filter_map(Allowance::unknown_check), &[]);
+        // What a broken file defines would seem to be missing everywhere.
+        if self.judge_hosts(&mut all) {
+            let mut replaced = None;
+            match purpose {
+                Purpose::Check => self.judge_unlisted_master(&mut all),
+                Purpose::Push(former) => self.find_removed_values(replaced.insert(former).values, &mut all),
+                Purpose::Rollback => {}
+            }
+            for (finding, hosts) in self.unusable_files(replaced) {
+                all.add([finding], hosts);
+            }
+            all.add(self.common_findings(purpose), &[]);
+        }
+        let mut all = Vec::from_iter(all.0.into_values());
+        all.retain(|one| !(one.can_be_allowed() && self.allows(one.finding.check, &one.finding.what.pos)));
+        let mut all = without_repeats(all);
+        let is_strict = self.outline.is_strict() && !matches!(purpose, Purpose::Rollback);
+        for Problem { finding, hosts } in &mut all {
+            // A site is often written before all its hosts exist.
+            let is_exempt = finding.check == "empty-group" || unusable::CHECKS.contains(&finding.check);
+            if is_strict && finding.severity == Severity::Warning && !is_exempt {
+                finding.severity = Severity::Error;
+            }
+            hosts.sort();
+            hosts.dedup();
+        }
+        all.sort_by_key(|one| one.finding.severity);
+        all
+    }
+
+    /// Whether a comment allows the findings of a check at this place.
+    pub fn allows(&self, check: &str, pos: &Pos) -> bool {
+        self.tree
+            .allowances
+            .iter()
+            .any(|allowance| allowance.covers(check, pos))
+    }
+
+    fn undecided_strict(&self) -> Option<PolicyError> {
+        let pos = self.outline.undecided_strict()?;
+        let pos = Pos {
+            file: format!("inputs/{}", pos.file).into(),
+            ..*pos
+        };
+        let hint = "set it to on or off under 'control: any::' in cf.main";
+        Some(
+            PolicyError::new(&pos, format!("{STRICT_SITE} must be the same for all hosts"))
+                .with_hint(Some(hint.into())),
+        )
+    }
+
+    /// Returns whether all hosts can read their policy and values.
+    fn judge_hosts(&self, all: &mut Problems) -> bool {
+        let verdicts = Vec::from_iter(self.representatives().map(|host| host.judge()).zip(self.kinds()));
+        let passed = BTreeSet::from_iter(verdicts.iter().flat_map(|(verdict, _)| &verdict.passed));
+        for (verdict, names) in &verdicts {
+            let doubts = verdict.doubts.iter().filter(|(subject, _)| !passed.contains(subject));
+            all.add(
+                verdict
+                    .findings
+                    .iter()
+                    .chain(doubts.map(|(_, finding)| finding))
+                    .cloned(),
+                names,
+            );
+        }
+        verdicts.iter().all(|(verdict, _)| !verdict.is_broken)
+    }
+
+    /// Its errors are not certain, because `policyhost` may also be the name of a cluster package.
+    fn judge_unlisted_master(&self, all: &mut Problems) {
+        let Some(master) = self.unlisted_master.clone() else {
+            return;
+        };
+        let findings = Host::new(self, &master, true).judge().findings.into_iter();
+        let softened = |finding: Finding| match finding.severity {
+            Severity::Error => possible_error(finding.what),
+            _ => finding,
+        };
+        all.add(findings.map(softened), &[master]);
+    }
+
+    fn find_removed_values(&self, former: &ValueNames, all: &mut Problems) {
+        let lost = BTreeSet::from_iter(self.tree.lost_values(former).map(|(_, name)| name));
+        let layers = || self.tree.layers.values().flatten().flatten();
+        let is_changed = |name: &&str| lost.contains(name) || layers().any(|layer| layer.unsets(name));
+        let mut references = Vec::from_iter(self.survey().main().flat_map(Program::referenced_names));
+        let mut changed = BTreeSet::from_iter(references.iter().map(|(name, ..)| *name));
+        changed.retain(is_changed);
+        references.retain(|(name, ..)| changed.contains(name));
+        for name in self.hosts.iter().filter(|_| !references.is_empty()) {
+            all.add(
+                Host::new(self, name, false).removed_values(former, &references),
+                std::slice::from_ref(name),
+            );
+        }
+    }
+}
+
+/// Keeps one of the [`OVERLAPPING`] checks for each place. The error of a template takes the hint of the check that knows its cause.
+fn without_repeats(mut all: Vec<Problem>) -> Vec<Problem> {
+    let rank = |one: &Problem| {
+        Some((
+            one.finding.severity,
+            OVERLAPPING.iter().position(|check| *check == one.finding.check)?,
+            one.hosts.is_empty(),
+        ))
+    };
+    all.sort_by_cached_key(|one| (one.finding.what.pos.clone(), rank(one)));
+    all.dedup_by(|later, first| {
+        let is_repeat =
+            later.finding.what.pos == first.finding.what.pos && rank(first).is_some() && rank(later) != rank(first);
+        if is_repeat && !first.can_be_allowed() && first.finding.what.pos.file.as_bytes().ends_with(TEMPLATE_SUFFIX) {
+            first.finding.what.hint = later.finding.what.hint.take().or(first.finding.what.hint.take());
+        }
+        is_repeat
+    });
+    all
+}

@@ -1,0 +1,383 @@
+//! One host of a site: its classes, its values, and its policy.
+
+mod mistakes;
+mod sources;
+mod templates;
+mod ties;
+mod verdict;
+
+use std::cell::OnceCell;
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::rc::Rc;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use crate::Site;
+use crate::policy::{Loaded, PolicyKey, UNKNOWN};
+use crate::tree::ClassNames;
+use dsau_base::template::GoldenTemplate;
+use dsau_policy::data::{self, Layer, Member, Precedence, Rank, Subgroups, Values};
+use dsau_policy::facts::VALUES_CLASS;
+use dsau_policy::{ClassExpr, Context, HostClasses, Membership, PolicyError, Pos, Program, Rule, SiteNames, canonify};
+
+pub(super) use sources::{Copied, Source, in_site, selection};
+pub(super) use templates::Renderings;
+pub(super) use verdict::Verdict;
+
+/// Variables that differ from host to host, besides its name.
+const FACTS: &[&str] = &[
+    "ipaddress",
+    "netmask",
+    "ipv4",
+    "ipv4_1",
+    "ipv4_2",
+    "ipv4_3",
+    "arch",
+    "ostype",
+    "date",
+    "year",
+    "month",
+    "day",
+    "hr",
+    "min",
+    "allclasses",
+];
+
+/// The classes that a host has by its name.
+pub(super) fn own_classes(name: &str) -> [BString; 2] {
+    let short = name.split('.').next().filter(|_| name.parse::<IpAddr>().is_err());
+    [name, short.unwrap_or(name)].map(|name| canonify(name.to_ascii_lowercase()))
+}
+
+fn has_read(program: &Program, pos: &Pos) -> bool {
+    program.files.iter().any(|file| file.as_os_str() == &*pos.file)
+}
+
+pub(super) struct Host<'s> {
+    pub site: &'s Site,
+    name: &'s str,
+    classes: HostClasses<'s>,
+    key: PolicyKey,
+}
+
+/// Which of the classes that only the host can evaluate give it values.
+#[derive(Clone, Copy)]
+pub(super) enum Assumed<'c> {
+    None,
+    One(&'c BStr),
+    /// They fill the gaps that the other classes leave.
+    All,
+}
+
+/// The policy of a host, its groups, and their precedence.
+pub(super) type Role = (PolicyKey, Vec<(BString, Membership)>, Subgroups);
+
+/// The policy of a host with its values.
+pub(super) struct Prepared {
+    pub rules: Vec<Rule>,
+    pub context: Context,
+    errors: Vec<PolicyError>,
+    has_modules: bool,
+    /// The action sequence has `files`.
+    pub has_files: bool,
+    /// See [`Host::find_mistakes`].
+    mistakes: OnceCell<Verdict>,
+}
+
+impl Prepared {
+    /// Those whose values fit.
+    fn valid_rules(&self) -> impl Iterator<Item = &Rule> {
+        self.rules
+            .iter()
+            .filter(|rule| rule.origin.as_ref().is_none_or(|origin| origin.error.is_none()))
+    }
+}
+
+impl Site {
+    /// The members of groups, with placeholders for their addresses.
+    pub(super) fn add_members(&mut self) {
+        let named = self.tree.member_groups.iter();
+        let named: Vec<_> = named
+            .filter(|(group, _)| *group == "all" || self.groups.contains(*group))
+            .collect();
+        let Some((_, file)) = named.first() else { return };
+        let place = self.tree.name(file);
+        let mut members: BTreeMap<String, Vec<Member>> =
+            named.iter().map(|(group, _)| ((*group).clone(), Vec::new())).collect();
+        let mut hosts: Vec<&String> = self.hosts.iter().collect();
+        hosts.sort();
+        for name in hosts {
+            let classes = self.classes_of(name);
+            for (_, members) in members
+                .iter_mut()
+                .filter(|(group, _)| classes.group(group.as_str().into()) != Some(Membership::No))
+            {
+                members.push(Member {
+                    name: name.clone(),
+                    address: format!("<address-of-{name}>"),
+                });
+            }
+        }
+        self.tree.needs_staging.get_or_insert((place, "the members of groups"));
+        let layer = Layer::parse("(members)", data::members_file(&members).as_bytes());
+        self.tree.add_layer("all".into(), layer);
+    }
+
+    /// Whether a template does more with the name of its host than to print it. Any variable may contain that name.
+    pub(super) fn has_template_for_names(&self) -> bool {
+        let mut arguments = self.tree.templates().flat_map(GoldenTemplate::arguments);
+        arguments.any(|name| {
+            let is_variable = ["host", "fqhost", "domain"].contains(&name) || self.outline.assigns(name);
+            is_variable || self.host_classes.contains(name.as_bytes().as_bstr())
+        })
+    }
+}
+
+impl<'s> Host<'s> {
+    /// With `is_exact` the policy is its own, not that of a similar host.
+    pub fn new(site: &'s Site, name: &'s str, is_exact: bool) -> Self {
+        let classes = site.classes_of(name);
+        let key = PolicyKey {
+            groups: classes
+                .groups()
+                .possible()
+                .filter(|(_, is)| *is == Membership::Yes)
+                .map(|(group, _)| group.to_string())
+                .collect(),
+            asked: classes
+                .own()
+                .chain(classes.by_alias())
+                .filter(|class| site.outline.asks_for(class))
+                .map(BString::from)
+                .collect(),
+            name: (is_exact || site.outline.has_variable_imports()).then(|| name.into()),
+            knows_values: true,
+        };
+        Host {
+            site,
+            name,
+            classes,
+            key,
+        }
+    }
+
+    /// False for an agent before 0.4.0.
+    pub fn knowing_values(mut self, knows_values: bool) -> Self {
+        self.key.knows_values = knows_values;
+        self
+    }
+
+    fn role(&self) -> Role {
+        let groups = self.classes.memberships();
+        let groups = groups.possible().map(|(group, is)| (group.into(), is));
+        (self.key.clone(), groups.collect(), self.classes.subgroups().clone())
+    }
+
+    /// Equal for hosts with the same verdict.
+    pub fn key(&self) -> (Role, Vec<BString>) {
+        let named = self
+            .classes
+            .own()
+            .chain(self.classes.by_alias())
+            .filter(|class| self.site.names_matter || self.site.tree.directory_classes.contains(*class));
+        let mut named: Vec<BString> = named.map(BString::from).collect();
+        named.sort();
+        (self.role(), named)
+    }
+
+    /// Any class that is neither a group nor the name of a host may come from the machine, a rule or a module.
+    pub fn has(&self, class: &BStr) -> Membership {
+        match self.classes.has(class) {
+            Membership::No if self.classes.group(class).is_none() && !self.site.host_classes.contains(class) => {
+                Membership::Unknown
+            }
+            _ if class == VALUES_CLASS => Membership::of(self.key.knows_values),
+            _ if class == dsau_policy::facts::SERVICES_CLASS || class == "linux" => Membership::Yes,
+            known => known,
+        }
+    }
+
+    pub fn holds(&self, class: &ClassExpr) -> Membership {
+        Membership::of_expression(class, &|name| self.has(name))
+    }
+
+    /// That of a name in `values` or `master_files`. `None` if the host does not have the class.
+    pub fn rank(&self, name: &[u8]) -> Option<Rank> {
+        let class = canonify(name);
+        match self.has(class.as_bstr()) {
+            _ if name == b"all" => Some(Rank::All),
+            Membership::No => None,
+            Membership::Unknown => Some(Rank::Possible),
+            Membership::Yes if own_classes(self.name).contains(&class.to_ascii_lowercase().into()) => Some(Rank::Host),
+            Membership::Yes if self.classes.group(class.as_bstr()).is_some() => Some(Rank::Group),
+            Membership::Yes if self.site.host_classes.contains(&class) => Some(Rank::Alias),
+            Membership::Yes => Some(Rank::System),
+        }
+    }
+
+    fn precedence(&self) -> Precedence<'_> {
+        Precedence::new(self.site.outline.is_strict(), self.classes.subgroups())
+    }
+
+    /// The names in a directory that may be classes of this host, in order.
+    fn candidates<'n>(&self, names: &'n ClassNames) -> impl Iterator<Item = (Rank, &'n BString)> {
+        let groups = self.classes.groups().possible().map(|(group, _)| group);
+        let own = self.classes.own().chain(self.classes.by_alias()).chain(groups);
+        let own = own.filter_map(|class| names.by_class.get(class)).flatten();
+        let all = BTreeSet::from_iter(names.others.iter().chain(own));
+        all.into_iter().filter_map(|name| Some((self.rank(name)?, name)))
+    }
+
+    fn class_names(&self, dir: &[u8]) -> Rc<ClassNames> {
+        let is_group =
+            |class: &BString| self.classes.group(class.as_bstr()).is_some() && class != "all" && class != "any";
+        let is_listed = |class: &BString| self.site.host_classes.contains(class) || is_group(class);
+        self.site.tree.class_names(dir, &is_listed)
+    }
+
+    /// Its files of values. One whose name nothing shows to be a class may be misspelled, or that of a host that is not listed.
+    fn value_classes(&self) -> Vec<(Rank, BString)> {
+        let Site { tree, outline, .. } = self.site;
+        let may_be_class = |class: BString| {
+            self.classes.has(class.as_bstr()) == Membership::Unknown
+                || tree.defined_words.contains(&class)
+                || outline.may_set_any_variable()
+        };
+        let names = self.class_names(b"values");
+        let all = self
+            .candidates(&names)
+            .filter(|(rank, name)| *rank != Rank::Possible || may_be_class(canonify(name)));
+        all.map(|(rank, name)| (rank, name.clone())).collect()
+    }
+
+    /// The classes with values that only the host can evaluate.
+    fn possible_classes(&self) -> Vec<BString> {
+        let possible = self
+            .value_classes()
+            .into_iter()
+            .filter(|(rank, _)| *rank == Rank::Possible);
+        possible.map(|(_, class)| class).collect()
+    }
+
+    pub fn values(&self, assumed: Assumed<'_>) -> Result<Values, Vec<PolicyError>> {
+        let (mut layers, mut errors) = (Vec::new(), Vec::new());
+        for (rank, class) in self.value_classes() {
+            let rank = match assumed {
+                _ if rank != Rank::Possible => rank,
+                Assumed::All => rank,
+                Assumed::One(one) if one == class => Rank::System,
+                Assumed::One(_) | Assumed::None => continue,
+            };
+            for layer in self.site.tree.layers.get(&*class.to_str_lossy()).into_iter().flatten() {
+                match layer {
+                    Ok(layer) => layers.push((rank, class.to_string(), layer.clone())),
+                    Err(error) if rank != Rank::Possible => errors.push(error.clone()),
+                    Err(_) => {}
+                }
+            }
+        }
+        if errors.is_empty() {
+            Values::merge(layers, self.precedence())
+        } else {
+            Err(errors)
+        }
+    }
+
+    pub fn survey_policies(&self) -> [Program; 3] {
+        self.site.survey_policies(&self.key, self.name)
+    }
+
+    pub fn policy(&self) -> Loaded {
+        self.site.policy(&self.key, self.name)
+    }
+
+    pub fn rules_of_unnamed_sections(&self) -> Vec<Rule> {
+        let Ok(program) = &*self.policy() else {
+            return Vec::new();
+        };
+        let runs = |rule: &&Rule| {
+            program.unnamed_sections.contains(&rule.section) && self.holds(&rule.class) != Membership::No
+        };
+        program.rules.iter().filter(runs).cloned().collect()
+    }
+
+    /// The policy may be that of a similar host.
+    fn personalize(&self, context: &mut Context) {
+        let other = context.get("fqhost").unwrap_or_default().to_string();
+        if other != self.name {
+            let is_host = |class: &BString| self.site.host_classes.contains(class);
+            for class in own_classes(&other).iter().filter(|class| is_host(class)) {
+                context.undefine(class);
+            }
+            for class in own_classes(self.name).iter().filter(|class| is_host(class)) {
+                context.define(class);
+            }
+            context.set("host", self.name.split('.').next().unwrap_or_default());
+            context.set("fqhost", self.name);
+        }
+    }
+
+    /// Hosts that differ only in their golden files share the result.
+    pub fn prepare(&self) -> Result<Rc<Prepared>, Vec<PolicyError>> {
+        let prepare = || self.prepare_with(Assumed::All).map(Rc::new);
+        let mut own = self.classes.own().chain(self.classes.by_alias());
+        // A host that is listed by its address may have the name of any other.
+        let has_own_rules = self.site.names_matter || self.name.parse::<IpAddr>().is_ok();
+        if has_own_rules || own.any(|class| self.site.survey().rule_classes.contains(class)) {
+            return prepare();
+        }
+        Ok(match self.site.prepared.borrow_mut().entry(self.role()) {
+            Entry::Occupied(known) => Rc::clone(known.get()),
+            Entry::Vacant(place) => Rc::clone(place.insert(prepare()?)),
+        })
+    }
+
+    /// The rules in the files that it imports under classes that only it can evaluate.
+    fn prepare_undecided(&self, prepared: &Prepared) -> Option<Prepared> {
+        let (policy, whole) = (self.policy(), self.site.survey().main().next()?);
+        let program = policy
+            .as_ref()
+            .as_ref()
+            .ok()
+            .filter(|_| !self.site.outline.has_variable_imports())?;
+        let is_undecided =
+            |rule: &&Rule| self.holds(&rule.class) == Membership::Unknown && !has_read(program, &rule.pos);
+        let rules = Vec::from_iter(whole.rules.iter().filter(is_undecided).cloned());
+        (!rules.is_empty()).then(|| Prepared {
+            rules: data::instantiate(program, rules, &prepared.context).rules,
+            context: prepared.context.clone(),
+            errors: Vec::new(),
+            mistakes: OnceCell::new(),
+            ..*prepared
+        })
+    }
+
+    fn prepare_with(&self, assumed: Assumed<'_>) -> Result<Prepared, Vec<PolicyError>> {
+        let policy = self.policy();
+        let program: &Program = policy.as_ref().as_ref().map_err(Clone::clone)?;
+        let mut context = program.context.clone();
+        if self.site.names_matter {
+            self.personalize(&mut context);
+            for name in FACTS.iter().filter(|name| !self.site.has_value(name)) {
+                context.set(*name, UNKNOWN);
+            }
+        }
+        context.set_values(self.values(assumed)?);
+        let rules = program
+            .rules
+            .iter()
+            .filter(|rule| self.holds(&rule.class) != Membership::No);
+        let made = data::instantiate(program, rules.cloned().collect(), &context);
+        let has_modules = self.site.outline.may_set_any_variable();
+        Ok(Prepared {
+            rules: made.rules,
+            context,
+            errors: made.errors,
+            has_modules,
+            mistakes: OnceCell::new(),
+            has_files: program.sequence.iter().any(|entry| entry.is_of("files")),
+        })
+    }
+}

@@ -1,0 +1,212 @@
+//! The rules of a host that are valid, but probably do not do what they say.
+
+use bstr::{BStr, ByteSlice};
+
+use super::{Assumed, FACTS, Host, Prepared, Verdict, has_read, in_site};
+use crate::policy::UNKNOWN;
+use crate::survey::Trigger;
+use crate::tree::GOLDEN;
+use dsau_policy::data::{Rank, ValueNames};
+use dsau_policy::{
+    ClassExpr, Finding, Membership, Outline, PolicyError, Pos, Program, Rule, Section, Severity, SiteNames,
+    UnknownReference, actions_of, canonify, contradictions, is_time_class, may_be_in_environment, unknown_references,
+    variables_in,
+};
+
+/// How the names of the measurements of a host begin.
+const MEASUREMENTS: [&str; 3] = ["value_", "average_", "stddev_"];
+
+impl Host<'_> {
+    /// They are the same for all hosts that share `prepared`.
+    pub(super) fn find_mistakes(&self, prepared: &Prepared, verdict: &mut Verdict) {
+        let mistakes = prepared.mistakes.get_or_init(|| self.mistakes(prepared));
+        verdict.findings.extend_from_slice(&mistakes.findings);
+        verdict.doubts.extend_from_slice(&mistakes.doubts);
+        verdict.passed.extend_from_slice(&mistakes.passed);
+    }
+
+    fn mistakes(&self, prepared: &Prepared) -> Verdict {
+        let mut verdict = Verdict::default();
+        let Ok(program) = &*self.policy() else { return verdict };
+        for (name, error) in &program.unknown_in_functions {
+            if !self.may_know(name, prepared) && !may_be_in_environment(name, &prepared.context) {
+                verdict
+                    .findings
+                    .push(Finding::new("unset-variable", Severity::Warning, error.clone()));
+            }
+        }
+        let certain = prepared
+            .valid_rules()
+            .filter(|rule| self.holds(&rule.class) == Membership::Yes);
+        verdict.findings.extend(contradictions(certain, &prepared.context));
+        for rule in prepared.valid_rules() {
+            let (membership, subject) = (self.holds_at_times(&rule.class), |check| (rule.pos.clone(), check));
+            verdict.add(subject("unset-variable"), membership, self.unset_name(rule, prepared));
+            if rule.section == Section::Copy {
+                verdict.add(
+                    subject("missing-source"),
+                    membership,
+                    self.missing_source(rule, prepared),
+                );
+            }
+            // An action may be limited to some hosts on purpose, so one host that runs the rule is enough.
+            if let Some(runs) = self.has_turn(rule, program) {
+                let message = || {
+                    format!(
+                        "no host of this rule has {} in its action sequence",
+                        rule.section.name()
+                    )
+                };
+                let finding = (!runs).then(|| Finding::warning("no-turn", &rule.pos, message(), None));
+                verdict.add(subject("no-turn"), Membership::Unknown, finding);
+            }
+        }
+        verdict
+    }
+
+    /// As [`Host::holds`], but whether it holds in some run: at its time, or after a change.
+    fn holds_at_times(&self, class: &ClassExpr) -> Membership {
+        let possible = |name: &BStr| match self.has(name) {
+            Membership::Unknown => self.gets_at_times(name).min(Membership::Unknown),
+            decided => decided,
+        };
+        let is_decided =
+            |name: &&BStr| self.has(name) != Membership::Unknown || self.gets_at_times(name) != Membership::Unknown;
+        match Membership::of_expression(class, &possible) {
+            Membership::Unknown if class.names().iter().all(is_decided) => Membership::Yes,
+            membership => membership,
+        }
+    }
+
+    /// For a class that the name of the host does not decide.
+    fn gets_at_times(&self, class: &BStr) -> Membership {
+        let fires = |trigger: &Trigger| match trigger {
+            Trigger::Rule(classes) => self.holds(classes).min(Membership::Unknown),
+            Trigger::File(directory) if directory == "all" => Membership::Yes,
+            Trigger::File(directory) => self.has(canonify(directory).as_bstr()),
+        };
+        let triggers = self
+            .site
+            .survey()
+            .triggers
+            .get(class)
+            .filter(|_| self.classes.group(class).is_none());
+        let by_time = is_time_class(class).then_some(Membership::Yes);
+        by_time
+            .or_else(|| triggers?.iter().map(fires).max())
+            .unwrap_or(Membership::Unknown)
+    }
+
+    /// Whether the host may know a name that the check does not.
+    fn may_know(&self, name: &str, prepared: &Prepared) -> bool {
+        self.is_undecided(name, prepared)
+            || ["main", "global"].contains(&name)
+            || MEASUREMENTS.iter().any(|start| name.starts_with(start))
+    }
+
+    /// `None` if all hosts have the action of a rule, or none has.
+    fn has_turn(&self, rule: &Rule, program: &Program) -> Option<bool> {
+        let classes = |program: &Program| {
+            let entries = program.main_sequence();
+            let entries = entries.filter(|entry| actions_of(rule.section).iter().any(|action| entry.is_of(action)));
+            Vec::from_iter(entries.map(|entry| entry.class.clone()))
+        };
+        let all = classes(self.site.survey().main().next()?);
+        let differs = !all.is_empty() && !all.iter().any(ClassExpr::is_any);
+        differs.then(|| {
+            all.iter()
+                .chain(&classes(program))
+                .any(|class| self.holds(class) != Membership::No)
+        })
+    }
+
+    fn unset_name(&self, rule: &Rule, prepared: &Prepared) -> Option<Finding> {
+        let context = &prepared.context;
+        let is_mistake = |unknown: &UnknownReference<'_>| {
+            let name = unknown.name.as_str();
+            let is_open = self.may_know(name, prepared) || unknown.written.contains_str(UNKNOWN);
+            let is_foreign = may_be_in_environment(name, context) || unknown.looks_foreign && !context.is_strict();
+            !is_open && (!is_foreign || self.site.has_value(name))
+        };
+        let unknown = unknown_references(rule, context).into_iter().find(is_mistake)?;
+        let similar = self
+            .hint_for(&unknown.name)
+            .filter(|_| !unknown.looks_foreign && !context.values().has(&unknown.name));
+        Some(Finding::warning(
+            "unset-variable",
+            unknown.pos,
+            unknown.message(),
+            similar.or(Some(unknown.hint())),
+        ))
+    }
+
+    fn missing_source(&self, rule: &Rule, prepared: &Prepared) -> Option<Finding> {
+        let (tree, promiser) = (&self.site.tree, rule.promiser.as_bstr());
+        let is_fact = |reference: &&BStr| FACTS.iter().any(|fact| reference[2..reference.len() - 1] == **fact);
+        if rule.attrs.get("server").is_none()
+            || rule.attrs.get("failover").is_some()
+            || variables_in(promiser).iter().any(is_fact)
+        {
+            return None;
+        }
+        let mut paths = prepared
+            .context
+            .iterate(promiser)
+            .into_iter()
+            .filter_map(|source| in_site(&source));
+        // A clone has no `master_files` while that is empty.
+        let path = paths
+            .find(|path| path != GOLDEN && path.find_byteset(b"*?[").is_none() && !tree.may_have(path.as_bstr()))?;
+        Some(Finding::new(
+            "missing-source",
+            Severity::Warning,
+            tree.missing(path.as_bstr(), &rule.pos),
+        ))
+    }
+
+    /// Those of `references` that had a value on this host, and now have none or mean a special variable.
+    pub fn removed_values(&self, former: &ValueNames, references: &[(&str, &ClassExpr, &Pos)]) -> Vec<Finding> {
+        let (Ok(values), Ok(program)) = (self.values(Assumed::All), &*self.policy()) else {
+            return Vec::new();
+        };
+        let outline = &self.site.outline;
+        // The hosts are taken to run the system of this machine.
+        let mut likely = self.possible_classes();
+        likely
+            .retain(|class| program.context.has(canonify(class)) || !Outline::is_hard_class(canonify(class).as_bstr()));
+        let likely = likely
+            .iter()
+            .map(|class| Assumed::One(class.as_bstr()))
+            .chain([Assumed::None]);
+        let likely = Vec::from_iter(likely.filter_map(|assumed| self.values(assumed).ok()));
+        let removed = |&(name, class, pos): &(&str, &ClassExpr, &Pos)| {
+            let membership = self.holds_at_times(class);
+            let applies = membership != Membership::No && (has_read(program, pos) || !outline.has_variable_imports());
+            let is_kept = match membership {
+                Membership::Yes => {
+                    likely.iter().any(|values| values.has(name))
+                        || outline.assigns(name) && program.context.is_set(name)
+                }
+                _ => values.has(name) || outline.may_set(name, &self.classes),
+            };
+            if !applies || is_kept {
+                return None;
+            }
+            let is_own = |class: &str| {
+                self.rank(class.as_bytes())
+                    .is_some_and(|rank| rank != Rank::Possible || !self.site.has_value(name))
+            };
+            let (class, _) = former
+                .iter()
+                .find(|(class, names)| names.contains(name) && is_own(class))?;
+            let message =
+                format!("$({name}) is still used, but its value is gone; the previous revision had it for {class}");
+            Some(Finding::new(
+                "removed-value",
+                Severity::Error,
+                PolicyError::new(pos, message),
+            ))
+        };
+        references.iter().filter_map(removed).collect()
+    }
+}

@@ -1,0 +1,123 @@
+//! The paths of a host that several class directories have.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use bstr::{BStr, ByteSlice};
+
+use super::{Host, Prepared, Source, selection};
+use crate::tree::{ENCRYPTED, Tree};
+use dsau_agent::BytesPath;
+use dsau_policy::data::{Rank, TEMPLATE_SUFFIX};
+use dsau_policy::{Membership, PolicyError};
+use dsau_transfer::fsx::{Entry, Kind};
+
+/// An object in a class directory.
+struct Candidate<'a> {
+    rank: Rank,
+    class: &'a [u8],
+    entry: &'a Entry,
+}
+
+impl Host<'_> {
+    /// For the class directories of one rule: the candidates for each path, the least specific first.
+    fn candidates_by_path<'a>(
+        &'a self,
+        sources: &'a [Source<'_>],
+        prepared: &Prepared,
+    ) -> BTreeMap<PathBuf, Vec<Candidate<'a>>> {
+        let (tree, mut by_path) = (&self.site.tree, BTreeMap::<_, Vec<_>>::new());
+        for source in sources {
+            let (Some(rank), Some(class)) = (source.rank, source.path.rsplit_str("/").next()) else {
+                continue;
+            };
+            let is_selected = selection(source.rule, &prepared.context);
+            for (name, _, entry) in Tree::below(&tree.entries, &source.path).filter(|(name, ..)| is_selected(name)) {
+                let name = name
+                    .strip_suffix(ENCRYPTED)
+                    .filter(|_| tree.has_secrets)
+                    .unwrap_or(name);
+                let name = BStr::new(name.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(name));
+                let candidates = by_path
+                    .entry(source.destination.as_path().join(name.as_path()))
+                    .or_default();
+                candidates.push(Candidate { rank, class, entry });
+            }
+        }
+        by_path
+    }
+
+    /// The golden files that differ from that of a class over which they take no precedence.
+    pub fn ties(&self, prepared: &Prepared) -> Vec<PolicyError> {
+        let (precedence, mut errors) = (self.precedence(), Vec::new());
+        let mut sources = self.sources(prepared);
+        sources.retain(|source| source.membership == Membership::Yes && source.rank > Some(Rank::All));
+        for sources in sources.chunk_by(is_same_copy).filter(|sources| sources.len() > 1) {
+            for (path, candidates) in self.candidates_by_path(sources, prepared) {
+                let mut rivals = precedence.rivals(&candidates, |one| (one.rank, one.class)).into_iter();
+                let Some(winner) = candidates.last() else { continue };
+                let Some(rival) =
+                    rivals.find(|rival| rival.class != winner.class && !self.is_same(rival.entry, winner.entry))
+                else {
+                    continue;
+                };
+                let (one, other) = (rival.class.as_bstr(), winner.class.as_bstr());
+                errors.push(PolicyError {
+                    pos: self.site.tree.pos(&winner.entry.path, 1),
+                    message: format!("{} differs between {one} and {other}, and neither takes precedence", path.display()),
+                    hint: Some(if precedence.is_strict() {
+                        "make one group a member of the other, remove one file, or give the host its own".into()
+                    } else {
+                        format!("{other} wins by the alphabet; after 'csync_wizard --enable strict' a subgroup wins over its parent")
+                    }),
+                    excerpt: None,
+                });
+            }
+        }
+        errors
+    }
+
+    fn is_same(&self, one: &Entry, other: &Entry) -> bool {
+        self.site
+            .has_compared_files
+            .set(self.site.has_compared_files.get() || one.kind == Kind::File);
+        let content = |entry: &Entry| fs::read(self.site.tree.dir.join(entry.path.as_path())).ok();
+        one.kind == other.kind
+            && (one.kind == Kind::Dir
+                || (one.mode, one.size, &one.target) == (other.mode, other.size, &other.target)
+                    && (one.kind != Kind::File || content(one) == content(other)))
+    }
+
+    /// As [`crate::Site::explain`], for the golden files at or below a path.
+    pub fn explain_path(&self, top: &Path) -> Result<Vec<(String, String, String)>, Vec<PolicyError>> {
+        let prepared = self.prepare()?;
+        let (sources, mut lines) = (self.sources(&prepared), Vec::new());
+        for sources in sources.chunk_by(is_same_copy) {
+            let (pos, to) = (&sources[0].rule.pos, sources[0].destination.as_path());
+            let rule = format!("{}:{}", pos.file, pos.line);
+            if !sources[0].is_class_directory && to.starts_with(top) {
+                lines.push((to.display().to_string(), sources[0].path.to_string(), rule.clone()));
+            }
+            for (path, mut candidates) in self.candidates_by_path(sources, &prepared) {
+                let possible = Vec::from_iter(candidates.extract_if(.., |one| one.rank == Rank::Possible));
+                let Some(winner) = candidates
+                    .pop()
+                    .filter(|winner| winner.entry.kind != Kind::Dir && path.starts_with(top))
+                else {
+                    continue;
+                };
+                let replaced = candidates.iter().rev().map(|one| format!(", over {}", one.entry.path));
+                let possible = possible.iter().filter(|_| winner.rank <= Rank::System);
+                let possible = possible.map(|one| format!(", or {} if the host has that class", one.entry.path));
+                let source = String::from_iter([rule.clone()].into_iter().chain(replaced).chain(possible));
+                lines.push((path.display().to_string(), winner.entry.path.to_string(), source));
+            }
+        }
+        Ok(lines)
+    }
+}
+
+fn is_same_copy(one: &Source<'_>, other: &Source<'_>) -> bool {
+    one.is_class_directory && std::ptr::eq(one.rule, other.rule) && one.destination == other.destination
+}

@@ -1,0 +1,204 @@
+//! Whether the rules and templates of a host fit its values.
+
+use bstr::{BString, ByteSlice};
+
+use crate::findings::{possible_error, site_error};
+use crate::policy::UNKNOWN;
+use crate::tree::{ENCRYPTED, Tree};
+use dsau_base::template::GoldenTemplate;
+use dsau_base::text::did_you_mean;
+use dsau_policy::{Finding, Membership, PolicyError, Pos, Rule, Severity, SiteNames};
+
+use super::{Assumed, FACTS, Host, Prepared};
+
+/// A rule or template, and the name of a check of it.
+pub type Subject = (Pos, &'static str);
+
+/// What holds for all hosts that have the same classes and files.
+#[derive(Default)]
+pub struct Verdict {
+    /// The policy or the values cannot be read.
+    pub is_broken: bool,
+    pub findings: Vec<Finding>,
+    /// Findings under classes that only the host can evaluate. They count unless the subject has passed for some host.
+    pub doubts: Vec<(Subject, Finding)>,
+    pub passed: Vec<Subject>,
+}
+
+impl Verdict {
+    pub(super) fn add(&mut self, subject: Subject, membership: Membership, finding: Option<Finding>) {
+        match (membership, finding) {
+            (Membership::No, _) => {}
+            (Membership::Yes, finding) => self.findings.extend(finding),
+            (_, Some(finding)) => self.doubts.push((subject, finding)),
+            (_, None) => self.passed.push(subject),
+        }
+    }
+}
+
+impl Host<'_> {
+    /// Each rule and template, whether the host has it, and its error.
+    fn examine(&self, prepared: &Prepared) -> Vec<(Pos, Membership, Option<PolicyError>)> {
+        let rules = prepared.rules.iter().filter(|_| !self.site.tree.layers.is_empty());
+        let examined = |rule: &Rule| {
+            (
+                rule.pos.clone(),
+                self.holds(&rule.class),
+                self.rule_error(rule, prepared),
+            )
+        };
+        let mut all = Vec::from_iter(rules.map(examined));
+        for source in self.sources(prepared) {
+            self.note_copied(&source, &prepared.context);
+            for path in self.templates_of(&source, &prepared.context) {
+                let error = self.template_error(path.as_bstr(), &source, prepared);
+                all.push((self.site.tree.pos(&path, 1), source.membership, error));
+            }
+        }
+        all
+    }
+
+    pub fn judge(&self) -> Verdict {
+        let mut verdict = Verdict::default();
+        let prepared = match self.prepare() {
+            Ok(prepared) => prepared,
+            Err(errors) => {
+                return Verdict {
+                    is_broken: true,
+                    findings: errors.into_iter().map(site_error).collect(),
+                    ..verdict
+                };
+            }
+        };
+        let mut examined = self.examine(&prepared);
+        // The agent of a strict site refuses a tie.
+        let tie = |what| {
+            if self.site.outline.is_strict() {
+                site_error(what)
+            } else {
+                Finding::new("ambiguous-file", Severity::Warning, what)
+            }
+        };
+        verdict.findings.extend(self.ties(&prepared).into_iter().map(tie));
+        verdict.findings.extend(prepared.errors.iter().cloned().map(site_error));
+        verdict.findings.extend(prepared.context.values().ignored_tables());
+        // An error is none if the values of one class that the host may have remove it.
+        for class in self.possible_classes() {
+            if examined.iter().any(|(.., error)| error.is_some())
+                && let Ok(other) = self.prepare_with(Assumed::One(class.as_bstr()))
+            {
+                let mut failing = self.examine(&other);
+                failing.retain(|(.., error)| error.is_some());
+                for (subject, _, error) in &mut examined {
+                    error.take_if(|_| failing.iter().all(|(other, ..)| other != subject));
+                }
+            }
+        }
+        for (subject, membership, error) in examined {
+            verdict.add((subject, "site-error"), membership, error.map(site_error));
+        }
+        self.find_mistakes(&prepared, &mut verdict);
+        if let Some(undecided) = self.prepare_undecided(&prepared) {
+            for (subject, membership, error) in self.examine(&undecided) {
+                verdict.add((subject, "possible-error"), membership, error.map(possible_error));
+            }
+            self.find_mistakes(&undecided, &mut verdict);
+        }
+        verdict
+    }
+
+    fn rule_error(&self, rule: &Rule, prepared: &Prepared) -> Option<PolicyError> {
+        if let Some(error) = rule.origin.as_ref().and_then(|origin| origin.error.clone()) {
+            return Some(error).filter(|error| !error.message.contains(UNKNOWN));
+        }
+        if let Some(message) = dsau_agent::account_error(rule, &prepared.context) {
+            let (pos, hint, excerpt) = (rule.pos.clone(), None, None);
+            return Some(PolicyError {
+                pos,
+                message,
+                hint,
+                excerpt,
+            });
+        }
+        let unknown = dsau_policy::unknown_references(rule, &prepared.context)
+            .into_iter()
+            .find(|unknown| {
+                let is_meant = !unknown.may_be_foreign
+                    || self.site.has_value(&unknown.name)
+                    || self.site.tree.similar_value(&unknown.name).is_some();
+                unknown.is_direct
+                    && is_meant
+                    && !self.is_unknown(&unknown.name, prepared)
+                    && !unknown.written.contains_str(UNKNOWN)
+            })?;
+        Some(PolicyError {
+            pos: unknown.pos.clone(),
+            message: unknown.message(),
+            hint: self.hint_for(&unknown.name).or(Some(unknown.hint())),
+            excerpt: None,
+        })
+    }
+
+    pub(super) fn hint_for(&self, name: &str) -> Option<String> {
+        let mut layers = self.site.tree.layers.values().flatten().flatten();
+        if layers.any(|layer| layer.has_secret(name)) {
+            return Some(format!(
+                "only other classes have {name}, which has a secret; encrypt one for a class of these hosts"
+            ));
+        }
+        if self.site.has_value(name) {
+            return Some(format!(
+                "only other classes have {name}; give it a default in values/all.toml"
+            ));
+        }
+        did_you_mean(name.as_bytes(), self.site.tree.value_names.iter().map(String::as_str))
+    }
+
+    /// As [`Host::is_undecided`], and a name in capitals may come from the environment.
+    pub(super) fn is_unknown(&self, name: &str, prepared: &Prepared) -> bool {
+        let is_environment = !name.is_empty() && !name.contains(|c: char| c.is_ascii_lowercase());
+        self.is_undecided(name, prepared)
+            || is_environment && prepared.context.get(name).is_none() && !prepared.context.has(name)
+    }
+
+    /// Whether only the host knows a variable: it comes from the machine, a module, or a line under such a class.
+    pub(super) fn is_undecided(&self, name: &str, prepared: &Prepared) -> bool {
+        let is_unknown = |text: BString| prepared.context.expand(text.as_bstr()).contains_str(UNKNOWN);
+        let may_be_set = || {
+            prepared.has_modules && !self.site.has_value(name) && !prepared.context.has(name)
+                || self.site.outline.may_set(name, &self.classes)
+        };
+        FACTS.contains(&name) || prepared.context.get(name).map_or_else(may_be_set, is_unknown)
+    }
+
+    pub fn first_use_of_values(&self) -> Option<Pos> {
+        let prepared = self.prepare().ok()?;
+        let is_new = |rule: &&Rule| rule.origin.is_some() || rule.attrs.get("unless").is_some();
+        let in_template = || {
+            self.sources(&prepared).iter().find_map(|source| {
+                let uses_values = |path: &BString| {
+                    let template = self.template(path.as_bstr(), source.rule).ok().flatten();
+                    let has_value =
+                        |template: &GoldenTemplate| template.names().any(|name| prepared.context.values().has(name));
+                    !source.is_class_directory || template.is_some_and(has_value)
+                };
+                let tree = &self.site.tree;
+                let own = BString::from([&source.path, ENCRYPTED].concat());
+                let files = Tree::below(&tree.entries, &source.path).map(|(_, path, _)| path);
+                let mut files = files.chain(tree.entries.get_key_value(&own).map(|(path, _)| path));
+                let secret = files
+                    .find(|path| tree.has_secrets && path.ends_with(ENCRYPTED))
+                    .cloned();
+                let mut templates = self.templates_of(source, &prepared.context).into_iter();
+                let path = templates.find(uses_values).or(secret)?;
+                Some(self.site.tree.pos(&path, 1))
+            })
+        };
+        prepared
+            .rules
+            .iter()
+            .find(is_new)
+            .map(|rule| rule.pos.clone())
+            .or_else(in_template)
+    }
+}

@@ -1,0 +1,225 @@
+//! Checks a whole site for all its hosts, without a master, a network or a command: `cfrun --check`.
+//!
+//! What only a host can tell is left open. A rule or template under such a class is wrong only if it is wrong for all hosts that may
+//! have the class.
+//!
+//! The check first evaluates the site once for each kind of host. It then lints the policy with the imports of all classes, and compares
+//! the keys of all values with the names that rules and templates use. Its findings play no part in a run of the agent.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `tree` | the files of the site |
+//! | `policy` | the policy of a host, with placeholders for what it asks of the machine |
+//! | `host` | the values, rules and golden files of a host |
+//! | `survey` | the policy with the files of all classes |
+//! | `common` | the findings that concern no single host |
+//! | `unusable`, `dead_links` | the files that cannot work on a host, or expose a key |
+//! | `findings`, `allow` | the one list of findings and their severities; the comments that allow one |
+//! | `encrypted` | what a secret shows without the key |
+//! | `output` | the golden files of a host as it would install them |
+//! | `golden_files` | reading the tree of golden files, also for `--lint` |
+
+#![forbid(unsafe_code)]
+
+mod allow;
+mod common;
+mod dead_links;
+mod encrypted;
+mod findings;
+mod golden_files;
+mod host;
+mod output;
+mod policy;
+mod survey;
+mod tree;
+mod unusable;
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::io;
+use std::net::IpAddr;
+use std::path::Path;
+use std::rc::Rc;
+
+use bstr::{BString, ByteSlice};
+
+use dsau_base::hosts::{CfrunHost, CfrunHosts, short_name};
+use dsau_base::text::same_host;
+use dsau_policy::{HostClasses, Outline, PolicyError, Pos, Rule, STRICT_SITE};
+use dsau_transfer::fsx::Kind;
+pub use findings::{Former, Problem, Purpose, Visitor};
+pub use golden_files::{check_golden_files, check_uncopied_golden_files};
+use host::Host;
+use policy::Policies;
+use tree::Tree;
+
+pub struct Site {
+    tree: Tree,
+    outline: Outline,
+    groups: BTreeSet<String>,
+    hosts: Vec<String>,
+    /// The names and aliases of all listed hosts and of the master, also of those that are not checked.
+    known_names: Vec<String>,
+    /// `policyhost`, unless it is one of the hosts. A master is usually its own client.
+    unlisted_master: Option<String>,
+    /// No host is known only by its address.
+    has_all_names: bool,
+    /// On a strict site: the names that `cfrun.hosts` declares.
+    aliases: HashMap<String, Vec<String>>,
+    /// The classes of the names of all hosts.
+    host_classes: HashSet<BString>,
+    /// Hosts that differ only in their names may differ in their errors.
+    names_matter: bool,
+    policies: Policies,
+    /// For the hosts that have no values of their own, unless names matter.
+    prepared: RefCell<HashMap<host::Role, Rc<host::Prepared>>>,
+    renderings: RefCell<host::Renderings>,
+    survey: OnceCell<survey::Survey>,
+    /// The hosts that have the same verdict.
+    kinds: OnceCell<Vec<Vec<String>>>,
+    copied: RefCell<host::Copied>,
+    /// Golden files of equal rank were compared.
+    has_compared_files: Cell<bool>,
+}
+
+impl Site {
+    /// `dir` has `inputs`. Messages name files by their paths below it.
+    pub fn read(dir: &Path, hosts: Vec<String>) -> io::Result<Site> {
+        let mut tree = Tree::read(dir)?;
+        let outline = Outline::read("cfagent.conf", &mut tree);
+        let listed = CfrunHosts::read(&dir.join("inputs/cfrun.hosts"))
+            .unwrap_or_default()
+            .hosts;
+        let has_name = |host: &CfrunHost| host.name.parse::<IpAddr>().is_err() || !host.aliases.is_empty();
+        let has_all_names = !listed.is_empty() && listed.iter().all(has_name);
+        let listed_names = listed
+            .iter()
+            .flat_map(|host| [&host.name].into_iter().chain(&host.aliases));
+        let (known_names, mut seen) = (
+            listed_names
+                .chain(&hosts)
+                .cloned()
+                .chain(outline.constant("policyhost")),
+            HashSet::new(),
+        );
+        let known_names = Vec::from_iter(known_names.filter(|name| seen.insert(name.clone())));
+        let declared = listed.into_iter().filter(|_| outline.is_strict());
+        let aliases = HashMap::from_iter(declared.map(|host| (host.name, host.aliases)));
+        let names = hosts.iter().chain(aliases.values().flatten());
+        let is_unlisted = |master: &String| {
+            master.parse::<IpAddr>().is_err()
+                && !names
+                    .clone()
+                    .any(|name| same_host(short_name(name), short_name(master)))
+        };
+        let unlisted_master = outline.constant("policyhost").filter(is_unlisted);
+        let names = names.chain(unlisted_master.iter().filter(|_| outline.is_strict()));
+        let (groups, host_classes) = (outline.groups(), names.flat_map(|name| host::own_classes(name)));
+        let mut site = Site {
+            host_classes: host_classes
+                .filter(|class| class != "all" && !groups.contains(&*class.to_str_lossy()))
+                .collect(),
+            groups,
+            aliases,
+            known_names,
+            has_all_names,
+            unlisted_master,
+            survey: OnceCell::new(),
+            kinds: OnceCell::new(),
+            copied: RefCell::default(),
+            has_compared_files: Cell::new(false),
+            names_matter: false,
+            policies: Policies::default(),
+            prepared: RefCell::default(),
+            renderings: RefCell::default(),
+            tree,
+            outline,
+            hosts,
+        };
+        site.add_members();
+        if site.outline.is_strict() {
+            site.tree
+                .needs_staging
+                .get_or_insert((STRICT_SITE.into(), "strict sites"));
+        }
+        site.names_matter =
+            site.tree.has_variable_index || site.has_template_for_names() || site.outline.has_source_by_host();
+        Ok(site)
+    }
+
+    /// The place of the first use of something that only a master with staging provides, and what that is.
+    pub fn needs_staging(&self) -> Option<(&str, &'static str)> {
+        self.tree
+            .needs_staging
+            .as_ref()
+            .map(|(place, what)| (place.as_str(), *what))
+    }
+
+    /// Whether the findings so far depend on more than the stray text in a file that is neither policy, values, template nor secret.
+    /// The policy can reach any file through a link or `..`.
+    pub fn depends_on_contents(&self) -> bool {
+        let mut inputs = Tree::below(&self.tree.entries, b"inputs");
+        self.has_compared_files.get()
+            || self.tree.has_outside_import.get()
+            || inputs.any(|(.., entry)| entry.kind == Kind::Link)
+    }
+
+    fn classes_of<'s>(&'s self, name: &'s str) -> HostClasses<'s> {
+        self.outline
+            .classes_by_name(name, self.aliases.get(name).map_or(&[], Vec::as_slice))
+    }
+
+    fn kinds(&self) -> &[Vec<String>] {
+        self.kinds.get_or_init(|| {
+            let mut by_key = HashMap::<_, Vec<String>>::new();
+            for name in &self.hosts {
+                by_key
+                    .entry(Host::new(self, name, false).key())
+                    .or_default()
+                    .push(name.clone());
+            }
+            Vec::from_iter(BTreeSet::from_iter(by_key.into_values()))
+        })
+    }
+
+    /// One host of each kind.
+    fn representatives(&self) -> impl Iterator<Item = Host<'_>> {
+        self.kinds().iter().map(|names| Host::new(self, &names[0], false))
+    }
+
+    /// Each value of a host at or below a name: its name, its text, and where it comes from. A name that begins with a slash is
+    /// a path on the host, and the text is its golden file.
+    pub fn explain(&self, name: &str, host: &str) -> Result<Vec<(String, String, String)>, Vec<PolicyError>> {
+        if name.starts_with('/') {
+            return Host::new(self, host, true).explain_path(Path::new(name));
+        }
+        Ok(Host::new(self, host, true).values(host::Assumed::None)?.explain(name))
+    }
+
+    /// The place of the first rule or template of a host that agents without values would misread.
+    pub fn first_use_of_values(&self, host: &str) -> Option<Pos> {
+        Host::new(self, host, false).knowing_values(false).first_use_of_values()
+    }
+
+    /// The place of the first value that a host drops, which agents up to 0.4.0 keep.
+    pub fn first_unset(&self, host: &str) -> Option<Pos> {
+        let values = Host::new(self, host, false).values(host::Assumed::All).ok()?;
+        values.unset().next().map(|(_, pos)| pos.clone())
+    }
+
+    /// The rules that no `actionsequence` names for some host, and that run on a strict site: `FILE:LINE: SECTION: PROMISER`.
+    pub fn rules_of_unnamed_sections(&self) -> Vec<String> {
+        let rules = self.representatives().flat_map(|host| host.rules_of_unnamed_sections());
+        let line = |rule: Rule| {
+            let text = format!(
+                "{}:{}: {}: {}",
+                rule.pos.file,
+                rule.pos.line,
+                rule.section.name(),
+                rule.promiser
+            );
+            (rule.pos, text)
+        };
+        BTreeMap::from_iter(rules.map(line)).into_values().collect()
+    }
+}

@@ -1,0 +1,226 @@
+//! The golden files of a host as it would install them, with placeholders for secrets and facts.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::fs;
+use std::io::{self, Write};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::path::{Component, Path, PathBuf};
+
+use bstr::{BStr, BString, ByteSlice};
+
+use crate::Site;
+use crate::host::{Host, Prepared, Source, selection};
+use crate::tree::{ENCRYPTED, Tree};
+use dsau_agent::{BytesPath, FileRules, ModeChange};
+use dsau_policy::Membership;
+use dsau_policy::data::TEMPLATE_SUFFIX;
+use dsau_transfer::fsx::{Entry, Kind};
+
+/// A file of a host.
+pub(super) struct Installed {
+    /// Its source.
+    pub path: BString,
+    /// `None`: that of the source.
+    pub content: Option<Vec<u8>>,
+    /// With the mode on the host.
+    pub entry: Entry,
+    pub is_certain: bool,
+    /// A rule keeps others out of a directory above it.
+    is_enclosed: bool,
+}
+
+impl Installed {
+    pub fn is_readable(&self) -> bool {
+        self.entry.mode & 0o004 != 0 && !self.is_enclosed
+    }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Templates {
+    Rendered,
+    /// They get their names, but no content.
+    Named,
+}
+
+impl Host<'_> {
+    /// By destination. `wanted` chooses the sources.
+    pub(super) fn installed(&self, wanted: &dyn Fn(&BStr) -> bool, templates: Templates) -> Vec<(PathBuf, Installed)> {
+        let Ok(prepared) = self.prepare() else {
+            return Vec::new();
+        };
+        let rules = prepared
+            .rules
+            .iter()
+            .filter(|rule| prepared.has_files && self.holds(&rule.class) == Membership::Yes);
+        let file_rules = FileRules::of(rules, &prepared.context);
+        let (entries, mut all) = (&self.site.tree.entries, Vec::new());
+        for source in self.sources(&prepared) {
+            let is_selected = selection(source.rule, &prepared.context);
+            let is_tree = source.is_class_directory || source.rule.attrs.get("recurse").is_some();
+            let below = Tree::below(entries, &source.path).filter(|(name, ..)| is_tree && is_selected(name));
+            let named = [source.path.clone(), [&source.path, ENCRYPTED].concat().into()];
+            let own = named
+                .iter()
+                .find_map(|path| entries.get(path))
+                .map(|entry| (BStr::new(""), entry));
+            let files = own.into_iter().chain(below.map(|(name, _, entry)| (name, entry)));
+            for (name, entry) in files.filter(|(_, entry)| entry.kind != Kind::Dir && wanted(entry.path.as_bstr())) {
+                all.extend(self.file(&source, (name, entry), (&prepared, &file_rules), templates));
+            }
+        }
+        all
+    }
+
+    fn file(
+        &self,
+        source: &Source<'_>,
+        (name, entry): (&BStr, &Entry),
+        (prepared, rules): (&Prepared, &FileRules),
+        templates: Templates,
+    ) -> Option<(PathBuf, Installed)> {
+        let (path, mut entry, mut name, mut content) = (entry.path.clone(), entry.clone(), name.as_bytes(), None);
+        let is_rendered =
+            source.is_class_directory || name.is_empty() && !source.destination.ends_with(TEMPLATE_SUFFIX);
+        if entry.kind == Kind::File && path.ends_with(ENCRYPTED) && self.site.tree.has_secrets {
+            name = name.strip_suffix(ENCRYPTED).unwrap_or(name);
+            content = Some(b"<secret>\n".to_vec());
+            entry.mark_secret();
+        } else if templates == Templates::Named {
+            content = path.ends_with(TEMPLATE_SUFFIX).then(Vec::new);
+        } else if is_rendered
+            && path.ends_with(TEMPLATE_SUFFIX)
+            && let Some(rendering) = self.render(path.as_bstr(), source, prepared).ok()?
+        {
+            content = Some(rendering.content);
+            if rendering.is_secret {
+                entry.mark_secret();
+            }
+        }
+        let name = name
+            .strip_suffix(TEMPLATE_SUFFIX)
+            .filter(|_| is_rendered && content.is_some())
+            .unwrap_or(name);
+        let destination: PathBuf = source
+            .destination
+            .as_path()
+            .join(name.as_bstr().as_path())
+            .components()
+            .collect();
+        entry.mode = rules.mode_for(&destination, entry.mode, false);
+        let mode = source
+            .rule
+            .attrs
+            .get("mode")
+            .map(|attr| prepared.context.expand(attr.value.as_bstr()));
+        entry.mode = mode
+            .and_then(|mode| ModeChange::parse(&mode).ok())
+            .map_or(entry.mode, |change| change.apply(entry.mode));
+        let is_certain = source.membership == Membership::Yes;
+        let is_enclosed = destination
+            .ancestors()
+            .skip(1)
+            .any(|dir| rules.mode_for(dir, 0o755, true) & 0o001 == 0);
+        Some((
+            destination,
+            Installed {
+                path,
+                content,
+                entry,
+                is_certain,
+                is_enclosed,
+            },
+        ))
+    }
+}
+
+impl Site {
+    /// Writes the files that a host certainly gets below `top`.
+    pub fn write_files(&self, host: &str, top: &Path) -> io::Result<()> {
+        let installed = Host::new(self, host, true)
+            .installed(&|_| true, Templates::Rendered)
+            .into_iter();
+        let mut files: BTreeMap<PathBuf, Installed> = installed.filter(|(_, file)| file.is_certain).collect();
+        // Nothing is written through a link.
+        let links: BTreeSet<PathBuf> = files
+            .iter()
+            .filter(|(_, file)| file.entry.kind == Kind::Link)
+            .map(|(path, _)| path.clone())
+            .collect();
+        files.retain(|path, _| !path.ancestors().skip(1).any(|above| links.contains(above)));
+        fs::create_dir_all(top)?;
+        for (destination, file) in files {
+            let names = destination
+                .components()
+                .filter(|name| matches!(name, Component::Normal(_)));
+            let path = top.join(PathBuf::from_iter(names));
+            fs::create_dir_all(path.parent().unwrap_or(top))?;
+            if file.entry.kind == Kind::Link {
+                std::os::unix::fs::symlink(file.entry.target.as_path(), &path)?;
+            } else if file.entry.kind == Kind::File {
+                let mut out = fs::OpenOptions::new()
+                    .write(true)
+                    .create_new(true)
+                    .mode(0o600)
+                    .open(&path)?;
+                match file.content {
+                    Some(content) => out.write_all(&content)?,
+                    None => drop(io::copy(
+                        &mut fs::File::open(self.tree.dir.join(file.path.as_path()))?,
+                        &mut out,
+                    )?),
+                }
+                out.set_permissions(fs::Permissions::from_mode(file.entry.mode & 0o777))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The golden files that are readable here, but on no host; each with whether an agent without values would leave it readable.
+    pub fn closed_by_rules(&self) -> BTreeMap<BString, bool> {
+        let entries = &self.tree.entries;
+        let is_open = |path: &BStr| {
+            entries
+                .get(path)
+                .is_some_and(|entry| entry.kind == Kind::File && entry.mode & 0o004 != 0)
+        };
+        let readable = |wanted: &dyn Fn(&BStr) -> bool, knows_values| {
+            let mut readable = BTreeMap::<BString, bool>::new();
+            for host in self.representatives().map(|host| host.knowing_values(knows_values)) {
+                let is_undecided = |path: &BStr| readable.get(path) != Some(&true) && wanted(path);
+                for (_, file) in host.installed(&is_undecided, Templates::Named) {
+                    *readable.entry(file.path.clone()).or_default() |= file.is_readable();
+                }
+            }
+            readable
+        };
+        let mut closed = readable(&|path| is_open(path) && !path.ends_with(ENCRYPTED), true);
+        closed.retain(|_, is_readable| !*is_readable);
+        if !closed.is_empty() {
+            closed.extend(readable(&|path| closed.contains_key(path), false));
+        }
+        closed
+    }
+
+    /// For each of these golden files that a host gets: whether a host makes it readable by every user.
+    pub fn readable(
+        &self,
+        wanted: &dyn Fn(&BStr) -> bool,
+        knows_values: &dyn Fn(&str) -> bool,
+    ) -> BTreeMap<BString, bool> {
+        let (mut seen, mut readable) = (HashSet::new(), BTreeMap::new());
+        let hosts = self
+            .hosts
+            .iter()
+            .map(|name| Host::new(self, name, false).knowing_values(knows_values(name)));
+        for host in hosts.filter(|host| seen.insert(host.key())) {
+            for (_, file) in host
+                .installed(wanted, Templates::Rendered)
+                .into_iter()
+                .filter(|(_, file)| file.entry.kind == Kind::File)
+            {
+                *readable.entry(file.path.clone()).or_default() |= file.is_readable();
+            }
+        }
+        readable
+    }
+}

@@ -1,0 +1,426 @@
+//! The files of a site, each read and parsed once.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use crate::allow::{Allowance, allowances};
+use crate::encrypted;
+use dsau_agent::BytesPath;
+use dsau_base::template::{self, GoldenTemplate, TemplateError};
+use dsau_base::text::{did_you_mean, error_text, is_typo, read_to_limit};
+use dsau_policy::data::{Layer, MAX_VALUE_FILE, TEMPLATE_SUFFIX, ValueFile, ValueNames, member_groups};
+use dsau_policy::{Finding, PolicyError, PolicyFiles, Pos, canonify, has_private_key};
+use dsau_transfer::fsx::{Entry, Kind, Select, WORK_FILES, scan};
+
+pub(super) const GOLDEN: &str = "master_files";
+pub(super) const ENCRYPTED: &[u8] = b".age";
+
+pub(super) struct Tree {
+    pub dir: PathBuf,
+    /// By their paths below `dir`.
+    pub entries: BTreeMap<BString, Entry>,
+    /// By class.
+    pub layers: BTreeMap<String, Vec<Result<Arc<Layer>, PolicyError>>>,
+    /// The names at the top of any layer.
+    pub value_names: BTreeSet<String>,
+    pub templates: BTreeMap<BString, Result<GoldenTemplate, PolicyError>>,
+    /// The groups whose members a template or a rule names, with the first file that does.
+    pub member_groups: BTreeMap<String, BString>,
+    /// Golden files that end in `.age` are decrypted.
+    pub has_secrets: bool,
+    /// The policy has a reference such as `$(ids[$(host)])`.
+    pub has_variable_index: bool,
+    /// A plain value is a private key, which a template may print.
+    pub has_key_in_values: bool,
+    /// A file outside of `inputs` was read as policy.
+    pub has_outside_import: Cell<bool>,
+    /// The words of the lines of the policy that may define classes during a run.
+    pub defined_words: HashSet<BString>,
+    pub needs_staging: Option<(String, &'static str)>,
+    /// The classes of all names in `values`, and of all directories of golden files.
+    pub directory_classes: HashSet<BString>,
+    pub allowances: Vec<Allowance>,
+    pub empty_secrets: Vec<Finding>,
+    class_names: RefCell<HashMap<BString, Rc<ClassNames>>>,
+    beginnings: RefCell<HashMap<BString, Vec<u8>>>,
+    errors: Vec<PolicyError>,
+}
+
+/// The names in a directory that stand for classes.
+#[derive(Default)]
+pub(super) struct ClassNames {
+    /// Those of hosts and groups. Each host looks up its own.
+    pub by_class: HashMap<BString, Vec<BString>>,
+    pub others: Vec<BString>,
+}
+
+/// See [`Tree::defined_words`]. A list in parentheses may go on over further lines.
+fn defined_words(policy: &[u8]) -> impl Iterator<Item = BString> {
+    let mut is_in_list = false;
+    let defines = move |line: &&[u8]| {
+        let line = line.to_ascii_lowercase();
+        let has = |words: &[&str]| words.iter().any(|word| line.contains_str(word));
+        let is_list = is_in_list || has(&["addclasses", "addinstallable"]);
+        let count = |byte: &str| line.find_iter(byte).count();
+        is_in_list = is_list && (count(")") == 0 || count("(") + usize::from(is_in_list) > count(")"));
+        is_list || has(&["define", "failover"])
+    };
+    let lines = policy.lines().filter_map(|line| line.split_str("#").next());
+    let words = lines
+        .filter(defines)
+        .flat_map(|line| line.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_'));
+    words.map(BString::from)
+}
+
+impl Tree {
+    pub fn read(dir: &Path) -> io::Result<Tree> {
+        let mut tree = Tree {
+            dir: dir.into(),
+            entries: BTreeMap::new(),
+            layers: BTreeMap::new(),
+            value_names: BTreeSet::new(),
+            templates: BTreeMap::new(),
+            member_groups: BTreeMap::new(),
+            has_secrets: dir.join("recipients").exists(),
+            has_variable_index: false,
+            has_key_in_values: false,
+            beginnings: RefCell::default(),
+            has_outside_import: Cell::new(false),
+            defined_words: HashSet::new(),
+            needs_staging: None,
+            directory_classes: HashSet::new(),
+            class_names: RefCell::default(),
+            errors: Vec::new(),
+            allowances: Vec::new(),
+            empty_secrets: Vec::new(),
+        };
+        let select = Select {
+            recurse: u32::MAX,
+            ignore: WORK_FILES.map(BString::from).to_vec(),
+            ..Select::default()
+        };
+        let mut unread = Vec::new();
+        // With the dot, a tree that is a link is followed.
+        let entries = scan(&dir.join("."), &select, &mut |path, error| {
+            unread.push((path.to_owned(), error))
+        })?;
+        for (path, error) in unread.iter().filter(|(path, _)| is_of_site(path)) {
+            tree.errors.push(tree.error(path, error_text(error)));
+        }
+        tree.entries = entries.into_iter().map(|entry| (entry.path.clone(), entry)).collect();
+        let files = tree
+            .entries
+            .values()
+            .filter(|entry| entry.kind != Kind::Dir && is_of_site(&entry.path));
+        for (path, kind) in Vec::from_iter(files.map(|entry| (entry.path.clone(), entry.kind))) {
+            tree.add(path.as_bstr(), kind);
+        }
+        let directories = tree.entries.values().filter(|entry| entry.kind == Kind::Dir);
+        let directories = directories.filter_map(|entry| entry.path.rsplit_str("/").next());
+        tree.directory_classes = directories
+            .chain(tree.layers.keys().map(String::as_bytes))
+            .map(canonify)
+            .collect();
+        Ok(tree)
+    }
+
+    fn add(&mut self, path: &BStr, kind: Kind) {
+        if kind == Kind::Link && path.ends_with(ENCRYPTED) && self.has_secrets {
+            let error = self.error(path, "a secret cannot be a link".into());
+            self.errors
+                .push(error.with_hint(Some("copy the encrypted file".into())));
+        } else if kind == Kind::Link && path.starts_with(b"master_files/") && path.ends_with(TEMPLATE_SUFFIX) {
+            let error = self.error(path, "a golden template cannot be a link".into());
+            self.errors
+                .push(error.with_hint(Some("copy it, or name it in a copy rule of its own".into())));
+        } else if kind == Kind::Link
+            && path
+                .strip_prefix(b"values/")
+                .is_some_and(|name| !name.starts_with(b"."))
+        {
+            let error = self.error(path, "values cannot be links".into());
+            self.errors
+                .push(error.with_hint(Some("define a group that has both classes".into())));
+        } else if let Some(name) = path.strip_prefix(b"values/") {
+            self.add_values(path, name);
+        } else if path.starts_with(b"inputs/") {
+            let text = self.text(path, template::MAX_BYTES).unwrap_or_default();
+            self.note_members(path, &text, false);
+            let is_indexed = |line: &[u8]| !line.trim_start().starts_with(b"#") && line.contains_str("[$");
+            self.defined_words.extend(defined_words(&text));
+            self.has_variable_index |= text.lines().any(is_indexed);
+        } else if path.ends_with(TEMPLATE_SUFFIX) && kind == Kind::File {
+            let text = self.text(path, template::MAX_BYTES);
+            self.note_members(path, text.as_deref().unwrap_or_default(), true);
+            let compiled = text.and_then(|text| {
+                GoldenTemplate::compile(&self.name(path), &text).map_err(|error| self.template_error(path, error))
+            });
+            self.templates.insert(path.into(), compiled);
+        } else if let Some(plain) = path
+            .strip_suffix(ENCRYPTED)
+            .filter(|_| self.has_secrets && kind == Kind::File)
+        {
+            let checked = self.check_encrypted(path);
+            self.errors.extend(checked.err());
+            let twins = [plain.into(), [plain, TEMPLATE_SUFFIX].concat()].map(BString::from);
+            if let Some(twin) = twins.iter().find(|twin| self.entries.contains_key(*twin)) {
+                self.errors
+                    .push(self.error(path, format!("{} gives the same file; remove one", self.name(twin))));
+            }
+        }
+    }
+
+    fn add_values(&mut self, path: &BStr, name: &[u8]) {
+        let shown = self.name(path);
+        let layer = match ValueFile::of(name) {
+            Some(ValueFile::Toml { .. }) => self
+                .text(path, MAX_VALUE_FILE as u64)
+                .inspect(|text| self.has_key_in_values |= has_private_key(text))
+                .and_then(|text| Layer::parse(&shown, &text)),
+            Some(ValueFile::Secret {
+                name,
+                is_encrypted: true,
+                ..
+            }) => self
+                .check_encrypted(path)
+                .and_then(|()| Layer::secret(&shown, &name, None)),
+            Some(ValueFile::Secret { .. }) => {
+                let hint = "a directory of values has only secrets, NAME.age; other values belong in CLASS.toml";
+                Err(self
+                    .error(path, "the file is not encrypted".into())
+                    .with_hint(Some(hint.into())))
+            }
+            Some(ValueFile::Members) => Err(self.error(path, "the master writes this file itself".into())),
+            None => {
+                let lower = name.to_ascii_lowercase();
+                let is_meant = [".toml", ".yml", ".yaml", ".json", ".age"]
+                    .iter()
+                    .any(|kind| lower.contains_str(kind));
+                if is_meant && !name.starts_with(b".") {
+                    let hint = "values are in CLASS.toml, secrets in CLASS/NAME.age".to_string();
+                    self.errors
+                        .push(self.error(path, "no host reads this file".into()).with_hint(Some(hint)));
+                }
+                return;
+            }
+        };
+        let class = ValueFile::of(name)
+            .map(|file| file.class().to_string())
+            .unwrap_or_default();
+        self.add_layer(class, layer);
+    }
+
+    pub fn add_layer(&mut self, class: String, layer: Result<Layer, PolicyError>) {
+        self.value_names
+            .extend(layer.iter().flat_map(Layer::names).map(String::from));
+        self.layers.entry(class).or_default().push(layer.map(Arc::new));
+    }
+
+    /// The values that a class had and no longer has, each with that class.
+    pub fn lost_values<'f>(&self, former: &'f ValueNames) -> impl Iterator<Item = (&'f str, &'f str)> {
+        former.iter().flat_map(|(class, names)| {
+            let layers = self.layers.get(class).into_iter().flatten().flatten();
+            let kept = HashSet::<String>::from_iter(layers.flat_map(|layer| layer.dotted_names()));
+            names
+                .iter()
+                .filter(move |name| !kept.contains(*name))
+                .map(|name| (class.as_str(), name.as_str()))
+        })
+    }
+
+    /// Short names, and those in capitals, are similar to too many.
+    pub fn similar_value(&self, name: &str) -> Option<String> {
+        let names = self.value_names.iter().map(String::as_str);
+        did_you_mean(name.as_bytes(), names)
+            .filter(|_| name.len() > 4 && name.contains(|c: char| c.is_ascii_lowercase()))
+    }
+
+    fn note_members(&mut self, path: &BStr, text: &[u8], is_template: bool) {
+        for group in member_groups(text, is_template) {
+            self.member_groups.entry(group).or_insert_with(|| path.into());
+        }
+    }
+
+    /// Without the key, only the form can be checked.
+    fn check_encrypted(&mut self, path: &BStr) -> Result<(), PolicyError> {
+        self.needs_staging.get_or_insert((self.name(path), "secrets"));
+        if !self.has_secrets {
+            let hint = "'csync_wizard --enable secrets' on the master creates it".to_string();
+            return Err(self
+                .error(path, "there is no file 'recipients', so secrets are not enabled".into())
+                .with_hint(Some(hint)));
+        }
+        let content = self.content(path, 2 * template::MAX_BYTES)?;
+        if encrypted::is_encrypted(&content) {
+            if encrypted::is_empty(&content) {
+                let message = "the secret is empty, or has a single byte such as a line end".into();
+                self.empty_secrets
+                    .push(Finding::warning("empty-secret", &self.pos(path, 1), message, None));
+            }
+            return Ok(());
+        }
+        let hint = "encrypt it with 'age -R recipients -o FILE'".to_string();
+        Err(self
+            .error(path, "the file is not in the format of age".into())
+            .with_hint(Some(hint)))
+    }
+
+    /// The content of a file whose comments may allow findings.
+    fn text(&mut self, path: &BStr, limit: u64) -> Result<Vec<u8>, PolicyError> {
+        let content = self.content(path, limit)?;
+        self.allowances.extend(allowances(&self.name(path), &content));
+        Ok(content)
+    }
+
+    /// False only if it is certain that the master has nothing to serve at this path.
+    pub fn may_have(&self, path: &BStr) -> bool {
+        let is_link = |end: usize| {
+            self.entries
+                .get(&path[..end])
+                .is_some_and(|entry| entry.kind == Kind::Link)
+        };
+        self.entries.contains_key(path)
+            || self.entries.contains_key([path, ENCRYPTED].concat().as_bstr())
+            || path.contains(&b'$')
+            || path.find_iter("/").any(is_link)
+    }
+
+    /// That of a rule whose source does not exist.
+    pub fn missing(&self, path: &BStr, rule: &Pos) -> PolicyError {
+        let wanted = self.name(path);
+        let mut paths = self.entries.keys().filter_map(|path| path.to_str().ok());
+        let meant = paths.find(|path| is_typo(&wanted, path) || path.strip_suffix(".cftemplate") == Some(&wanted));
+        let hint = meant.map_or("add the file, or correct the path".into(), |meant| {
+            format!("did you mean '{meant}'?")
+        });
+        PolicyError::new(rule, format!("{wanted} does not exist")).with_hint(Some(hint))
+    }
+
+    pub fn content(&self, path: &BStr, limit: u64) -> Result<Vec<u8>, PolicyError> {
+        let file = dsau_base::sys::at::open_plain(&self.dir.join(path.as_path()));
+        let content = file.and_then(|file| read_to_limit(file, limit));
+        content.map_err(|error| self.error(path, format!("cannot read the file: {}", error_text(&error))))
+    }
+
+    /// That of a plain file, if a check could find something in it; otherwise empty.
+    pub fn beginning(&self, path: &BStr) -> Vec<u8> {
+        let mut known = self.beginnings.borrow_mut();
+        let read = || crate::golden_files::beginning(&self.dir.join(path.as_path()));
+        known.entry(path.into()).or_insert_with(read).clone()
+    }
+
+    /// Whether a directory within its class directory keeps other users from a golden file.
+    pub fn is_enclosed(&self, path: &BStr) -> bool {
+        let mut above = path
+            .find_iter("/")
+            .skip(2)
+            .filter_map(|end| self.entries.get(&path[..end]));
+        above.any(|directory| directory.mode & 0o001 == 0)
+    }
+
+    /// Reads a policy file by its name in `inputs`.
+    pub fn read_policy(&self, name: &BStr) -> io::Result<Vec<u8>> {
+        if name.starts_with(b"/") || name.split_str("/").any(|part| part == b"..") {
+            self.has_outside_import.set(true);
+        }
+        fs::read(self.dir.join("inputs").join(name.as_path()))
+    }
+
+    /// For messages.
+    pub fn name(&self, path: &[u8]) -> String {
+        path.to_str_lossy().into_owned()
+    }
+
+    pub fn pos(&self, path: &[u8], line: usize) -> Pos {
+        Pos {
+            file: self.name(path).into(),
+            line: u32::try_from(line).unwrap_or(1),
+            col: 1,
+        }
+    }
+
+    pub fn error(&self, path: &[u8], message: String) -> PolicyError {
+        PolicyError::new(&self.pos(path, 1), message)
+    }
+
+    pub fn template_error(&self, path: &[u8], error: TemplateError) -> PolicyError {
+        match error {
+            TemplateError::Bad { line, column, what, .. } => {
+                let pos = Pos {
+                    col: u32::try_from(column).unwrap_or(1),
+                    ..self.pos(path, line)
+                };
+                let hint =
+                    r"write a condition as (eq a b) and a literal {{ as \{{, and close each block; see cfvalues(5)";
+                let hint = what.starts_with("invalid handlebars syntax").then(|| hint.into());
+                PolicyError::new(&pos, what).with_hint(hint)
+            }
+            other => self.error(path, other.to_string()),
+        }
+    }
+
+    /// Those that do not depend on a host. A template that no rule renders may have any content.
+    pub fn errors(&self) -> Vec<PolicyError> {
+        let layers = self.layers.values().flatten().filter_map(|layer| layer.as_ref().err());
+        self.errors.iter().chain(layers).cloned().collect()
+    }
+
+    pub fn templates(&self) -> impl Iterator<Item = &GoldenTemplate> {
+        self.templates.values().flatten()
+    }
+
+    /// `is_listed`: whether a class is that of a host or group.
+    pub fn class_names(&self, dir: &[u8], is_listed: &dyn Fn(&BString) -> bool) -> Rc<ClassNames> {
+        let list = || {
+            let names: Vec<BString> = if dir == b"values" {
+                self.layers.keys().map(|class| class.as_str().into()).collect()
+            } else {
+                let inside = Tree::below(&self.entries, dir)
+                    .filter(|(name, _, entry)| entry.kind == Kind::Dir && !name.contains(&b'/'));
+                inside.map(|(name, ..)| name.into()).collect()
+            };
+            let mut all = ClassNames::default();
+            for name in names {
+                match canonify(&name) {
+                    class if is_listed(&class) => all.by_class.entry(class).or_default().push(name),
+                    _ => all.others.push(name),
+                }
+            }
+            Rc::new(all)
+        };
+        Rc::clone(self.class_names.borrow_mut().entry(dir.into()).or_insert_with(list))
+    }
+
+    /// The entries below a directory, with their paths below it.
+    pub fn below<'t, T>(
+        all: &'t BTreeMap<BString, T>,
+        dir: &[u8],
+    ) -> impl Iterator<Item = (&'t BStr, &'t BString, &'t T)> + use<'t, T> {
+        let prefix = BString::from([dir, b"/"].concat());
+        let range = all.range(prefix.clone()..);
+        range.map_while(move |(path, one)| Some((path.strip_prefix(prefix.as_slice())?.as_bstr(), path, one)))
+    }
+}
+
+fn is_of_site(path: &[u8]) -> bool {
+    let top = path.split_str("/").next().unwrap_or_default();
+    [&b"inputs"[..], b"master_files", b"values"].contains(&top) || path.ends_with(TEMPLATE_SUFFIX)
+}
+
+impl PolicyFiles for Tree {
+    fn read(&mut self, name: &BStr) -> Option<Vec<u8>> {
+        self.read_policy(name).ok()
+    }
+
+    fn names(&mut self) -> Vec<BString> {
+        let files = Tree::below(&self.entries, b"inputs").filter(|(.., entry)| entry.kind != Kind::Dir);
+        files.map(|(name, ..)| name.into()).collect()
+    }
+}

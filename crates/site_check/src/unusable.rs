@@ -1,0 +1,186 @@
+//! The files that hosts would get, but that cannot work there or expose a key. Sites that have such files were pushed before these
+//! checks existed, so a finding is an error only in the push that introduces it.
+
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::path::{Path, PathBuf};
+
+use bstr::{BStr, BString, ByteSlice};
+
+use crate::Site;
+use crate::dead_links::{Links, target_on_host};
+use crate::findings::Former;
+use crate::host::{Host, Source};
+use crate::output::{Installed, Templates};
+use crate::tree::{ENCRYPTED, Tree};
+use dsau_agent::{BytesPath, FileRules, ModeChange};
+use dsau_policy::{ClassExpr, Finding, Flaw, Membership, Rule, Section, Severity, has_private_key};
+use dsau_transfer::fsx::{Entry, Kind};
+
+/// The names of these checks.
+pub(super) const CHECKS: [&str; 5] = [
+    "lfs-pointer",
+    "ciphertext",
+    "interpreter-line",
+    "dead-link",
+    "readable-key",
+];
+
+impl Site {
+    /// Each finding with the hosts of one kind. `former` is `None` outside of a push.
+    pub(super) fn unusable_files(&self, former: Option<Former<'_>>) -> Vec<(Finding, &[String])> {
+        let none = BTreeSet::new();
+        let mut found = self.find_unusable(former.map_or(&none, |former| former.removed));
+        let is_open = |(finding, _): &(Finding, _)| !self.allows(finding.check, &finding.what.pos);
+        found.retain(is_open);
+        if let Some(former) = former.filter(|_| self.outline.is_strict() && !found.is_empty()) {
+            let key = |finding: &Finding| (finding.check, finding.what.pos.file.clone());
+            (former.visit)(&mut |dir| {
+                let site = dir.and_then(|dir| Site::read(dir, self.hosts.clone()).ok());
+                let known = site.iter().flat_map(|site| site.find_unusable(&none));
+                let known = HashSet::<_>::from_iter(known.map(|(finding, _)| key(&finding)));
+                for (finding, _) in found.iter_mut().filter(|(finding, _)| !known.contains(&key(finding))) {
+                    finding.severity = Severity::Error;
+                }
+            });
+        }
+        found
+    }
+
+    /// Most sites have no suspect, and their hosts then need not list their files.
+    fn find_unusable(&self, removed: &BTreeSet<BString>) -> Vec<(Finding, &[String])> {
+        let links = Links::new(&self.tree, removed);
+        let (mut by_source, mut found) = (BTreeMap::new(), Vec::new());
+        for (host, names) in self.representatives().zip(self.kinds()) {
+            let Ok(prepared) = host.prepare() else { continue };
+            let mut suspects = HashSet::<&BStr>::new();
+            for source in host.sources(&prepared) {
+                let key = (source.rule.pos.clone(), source.path.clone(), source.destination.clone());
+                let of_source = by_source.entry(key).or_insert_with(|| self.suspects(&source, &links));
+                suspects.extend(of_source.iter().copied());
+            }
+            if !suspects.is_empty() {
+                let findings = host.unusable_among(&suspects).into_iter();
+                found.extend(findings.map(|finding| (finding, names.as_slice())));
+            }
+        }
+        found
+    }
+
+    /// The files of a source that may have a finding.
+    fn suspects(&self, source: &Source<'_>, links: &Links<'_>) -> Vec<&BStr> {
+        let tree = &self.tree;
+        let has_suspect_text = |path: &BStr| {
+            let text = tree.beginning(path);
+            Flaw::of(b"", &text).is_some() || has_private_key(&text)
+        };
+        let is_suspect = |(name, entry): &(&BStr, &Entry)| match entry.kind {
+            Kind::File if tree.has_secrets && entry.path.ends_with(ENCRYPTED) => false,
+            Kind::File if tree.has_key_in_values && tree.templates.contains_key(&entry.path) => true,
+            Kind::File => has_suspect_text(entry.path.as_bstr()),
+            Kind::Link => links.is_suspect(source, name, entry),
+            _ => false,
+        };
+        let below = Tree::below(&tree.entries, &source.path).map(|(name, _, entry)| (name, entry));
+        let own = tree.entries.get(&source.path).map(|entry| (BStr::new(""), entry));
+        let suspects = own.into_iter().chain(below).filter(is_suspect);
+        suspects.map(|(_, entry)| entry.path.as_bstr()).collect()
+    }
+}
+
+impl Host<'_> {
+    fn unusable_among(&self, suspects: &HashSet<&BStr>) -> Vec<Finding> {
+        let tree = &self.site.tree;
+        let provided = LazyCell::new(|| self.provided_paths());
+        let possible_rules = LazyCell::new(|| self.possible_file_rules());
+        let closed_directories = LazyCell::new(|| self.closed_directories());
+        let judge = |(destination, file): (PathBuf, Installed)| {
+            let (check, message) = if file.entry.kind == Kind::Link {
+                let target = target_on_host(&destination, file.entry.target.as_bstr());
+                let message = format!("the link leads to {}, which no rule puts on the host", target.display());
+                (!provided.has(&target)).then_some(("dead-link", message))?
+            } else {
+                let text = file
+                    .content
+                    .clone()
+                    .unwrap_or_else(|| tree.beginning(file.path.as_bstr()));
+                let is_readable = file.is_readable()
+                    && !tree.is_enclosed(file.path.as_bstr())
+                    && !closed_directories.iter().any(|dir| destination.starts_with(dir))
+                    && (file.is_certain || possible_rules.mode_for(&destination, file.entry.mode, false) & 0o004 != 0);
+                judge_content(&destination, &text, is_readable)?
+            };
+            Some(Finding::warning(check, &tree.pos(&file.path, 1), message, None))
+        };
+        let installed = self.installed(&|path| suspects.contains(path), Templates::Rendered);
+        installed.into_iter().filter_map(judge).collect()
+    }
+
+    /// Those that a rule of `directories:` keeps other users out of.
+    fn closed_directories(&self) -> Vec<PathBuf> {
+        let Ok(prepared) = self.prepare() else {
+            return Vec::new();
+        };
+        let closes = |rule: &&Rule| {
+            let mode = rule
+                .attrs
+                .get("mode")
+                .map(|attr| prepared.context.expand(attr.value.as_bstr()));
+            let mode = mode.and_then(|mode| ModeChange::parse(&mode).ok());
+            rule.section == Section::Directories
+                && self.holds(&rule.class) != Membership::No
+                && mode.is_some_and(|mode| mode.apply_to_dir(0o755, true) & 0o001 == 0)
+        };
+        let paths = prepared
+            .rules
+            .iter()
+            .filter(closes)
+            .flat_map(|rule| prepared.context.iterate(rule.promiser.as_bstr()));
+        paths.map(|path| path.as_path().into()).collect()
+    }
+
+    /// A file under a class that only the host can evaluate usually has its mode from a rule under the same class.
+    fn possible_file_rules(&self) -> FileRules {
+        let Ok(prepared) = self.prepare() else {
+            return FileRules::default();
+        };
+        let is_possible = |rule: &&Rule| prepared.has_files && self.holds(&rule.class) != Membership::No;
+        let unconditional = |rule: &Rule| Rule {
+            class: ClassExpr::any(),
+            ..rule.clone()
+        };
+        let rules = Vec::from_iter(prepared.rules.iter().filter(is_possible).map(unconditional));
+        FileRules::of(rules.iter(), &prepared.context)
+    }
+}
+
+/// The name of the check, and its message.
+fn judge_content(destination: &Path, text: &[u8], is_readable: bool) -> Option<(&'static str, String)> {
+    let name = destination.file_name().unwrap_or_default();
+    Some(match Flaw::of(name.as_encoded_bytes(), text) {
+        Some(Flaw::LfsPointer) => (
+            "lfs-pointer",
+            "this is a pointer of Git LFS, not the file itself".into(),
+        ),
+        Some(Flaw::Ciphertext(program)) => (
+            "ciphertext",
+            format!("the file is encrypted with {program}, and would be installed like that"),
+        ),
+        Some(Flaw::CarriageReturn) => (
+            "interpreter-line",
+            "the script cannot run: its first line ends in a carriage return (CRLF)".into(),
+        ),
+        Some(Flaw::ByteOrderMark) => (
+            "interpreter-line",
+            "the script cannot run: a byte order mark precedes its '#!'".into(),
+        ),
+        None if is_readable && has_private_key(text) => (
+            "readable-key",
+            format!(
+                "{} has a private key, and every user could read it",
+                destination.display()
+            ),
+        ),
+        None => return None,
+    })
+}
