@@ -16,7 +16,7 @@ use crate::sources::Sources;
 use dsau_base::sys::Paths;
 use dsau_policy::data::Precedence;
 use dsau_policy::facts::Machine;
-use dsau_policy::{self as policy, Body, ClassExpr, Context, Phase, Pos, Rule, Section};
+use dsau_policy::{self as policy, Body, ClassExpr, Context, Phase, Pos, Rule, Section, SiteRules};
 
 /// Classes, variables and rules of the policy, attributes of a rule, options, paths, this machine, servers.
 pub struct Query<'a> {
@@ -170,6 +170,15 @@ impl Query<'_> {
         super::settings::setting(&self.context, name)
     }
 
+    /// The rules of the site apply only in the main phase.
+    pub fn site_rules(&self) -> SiteRules {
+        if self.phase == Phase::Main {
+            self.context.site_rules()
+        } else {
+            SiteRules::default()
+        }
+    }
+
     /// Whether this is the main phase on a strict site.
     pub fn is_strict(&self) -> bool {
         self.phase == Phase::Main && self.context.is_strict()
@@ -228,7 +237,7 @@ impl Query<'_> {
         if let Some(error) = rule.origin.as_ref().and_then(|origin| origin.error.as_ref()) {
             return Some(error.to_string());
         }
-        if context.values().is_empty() && !context.is_strict() {
+        if context.values().is_empty() && !context.site_rules().refuses_unknown_names {
             return None;
         }
         let names = Vec::from_iter(rule.attrs.all("filter").map(|attr| self.expand(attr.value.as_bstr())));
@@ -240,7 +249,7 @@ impl Query<'_> {
         ) {
             selectors.extend(self.rules(Section::Ignore));
         }
-        selectors.retain(|selector| context.is_strict() && self.holds(&selector.class));
+        selectors.retain(|selector| context.site_rules().refuses_unknown_names && self.holds(&selector.class));
         let rules = [rule].into_iter().chain(selectors.iter().map(Rc::as_ref));
         let mut references = rules.flat_map(|rule| dsau_policy::unknown_references(rule, context));
         let unknown = references.find(|unknown| unknown.is_refused(context))?;

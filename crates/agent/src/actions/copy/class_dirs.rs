@@ -84,7 +84,7 @@ pub(super) fn copy(
             listing => listings.push(listing),
         }
     }
-    if run.query.is_strict() {
+    if run.query.site_rules().subgroups_win {
         block_ties(run, job, &dirs, &listings, &mut layers);
     }
     for ((position, (_, name)), listing) in dirs.iter().enumerate().rev().zip(listings) {

@@ -92,7 +92,7 @@ pub(super) fn remove(
             };
             directories.insert(class, found);
             // A class that the master cannot decide, such as one of time, may hold again.
-            if found == AtSource::Refused || found == AtSource::Missing && run.query.is_strict() {
+            if found == AtSource::Refused || found == AtSource::Missing && run.query.site_rules().removes_former {
                 ledger.observed.borrow_mut().unwanted.insert(path);
                 continue;
             }

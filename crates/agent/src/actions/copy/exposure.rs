@@ -56,7 +56,7 @@ pub(super) fn check(
             "readable by every user, because {} is private only on the master; set a mode in 'files:' or 'directories:'",
             copy.target_path(dir).display()
         );
-        if run.query.is_strict() {
+        if run.query.site_rules().refuses_exposed_files {
             refusals.insert(item.rel.to_owned(), format!("it would be {why}"));
         } else if run.is_pushed() || !path.exists() {
             run.effects

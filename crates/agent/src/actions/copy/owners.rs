@@ -125,15 +125,15 @@ pub(super) fn assign(
     items: &mut Items,
 ) -> Result<Refusals, SourceError> {
     let accounts = Accounts::of(source, copy.options, items)?;
-    let is_strict = run.query.is_strict();
-    let needs_names = is_strict && !is_local(copy.host.as_str().into());
+    let owners_by_name = run.query.site_rules().owners_by_name;
+    let needs_names = owners_by_name && !is_local(copy.host.as_str().into());
     let (mut refusals, mut homes) = (Refusals::new(), None);
     for number in 0..items.len() {
         let Item { rel, mut entry, .. } = items.at(number);
         let (is_dir, is_private) = (entry.kind == Kind::Dir, entry.mode & 0o004 == 0);
         let is_roots = (entry.uid, entry.gid) == (0, 0);
         // In a home directory, these would keep its user out.
-        let may_obstruct = is_strict && copy.options.class_dirs && is_roots && (is_dir || is_private);
+        let may_obstruct = owners_by_name && copy.options.class_dirs && is_roots && (is_dir || is_private);
         if is_roots && !may_obstruct && file_rules.is_empty() {
             continue;
         }
@@ -186,7 +186,7 @@ pub(super) fn assign(
                     }
                     0
                 }
-                (_, None) if is_secret && !is_strict => 0,
+                (_, None) if is_secret && !owners_by_name => 0,
                 (id, None) => id,
             };
             *id = accounts.apply(&rules, local);

@@ -92,7 +92,7 @@ impl Remover {
                 let is_held = run.effects.state.services.has_held_below(path);
                 return Ok(if is_held { Removal::Pending } else { Removal::Gone });
             }
-            if run.query.is_strict() && self.packages.of(path).is_some() {
+            if run.query.site_rules().removes_former && self.packages.of(path).is_some() {
                 return Ok(Removal::Gone);
             }
         } else if is_taken_over(run, path) {
@@ -105,7 +105,7 @@ impl Remover {
         if run.effects.is_held(path, Intent::Remove) {
             return Ok(Removal::Pending);
         }
-        if run.query.is_strict() && !meta.is_dir() {
+        if run.query.site_rules().removes_former && !meta.is_dir() {
             self.stop_unit(run, path)?;
             remove_backups(run, path, entry)?;
         }
@@ -135,7 +135,12 @@ impl Remover {
         if dir.look(name)?.is_some() && !entry.is_unchanged(dir, name, meta)? {
             return Ok(Some("it was changed on this host".into()));
         }
-        let package = run.query.is_strict().then(|| self.packages.of(path)).flatten();
+        let package = run
+            .query
+            .site_rules()
+            .removes_former
+            .then(|| self.packages.of(path))
+            .flatten();
         Ok(package.map(|package| format!("it belongs to the package {package}")))
     }
 

@@ -169,7 +169,7 @@ fn remove_all(
         let reader = running
             .into_iter()
             .find_map(|promised| promised::reader_of(&run.query, promised, &path));
-        let obstacle = if !run.query.is_strict() || run.query.machine.host().identity.is_none() {
+        let obstacle = if !run.query.site_rules().removes_former || run.query.machine.host().identity.is_none() {
             Some("it no longer applies to this host".into())
         } else if !entry.from.is_empty() && !run.effects.ledger.observed.borrow().unwanted.contains(&path) {
             // One lost line of the policy must not empty all hosts.

@@ -90,7 +90,7 @@ impl User<'_, '_> {
         file: &KeyFile<'_>,
         keys: &Keys,
         grants: bool,
-        is_strict: bool,
+        strict_modes: bool,
     ) -> Result<(usize, usize), UserError> {
         let failed = UserError::file(&file.path);
         if grants {
@@ -100,8 +100,8 @@ impl User<'_, '_> {
         let content = old.as_ref().map_or(&[][..], |old| &old.content);
         let merged = keys.merge(content, grants);
         let differs = merged.added + merged.removed > 0;
-        let has_bad_mode = grants && old.as_ref().is_some_and(|old| file.has_bad_mode(old, is_strict));
-        let directory_mode = file.directory_mode(is_strict).filter(|_| grants);
+        let has_bad_mode = grants && old.as_ref().is_some_and(|old| file.has_bad_mode(old, strict_modes));
+        let directory_mode = file.directory_mode(strict_modes).filter(|_| grants);
         if differs && self.run.query.options.diff {
             let lines = diff::unified(&file.path, content, &merged.content);
             self.run.effects.report.diff(&lines);

@@ -142,17 +142,17 @@ impl<'a> KeyFile<'a> {
     }
 
     /// Whether the mode of the file keeps sshd from using it.
-    pub fn has_bad_mode(&self, old: &Existing, is_strict: bool) -> bool {
+    pub fn has_bad_mode(&self, old: &Existing, strict_modes: bool) -> bool {
         let mode = old.meta.mode();
-        self.usable_mode(old) & !mode != 0 || is_strict && mode & 0o022 != 0
+        self.usable_mode(old) & !mode != 0 || strict_modes && mode & 0o022 != 0
     }
 
     /// The mode that the user's own directory of the file needs, if it has another.
-    pub fn directory_mode(&self, is_strict: bool) -> Option<u32> {
+    pub fn directory_mode(&self, strict_modes: bool) -> Option<u32> {
         let meta = self.directory(false).and_then(|dir| dir.self_meta()).ok()?;
         let is_own = self.is_in_home && !self.directories.is_empty() && meta.uid() == self.account.uid;
         let mode = meta.mode() & 0o7777;
-        let wanted = if is_strict { mode & !0o022 } else { mode } | 0o100;
+        let wanted = if strict_modes { mode & !0o022 } else { mode } | 0o100;
         (is_own && wanted != mode).then_some(wanted)
     }
 
