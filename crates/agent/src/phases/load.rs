@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use bstr::ByteSlice;
 
-use super::{AgentRun, EarlyExit, UPDATE};
+use super::{AgentRun, EarlyExit};
 use crate::phases::messages::{say_errors, say_warnings};
 use crate::revisions::last_good::{self, PolicySnapshot, Reader, UsedFiles, check_private};
 use crate::run::RunParts;
 use crate::run::settings::is_on;
 use dsau_policy::{self as policy, Context, Phase, PolicyError, Pos, Program};
+
+pub(super) const UPDATE: &str = "update.conf";
 
 /// Bytes of the largest data file that is reported.
 const MAX_DATA: u64 = 1 << 20;
@@ -57,7 +59,7 @@ impl AgentRun<'_> {
         parts.report.error(format_args!(
             "{entry} is broken (see above); running the last valid policy, first read at {when}"
         ));
-        self.outdated = true;
+        self.results.outdated = true;
         Ok(Loaded { program, read, errors })
     }
 
@@ -69,15 +71,14 @@ impl AgentRun<'_> {
         told: &[PolicyError],
         context: Context,
     ) -> Result<(), EarlyExit> {
-        let parts = self.parts()?;
-        if parts.options.dry_run || (told.is_empty() && before.is_current(parts.machine)) {
+        if !self.duties.keeps_policy || (told.is_empty() && before.is_current(self.parts()?.machine)) {
             return Ok(());
         }
         match self.read(UPDATE, Phase::Update, context)?.0 {
-            Ok(_) => self.outdated = false,
+            Ok(_) => self.results.outdated = false,
             Err(errors) if errors == told => {}
             Err(errors) => {
-                self.outdated = true;
+                self.results.outdated = true;
                 let report = &mut self.parts()?.report;
                 say_errors(report, &errors);
                 report.error(format_args!(
@@ -96,6 +97,7 @@ impl AgentRun<'_> {
         phase: Phase,
         context: Context,
     ) -> Result<(Result<Program, Vec<PolicyError>>, PolicySnapshot), EarlyExit> {
+        let keeps = self.duties.keeps_policy;
         let parts = self.parts()?;
         let check = policy::Options {
             any_section: parts.options.parse_only,
@@ -117,8 +119,6 @@ impl AgentRun<'_> {
         if loaded.is_ok() {
             report_files(parts, phase, used);
         }
-        // A policy of `-f` neither replaces the last good one nor falls back to it.
-        let keeps = !parts.options.is_named() && !parts.options.dry_run;
         if let (Ok(program), Some(store)) = (&loaded, parts.state.store())
             && !program.files.is_empty()
         {

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use bstr::ByteSlice;
 
+use super::ending::End;
 use super::{AgentRun, EarlyExit};
 use crate::reporting::report::{Level, Report};
 use dsau_base::sys::at::process_exists;
@@ -17,10 +18,18 @@ const EXPIRE_AFTER: i64 = 120;
 /// How long a push waits for another agent.
 const PUSH_WAIT: Duration = Duration::from_secs(300);
 
+/// What a run has passed on the way to its first change.
+#[derive(Default)]
+pub(super) struct Admission {
+    lock: Option<AgentLock>,
+    /// The run has passed the last point at which a pause stops it.
+    pub has_begun: bool,
+}
+
 impl AgentRun<'_> {
     /// Takes the lock of the agent, and only then reads those of promises, which another run may have set meanwhile.
     pub(super) fn only_one(&mut self, context: &Context) -> Result<(), EarlyExit> {
-        if self.single.is_none() {
+        if self.admission.lock.is_none() {
             self.take_lock(context)?;
             let parts = self.parts()?;
             if parts.state.verify_results(&mut parts.report) && parts.options.uses_locks() {
@@ -46,7 +55,7 @@ impl AgentRun<'_> {
         loop {
             let now = jiff::Timestamp::now().as_second();
             let holder = if options.uses_locks() {
-                AgentLock::take(store.dir(), now).map(|taken| taken.map(|lock| self.single = Some(lock)).err())
+                AgentLock::take(store.dir(), now).map(|taken| taken.map(|lock| self.admission.lock = Some(lock)).err())
             } else if options.pushed && !options.no_locks {
                 // A preview would show what the other run is about to change.
                 AgentLock::holder(store.dir())
@@ -77,7 +86,7 @@ impl AgentRun<'_> {
             {
                 std::thread::sleep(Duration::from_millis(100));
             } else {
-                self.busy = true;
+                self.results.end = End::Busy;
                 parts.report.error(format_args!(
                     "Another cfagent (process {pid}) has been running for {ran} minutes; nothing was done"
                 ));

@@ -1,7 +1,5 @@
 //! `-Z DIGEST`: the run is a method that another run called.
 
-use std::collections::HashMap;
-
 use bstr::{BString, ByteSlice};
 
 use super::{AgentRun, EarlyExit};
@@ -11,8 +9,8 @@ use dsau_policy::Phase;
 
 impl AgentRun<'_> {
     /// Carries out a call and writes its answer.
-    pub(super) fn method(&mut self, digest: &BString, env: HashMap<BString, BString>) -> Result<(), EarlyExit> {
-        let mut context = self.context(env)?;
+    pub(super) fn method(&mut self, digest: &BString) -> Result<(), EarlyExit> {
+        let mut context = self.context()?;
         let parts = self.parts()?;
         let now = jiff::Timestamp::now().as_second();
         let called = match Called::open(parts.paths, digest, now) {
@@ -54,7 +52,7 @@ impl AgentRun<'_> {
             watched.give_back(&dir).map_err(|why| self.fail_method(&why))?;
         }
         result?;
-        let counts = self.counts;
+        let counts = self.results.counts;
         if let Some(Err(error)) = self.called.take().map(|called| called.finish(counts)) {
             let report = &mut self.parts()?.report;
             report.error(format_args!("Cannot write the method's answer: {error}"));

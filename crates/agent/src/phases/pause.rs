@@ -11,7 +11,7 @@ impl AgentRun<'_> {
     /// Takes the lock before the first change. The host may have been paused while this run slept or waited for the lock.
     pub(super) fn begin(&mut self, context: &Context) -> Result<(), EarlyExit> {
         self.only_one(context)?;
-        if !std::mem::replace(&mut self.has_begun, true) {
+        if !std::mem::replace(&mut self.admission.has_begun, true) {
             self.end_if_paused(context)?;
         }
         Ok(())
@@ -19,7 +19,7 @@ impl AgentRun<'_> {
 
     /// A dry run goes on, and shows what resuming would change. A method belongs to a run that began before the pause.
     pub(super) fn end_if_paused(&mut self, context: &Context) -> Result<(), EarlyExit> {
-        let is_known = self.pause.is_some();
+        let is_known = self.results.pause.is_some();
         let parts = self.parts()?;
         let (options, paths) = (parts.options, parts.paths);
         if is_known || options.looks_only() || options.method.is_some() {
@@ -31,7 +31,7 @@ impl AgentRun<'_> {
             return Ok(());
         };
         parts.report.say(Level::Silent, format_args!("This host is {pause}"));
-        self.pause = Some(pause);
+        self.results.pause = Some(pause);
         if options.dry_run {
             return Ok(());
         }

@@ -1,8 +1,39 @@
 //! `SplayTime`: spreads the runs of many clients. The delay of a machine is always the same; name, address and user decide
 //! it.
 
+use std::time::Duration;
+
+use bstr::ByteSlice;
+
+use super::{AgentRun, EarlyExit};
+use dsau_policy::Context;
+
+impl AgentRun<'_> {
+    /// `SplayTime`: sleeps once a run, so that clients do not all come at the same moment.
+    pub(super) fn splay(&mut self, context: &Context) -> Result<(), EarlyExit> {
+        let host = self.host;
+        let parts = self.parts.as_mut().ok_or(EarlyExit(5))?;
+        let minutes = context
+            .get("SplayTime")
+            .and_then(|text| text.to_str().ok()?.trim().parse::<u64>().ok())
+            .unwrap_or(0);
+        if !self.duties.splays || minutes == 0 {
+            return Ok(());
+        }
+        self.duties.splays = false;
+        let address = context.get("ipaddress").unwrap_or_default();
+        let seed = format!("{}+{address}+{}", host.full, nix::unistd::getuid());
+        let seconds = seconds(&seed, minutes.min(24 * 60) * 60);
+        parts
+            .report
+            .verbose(format_args!("Sleeping for SplayTime {seconds} seconds"));
+        std::thread::sleep(Duration::from_secs(seconds));
+        Ok(())
+    }
+}
+
 /// The delay in seconds, less than `within`.
-pub fn seconds(seed: &str, within: u64) -> u64 {
+fn seconds(seed: &str, within: u64) -> u64 {
     let hash = blake3::hash(seed.as_bytes());
     let first = hash.as_bytes().first_chunk().copied().unwrap_or_default();
     u64::from_be_bytes(first) % within.max(1)

@@ -4,6 +4,7 @@ use std::io;
 
 use bstr::ByteSlice;
 
+use super::ending::End;
 use super::{AgentRun, EarlyExit, Setup};
 use crate::Query;
 use crate::options::RunOptions;
@@ -80,11 +81,9 @@ impl AgentRun<'_> {
             now: parts.now.clone(),
             env,
         };
-        let mut dry = AgentRun {
-            promised: Some(Promised::default()),
-            ..AgentRun::new(setup, actions)
-        };
-        let is_whole = dry.execute().is_ok() && dry.is_whole && !dry.outdated;
+        let mut dry = AgentRun::new(setup, actions);
+        let result = dry.execute(Some(Promised::default()));
+        let is_whole = result.is_ok() && dry.results.end == End::Whole && !dry.results.outdated;
         let parts = dry.parts()?;
         Ok(
             match (parts.state.trial.revision().cloned(), parts.state.trial.promised.take()) {
@@ -157,7 +156,7 @@ impl AgentRun<'_> {
                     "Cannot revert the withdrawn revision: {error}; the next run tries again"
                 ));
                 found(report, "withdrawn revision", failure(&error), false);
-                self.counts.failed += 1;
+                self.results.counts.failed += 1;
                 return Err(EarlyExit(1));
             }
         };
@@ -182,7 +181,7 @@ impl AgentRun<'_> {
         for (object, cause) in &withdrawal.failures {
             report.error(format_args!("{object}, with the previous files: {cause}"));
         }
-        self.counts.repaired += u64::from(!withdrawal.changes.is_empty());
+        self.results.counts.repaired += u64::from(!withdrawal.changes.is_empty());
         Ok(())
     }
 }

@@ -116,7 +116,7 @@ impl Recorder {
         report.generations = Some(super::pending::report_of(ending));
         report.set_leftovers(ending.leftovers.iter().map(|leftover| Leftover {
             text: leftover.text.clone(),
-            is_failure: leftover.is_unreverted && ending.is_strict,
+            is_failure: leftover.is_unreverted && ending.site_rules.fails_while_unreverted,
             is_new: leftover.is_new,
         }));
         report.partial = options.is_named()

@@ -1,0 +1,130 @@
+//! The result of a run, and its record.
+
+use std::time::Instant;
+
+use bstr::BString;
+
+use super::{AgentRun, messages};
+use crate::changes::undo;
+use crate::records::leftovers::Leftover;
+use crate::reporting::outcome::Counts;
+use crate::revisions::trial::RevisionOutcome;
+use crate::run::statistics;
+use dsau_base::sys::clock;
+use dsau_policy::{Program, SiteRules};
+use dsau_transfer::state::{Pause, RunSummary, key_of};
+
+/// Bytes of the policy's version that are recorded.
+const MAX_VERSION: usize = 100;
+
+/// How a run ended.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Ending {
+    /// Exit status: 1 for errors in the policy or a fatal failure, 2 if cf.preconf ended the run, 3 if a new policy was
+    /// broken and the last good one ran. With `--exit-status`, 1 also for a promise that could not be kept.
+    pub status: u8,
+    /// The promises of both phases.
+    pub counts: Counts,
+    /// None of the classes of [`crate::RunOptions::if_class`] holds.
+    pub not_concerned: bool,
+    /// A class of `AbortClasses` has ended the run.
+    pub is_aborted: bool,
+    /// The number of the revision that the run copied from; none without staging.
+    pub revision: Option<u64>,
+    /// What the master should know about the revisions of this host.
+    pub outcome: Option<RevisionOutcome>,
+    /// What is left behind or not undone on this host.
+    pub leftovers: Vec<Leftover>,
+    /// Those of the main phase.
+    pub site_rules: SiteRules,
+    /// The host is paused, so only a dry run has evaluated the policy.
+    pub pause: Option<Pause>,
+    /// With [`crate::RunOptions::checks_health`]: a line for each service that is not healthy.
+    pub unhealthy: Vec<String>,
+}
+
+/// How far a run has come.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum End {
+    /// An error or an option has left out some of the policy, or the run is still going on.
+    #[default]
+    Partial,
+    /// Another agent is running, so this run did nothing.
+    Busy,
+    /// See [`Ending::not_concerned`].
+    NotConcerned,
+    /// See [`Ending::is_aborted`].
+    Aborted,
+    /// A phase has learned that its revision is withdrawn.
+    Withdrawn,
+    /// The run has gone through the whole policy.
+    Whole,
+}
+
+/// What the phases have found so far.
+#[derive(Default)]
+pub(super) struct Results {
+    pub end: End,
+    pub status: u8,
+    pub counts: Counts,
+    /// The new policy is broken, and the last good one runs.
+    pub outdated: bool,
+    /// The last phase had `-n`, or `DryRun` in its policy.
+    pub dry: bool,
+    /// `cfinputs_version`
+    pub version: Option<BString>,
+    pub site_rules: SiteRules,
+    pub pause: Option<Pause>,
+    pub unhealthy: Vec<String>,
+    /// For [`crate::RunOptions::keep_text`].
+    pub looked_at: Vec<Program>,
+}
+
+impl AgentRun<'_> {
+    /// Reports and records the run as a whole.
+    pub(super) fn conclude(&mut self, status: u8, began: Instant) {
+        let Counts {
+            kept,
+            repaired,
+            failed,
+            skipped,
+        } = self.results.counts;
+        let (dry, version) = (self.results.dry, self.results.version.take());
+        let is_whole = self.results.end == End::Whole && !dry;
+        let keeps = self.duties.keeps_summary && self.results.end != End::Busy && self.results.pause.is_none();
+        let Ok(parts) = self.parts() else { return };
+        let undo = parts.state.undo();
+        if let Err(error) = parts.state.trial.finish(parts.paths, &undo, is_whole) {
+            parts.report.error(format_args!(
+                "Cannot record the changes of this revision, so it cannot be reverted exactly: {error}"
+            ));
+        }
+        undo.close();
+        if let Some(why) = undo.take_failure() {
+            undo::tell(&mut parts.report, &why);
+        }
+        let run = RunSummary {
+            began: parts.now.timestamp().as_second(),
+            millis: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
+            pid: std::process::id(),
+            version: version.map(|version| key_of(&version[..version.len().min(MAX_VERSION)])),
+            status,
+            dry: dry || parts.options.dry_run,
+            kept,
+            repaired,
+            failed,
+            skipped,
+        };
+        if keeps && !dry {
+            statistics::keep(parts);
+        }
+        if is_whole && parts.state.is_resumed {
+            // After an error the next run ignores the locks once more.
+            let _ = Pause::remove_if(&parts.paths.state(), clock::seconds(), |pause| pause.is_over);
+        }
+        messages::conclude(parts, run, keeps);
+        if keeps {
+            parts.state.checkpoint();
+        }
+    }
+}
