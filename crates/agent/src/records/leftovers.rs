@@ -73,26 +73,78 @@ impl Leftover {
         }
     }
 
-    /// For a line of a withdrawal: `PATH: WHY`, `packages NAME`, or anything else.
-    fn not_undone(line: &str) -> Leftover {
-        let mut paths = line.match_indices(": ").map(|(end, _)| Path::new(&line[..end]));
-        let file = paths.find_map(|path| Some((path, path.symlink_metadata().ok().filter(|_| path.is_absolute())?)));
-        let subject = match (&file, line.split_once(' ')) {
-            (Some((path, _)), _) => Subject::file(path),
-            (None, Some(("packages", name))) if !name.contains(' ') => Subject::Package(name.into()),
-            (None, Some(("users", name))) if !name.contains(' ') => Subject::Account(name.into()),
-            (None, Some(("user", rest))) => rest.split_once(" in group ").map_or(Subject::Other, |(user, group)| {
+    fn not_undone(remnant: &Remnant) -> Leftover {
+        let file = remnant
+            .paths
+            .iter()
+            .find_map(|path| Some((path, path.symlink_metadata().ok()?)));
+        let (subject, is_unreverted) = match file {
+            Some((path, meta)) => (Subject::file(path), !meta.is_dir()),
+            None => (remnant.subject.clone(), false),
+        };
+        Leftover {
+            subject,
+            text: format!("not undone: {remnant}"),
+            is_unreverted,
+            is_new: false,
+        }
+    }
+}
+
+/// Something that a withdrawal does not take back. The record of a generation stores only its line.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(transparent)]
+pub struct Remnant {
+    line: String,
+    /// It concerns the first of these that exists. A stored line does not show where its path ends.
+    #[serde(skip)]
+    paths: Vec<PathBuf>,
+    /// What it concerns otherwise.
+    #[serde(skip)]
+    subject: Subject,
+}
+
+impl Remnant {
+    pub(crate) fn file(path: &Path, why: impl Display) -> Remnant {
+        Remnant {
+            paths: vec![path.into()],
+            ..Remnant::other(format!("{}: {why}", path.display()))
+        }
+    }
+
+    pub(crate) fn other(line: String) -> Remnant {
+        Remnant {
+            line,
+            paths: Vec::new(),
+            subject: Subject::Other,
+        }
+    }
+
+    /// Decodes a stored line: `PATH: WHY`, `packages NAME`, `users NAME`, a [`membership`], or anything else.
+    pub(crate) fn from_stored(line: String) -> Remnant {
+        let paths = line.match_indices(": ").map(|(end, _)| PathBuf::from(&line[..end]));
+        let paths = paths.filter(|path| path.is_absolute()).collect();
+        let subject = match line.split_once(' ') {
+            Some(("packages", name)) if !name.contains(' ') => Subject::Package(name.into()),
+            Some(("users", name)) if !name.contains(' ') => Subject::Account(name.into()),
+            Some(("user", rest)) => rest.split_once(" in group ").map_or(Subject::Other, |(user, group)| {
                 Subject::Member(user.into(), group.into())
             }),
             _ => Subject::Other,
         };
-        let is_unreverted = file.is_some_and(|(_, meta)| !meta.is_dir());
-        Leftover {
-            subject,
-            text: format!("not undone: {line}"),
-            is_unreverted,
-            is_new: false,
-        }
+        Remnant { line, paths, subject }
+    }
+}
+
+impl<'de> Deserialize<'de> for Remnant {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Remnant, D::Error> {
+        String::deserialize(deserializer).map(Remnant::from_stored)
+    }
+}
+
+impl Display for Remnant {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(&self.line)
     }
 }
 
@@ -110,13 +162,13 @@ fn update(state: &Path, change: impl FnOnce(&mut Vec<Leftover>)) -> io::Result<(
     Store::open(state)?.update(NOT_UNDONE, change).map(drop)
 }
 
-/// Adds the lines of a withdrawal.
-pub fn add_not_undone(state: &Path, lines: &[String]) -> io::Result<()> {
-    if lines.is_empty() {
+/// Adds what a withdrawal has left.
+pub fn add_not_undone(state: &Path, remains: &[Remnant]) -> io::Result<()> {
+    if remains.is_empty() {
         return Ok(());
     }
     update(state, |all| {
-        for new in lines.iter().map(|line| Leftover::not_undone(line)) {
+        for new in remains.iter().map(Leftover::not_undone) {
             all.retain(|old| old.text != new.text);
             all.push(new);
         }
@@ -131,4 +183,25 @@ pub fn forget_not_undone(state: &Path, gone: &[Leftover]) -> io::Result<()> {
         return Ok(());
     }
     update(state, |all| all.retain(|leftover| !gone.contains(leftover)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_lines_keep_their_subjects() {
+        for (line, subject) in [
+            ("/: it has changed: twice", Subject::file(Path::new("/"))),
+            ("/no/such/file: it has changed", Subject::Other),
+            ("packages nginx", Subject::Package("nginx".into())),
+            ("packages nginx (failed, perhaps halfway)", Subject::Other),
+            ("users ann", Subject::Account("ann".into())),
+            (&membership("ann", "adm"), Subject::Member("ann".into(), "adm".into())),
+        ] {
+            let remnant: Remnant = serde_json::from_value(line.into()).unwrap();
+            assert_eq!(Leftover::not_undone(&remnant).subject, subject, "{line}");
+            assert_eq!(serde_json::to_value(remnant).unwrap(), line);
+        }
+    }
 }

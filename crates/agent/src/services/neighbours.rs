@@ -15,6 +15,7 @@ use super::systemd;
 use super::unit::{Kind, Unit};
 use super::{Failure, Files, activate, manager_of};
 use crate::quiet_command::Failed;
+use crate::records::leftovers::Remnant;
 use dsau_base::sys::Paths;
 
 /// The running and the enabled units of the host.
@@ -217,8 +218,8 @@ impl Neighbours {
     }
 
     /// Removes the links that the steps have created for their own services. Returns a line for each that stays.
-    pub fn remove_links(&self) -> Vec<String> {
-        let remove = |link: &PathBuf| Some(format!("{}: {}", link.display(), std::fs::remove_file(link).err()?));
+    pub fn remove_links(&self) -> Vec<Remnant> {
+        let remove = |link: &PathBuf| Some(Remnant::file(link, std::fs::remove_file(link).err()?));
         self.new_links
             .iter()
             .filter(|link| link.is_symlink())

@@ -6,6 +6,7 @@ use std::io;
 use std::path::PathBuf;
 
 use crate::changes::undo::{NetChange, ObjectState, Restored, Verdict};
+use crate::records::leftovers::Remnant;
 use crate::reporting::event::ChangeKind;
 use dsau_base::sys::Paths;
 
@@ -13,7 +14,7 @@ use dsau_base::sys::Paths;
 pub(super) struct RevertedFiles {
     /// Without backups and policy files.
     pub changes: Vec<(String, ChangeKind)>,
-    pub remains: Vec<String>,
+    pub remains: Vec<Remnant>,
     /// The paths that are not as before.
     pub staying: BTreeSet<PathBuf>,
 }
@@ -66,7 +67,7 @@ impl RevertedFiles {
         {
             let Some(why) = why else { continue };
             if is_shown(paths, &change) {
-                reverted.remains.push(format!("{}: {why}", change.path().display()));
+                reverted.remains.push(Remnant::file(&change.path(), why));
             }
             reverted.staying.insert(change.path());
         }
@@ -116,8 +117,10 @@ impl RevertedFiles {
             && !change.is_of_permissions()
             && !change.has_backup_name()
         {
-            self.remains
-                .push(format!("{path}: it is no longer a hard link to its other names"));
+            self.remains.push(Remnant::file(
+                &change.path(),
+                "it is no longer a hard link to its other names",
+            ));
         }
         let is_removal = *change.was() == ObjectState::Nothing;
         self.changes.push((

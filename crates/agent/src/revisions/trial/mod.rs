@@ -18,6 +18,7 @@
 //! | `open`, `promises` | the beginning and the end of that; what each promise adds |
 //! | `withdraw` | reverting generations |
 //! | `shortcut` | leaving them without the state in between |
+//! | `marked`, `withdrawal`, `preview` | for both: the generations to leave; the result; the dry run |
 //! | `files`, `goals`, `restorer` | their files; the earlier state of their services; the steps to it |
 //! | `confirm` | the proofs of a trial, and the watchdog that ends it without them |
 
@@ -25,7 +26,9 @@ mod confirm;
 mod files;
 mod goals;
 mod import;
+mod marked;
 mod open;
+mod preview;
 mod promises;
 mod record;
 mod restorer;
@@ -34,14 +37,16 @@ mod shortcut;
 mod stack;
 mod state;
 mod withdraw;
+mod withdrawal;
 
 pub use confirm::{ConfirmError, Fetch, await_confirmation, confirm, verify};
 pub(crate) use open::resume;
+pub(crate) use preview::preview;
 pub(crate) use promises::PromiseEnd;
 pub use session::RevisionOutcome;
 pub(crate) use session::{Entered, Trial};
 pub(crate) use shortcut::{Promised, Shortcut, Way, revert_update_conf, way};
 pub(crate) use stack::has_revision;
 pub use stack::{Leftovers, is_pending};
-pub use withdraw::Withdrawal;
-pub(crate) use withdraw::{is_due, preview, withdraw, withdrawn_trials};
+pub(crate) use withdraw::{is_due, withdraw, withdrawn_trials};
+pub use withdrawal::Withdrawal;

@@ -10,7 +10,7 @@ use bstr::BString;
 use super::record::{INTERRUPTED, Record, Service};
 use super::stack::{FollowUp, Generation, Generations, Stack, generation_of, is_pending};
 use super::state::{Event, State};
-use super::withdraw::save_ledgers;
+use super::withdrawal::save_ledgers;
 use crate::changes::undo::Journal;
 use crate::options::RunOptions;
 use crate::services::Spec;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bstr::{BString, ByteSlice};
 use serde::{Deserialize, Serialize};
 
+use crate::records::leftovers::Remnant;
 use crate::records::triggers::changed_class;
 use crate::reporting::event::program_of;
 use crate::services::{Change, Neighbours, Spec};
@@ -66,8 +67,8 @@ pub(super) struct Record {
 /// What is still to be done for a generation whose files are reverted.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Reverted {
-    /// One line for each thing that was not undone.
-    pub remains: Vec<String>,
+    /// What was not undone.
+    pub remains: Vec<Remnant>,
     /// What has changed for each service.
     pub services: BTreeMap<String, Change>,
     /// The reverted paths that services watch, as far as JSON can hold them.

@@ -5,8 +5,9 @@ use std::io;
 use std::path::PathBuf;
 
 use super::goals::Goal;
-use super::withdraw::Withdrawal;
+use super::withdrawal::Withdrawal;
 use crate::quiet_command::Failed;
+use crate::records::leftovers::Remnant;
 use crate::services::machine::{self, Action, Event, Load, Report, State, Write};
 use crate::services::{self, Change, Failure, Neighbours, Restored, Spec, Survey, Watch};
 use dsau_base::sys::Paths;
@@ -171,7 +172,7 @@ fn report(restored: Result<Restored, Failed>, out: &mut Withdrawal) {
     let failures = restored.failures.into_iter();
     out.failures
         .extend(failures.map(|(unit, failure)| (unit, failure.to_string())));
-    out.remains.extend(restored.remains);
+    out.remains.extend(restored.remains.into_iter().map(Remnant::other));
 }
 
 fn report_unknown(failed: &Failed, out: &mut Withdrawal) {

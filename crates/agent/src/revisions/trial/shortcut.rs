@@ -10,15 +10,16 @@ use std::path::{Path, PathBuf};
 
 use super::files::{RevertedFiles, is_shown};
 use super::goals::{Goal, changes_for};
+use super::marked::{Marked, net_changes};
 use super::record::{INTERRUPTED, Record, Reverted, SavedCommand};
 use super::restorer::Restorer;
 use super::stack::{Generation, Generations, Stack, generation_of};
 use super::state::State;
-use super::withdraw::{Marked, Withdrawal, net_changes};
+use super::withdrawal::Withdrawal;
 use crate::changes::planned::{Node, Planned};
 use crate::changes::undo::{NetChange, ObjectState, Undo};
 use crate::records::ledger::Ledger;
-use crate::records::leftovers;
+use crate::records::leftovers::{self, Remnant};
 use crate::records::triggers::changed_class;
 use crate::services::Watch;
 use dsau_base::sys::Paths;
@@ -195,7 +196,7 @@ impl Shortcut {
         record: &Record,
         incomplete: Option<u64>,
         restored: &BTreeSet<PathBuf>,
-        remains: Vec<String>,
+        remains: Vec<Remnant>,
     ) -> Reverted {
         let by_name = BTreeSet::from_iter(restored.iter().map(|path| key_of(&changed_class(path))));
         let has_source = |class: &String| {

@@ -1,0 +1,87 @@
+//! What a revert or a shortcut would do.
+
+use std::collections::BTreeSet;
+
+use super::files::{is_shown, obstacle};
+use super::goals::changes_for;
+use super::marked::Marked;
+use super::record::{Reverted, SavedCommand};
+use super::shortcut::Shortcut;
+use super::stack::Generations;
+use super::withdrawal::Withdrawal;
+use crate::changes::undo::{NetChange, Undo, Verdict};
+use crate::records::leftovers::Remnant;
+use crate::reporting::event::ChangeKind;
+use crate::services::{self, Failure, Files, Step};
+use dsau_base::sys::Paths;
+use dsau_transfer::fsx::Revision;
+
+/// What [`super::withdraw()`] would do, and the files that it would restore, in their order. With a shortcut, what that would. Changes nothing.
+pub fn preview(
+    paths: &Paths,
+    withdrawn: &[u64],
+    served: Option<&Revision>,
+    shortcut: Option<&Shortcut>,
+) -> (Withdrawal, Vec<NetChange>) {
+    let generations = Generations::of(&paths.state());
+    let mut stack = generations.peek();
+    stack.mark(withdrawn, served);
+    let (mut marked, mut withdrawal) = (Marked::of(&generations, &stack), Withdrawal::default());
+    let (mut files, mut restored) = (Vec::new(), BTreeSet::new());
+
+    shortcut.inspect(|shortcut| drop(shortcut.take_services(&mut marked)));
+    for (generation, record) in &mut marked.generations {
+        let mut changes = generations
+            .journal(generation)
+            .net_changes(&Undo::default())
+            .unwrap_or_default();
+        shortcut.inspect(|shortcut| shortcut.spare(paths, &mut changes));
+        let services = changes_for(paths, &marked.goals, &changes);
+        let (mut staying, mut remains) = (BTreeSet::new(), Vec::new());
+        for change in changes.into_iter().filter(|change| is_shown(paths, change)) {
+            // What a later generation has changed too is as that one found it by the time it is reverted.
+            let is_again = restored.contains(&change.path());
+            if !is_again && let Some(why) = obstacle(&change) {
+                remains.push(Remnant::file(&change.path(), why));
+                staying.insert(change.path());
+            } else if is_again || !matches!(change.verdict(), Ok(Verdict::Already)) {
+                restored.insert(change.path());
+                files.push(change);
+            }
+        }
+        let incomplete = generations.is_incomplete(generation).then_some(generation.number);
+        let reverted = match shortcut {
+            Some(shortcut) => shortcut.reverted(record, incomplete, &restored, remains),
+            None => Reverted::of(record, incomplete, &staying, remains),
+        };
+        withdrawal.revisions.push(generation.number);
+        withdrawal.remains.extend(reverted.remains.iter().cloned());
+        record.reverted = Some(Reverted { services, ..reverted });
+    }
+    let commands = marked.commands().into_iter();
+    let commands = commands.filter(|saved| shortcut.is_none_or(|shortcut| shortcut.must_repeat(&marked, saved)));
+    let programs = commands.map(SavedCommand::program);
+    withdrawal
+        .changes
+        .extend(programs.map(|program| (program, ChangeKind::Executed)));
+    for (goal, change) in marked.services() {
+        let spec = goal.spec_after(paths, &restored);
+        let result = services::forecast(
+            &spec,
+            services::manager_of(&spec, paths).as_mut(),
+            change,
+            Files::Previous,
+        );
+        // The revert brings its start script back.
+        let start = (result.failure == Some(Failure::NotInstalled)).then_some(Step::Start);
+        withdrawal.add_steps(
+            result
+                .steps
+                .into_iter()
+                .chain(start)
+                .map(|step| (spec.name.clone(), step)),
+        );
+    }
+    withdrawal.add_steps(marked.neighbours().plan(paths).unwrap_or_default());
+    (withdrawal, files)
+}

@@ -1,0 +1,203 @@
+//! The result of a revert or a shortcut, and the steps that add to it.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use super::files::RevertedFiles;
+use super::goals::changes_for;
+use super::marked::{Marked, net_changes};
+use super::record::{Reverted, SavedCommand};
+use super::stack::{Generations, Leftovers, Stack};
+use super::state::State;
+use crate::changes::undo::{NetChange, Undo};
+use crate::quiet_command;
+use crate::records::ledger::DIR as LEDGERS;
+use crate::records::leftovers::Remnant;
+use crate::reporting::event::ChangeKind;
+use crate::services::Step;
+use dsau_base::sys::Paths;
+use dsau_transfer::fsx::{Dir, remove_tree};
+
+/// Reverted generations whose leftovers are remembered.
+const MAX_LEFTOVERS: usize = 4;
+
+/// Lines of leftovers for one generation.
+const MAX_REMAINS: usize = 20;
+
+/// What was reverted, or would be.
+#[derive(Default)]
+pub struct Withdrawal {
+    /// The numbers of the revisions, the latest first.
+    pub revisions: Vec<u64>,
+    /// Paths outside the inputs directory, programs and services.
+    pub changes: Vec<(String, ChangeKind)>,
+    /// What was not undone.
+    pub remains: Vec<Remnant>,
+    /// Commands and services that fail with the restored files, each with the cause.
+    pub failures: Vec<(String, String)>,
+    /// A daemon gets the restored files only by a `processes` rule, in a run of the earlier policy.
+    pub needs_run: bool,
+}
+
+/// Keeps the ledgers as they are before a generation. They are replaced, never written to, so a link is a copy.
+pub(super) fn save_ledgers(state: &Path, generation: &Path) -> io::Result<()> {
+    fs::create_dir(generation.join(LEDGERS))?;
+    for entry in fs::read_dir(state.join(LEDGERS)).into_iter().flatten() {
+        let (from, name) = entry.map(|entry| (entry.path(), entry.file_name()))?;
+        let to = generation.join(LEDGERS).join(name);
+        fs::hard_link(&from, &to).or_else(|_| fs::copy(&from, &to).map(drop))?;
+    }
+    Ok(())
+}
+
+fn restore_ledgers(state: &Path, generation: &Path) -> io::Result<()> {
+    if !generation.join(LEDGERS).is_dir() {
+        return Ok(());
+    }
+    remove_tree(&Dir::open(state)?, LEDGERS.into(), &mut |_, _, _| ())?;
+    fs::rename(generation.join(LEDGERS), state.join(LEDGERS))
+}
+
+/// Cuts leftovers to their limits. The unreported lines of a generation that is dropped go to the next one.
+fn limit(leftovers: &mut Vec<Leftovers>) {
+    while leftovers.len() > MAX_LEFTOVERS {
+        let dropped = leftovers.remove(0);
+        if !dropped.is_reported {
+            leftovers[0].remains.splice(0..0, dropped.remains);
+        }
+    }
+    for Leftovers { remains, .. } in leftovers.iter_mut().filter(|one| one.remains.len() > MAX_REMAINS) {
+        let more = remains.drain(MAX_REMAINS - 1..).count();
+        remains.push(format!("and {more} more"));
+    }
+}
+
+impl Withdrawal {
+    pub(super) fn add_steps(&mut self, steps: impl IntoIterator<Item = (String, Step)>) {
+        let steps = steps.into_iter();
+        self.changes
+            .extend(steps.map(|(name, step)| (name, step.change_kind())));
+    }
+
+    /// Reverts the files of each generation once: a later attempt would take the revert of an earlier generation for a change.
+    pub(super) fn revert_files(
+        &mut self,
+        paths: &Paths,
+        undo: &Undo,
+        generations: &Generations,
+        marked: &mut Marked,
+    ) -> io::Result<()> {
+        for (generation, record) in marked
+            .generations
+            .iter_mut()
+            .filter(|(_, record)| record.reverted.is_none())
+        {
+            undo.set_secrets(record.secrets.clone());
+            let changes = net_changes(generations, generation, undo);
+            let services = changes_for(paths, &marked.goals, &changes);
+            let scopes = Vec::from_iter(marked.goals.values().map(|goal| goal.service.spec.scope(paths)));
+            let watched = changes.iter().map(NetChange::path);
+            let watched = watched.filter(|path| scopes.iter().any(|scope| scope.contains(path)));
+            let watched = watched.filter(|path| path.to_str().is_some()).collect();
+            let files = RevertedFiles::of(paths, changes);
+            undo.set_secrets(BTreeSet::new());
+            let files = files?;
+            self.changes.extend(files.changes);
+            restore_ledgers(&paths.state(), &generations.dir_of(generation))?;
+            let incomplete = generations.is_incomplete(generation).then_some(generation.number);
+            let reverted = Reverted::of(record, incomplete, &files.staying, files.remains);
+            record.reverted = Some(Reverted {
+                services,
+                watched,
+                ..reverted
+            });
+            // Without room for this, the services are still restored.
+            let _ = generations.save_record(generation, record);
+        }
+        Ok(())
+    }
+
+    /// Takes the generations off the stack, and keeps what is left of each.
+    pub(super) fn conclude(&mut self, generations: &Generations, marked: Marked, mut stack: Stack) -> io::Result<()> {
+        self.add_leftovers(&marked, &mut stack);
+        // What is left of an older revision cannot be told from the host's own files.
+        let first = stack.generations.first();
+        if first.is_some_and(|first| first.state == State::Reverting && generations.is_incomplete(first)) {
+            generations.set_incomplete(None);
+        }
+        stack.generations.retain(|one| one.state != State::Reverting);
+        generations.save(&stack)
+    }
+
+    pub(super) fn add_leftovers(&mut self, marked: &Marked, stack: &mut Stack) {
+        let failures = self
+            .failures
+            .iter()
+            .map(|(object, cause)| format!("{object}, with the previous files: {cause}"));
+        let failures = failures.chain(self.remains.iter().map(Remnant::to_string));
+        let (mut failures, at): (Vec<String>, _) = (failures.collect(), stack.leftovers.len());
+        for (generation, record) in &marked.generations {
+            let remnants = record.reverted.clone().unwrap_or_default().remains;
+            let mut remains = Vec::from_iter(remnants.iter().map(Remnant::to_string));
+            self.revisions.push(generation.number);
+            self.remains.extend(remnants);
+            self.needs_run |= record.has_triggered_processes;
+            remains.splice(0..0, std::mem::take(&mut failures));
+            let leftovers = Leftovers {
+                generation: generation.name,
+                number: generation.number,
+                remains,
+                is_reported: false,
+            };
+            stack.leftovers.insert(at, leftovers);
+        }
+        limit(&mut stack.leftovers);
+    }
+
+    /// Runs the commands that the reverted files trigger, and notes their classes for the next run of the policy.
+    pub(super) fn repeat_commands(
+        &mut self,
+        marked: &Marked,
+        stack: &mut Stack,
+        is_repeated: impl Fn(&SavedCommand) -> bool,
+    ) {
+        let follow_up = stack.follow_up.get_or_insert_default();
+        follow_up.commands.clear();
+        follow_up.classes.extend(
+            marked
+                .reverted()
+                .flat_map(|(_, reverted)| reverted.classes.iter().cloned()),
+        );
+        for saved in marked.commands().into_iter().filter(|saved| is_repeated(saved)) {
+            match quiet_command::run(&saved.command()) {
+                Ok(_) => {
+                    follow_up.commands.insert(saved.line.clone());
+                    self.changes.push((saved.program(), ChangeKind::Executed));
+                }
+                Err(failed) => self.failures.push((saved.program(), format!("failed {failed}"))),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limit_drops_no_unreported_line() {
+        let of = |number: u64| Leftovers {
+            generation: number,
+            number,
+            remains: vec![number.to_string()],
+            is_reported: number == 1,
+        };
+        let mut leftovers = Vec::from_iter((1..=7).map(of));
+        limit(&mut leftovers);
+        assert_eq!(leftovers.len(), MAX_LEFTOVERS);
+        let lines = Vec::from_iter(leftovers.into_iter().flat_map(|one| one.remains));
+        assert_eq!(lines, ["2", "3", "4", "5", "6", "7"]);
+    }
+}
