@@ -16,13 +16,37 @@ pub(super) enum When {
     Running,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DefinerKind {
+    Group,
+    AddClasses,
+    Strategy,
+    AutoDefine,
+    /// A suffix of an entry in the action sequence.
+    Sequence,
+    SetState,
+    /// `returnclasses=` of a method.
+    Method,
+    /// `define=` and the like, also in edits and filters.
+    Outcome,
+}
+
 /// A statement that defines a class.
 #[derive(Clone, Debug)]
 pub(super) struct Definer {
     /// A description such as `web = ( www1 )` or `define= of copy /a`.
     pub how: String,
-    pub when: When,
+    pub kind: DefinerKind,
     pub pos: Pos,
+}
+
+impl Definer {
+    pub fn when(&self) -> When {
+        match self.kind {
+            DefinerKind::Group | DefinerKind::AddClasses | DefinerKind::Strategy => When::Reading,
+            _ => When::Running,
+        }
+    }
 }
 
 /// All definers by class name.
@@ -58,7 +82,7 @@ impl Definers {
                     all.add(
                         suffix,
                         format!("the entry {} in the action sequence", entry.text),
-                        When::Running,
+                        DefinerKind::Sequence,
                         &entry.pos,
                     );
                 }
@@ -75,22 +99,22 @@ impl Definers {
             || self.announced.iter().any(|(known, _)| known == name)
     }
 
-    fn add(&mut self, name: &[u8], how: String, when: When, pos: &Pos) {
+    fn add(&mut self, name: &[u8], how: String, kind: DefinerKind, pos: &Pos) {
         let name = super::canonify(name);
         if !name.is_empty() {
             let pos = pos.clone();
-            self.by_name.entry(name).or_default().push(Definer { how, when, pos });
+            self.by_name.entry(name).or_default().push(Definer { how, kind, pos });
         }
     }
 
-    fn list(&mut self, program: &Program, list: &BString, how: &str, when: When, pos: &Pos) {
+    fn list(&mut self, program: &Program, list: &BString, how: &str, kind: DefinerKind, pos: &Pos) {
         for list in program.context.iterate(list.as_ref()).iter().take(1000) {
             if list.contains(&b'$') {
                 self.open = true;
                 continue;
             }
             for name in class_list(list) {
-                self.add(&name, how.to_string(), when, pos);
+                self.add(&name, how.to_string(), kind, pos);
             }
         }
     }
@@ -100,12 +124,12 @@ impl Definers {
         self.open |= calls.any(|call| call.name.eq_ignore_ascii_case(b"PrepModule"));
         if assignment.groups {
             let how = super::uses::written(assignment);
-            return self.add(&assignment.name, how, When::Reading, &assignment.pos);
+            return self.add(&assignment.name, how, DefinerKind::Group, &assignment.pos);
         }
         match names::own(&assignment.name) {
             Some("autodefine") => {
                 for name in assignment.class.names() {
-                    self.add(name, "autodefine".into(), When::Running, &assignment.pos);
+                    self.add(name, "autodefine".into(), DefinerKind::AutoDefine, &assignment.pos);
                 }
             }
             Some(own @ ("addclasses" | "addinstallable")) => {
@@ -114,7 +138,7 @@ impl Definers {
                         continue;
                     };
                     if own == "addclasses" {
-                        self.list(program, text, "AddClasses", When::Reading, pos);
+                        self.list(program, text, "AddClasses", DefinerKind::AddClasses, pos);
                     } else {
                         let text = program.context.expand(text.as_ref());
                         let names = class_list(&text).into_iter();
@@ -133,7 +157,7 @@ impl Definers {
         for attr in &rule.attrs.0 {
             if matches!(attr.name, "define" | "elsedefine" | "failover") {
                 let how = format!("{}= of {section} {}", attr.name, super::uses::shown(&rule.promiser));
-                self.list(program, &attr.value, &how, When::Running, &attr.pos);
+                self.list(program, &attr.value, &how, DefinerKind::Outcome, &attr.pos);
             }
         }
         match &rule.body {
@@ -141,26 +165,31 @@ impl Definers {
                 for command in commands {
                     if matches!(command.name, "DefineClasses" | "ElseDefineClasses" | "DefineInGroup") {
                         let how = format!("{} of editfiles {}", command.name, super::uses::shown(&rule.promiser));
-                        self.list(program, &command.arg, &how, When::Running, &command.pos);
+                        self.list(program, &command.arg, &how, DefinerKind::Outcome, &command.pos);
                     }
                 }
             }
             Body::Pairs(pairs) if rule.section == Section::Strategies => {
                 for (name, _, pos) in pairs {
-                    self.add(name, format!("the strategy {}", rule.promiser), When::Reading, pos);
+                    self.add(
+                        name,
+                        format!("the strategy {}", rule.promiser),
+                        DefinerKind::Strategy,
+                        pos,
+                    );
                 }
             }
             Body::Pairs(pairs) => {
                 for (key, value, pos) in pairs {
                     if key.eq_ignore_ascii_case(b"DefineClasses") || key.eq_ignore_ascii_case(b"ElseDefineClasses") {
                         let how = format!("{key} of the filter {}", rule.promiser);
-                        self.list(program, value, &how, When::Running, pos);
+                        self.list(program, value, &how, DefinerKind::Outcome, pos);
                     }
                 }
             }
             Body::Call(args) if rule.promiser.eq_ignore_ascii_case(b"SetState") => {
                 if let Some(name) = args.first() {
-                    self.list(program, name, "SetState", When::Running, &rule.pos);
+                    self.list(program, name, "SetState", DefinerKind::SetState, &rule.pos);
                 }
             }
             Body::Call(_) if rule.section == Section::Methods => {
@@ -169,7 +198,12 @@ impl Definers {
                         let mut full = rule.promiser.clone();
                         full.push(b'_');
                         full.extend_from_slice(&name);
-                        self.add(&full, format!("the method {}", rule.promiser), When::Running, &attr.pos);
+                        self.add(
+                            &full,
+                            format!("the method {}", rule.promiser),
+                            DefinerKind::Method,
+                            &attr.pos,
+                        );
                     }
                 }
             }

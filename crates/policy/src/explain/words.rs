@@ -111,10 +111,10 @@ fn one_class(
         false if negated => "is false: -N overrides every definition",
         false => "is not set now",
     };
-    let reading = own.iter().any(|definer| definer.when == When::Reading);
+    let reading = own.iter().any(|definer| definer.when() == When::Reading);
     let why = match (program.context.has(name), own.is_empty(), hard::shape(name.as_bstr())) {
         (true, _, _) if !reading => ": it is a machine or time class, or is given with -D",
-        (false, false, _) if own.iter().all(|definer| definer.when == When::Running) => {
+        (false, false, _) if own.iter().all(|definer| definer.when() == When::Running) => {
             ": it can be set while the rules run"
         }
         (false, true, Shape::Never(_)) => ": it is not a valid time class",

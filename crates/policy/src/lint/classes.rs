@@ -6,7 +6,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::{Lint, Severity, members};
 use crate::ast::Value;
-use crate::definers::When;
+use crate::definers::{DefinerKind, When};
 use crate::hard::{self, Shape};
 use crate::{ClassExpr, Pos, names, satisfy, uses};
 use dsau_base::text::is_typo;
@@ -241,7 +241,7 @@ fn too_late(lint: &mut Lint<'_>) {
                 continue;
             };
             let early = definers.iter().any(|definer| {
-                definer.when == When::Reading && order.get(&definer.pos).is_none_or(|defined| *defined < at)
+                definer.when() == When::Reading && order.get(&definer.pos).is_none_or(|defined| *defined < at)
             });
             let own = text
                 .assignments
@@ -251,7 +251,7 @@ fn too_late(lint: &mut Lint<'_>) {
                 continue;
             }
             let first = &definers[0];
-            let message = match first.when {
+            let message = match first.when() {
                 When::Reading => format!(
                     "'{name}' is not defined yet at this point: it is defined later, at {}",
                     first.pos
@@ -298,12 +298,14 @@ fn unused(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
         // Classes in the action sequence and persistent classes count as used.
         let first = &definers[0];
         let elsewhere = definers.iter().any(|definer| {
-            let how = &definer.how;
-            how.contains("action sequence") || how.starts_with("SetState") || how.starts_with("the method")
+            matches!(
+                definer.kind,
+                DefinerKind::Sequence | DefinerKind::SetState | DefinerKind::Method
+            )
         });
-        let is_group = first.how.starts_with(&format!("{name} = ("));
+        let is_group = first.kind == DefinerKind::Group;
         // With `classdirs=true` a group may be the name of a directory.
-        if !(elsewhere || first.how == "autodefine" || is_group && lint.definers.changed_files) {
+        if !(elsewhere || first.kind == DefinerKind::AutoDefine || is_group && lint.definers.changed_files) {
             let message = if is_group {
                 format!("the class '{name}' is defined but never used")
             } else {
