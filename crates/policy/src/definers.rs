@@ -6,7 +6,7 @@ use bstr::{BStr, BString};
 
 use super::ast::{Assignment, Value};
 use super::context::class_list;
-use super::{Body, Pos, Program, Rule, Section, names};
+use super::{Body, Pos, Program, Rule, Section, SiteRules, names};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum When {
@@ -57,7 +57,7 @@ pub(super) struct Definers {
     pub announced: Vec<(BString, Pos)>,
     /// A copy with `classdirs=` defines classes such as `etc_motd_changed`.
     pub changed_files: bool,
-    is_strict: bool,
+    site_rules: SiteRules,
     /// A module or a variable class list may define any class.
     pub open: bool,
 }
@@ -66,7 +66,7 @@ impl Definers {
     /// The program must have been read with [`super::Options::keep_text`].
     pub fn of(program: &Program) -> Definers {
         let mut all = Definers {
-            is_strict: program.context.is_strict(),
+            site_rules: program.context.site_rules(),
             ..Definers::default()
         };
         for assignment in program.text.iter().flat_map(|text| &text.assignments) {
@@ -94,7 +94,7 @@ impl Definers {
     /// Whether a statement defines the class or announces it.
     pub fn knows(&self, name: &BStr) -> bool {
         (self.changed_files && name.ends_with(b"_changed"))
-            || (self.is_strict && name == super::BEFORE_PACKAGES)
+            || (self.site_rules.runs_in_stages && name == super::BEFORE_PACKAGES)
             || self.by_name.contains_key(name)
             || self.announced.iter().any(|(known, _)| known == name)
     }

@@ -90,7 +90,7 @@ impl<'a> Evaluation<'a> {
     /// On a strict site, a function runs no command that has an unknown name.
     fn refuses_command(&mut self, assignment: &Assignment) -> bool {
         let (context, mut found) = (&self.program.context, Vec::new());
-        if context.is_strict() && context.holds(&assignment.class) {
+        if context.site_rules().refuses_unknown_names && context.holds(&assignment.class) {
             uses::assignment_texts(assignment, &mut |used| {
                 if used.reader == uses::Reader::Shell {
                     found.extend(unknown::in_text(&used, context));

@@ -271,7 +271,7 @@ pub(super) fn read_files(
     }
     look_alikes::name_in(&mut errors);
     if phase == Phase::Main && (errors.is_empty() || program.is_survey) {
-        if program.context.is_strict() {
+        if program.context.site_rules().runs_in_stages {
             strict::arrange(&mut program);
         }
         errors.extend(apply_values(&mut program, world).err().into_iter().flatten());

@@ -47,7 +47,8 @@ pub struct UnknownReference<'r> {
 impl UnknownReference<'_> {
     /// Whether an agent skips its rule.
     pub fn is_refused(&self, context: &Context) -> bool {
-        context.is_strict() || self.is_direct && !self.may_be_foreign && !context.values().is_empty()
+        context.site_rules().refuses_unknown_names
+            || self.is_direct && !self.may_be_foreign && !context.values().is_empty()
     }
 
     pub fn message(&self) -> String {
@@ -140,5 +141,5 @@ pub(crate) fn shell_sets(text: &BStr, name: &str) -> bool {
 /// For checks: whether the agent may find this name in its environment. That differs between a push, cron and a terminal, so a strict
 /// site counts only on `PATH`.
 pub fn may_be_in_environment(name: &str, context: &Context) -> bool {
-    name == "PATH" || !context.is_strict() && !name.contains(|c: char| c.is_ascii_lowercase())
+    name == "PATH" || !context.site_rules().refuses_unknown_names && !name.contains(|c: char| c.is_ascii_lowercase())
 }

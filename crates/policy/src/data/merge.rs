@@ -165,7 +165,7 @@ fn merge_nodes(
             "remove one of them".into()
         } else {
             let (one, other) = (rival.class, winner.class);
-            let nesting = if precedence.is_strict() && winner.rank == Rank::Group {
+            let nesting = if precedence.site_rules().subgroups_win && winner.rank == Rank::Group {
                 "make one a member of the other, "
             } else {
                 ""

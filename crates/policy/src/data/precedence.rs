@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bstr::{BStr, BString, ByteSlice};
 
 use crate::facts::HostFacts;
-use crate::{Context, canonify};
+use crate::{Context, SiteRules, canonify};
 
 /// The kind of a class that names golden files or values, the least specific first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -93,31 +93,45 @@ impl Subgroups {
 /// The order of the classes of one host.
 #[derive(Clone, Copy, Debug)]
 pub struct Precedence<'a> {
-    /// `None` on a site that is not strict: there only the rank counts.
-    subgroups: Option<&'a Subgroups>,
+    site_rules: SiteRules,
+    subgroups: &'a Subgroups,
 }
 
 impl<'a> Precedence<'a> {
+    pub fn in_site(site_rules: SiteRules, subgroups: &'a Subgroups) -> Self {
+        Precedence { site_rules, subgroups }
+    }
+
+    // SHIM: Precedence::new(is_strict, subgroups) -> Precedence::in_site(site_rules, subgroups)
     pub fn new(is_strict: bool, subgroups: &'a Subgroups) -> Self {
-        let subgroups = is_strict.then_some(subgroups);
-        Precedence { subgroups }
+        let site_rules = if is_strict {
+            SiteRules::STRICT
+        } else {
+            SiteRules::default()
+        };
+        Precedence::in_site(site_rules, subgroups)
     }
 
     pub fn of(context: &'a Context) -> Self {
-        Precedence::new(context.is_strict(), &context.subgroups)
+        Precedence::in_site(context.site_rules(), &context.subgroups)
     }
 
+    pub fn site_rules(&self) -> SiteRules {
+        self.site_rules
+    }
+
+    // SHIM: is_strict() -> site_rules().subgroups_win
     pub fn is_strict(&self) -> bool {
-        self.subgroups.is_some()
+        self.site_rules.subgroups_win
     }
 
     pub(super) fn overrides(&self, one: Ranked<'_>, other: Ranked<'_>) -> bool {
-        let Some(subgroups) = self.subgroups.filter(|_| one.0 == other.0) else {
+        if !self.site_rules.subgroups_win || one.0 != other.0 {
             return one.0 > other.0;
-        };
+        }
         let [class, other] = [one.1, other.1].map(canonify);
         match one.0 {
-            Rank::Group => subgroups.is_below(&class, &other) && !subgroups.is_below(&other, &class),
+            Rank::Group => self.subgroups.is_below(&class, &other) && !self.subgroups.is_below(&other, &class),
             Rank::System | Rank::Alias | Rank::Host => {
                 is_narrower(&class.to_ascii_lowercase(), &other.to_ascii_lowercase())
             }
@@ -143,7 +157,7 @@ impl<'a> Precedence<'a> {
             return Vec::new();
         };
         let (rank, winner) = class_of(last);
-        let can_tie = rank == Rank::Group || self.is_strict() && rank != Rank::Possible;
+        let can_tie = rank == Rank::Group || self.site_rules.subgroups_win && rank != Rank::Possible;
         let is_rival = |other: &&T| {
             let other = class_of(other);
             other.0 == rank
@@ -177,7 +191,7 @@ mod tests {
     use super::*;
 
     /// The winner among these classes of one rank, followed by those that tie with it.
-    fn winners(is_strict: bool, rank: Rank, names: &str) -> String {
+    fn winners(subgroups_win: bool, rank: Rank, names: &str) -> String {
         let mut subgroups = Subgroups::default();
         for (group, member) in [
             ("proxy", "blog|shop"),
@@ -187,7 +201,11 @@ mod tests {
         ] {
             subgroups.add(group.into(), member.as_bytes(), |_| true);
         }
-        let precedence = Precedence::new(is_strict, &subgroups);
+        let site_rules = SiteRules {
+            subgroups_win,
+            ..SiteRules::default()
+        };
+        let precedence = Precedence::in_site(site_rules, &subgroups);
         let mut items = Vec::from_iter(names.split(' ').map(|name| (rank, name)));
         precedence.sort(&mut items, |(rank, name)| (*rank, name.as_bytes()));
         let rivals = precedence.rivals(&items, |(rank, name)| (*rank, name.as_bytes()));

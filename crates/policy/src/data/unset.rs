@@ -90,6 +90,7 @@ fn table_at<'t>(table: &'t Table, name: &str) -> Option<&'t Table> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::SiteRules;
     use crate::data::Subgroups;
 
     /// The names below `admins` on a host of `web`, its subgroup `shop`, and `blue`.
@@ -106,8 +107,8 @@ mod tests {
             let layer = Layer::parse(class, text.as_bytes()).map_err(|error| error.message)?;
             layers.push((rank, class.to_string(), Arc::new(layer)));
         }
-        let values =
-            Values::merge(layers, Precedence::new(true, &subgroups)).map_err(|errors| errors[0].message.clone())?;
+        let values = Values::merge(layers, Precedence::in_site(SiteRules::STRICT, &subgroups))
+            .map_err(|errors| errors[0].message.clone())?;
         Ok(values.root.get("admins").map(|node| node.shown()).unwrap_or_default())
     }
 

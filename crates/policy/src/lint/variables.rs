@@ -8,7 +8,7 @@ use super::{Lint, Severity};
 use crate::ast::Value;
 use crate::source::{did_you_mean, distance};
 use crate::uses::{Reader, Reference, references};
-use crate::{Body, Pos, Scope, Section, names, unknown, uses};
+use crate::{Body, Pos, Scope, Section, SiteRules, names, unknown, uses};
 
 pub(super) fn check(lint: &mut Lint<'_>) {
     let set = set(lint);
@@ -73,7 +73,7 @@ fn unset(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
                 continue;
             }
             let near = near(set, reference.name);
-            if near.is_none() && (!whole || !meant(&reference, used.text, used.reader, program.context.is_strict())) {
+            if near.is_none() && (!whole || !meant(&reference, used.text, used.reader, program.context.site_rules())) {
                 continue;
             }
             let pos = used.pos.clone();
@@ -98,10 +98,13 @@ fn unset(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
 
 /// Whether the agent should have expanded the reference. Shells and programs that read an edited file have their own
 /// variables.
-fn meant(reference: &Reference<'_>, text: &BStr, reader: Reader, is_strict: bool) -> bool {
+fn meant(reference: &Reference<'_>, text: &BStr, reader: Reader, site_rules: SiteRules) -> bool {
     match reader {
         Reader::Agent => true,
-        Reader::Shell => is_strict || !unknown::looks_foreign(reference.written, &reference.name.to_str_lossy(), text),
+        Reader::Shell => {
+            site_rules.refuses_unknown_names
+                || !unknown::looks_foreign(reference.written, &reference.name.to_str_lossy(), text)
+        }
         Reader::Other => false,
     }
 }
