@@ -8,6 +8,7 @@ use super::expand::split_list;
 use super::functions::Env;
 use super::world::FileFacts;
 use super::{Ere, FileKind, ranges};
+use crate::host_names::first_label;
 
 /// An expression that must match the whole text.
 fn regex(pattern: &BString) -> Result<Ere, String> {
@@ -81,7 +82,7 @@ pub(super) fn host_range(call: &Call, env: &mut Env) -> Result<bool, String> {
         .identity
         .iter()
         .flat_map(|identity| &identity.aliases)
-        .filter_map(|alias| alias.split('.').next());
+        .map(|alias| first_label(alias));
     Ok(in_range(&host)? || labels.any(|label| in_range(label.as_bytes()) == Ok(true)))
 }
 

@@ -1,7 +1,6 @@
 //! Evaluates `groups:` in text order, with the classes and variables known at that point.
 
 use std::cell::RefCell;
-use std::net::IpAddr;
 
 use bstr::{BStr, BString, ByteSlice};
 
@@ -10,6 +9,7 @@ use super::evaluate::Evaluation;
 use super::facts::Identity;
 use super::functions::{self, FunctionKind};
 use super::{ClassExpr, ClassExprError, Pos, names};
+use crate::host_names::member_name;
 use dsau_base::text::same_host;
 
 /// What a member does with its class.
@@ -162,9 +162,8 @@ impl Evaluation<'_> {
                 })
         };
         let is_told = |name: &str| {
-            let short = name.split('.').next().filter(|_| name.parse::<IpAddr>().is_err());
             word.to_str()
-                .is_ok_and(|word| same_host(name, word) || short.is_some_and(|short| same_host(short, word)))
+                .is_ok_and(|word| same_host(name, word) || same_host(member_name(name), word))
         };
         let facts = self.world.host_facts();
         if is_host("host") || is_host("fqhost") || facts.identity.iter().flat_map(Identity::names).any(is_told) {

@@ -55,6 +55,7 @@ mod finding;
 mod functions;
 mod groups;
 mod hard;
+mod host_names;
 mod lexer;
 mod lint;
 mod look_alikes;

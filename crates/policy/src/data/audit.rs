@@ -12,12 +12,12 @@ use serde_json::Value;
 
 use super::Layer;
 use super::catalog::{ELEMENT, Key, Missing, resolve};
-use super::layer::Kind;
+use super::layer::{Kind, top_key};
 use super::reference::{all_references, steps, top_name};
 use crate::lint::template_tags;
 use crate::uses::{self, Reader};
 use crate::{Finding, Outline, Pos, Program, hard};
-use dsau_base::hosts::short_name;
+use dsau_base::hosts::HostName;
 use dsau_base::template::{Access, Operand, Step, Usage, is_helper};
 use dsau_base::text::{did_you_mean, is_typo};
 pub use unused::Changes;
@@ -120,9 +120,11 @@ impl<'l> Audit<'l> {
             Operand::Literal { text, is_number } => vec![sample(text.clone(), *is_number)],
             Operand::Name(path) => match resolve(start, path) {
                 Ok(keys) => keys.into_iter().flat_map(of_key).collect(),
-                Err(missing) if missing.is_first && missing.word == "host" => {
-                    Vec::from_iter(self.hosts.iter().map(|host| sample(short_name(host).into(), false)))
-                }
+                Err(missing) if missing.is_first && missing.word == "host" => Vec::from_iter(
+                    self.hosts
+                        .iter()
+                        .map(|host| sample(HostName::new(host).short().into(), false)),
+                ),
                 Err(missing) => Vec::from_iter(self.outline.constant(&missing.word).map(|text| sample(text, false))),
             },
         }
@@ -134,7 +136,7 @@ impl<'l> Audit<'l> {
 
     /// Whether the first part of a dotted name is a value, a variable or the name of the host.
     pub fn is_name(&self, name: &str) -> bool {
-        let top = name.split('.').next().unwrap_or_default();
+        let top = top_key(name);
         self.root.children.contains_key(top) || self.outline.assigns(top) || ["host", "fqhost", "domain"].contains(&top)
     }
 

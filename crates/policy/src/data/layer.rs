@@ -188,11 +188,10 @@ impl Layer {
             .table
             .iter()
             .map(|(name, node)| (name.clone(), node.to_public_json().to_string()));
-        let top = |name: &str| name.split('.').next().unwrap_or_default().to_string();
         let unset = self
             .unset
             .iter()
-            .map(|(name, _)| (top(name), format!("{UNSET} {name}")));
+            .map(|(name, _)| (top_key(name).to_string(), format!("{UNSET} {name}")));
         set.chain(unset).collect()
     }
 
@@ -300,4 +299,9 @@ impl Parser {
         };
         Ok(Node { kind, pos })
     }
+}
+
+/// The first part of a dotted name: `db` of `db.port`.
+pub(super) fn top_key(name: &str) -> &str {
+    name.split_once('.').map_or(name, |(top, _)| top)
 }

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bstr::ByteSlice;
 use serde_json::Value;
 
+use crate::host_names::member_name;
+
 /// A host as the master knows it.
 pub struct Member {
     /// As `cfrun.hosts` has it.
@@ -38,9 +40,7 @@ pub fn members_file(groups: &BTreeMap<String, Vec<Member>>) -> String {
     for (group, members) in groups {
         toml += &format!("{group} = [\n");
         for Member { name, address } in members {
-            let is_address = name.parse::<std::net::IpAddr>().is_ok();
-            let short = name.split('.').next().filter(|_| !is_address).unwrap_or(name);
-            let [short, name, address] = [short, name, address].map(Value::from);
+            let [short, name, address] = [member_name(name), name, address].map(Value::from);
             toml += &format!("  {{ host = {short}, fqhost = {name}, address = {address} }},\n");
         }
         toml += "]\n";

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bstr::{BStr, BString, ByteSlice};
 
 use crate::facts::HostFacts;
+use crate::host_names::first_label;
 use crate::{Context, SiteRules, canonify};
 
 /// The kind of a class that names golden files or values, the least specific first.
@@ -44,7 +45,7 @@ impl Rank {
             return None;
         }
         let is_name = |name: &str| class.eq_ignore_ascii_case(&canonify(name));
-        let is_alias = |alias: &String| is_name(alias) || alias.split('.').next().is_some_and(is_name);
+        let is_alias = |alias: &String| is_name(alias) || is_name(first_label(alias));
         let identity = host.identity.as_ref();
         Some(
             if host.policy_names().into_iter().any(is_name) || identity.is_some_and(|told| is_name(&told.name)) {

@@ -3,6 +3,8 @@
 
 use std::path::Path;
 
+use crate::canonify;
+
 /// `root`: the directory with the files of the system, usually `/`.
 pub fn classes(root: &Path) -> Vec<String> {
     let text = ["etc/os-release", "usr/lib/os-release"]
@@ -34,7 +36,7 @@ fn from_os_release(get: impl Fn(&str) -> Option<String>) -> Vec<String> {
     let mut out = Vec::new();
     for name in names(&id) {
         add_versions(&mut out, name, version.as_deref());
-        out.extend(get("VERSION_CODENAME").map(|codename| canonify(&format!("{name}_{codename}"))));
+        out.extend(get("VERSION_CODENAME").map(|codename| canonify(format!("{name}_{codename}")).to_string()));
     }
 
     let (like, platform) = (
@@ -52,18 +54,18 @@ fn from_os_release(get: impl Fn(&str) -> Option<String>) -> Vec<String> {
             add_versions(&mut out, name, redhat_version(version.as_deref(), platform_major));
         }
     }
-    out.extend(relatives.into_iter().map(canonify));
+    out.extend(relatives.into_iter().map(|name| canonify(name).to_string()));
     for (name, key) in [("debian", "DEBIAN_CODENAME"), ("ubuntu", "UBUNTU_CODENAME")] {
-        out.extend(get(key).map(|codename| canonify(&format!("{name}_{codename}"))));
+        out.extend(get(key).map(|codename| canonify(format!("{name}_{codename}")).to_string()));
     }
     out
 }
 
 /// Adds `NAME`, `NAME_MAJOR` and `NAME_MAJOR_MINOR`.
 fn add_versions(out: &mut Vec<String>, name: &str, version: Option<&str>) {
-    out.push(canonify(name));
+    out.push(canonify(name).to_string());
     if let Some(version) = version {
-        out.extend([version, major(version)].map(|version| canonify(&format!("{name}_{version}"))));
+        out.extend([version, major(version)].map(|version| canonify(format!("{name}_{version}")).to_string()));
     }
 }
 
@@ -98,13 +100,6 @@ fn os_release(text: &str) -> Vec<(String, String)> {
         .filter_map(|line| line.trim().split_once('='))
         .filter(|(key, _)| !key.starts_with('#'))
         .map(|(key, value)| (key.to_string(), value.trim_matches(['"', '\'']).to_string()))
-        .collect()
-}
-
-/// Makes a class name: every byte except letters, digits and `_` becomes `_`.
-pub(super) fn canonify(name: &str) -> String {
-    name.bytes()
-        .map(|b| if b.is_ascii_alphanumeric() { char::from(b) } else { '_' })
         .collect()
 }
 

@@ -8,9 +8,11 @@ use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 use nix::sys::utsname::uname;
 
-use super::distribution::{self, canonify};
+use super::distribution;
 use super::{Identity, LANGUAGE_VERSION};
-use dsau_base::hosts::ThisMachine;
+use crate::canonify;
+use crate::host_names::{self, first_label};
+use dsau_base::hosts::{HostName, ThisMachine};
 use dsau_base::sys::time_limit::DetachedCall;
 use dsau_base::sys::{Paths, names, replace};
 
@@ -64,7 +66,7 @@ impl HostFacts {
         {
             host.full = known;
         }
-        host.short = host.full.split('.').next().unwrap_or_default().to_string();
+        host.short = first_label(&host.full).to_string();
         host.interfaces = interfaces();
         host
     }
@@ -88,7 +90,7 @@ impl HostFacts {
     /// The short and the full name that the policy sees.
     pub fn policy_names(&self) -> [&str; 2] {
         match self.identity.as_ref().map(|identity| identity.full_name(&self.full)) {
-            Some(full) => [full.split('.').next().unwrap_or_default(), full],
+            Some(full) => [first_label(full), full],
             None => [&self.short, &self.full],
         }
     }
@@ -126,14 +128,12 @@ impl HostFacts {
 
     /// The domain, or `undefined.domain`, as in cfengine 2.
     pub fn domain(&self) -> &str {
-        self.policy_names()[1]
-            .split_once('.')
-            .map_or("undefined.domain", |(_, domain)| domain)
+        host_names::domain(self.policy_names()[1]).unwrap_or("undefined.domain")
     }
 
     /// The name of the system in lower case: `linux`.
     pub fn hard_class(&self) -> String {
-        canonify(&self.system.to_ascii_lowercase())
+        canonify(self.system.to_ascii_lowercase()).to_string()
     }
 
     /// The hard classes without those of time: cfagent.conf(5), "Hard classes".
@@ -152,28 +152,18 @@ impl HostFacts {
         } else {
             "32_bit".into()
         });
-        out.push(machine.clone());
+        out.push(machine.to_string());
         out.push(format!("{hard}_{release}"));
         out.push(format!("{hard}_{machine}"));
         out.push(format!("{hard}_{machine}_{release}"));
-        out.push(canonify(&self.arch()));
+        out.push(self.arch());
         out.extend(self.distribution.iter().cloned());
         let [short, full] = self.policy_names();
-        out.push(canonify(short));
-        out.push(canonify(&short.to_ascii_lowercase()));
+        out.extend(HostName::new(short).classes());
+        out.extend(host_names::classes(full));
         if let Some(identity) = &self.identity {
-            out.push(canonify(&identity.name));
+            out.push(canonify(&identity.name).to_string());
             out.extend(identity.classes.iter().cloned());
-        }
-        let mut tail = full;
-        loop {
-            out.push(canonify(tail));
-            // DNS does not tell `Web-01.Example.ORG` from the name in small letters, which policies have.
-            out.push(canonify(&tail.to_ascii_lowercase()));
-            match tail.split_once('.') {
-                Some((_, rest)) => tail = rest,
-                None => break,
-            }
         }
         if !full.contains('.') {
             out.push("undefined_domain".into());
@@ -234,13 +224,14 @@ impl HostFacts {
 
     /// `linux_x86_64_6_1_0__1_SMP…`: system, machine, release and version.
     fn arch(&self) -> String {
-        canonify(&format!(
+        canonify(format!(
             "{}_{}_{}_{}",
             self.hard_class(),
             self.machine,
             self.release,
             self.version
         ))
+        .to_string()
     }
 }
 
@@ -252,28 +243,24 @@ fn full_name(node: &str) -> String {
     let asked = node.to_string();
     let answer = DetachedCall::start("resolver", move || names::canonical_name(&asked));
     match answer.and_then(|answer| answer.wait(RESOLVER_TIMEOUT)).flatten() {
-        Some(name)
-            if name
-                .split('.')
-                .next()
-                .is_some_and(|first| first.eq_ignore_ascii_case(node)) =>
-        {
-            name.trim_end_matches('.').to_string()
-        }
+        Some(name) if first_label(&name).eq_ignore_ascii_case(node) => name.trim_end_matches('.').to_string(),
         _ => node.to_string(),
     }
 }
 
 /// Installers write `localdomain` where they know no domain.
 fn has_domain(name: &str) -> bool {
-    name.split_once('.').is_some_and(|(_, domain)| domain != "localdomain")
+    host_names::domain(name).is_some_and(|domain| domain != "localdomain")
 }
 
 /// The full name that the wizard or an earlier run has recorded, unless the host has been renamed since.
 fn known_name(paths: &Paths, name: &str) -> Option<String> {
     let text = std::fs::read_to_string(paths.host_name()).ok()?;
-    let (short, (known, domain)) = (name.split('.').next()?, text.trim().split_once('.')?);
-    known.eq_ignore_ascii_case(short).then(|| format!("{short}.{domain}"))
+    let (short, known) = (first_label(name), text.trim());
+    let domain = host_names::domain(known)?;
+    first_label(known)
+        .eq_ignore_ascii_case(short)
+        .then(|| format!("{short}.{domain}"))
 }
 
 fn interfaces() -> Vec<Interface> {

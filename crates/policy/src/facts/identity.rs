@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use crate::data::values_beside;
+use crate::host_names::first_label;
 
 /// Its name in the directory `values`.
 pub const IDENTITY_FILE: &str = ".host";
@@ -57,17 +58,16 @@ impl Identity {
 
     /// The name for `$(fqhost)`. `own` is that of the machine, which counts only if the master knows no name.
     pub(super) fn full_name<'a>(&'a self, own: &'a str) -> &'a str {
-        let label = |name: &'a str| name.split('.').next().unwrap_or_default();
         let names = || {
             self.names()
-                .filter(|name| name.parse::<IpAddr>().is_err() && label(name) != "localhost")
+                .filter(|name| name.parse::<IpAddr>().is_err() && first_label(name) != "localhost")
         };
         let listed = names().next().filter(|name| *name == self.name);
-        let like_own = || names().find(|name| label(name).eq_ignore_ascii_case(label(own)));
+        let like_own = || names().find(|name| first_label(name).eq_ignore_ascii_case(first_label(own)));
         let Some(chosen) = listed.or_else(like_own).or_else(|| names().next()) else {
             return own;
         };
-        let in_domain = || names().find(|name| name.contains('.') && label(name) == label(chosen));
+        let in_domain = || names().find(|name| name.contains('.') && first_label(name) == first_label(chosen));
         let full = if chosen.contains('.') {
             chosen
         } else {

@@ -9,7 +9,7 @@ use super::classes::{is_known, near};
 use crate::ast::Value;
 use crate::hard::{self, Shape};
 use crate::{Pos, Program, canonify, uses};
-use dsau_base::hosts::short_name;
+use dsau_base::hosts::HostName;
 use dsau_base::text::distance;
 
 pub(super) struct Member<'p> {
@@ -69,7 +69,7 @@ pub(super) fn check(lint: &mut Lint<'_>, hosts: &[String]) {
     let named = BTreeSet::from_iter(known.iter().filter_map(|member| member.name.split_str(".").next()));
     let resembling = |name: &BStr| {
         let name = name.split_str(".").next()?;
-        let mut candidates = hosts.iter().map(|host| short_name(host));
+        let mut candidates = hosts.iter().map(|host| HostName::new(host).short());
         let host = candidates.find(|host| {
             distance(name, host.as_bytes()) <= 1 && (host.len() > 2 || !named.contains(host.as_bytes()))
         })?;

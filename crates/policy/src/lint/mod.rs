@@ -49,7 +49,7 @@ pub(crate) use references::template_tags;
 pub use sequence::words;
 
 use super::definers::Definers;
-use super::{ClassExpr, Context, Finding, Pos, Program, Rule, Severity, canonify};
+use super::{ClassExpr, Context, Finding, Pos, Program, Rule, Severity, host_names};
 
 struct Lint<'a> {
     program: &'a Program,
@@ -118,17 +118,8 @@ impl SiteNames for NoSite {}
 
 /// The classes that hosts have by their names: `db-1.example.org` has `db_1`, `db_1_example_org`, `example_org` and `org`.
 fn host_classes(hosts: &[String]) -> BTreeSet<BString> {
-    let mut classes = BTreeSet::new();
-    for host in hosts {
-        let short = host.split('.').next().unwrap_or_default();
-        classes.insert(canonify(short.as_bytes()));
-        let mut tail = Some(host.as_str());
-        while let Some(name) = tail {
-            classes.insert(canonify(name.as_bytes()));
-            tail = name.split_once('.').map(|(_, rest)| rest);
-        }
-    }
-    classes
+    let classes = hosts.iter().flat_map(|host| host_names::classes(host));
+    classes.map(BString::from).collect()
 }
 
 /// `hosts` are the managed hosts, as far as they are known. The program must have been read with [`super::Options::keep_text`].

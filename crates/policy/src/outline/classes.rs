@@ -11,6 +11,7 @@ use super::{Group, Memberships, Outline};
 use crate::ast::{Call, Value};
 use crate::data::Subgroups;
 use crate::facts::VALUES_CLASS;
+use crate::host_names::{self, first_label};
 use crate::{ClassExpr, Context, canonify, ranges};
 use dsau_base::text::same_host;
 
@@ -106,17 +107,8 @@ pub struct HostClasses<'a> {
     is_offline: bool,
 }
 
-fn short(name: &str) -> &str {
-    name.split('.').next().unwrap_or_default()
-}
-
 fn classes_of_name(name: &str) -> impl Iterator<Item = BString> {
-    let domains = name.match_indices('.').map(|(at, _)| &name[at + 1..]);
-    let names = [name, short(name)]
-        .into_iter()
-        .chain(domains)
-        .filter(|name| !name.is_empty());
-    names.flat_map(|name| [canonify(name), canonify(name.to_ascii_lowercase())])
+    host_names::classes(name).into_iter().map(BString::from)
 }
 
 /// Whether `other` has no opinion on a name that nothing has.
@@ -294,14 +286,14 @@ impl<'a> HostClasses<'a> {
         };
         let imports_as = |name: &str| {
             let mut variables = Context::default();
-            if let Some((_, domain)) = name.split_once('.') {
+            if let Some(domain) = host_names::domain(name) {
                 variables.set("fqhost", name);
                 variables.set("domain", domain);
             } else if name.is_empty() {
                 variables.set("fqhost", "");
                 variables.set("domain", "");
             }
-            variables.set("host", short(name));
+            variables.set("host", first_label(name));
             // The master has names in lower case; the host may not.
             let expanded = variables.expand(pattern).to_ascii_lowercase();
             match matches_import(expanded.as_bstr(), file.to_ascii_lowercase().as_bstr()) {
@@ -344,10 +336,13 @@ impl<'a> HostClasses<'a> {
             return Membership::Unknown;
         }
         let is_name = |name: &str| !name.is_empty() && same_host(name, &word.to_str_lossy());
-        if self.names().any(|name| is_name(name) || is_name(short(name))) {
+        if self.names().any(|name| is_name(name) || is_name(first_label(name))) {
             return Membership::Yes;
         }
-        if self.is_offline && !self.host.name.contains('.') && same_host(self.host.name, short(&word.to_str_lossy())) {
+        if self.is_offline
+            && !self.host.name.contains('.')
+            && same_host(self.host.name, first_label(&word.to_str_lossy()))
+        {
             return Membership::Yes;
         }
         ClassExpr::parse(word.replace("-", "_")).map_or(Membership::No, |class| self.holds(&class, &|_| None))
@@ -361,7 +356,7 @@ impl<'a> HostClasses<'a> {
                 .ok()
                 .map(|range| self.host.addresses.iter().any(|address| range.contains(address))),
             (b"hostrange", [base, range]) => {
-                let in_range = |name| ranges::host_in_range(short(name).as_bytes(), base, range).ok();
+                let in_range = |name| ranges::host_in_range(first_label(name).as_bytes(), base, range).ok();
                 self.names().map(in_range).max().flatten()
             }
             _ => None,

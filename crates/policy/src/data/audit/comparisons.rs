@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::Finding;
+use dsau_base::hosts::HostName;
 use dsau_base::template::{Comparison, Operand, Step};
 use dsau_base::text::{is_typo, versions};
 
@@ -40,9 +41,9 @@ fn misspelled_literal(comparison: &Comparison, side: usize, values: &BTreeSet<Sa
         return None;
     }
     let is_host = comparison.operands[1 - side] == [Operand::Name(vec![Step::Key("host".into())])];
-    let meant = values.iter().find(|value| {
-        is_word && is_typo(text, &value.text) || is_host && text.split('.').next() == Some(&value.text)
-    })?;
+    let meant = values
+        .iter()
+        .find(|value| is_word && is_typo(text, &value.text) || is_host && HostName::new(text).short() == value.text)?;
     let (message, hint) = (
         format!("no host has the value '{text}' here"),
         format!("did you mean '{}'?", meant.text),
