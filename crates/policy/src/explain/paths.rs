@@ -165,7 +165,7 @@ fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
                 decides.clear();
             }
             touches(
-                format!("checks it{reached}:{}", attributes(program, rule, &[])),
+                format!("checks it{}:{}", reached.description, attributes(program, rule, &[])),
                 decides,
             )
         }
@@ -176,7 +176,7 @@ fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
                 _ => swept(program, rule, &object, path, levels),
             })?;
             touches(
-                format!("removes it{reached}:{}", attributes(program, rule, &[])),
+                format!("removes it{}:{}", reached.description, attributes(program, rule, &[])),
                 vec!["existence"],
             )
         }
@@ -256,18 +256,29 @@ fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
     }
 }
 
-/// Whether a sweep of `object` reaches the path within `levels`; returns the description for the message.
-fn swept(program: &Program, rule: &Rule, object: &BString, path: &BStr, levels: usize) -> Option<String> {
-    match reach(object, path)? {
-        Reach::Named => Some(String::new()),
-        Reach::Matched => Some(format!(" by the wildcard {object}")),
-        Reach::Below(far) if far <= levels => {
-            let out = left_out(program, rule, path, far);
-            let out = out.map(|why| format!(", but {why}")).unwrap_or_default();
-            Some(format!(" in the recursive scan of {object}{out}"))
-        }
-        Reach::Below(_) => None,
-    }
+/// How a rule comes to a path.
+struct Sweep {
+    /// For the message.
+    description: String,
+    /// A pattern of the rule leaves the path out.
+    is_excluded: bool,
+}
+
+/// Whether a sweep of `object` reaches the path within `levels`.
+fn swept(program: &Program, rule: &Rule, object: &BString, path: &BStr, levels: usize) -> Option<Sweep> {
+    let (description, is_excluded) = match reach(object, path)? {
+        Reach::Named => (String::new(), false),
+        Reach::Matched => (format!(" by the wildcard {object}"), false),
+        Reach::Below(far) if far <= levels => match left_out(program, rule, path, far) {
+            Some(why) => (format!(" in the recursive scan of {object}, but {why}"), true),
+            None => (format!(" in the recursive scan of {object}"), false),
+        },
+        Reach::Below(_) => return None,
+    };
+    Some(Sweep {
+        description,
+        is_excluded,
+    })
 }
 
 fn copy(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
@@ -295,17 +306,19 @@ fn copy(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
         if let Some(reached) = swept(program, rule, &dest, path, levels) {
             let mut decides = permissions(rule);
             decides.extend(["existence", "content"]);
-            let out = reached.contains(", but ");
-            if out {
+            if reached.is_excluded {
                 decides.clear();
             }
-            return touches(format!("copies it from {from}{source}{reached}:{rest}"), decides);
+            return touches(
+                format!("copies it from {from}{source}{}:{rest}", reached.description),
+                decides,
+            );
         }
         let local = from
             .is_empty()
             .then(|| swept(program, rule, &source, path, levels))
             .flatten()?;
-        reads(format!("copies it to {dest}{local}:{rest}"))
+        reads(format!("copies it to {dest}{}:{rest}", local.description))
     })
 }
 

@@ -54,6 +54,13 @@ fn rules_for_a_file_are_listed_in_run_order() {
 }
 
 #[test]
+fn name_of_a_directory_excludes_nothing() {
+    let policy = "control:\n actionsequence = ( copy )\ncopy:\n /m dest=\"/old, but good\" recurse=inf\n";
+    let lines = told(policy, "/old, but good/x");
+    assert!(lines[0].ends_with("[existence,content]"), "{lines:?}");
+}
+
+#[test]
 fn lists_and_recursion_reach_the_path() {
     let policy = "control:\n actionsequence = ( files copy links tidy )\n dirs = ( \"a:b\" )\nfiles:\n /srv/$(dirs) recurse=1 mode=644 exclude=*.bak\ncopy:\n /m/$(dirs) dest=/d/$(dirs) recurse=inf ignore=CVS server=mars\nlinks:\n /bin/x -> /opt/x\n /usr/local +> /opt/all\ntidy:\n /t* pattern=core age=1\n";
     let lines = |word: &str| -> Vec<String> {
