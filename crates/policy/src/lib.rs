@@ -1,117 +1,85 @@
 //! The policy language: bytes → tokens → syntax tree with positions → rules. No I/O and no clock: questions to the
 //! machine go through [`World`].
 //!
-//! | file | owns |
+//! Each module imports only those above it in this table.
+//!
+//! | module | owns |
 //! |---|---|
-//! | `source` | positions and errors |
-//! | `section`, `attr`, `edit`, `criterion`, `names` | tables: section keywords, attributes, editfiles commands, filter criteria, control variables |
-//! | `lexer`, `call`, `parse`, `parse_entries`, `parse_braces`, `parse_member` | bytes to statements (`ast`) |
-//! | `print` | rules back to policy text |
-//! | `rule` | rules with attributes and bodies, as the agent gets them |
-//! | `class` | class expressions |
-//! | `ere` | POSIX extended regular expressions |
-//! | `context`, `expand`, `arguments` | classes and variables; expansion and iteration; method arguments |
-//! | `functions`, `class_functions`, `values`, `ranges` | the table of functions; class functions; value functions |
-//! | `check` | semantic errors of rules |
-//! | `accounts` | rules of `users:`: password hashes, conflicts |
+//! | `site_rules` | the behaviours of a strict site |
 //! | `finding` | the names and severities of findings |
-//! | `survey` | the policy with the files of all classes, for checks |
-//! | `lint` | valid but probably unintended statements: `cfagent -p --lint` |
-//! | `content` | files that cannot work on a host, and private keys |
-//! | `explain` | statements that concern a path, class or variable: `cfagent --explain` |
-//! | `definers`, `uses` | where classes are defined, where classes and variables are used |
-//! | `unknown` | references that have no variable and no value |
-//! | `hard`, `satisfy` | names of hard classes; whether predicates can be true together |
+//! | `ere` | POSIX extended regular expressions |
+//! | `keywords` | tables: sections, attributes, edit commands, functions, control variables |
+//! | `classes` | class expressions, hard classes, the classes of a host name |
+//! | `values` | the files of values of a site, and how they merge |
+//! | `syntax` | bytes to statements and rules, and back |
+//! | `context` | the classes and variables of a run; expansion and iteration |
+//! | `facts` | what a host knows about itself, and the interface to the machine |
+//! | `program` | a policy that has been read: [`Program`] |
+//! | `validate` | semantic errors of rules |
+//! | `substitution` | values in rules and templates |
+//! | `evaluation` | loading a policy with its imports; `control:`, `groups:` and their functions |
 //! | `outline` | groups and constants as a master can evaluate them for other hosts |
-//! | `data` | the values of a site, in rules and templates |
-//! | `strict` | the action sequence of a strict site |
-//! | `world` | the interface to the machine |
-//! | `program`, `evaluate`, `control`, `groups` | loading a policy with its imports into a [`Program`] |
+//! | `lint` | valid but probably unintended statements, values and golden files: `cfagent -p --lint` |
+//! | `explain` | statements that concern a path, class or variable: `cfagent --explain` |
+//! | `data` | the public paths of all that concerns values |
 
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
-mod accounts;
-mod arguments;
-mod ast;
-mod attr;
-mod call;
-mod check;
-mod class;
-mod class_functions;
-mod content;
+mod classes;
 mod context;
-mod control;
-mod criterion;
 pub mod data;
-mod definers;
-mod edit;
 mod ere;
-mod evaluate;
-mod expand;
+mod evaluation;
 mod explain;
 pub mod facts;
 mod finding;
-mod functions;
-mod groups;
-mod hard;
-mod host_names;
-mod lexer;
+mod keywords;
 mod lint;
-mod look_alikes;
-mod names;
 mod outline;
-mod parse;
-mod parse_braces;
-mod parse_entries;
-mod parse_member;
-mod print;
 mod program;
-mod ranges;
-mod rule;
-mod satisfy;
-mod section;
-mod signals;
 mod site_rules;
-mod source;
-mod strict;
-mod survey;
+mod substitution;
+mod syntax;
 #[cfg(test)]
 mod tests;
-mod unknown;
-mod uses;
+mod validate;
 mod values;
-mod world;
 
-pub use accounts::{AccountRule, is_password_hash};
-pub use arguments::inert;
-pub use class::{ClassExpr, ClassExprError, canonify};
-pub use content::{Flaw, GIT_CRYPT, has_private_key, is_lfs_pointer};
+pub use classes::expression::{ClassExpr, ClassExprError, canonify};
+pub use classes::hard_classes::is_time_class;
+pub use context::arguments::inert;
+pub use context::expand::{MAX_PRODUCTS, split_list};
+pub use context::strict_site::STRICT_SITE;
 pub use context::{Context, Scope, class_list};
-pub use criterion::Criterion;
+pub use dsau_base::text::{Diagnostic as PolicyError, Pos, format_error};
 pub use ere::{Ere, EreError};
-pub use expand::{MAX_PRODUCTS, split_list};
+pub use evaluation::load::{load, survey};
+pub use evaluation::options::{Options, Phase};
 pub use explain::{About, Explained, Mention, class_dirs, explain};
+pub use facts::world::{CommandOutput, FileFacts, FileKind, World};
 pub use finding::{CHECKS, Check, Finding, Severity};
-pub use hard::is_time_class;
+pub use keywords::actions::{ACTION_WORDS, actions_of};
+pub use keywords::criterion::Criterion;
+pub use keywords::edit::EditCommand;
+pub use keywords::section::Section;
+pub use keywords::signals::signal;
+pub use lint::golden_files::content::{Flaw, GIT_CRYPT, has_private_key, is_lfs_pointer};
 pub use lint::{
     GoldenFile, LINTED_BYTES, NoSite, SiteNames, contradictions, golden_files, lint, lint_in_site, may_have_finding,
-    may_have_stray_text, stray_text, uncopied_golden_files, value_classes, words as actions_of,
+    may_have_stray_text, stray_text, uncopied_golden_files, value_classes,
 };
-pub use names::ACTIONS as ACTION_WORDS;
 pub use outline::{
     HostClasses, KnownHost, Membership, Memberships, Outline, PathRule, PolicyFiles, Statement, UnreadImport,
     may_be_within, relative_import,
 };
-pub use print::print;
-pub use program::{Options, Phase, Program, SequenceEntry, load};
-pub use rule::{Attr, Attrs, Body, EditCommand, Rule};
-pub use section::Section;
-pub use signals::signal;
+pub use program::Program;
+pub use program::sequence::{BEFORE_PACKAGES, SequenceEntry, Stage};
+pub use program::uses::variables_in;
 pub use site_rules::SiteRules;
-pub use source::{PolicyError, Pos, aside, format_error, wording};
-pub use strict::{BEFORE_PACKAGES, STRICT_SITE, Stage};
-pub use survey::survey;
-pub use unknown::{UnknownReference, may_be_in_environment, unknown_references};
-pub use uses::variables_in;
-pub use world::{CommandOutput, FileFacts, FileKind, World};
+pub use substitution::unknown::{UnknownReference, may_be_in_environment, unknown_references};
+pub use syntax::print::print;
+pub use syntax::rule::{Attr, Attrs, Body, Rule};
+pub use syntax::source::{aside, wording};
+pub use validate::accounts::AccountRule;
+pub use validate::is_password_hash;

@@ -15,7 +15,7 @@ mod words;
 
 use bstr::{BStr, BString};
 
-use super::{ClassExpr, Pos, Program};
+use crate::{ClassExpr, Pos, Program};
 
 /// The kind of the explained word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +70,7 @@ pub struct Explained {
     pub known: bool,
 }
 
-/// The program must have been read with [`super::Options::keep_text`].
+/// The program must have been read with [`crate::Options::keep_text`].
 pub fn explain(program: &Program, word: &BStr) -> Explained {
     if word.starts_with(b"/") {
         return paths::explain(program, word);
@@ -91,8 +91,8 @@ pub fn explain(program: &Program, word: &BStr) -> Explained {
 }
 
 /// The sources of copies with `classdirs=`, each with its rule and the destination.
-pub fn class_dirs(program: &Program) -> Vec<(&super::Rule, BString, BString)> {
-    let rules = program.section(super::Section::Copy);
+pub fn class_dirs(program: &Program) -> Vec<(&crate::Rule, BString, BString)> {
+    let rules = program.section(crate::Section::Copy);
     rules
         .filter(|rule| rule.attrs.get("classdirs").is_some() && program.context.holds(&rule.class))
         .filter_map(|rule| {
@@ -107,9 +107,9 @@ pub fn class_dirs(program: &Program) -> Vec<(&super::Rule, BString, BString)> {
 }
 
 /// The first entry of the action sequence that runs this section and whose class is true.
-fn sequence_index(program: &Program, section: super::Section) -> Option<usize> {
-    let words = super::lint::words(section);
-    let fits = |entry: &super::SequenceEntry| {
+fn sequence_index(program: &Program, section: crate::Section) -> Option<usize> {
+    let words = crate::actions_of(section);
+    let fits = |entry: &crate::SequenceEntry| {
         let text = program.context.expand(entry.text.as_ref());
         let word = text.split(|byte| *byte == b'.').next().unwrap_or_default().to_vec();
         words.iter().any(|known| word == known.as_bytes()) && program.context.holds(&entry.class)

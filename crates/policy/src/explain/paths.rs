@@ -4,7 +4,9 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::reach::{Reach, depth, left_out, matches, reach};
 use super::{About, Explained, Mention, sequence_index};
-use crate::{Body, EditCommand, Program, Rule, Section, names, uses};
+use crate::keywords::builtin_variables;
+use crate::program::uses;
+use crate::{Body, EditCommand, Program, Rule, Section};
 
 /// Limit of objects per rule.
 const MAX_OBJECTS: usize = 10_000;
@@ -403,5 +405,5 @@ fn names_path(text: &BString, path: &BStr) -> bool {
         && text
             .find_iter(path)
             .any(|at| ends(text[..at].last()) && ends(text.get(at + path.len())))
-        && names::character(path).is_none()
+        && builtin_variables::character(path).is_none()
 }

@@ -3,10 +3,10 @@
 use bstr::{BStr, BString, ByteSlice};
 
 use super::{About, Explained, Mention, sequence_index};
-use crate::ast::{Assignment, Value};
-use crate::definers::{Definers, When};
-use crate::hard::{self, Shape};
-use crate::uses::{self, references};
+use crate::classes::hard_classes::{self, Shape};
+use crate::program::definers::{Definers, When};
+use crate::program::uses::{self, references};
+use crate::syntax::ast::{Assignment, Value};
 use crate::{ClassExpr, Pos, Program, Rule, Section};
 
 struct Placed<'a> {
@@ -112,7 +112,11 @@ fn one_class(
         false => "is not set now",
     };
     let reading = own.iter().any(|definer| definer.when() == When::Reading);
-    let why = match (program.context.has(name), own.is_empty(), hard::shape(name.as_bstr())) {
+    let why = match (
+        program.context.has(name),
+        own.is_empty(),
+        hard_classes::shape(name.as_bstr()),
+    ) {
         (true, _, _) if !reading => ": it is a machine or time class, or is given with -D",
         (false, false, _) if own.iter().all(|definer| definer.when() == When::Running) => {
             ": it can be set while the rules run"
@@ -216,7 +220,7 @@ pub(super) fn variable(program: &Program, name: &BStr) -> Explained {
     }
     for assignment in program.text.iter().flat_map(|text| &text.assignments) {
         let same = assignment.name.as_bstr() == bare
-            || (crate::names::own(bare).is_some() && assignment.name.eq_ignore_ascii_case(bare));
+            || (crate::keywords::builtin_variables::own(bare).is_some() && assignment.name.eq_ignore_ascii_case(bare));
         if !assignment.groups && same {
             mentions.push(mention(program, "sets", &assignment.pos, uses::written(assignment)));
         }

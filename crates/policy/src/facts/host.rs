@@ -8,10 +8,9 @@ use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 use nix::sys::utsname::uname;
 
-use super::distribution;
-use super::{Identity, LANGUAGE_VERSION};
+use super::{Identity, LANGUAGE_VERSION, distribution};
 use crate::canonify;
-use crate::host_names::{self, first_label};
+use crate::classes::host_names::{self, first_label};
 use dsau_base::hosts::{HostName, ThisMachine};
 use dsau_base::sys::time_limit::DetachedCall;
 use dsau_base::sys::{Paths, names, replace};

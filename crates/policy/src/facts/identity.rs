@@ -6,8 +6,8 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use crate::data::values_beside;
-use crate::host_names::first_label;
+use crate::classes::host_names::first_label;
+use crate::values::directory::values_beside;
 
 /// Its name in the directory `values`.
 pub const IDENTITY_FILE: &str = ".host";

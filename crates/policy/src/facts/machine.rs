@@ -171,7 +171,7 @@ impl World for Machine {
     }
 
     fn files_below(&self, dir: &Path) -> io::Result<Vec<BString>> {
-        crate::data::files_below(dir, &|dir| {
+        crate::values::directory::files_below(dir, &|dir| {
             let entries = fs::read_dir(dir)?.map(|entry| {
                 let entry = entry?;
                 Ok((

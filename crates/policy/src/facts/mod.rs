@@ -8,6 +8,8 @@
 //! | `identity` | [`Identity`]: the names that a master has given this host |
 //! | `distribution` | classes of the distribution from os-release(5) |
 //! | `measure` | users, processes, disk space, load |
+//! | `rank` | whether a class is a name of the host, a group or a class of the system |
+//! | `world` | [`crate::World`]: the interface to the machine |
 //! | `machine` | [`Machine`]: files, commands, users and network for policies |
 
 mod clock;
@@ -16,7 +18,10 @@ mod host;
 mod identity;
 mod machine;
 mod measure;
+mod rank;
+pub(crate) mod world;
 
+pub use crate::classes::hard_classes::{HOLD_CLASS, SCHEDULER_CLASS, SERVICES_CLASS, VALUES_CLASS};
 pub use clock::now;
 pub use host::{HostFacts, Interface};
 pub use identity::{IDENTITY_FILE, Identity};
@@ -30,19 +35,6 @@ use dsau_base::timeclass;
 
 /// The version of cfengine 2 in the class `cfengine_2_2_10` and in `$(version)`.
 pub const LANGUAGE_VERSION: &str = "2.2.10";
-
-/// The hard class of agents that know `services:`, `users:` and `validate=`. A policy imports such rules under it, because
-/// older agents refuse a file that has them.
-pub const SERVICES_CLASS: &str = "dsau_services";
-
-/// The hard class of agents that know values and `unless=`.
-pub const VALUES_CLASS: &str = "dsau_values";
-
-/// The hard class of agents that know `hold=`.
-pub const HOLD_CLASS: &str = "dsau_hold";
-
-/// The hard class of a host on which the agent sees the cfexecd daemon. It spares a policy the call of the start script.
-pub const SCHEDULER_CLASS: &str = "dsau_cfexecd";
 
 /// The hard classes and special variables at the start of a run.
 pub fn initial_context(host: &HostFacts, now: &Zoned) -> Context {

@@ -3,7 +3,8 @@
 use bstr::{BStr, BString, ByteSlice};
 
 use super::Lint;
-use crate::{Body, Rule, Section, satisfy};
+use crate::classes::satisfy;
+use crate::{Body, Rule, Section};
 
 /// Paths that not everybody should read, with the reason.
 static PRIVATE: &[(&str, &str)] = &[

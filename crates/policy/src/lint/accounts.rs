@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use bstr::{BString, ByteSlice};
 
 use super::{Lint, Severity};
-use crate::{AccountRule, Section, satisfy};
+use crate::classes::satisfy;
+use crate::{AccountRule, Section};
 
 /// Limit of rules compared for one account.
 const MAX_RULES: usize = 50;

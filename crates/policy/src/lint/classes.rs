@@ -4,11 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bstr::{BStr, BString, ByteSlice};
 
+use super::known_classes::{is_known, near};
 use super::{Lint, Severity, members};
-use crate::ast::Value;
-use crate::definers::{DefinerKind, When};
-use crate::hard::{self, Shape};
-use crate::{ClassExpr, Pos, names, satisfy, uses};
+use crate::classes::hard_classes::{self, Shape};
+use crate::classes::satisfy;
+use crate::keywords::builtin_variables;
+use crate::program::definers::{DefinerKind, When};
+use crate::program::uses;
+use crate::syntax::ast::Value;
+use crate::{ClassExpr, Pos};
 use dsau_base::text::is_typo;
 
 pub(super) fn check(lint: &mut Lint<'_>) {
@@ -43,13 +47,15 @@ fn never_runs(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
         }
         let text = class.text();
         let names = class.names();
-        let never = names.iter().find_map(|name| match hard::shape(name) {
+        let never = names.iter().find_map(|name| match hard_classes::shape(name) {
             Shape::Never(how) => Some((name, how)),
             _ => None,
         });
         let rivals = names.iter().enumerate().find_map(|(at, name)| {
-            let kind = hard::rivals(name)?;
-            let other = names[..at].iter().find(|other| hard::rivals(other) == Some(kind))?;
+            let kind = hard_classes::rivals(name)?;
+            let other = names[..at]
+                .iter()
+                .find(|other| hard_classes::rivals(other) == Some(kind))?;
             Some(format!(
                 "'{other}' and '{name}' are never both true: {kind} has only one value at a time; use '|' for 'or'"
             ))
@@ -71,16 +77,6 @@ fn is_own_word(name: &BStr) -> bool {
     let upper = name.iter().any(u8::is_ascii_uppercase);
     let counted = name.last().is_some_and(u8::is_ascii_digit);
     (name.contains(&b'_') || upper) && !counted
-}
-
-/// Whether the policy, the machine or the name of a managed host defines the class.
-pub(super) fn is_known(lint: &Lint<'_>, name: &BStr) -> bool {
-    let context = &lint.program.context;
-    lint.host_classes.contains(name)
-        || context.has(name)
-        || context.negated().iter().any(|known| known == name)
-        || lint.definers.knows(name)
-        || lint.site.defines_class(name)
 }
 
 /// Group members that look like host names: words without operators, other than dots, that name no known class.
@@ -119,7 +115,7 @@ fn unknown(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
         if is_known(lint, name) {
             continue;
         }
-        let near = match hard::shape(name) {
+        let near = match hard_classes::shape(name) {
             Shape::Free => near(lint, name),
             // Perhaps a host that is not managed from here.
             Shape::Domain if !lint.host_classes.is_empty() => match near(lint, name) {
@@ -167,43 +163,6 @@ fn unknown(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
     }
 }
 
-/// The class that was probably meant. Names that differ only in a number are not suggested.
-pub(super) fn near(lint: &Lint<'_>, name: &BStr) -> Option<String> {
-    if name.len() < 4 && !lint.program.is_survey {
-        return None;
-    }
-    let letters = |text: &[u8]| -> Vec<u8> { text.iter().filter(|byte| !byte.is_ascii_digit()).copied().collect() };
-    let own = lint.definers.by_name.keys().chain(&lint.host_classes);
-    let own = own.filter_map(|known| known.to_str().ok());
-    let known: Vec<&str> = own.chain(hard::well_known().map(|word| -> &str { word })).collect();
-    let alike = |known: &&str| {
-        let numbered = letters(known.as_bytes()) == letters(name);
-        let last = |text: &[u8]| {
-            text.rsplit(|byte| *byte == b'_')
-                .next()
-                .is_some_and(|part| part.len() < 2)
-        };
-        let is_close = if lint.program.is_survey {
-            is_typo(&name.to_str_lossy(), known)
-        } else {
-            close(known, name)
-        };
-        !numbered && !last(known.as_bytes()) && !last(name) && is_close
-    };
-    let closest = known
-        .into_iter()
-        .filter(alike)
-        .min_by_key(|known| crate::source::distance(known.as_bytes(), name));
-    closest.map(|known| format!("did you mean '{known}'?"))
-}
-
-/// Stricter than the hints for language keywords, because class names are often similar.
-fn close(known: &str, name: &BStr) -> bool {
-    known.eq_ignore_ascii_case(&name.to_str_lossy())
-        || (known.len().abs_diff(name.len()) <= 1
-            && crate::source::distance(known.as_bytes(), name) <= if name.len() < 9 { 1 } else { 2 })
-}
-
 /// Finds classes that are used before they are defined.
 fn too_late(lint: &mut Lint<'_>) {
     let Some(text) = &lint.program.text else { return };
@@ -215,7 +174,7 @@ fn too_late(lint: &mut Lint<'_>) {
         .collect();
     let mut asked: Vec<(usize, ClassExpr, &Pos)> = Vec::new();
     for (at, assignment) in text.assignments.iter().enumerate() {
-        let bound = names::own(&assignment.name).is_some_and(|own| names::BOUND.contains(&own));
+        let bound = builtin_variables::own(&assignment.name).is_some_and(|own| builtin_variables::BOUND.contains(&own));
         if !bound || assignment.groups {
             asked.push((at, assignment.class.clone(), &assignment.pos));
         }
@@ -236,7 +195,7 @@ fn too_late(lint: &mut Lint<'_>) {
                 .definers
                 .by_name
                 .get(name)
-                .filter(|_| hard::shape(name) == Shape::Free)
+                .filter(|_| hard_classes::shape(name) == Shape::Free)
             else {
                 continue;
             };

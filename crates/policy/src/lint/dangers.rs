@@ -3,7 +3,7 @@
 use bstr::{BStr, BString, ByteSlice};
 
 use super::Lint;
-use crate::ast::{Call, Value};
+use crate::syntax::ast::{Call, Value};
 use crate::{Body, Pos, Rule, Section};
 
 /// World-writable directories.

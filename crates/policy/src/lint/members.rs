@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::Lint;
-use super::classes::{is_known, near};
-use crate::ast::Value;
-use crate::hard::{self, Shape};
-use crate::{Pos, Program, canonify, uses};
+use super::known_classes::{is_known, near};
+use crate::classes::hard_classes::{self, Shape};
+use crate::program::uses;
+use crate::syntax::ast::Value;
+use crate::{Pos, Program, canonify};
 use dsau_base::hosts::HostName;
 use dsau_base::text::distance;
 
@@ -57,7 +58,7 @@ pub(super) fn check(lint: &mut Lint<'_>, hosts: &[String]) {
         let class = canonify(name);
         is_known(lint, class.as_bstr())
             || lint.host_classes.contains(class.to_ascii_lowercase().as_bstr())
-            || matches!(hard::shape(class.as_bstr()), Shape::Possible | Shape::Never(_))
+            || matches!(hard_classes::shape(class.as_bstr()), Shape::Possible | Shape::Never(_))
     };
     let exists = |member: &Member<'_>| {
         let parts = || member.name.split_str(".");

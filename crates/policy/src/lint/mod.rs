@@ -4,6 +4,7 @@
 //! | file | owns |
 //! |---|---|
 //! | `classes` | undefined and unused classes, rules that never run, classes defined too late |
+//! | `known_classes` | whether a class exists, and which one was meant |
 //! | `members` | members of groups that are neither hosts nor classes |
 //! | `references` | references in the syntax of a template or a shell |
 //! | `variables` | unset and unused variables |
@@ -16,14 +17,20 @@
 //! | `settings` | settings of `control:` with a value that they do not have |
 //! | `surprises` | a group that is also a host, a URL that is a list |
 //! | `tokens` | tokens of a template without a value |
-//! | `values` | values that an attribute does not have, filters that do not exist |
+//! | `attributes` | values that an attribute does not have, filters that do not exist |
+//! | `audit` | whether the values of a site and their uses fit |
+//! | `file_classes` | values and golden files of a class that no host has |
 //! | `golden_files` | the tree of golden files, `master_files` |
 
 mod access;
 mod accounts;
+mod attributes;
+pub(crate) mod audit;
 mod classes;
 mod dangers;
-mod golden_files;
+mod file_classes;
+pub(crate) mod golden_files;
+mod known_classes;
 mod members;
 mod no_effect;
 mod overrides;
@@ -34,22 +41,21 @@ mod surprises;
 #[cfg(test)]
 mod tests;
 mod tokens;
-mod values;
 mod variables;
 
 use std::collections::{BTreeSet, HashMap};
 
 use bstr::{BStr, BString};
 
+pub use file_classes::value_classes;
 pub use golden_files::{
-    GoldenFile, LINTED_BYTES, golden_files, may_have_finding, may_have_stray_text, uncopied_golden_files, value_classes,
+    GoldenFile, LINTED_BYTES, golden_files, may_have_finding, may_have_stray_text, uncopied_golden_files,
 };
 pub use references::stray_text;
-pub(crate) use references::template_tags;
-pub use sequence::words;
 
-use super::definers::Definers;
-use super::{ClassExpr, Context, Finding, Pos, Program, Rule, Severity, host_names};
+use crate::classes::host_names;
+use crate::program::definers::Definers;
+use crate::{ClassExpr, Context, Finding, Pos, Program, Rule, Severity};
 
 struct Lint<'a> {
     program: &'a Program,
@@ -122,7 +128,7 @@ fn host_classes(hosts: &[String]) -> BTreeSet<BString> {
     classes.map(BString::from).collect()
 }
 
-/// `hosts` are the managed hosts, as far as they are known. The program must have been read with [`super::Options::keep_text`].
+/// `hosts` are the managed hosts, as far as they are known. The program must have been read with [`crate::Options::keep_text`].
 /// Findings are in text order.
 pub fn lint(program: &Program, hosts: &[String]) -> Vec<Finding> {
     lint_in_site(program, hosts, &NoSite)
@@ -145,7 +151,7 @@ pub fn lint_in_site(program: &Program, hosts: &[String], site: &dyn SiteNames) -
     no_effect::check(&mut lint);
     dangers::check(&mut lint);
     settings::check(&mut lint);
-    values::check(&mut lint);
+    attributes::check(&mut lint);
     tokens::check(&mut lint);
     surprises::check(&mut lint, hosts);
     let order: HashMap<&str, usize> = program
@@ -191,7 +197,7 @@ impl<'a> Lint<'a> {
             definers,
             whole: program.is_survey
                 || !program.sequence.is_empty()
-                || program.rules.iter().any(|rule| rule.section == super::Section::Admit),
+                || program.rules.iter().any(|rule| rule.section == crate::Section::Admit),
             host_classes: host_classes(hosts),
             site,
             findings: Vec::new(),

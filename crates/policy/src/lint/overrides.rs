@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use bstr::{BString, ByteSlice};
 
 use super::{Lint, Severity};
-use crate::{Body, ClassExpr, Pos, Rule, Section, satisfy};
+use crate::classes::satisfy;
+use crate::{Body, ClassExpr, Pos, Rule, Section};
 
 /// Limit of objects per rule, because lists may expand to very many.
 const MAX_OBJECTS: usize = 1000;

@@ -3,10 +3,11 @@
 use bstr::ByteSlice;
 
 use super::{Lint, SiteNames};
-use crate::data::TEMPLATE_SUFFIX;
-use crate::unknown::shell_sets;
-use crate::uses::{self, Reader, Used};
-use crate::{Finding, Pos, names};
+use crate::keywords::builtin_variables;
+use crate::program::uses::{self, Reader, Used};
+use crate::substitution::template::TEMPLATE_SUFFIX;
+use crate::substitution::unknown::shell_sets;
+use crate::{Finding, Pos};
 use dsau_base::template::is_helper;
 
 pub(super) fn check(lint: &mut Lint<'_>) {
@@ -45,9 +46,10 @@ pub(super) fn check(lint: &mut Lint<'_>) {
 /// Special variables ignore case, so the agent replaces the `${VERSION}` of a shell.
 fn special_variable(used: &Used<'_>, is_name: &dyn Fn(&str) -> bool) -> Option<Finding> {
     let written = uses::references(used.text).into_iter().find_map(|reference| {
-        let (name, own) = (reference.name, names::own(reference.name)?);
+        let (name, own) = (reference.name, builtin_variables::own(reference.name)?);
         let is_foreign = used.reader != Reader::Agent && reference.written.starts_with(b"${") && name != own;
-        (is_foreign && names::FACTS.contains(&own) && !is_name(&name.to_str_lossy())).then_some(reference.written)
+        (is_foreign && builtin_variables::FACTS.contains(&own) && !is_name(&name.to_str_lossy()))
+            .then_some(reference.written)
     })?;
     let message = format!("the agent replaces {written}, because its special variables ignore case");
     let hint = format!(
@@ -115,7 +117,7 @@ fn leading_name<'t>(text: &'t [u8], punctuation: &[u8]) -> &'t str {
 }
 
 /// The offset and the name of each `{{ name }}` and `{{ name | filter }}`.
-pub(crate) fn template_tags(text: &[u8]) -> impl Iterator<Item = (usize, &str)> {
+pub(super) fn template_tags(text: &[u8]) -> impl Iterator<Item = (usize, &str)> {
     text.find_iter("{{").filter_map(|at| {
         let inner = text[at + 2..].trim_ascii_start();
         let name = leading_name(inner, b"_.-");

@@ -3,33 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Lint, Severity};
-use crate::Section;
-
-/// The words of the action sequence that run a section. Empty if it needs none.
-pub fn words(section: Section) -> &'static [&'static str] {
-    match section {
-        Section::Copy => &["copy"],
-        Section::Files => &["files"],
-        Section::Directories => &["directories"],
-        Section::Tidy => &["tidy"],
-        Section::Links => &["links"],
-        Section::ShellCommands => &["shellcommands"],
-        Section::Disable => &["disable", "rename"],
-        Section::EditFiles => &["editfiles"],
-        Section::Processes => &["processes"],
-        Section::Packages => &["packages"],
-        Section::Users => &["users"],
-        Section::Methods => &["methods"],
-        Section::Disks => &["required", "disks"],
-        Section::Resolve => &["resolve"],
-        Section::Mountables => &["mountall", "mountinfo", "addmounts"],
-        Section::MiscMounts => &["addmounts", "mountall"],
-        Section::Unmount => &["unmount"],
-        Section::MailServer => &["mailcheck", "addmounts"],
-        Section::Interfaces | Section::DefaultRoute | Section::Broadcast => &["netconfig"],
-        _ => &[],
-    }
-}
+use crate::actions_of;
 
 pub(super) fn check(lint: &mut Lint<'_>) {
     let sequence = &lint.program.sequence;
@@ -43,7 +17,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
     };
     let mut idle = BTreeMap::new();
     for rule in &lint.program.rules {
-        let words = words(rule.section);
+        let words = actions_of(rule.section);
         if !words.is_empty() && !words.iter().any(|word| has(word)) {
             idle.entry(rule.section).or_insert((&rule.pos, 0)).1 += 1;
         }
@@ -57,9 +31,9 @@ pub(super) fn check(lint: &mut Lint<'_>) {
         let message = format!(
             "{rules} in {} will never run: {} is not in the action sequence",
             section.name(),
-            words(section).join(" or ")
+            actions_of(section).join(" or ")
         );
-        let hint = format!("add '{}' to actionsequence in control:", words(section)[0]);
+        let hint = format!("add '{}' to actionsequence in control:", actions_of(section)[0]);
         lint.say("no-turn", Severity::Warning, pos, message, Some(hint));
     }
 }

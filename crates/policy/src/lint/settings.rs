@@ -3,10 +3,10 @@
 use bstr::{BStr, BString, ByteSlice};
 
 use super::Lint;
-use crate::ast::Value;
-use crate::check::{COPY_TYPES, SWITCH as SWITCHES, is_one_of};
-use crate::names;
-use crate::source::did_you_mean;
+use crate::keywords::builtin_variables;
+use crate::syntax::ast::Value;
+use crate::validate::{COPY_TYPES, SWITCH as SWITCHES, is_one_of};
+use dsau_base::text::did_you_mean;
 
 /// What a setting may say.
 enum Values {
@@ -72,7 +72,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
     let Some(text) = &lint.program.text else { return };
     let mut found = Vec::new();
     for assignment in text.assignments.iter().filter(|assignment| !assignment.groups) {
-        let own = names::own(&assignment.name);
+        let own = builtin_variables::own(&assignment.name);
         let Some((_, values)) = SETTINGS.iter().find(|(name, _)| own == Some(*name)) else {
             continue;
         };

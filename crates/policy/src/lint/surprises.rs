@@ -3,8 +3,8 @@
 use bstr::ByteSlice;
 
 use super::Lint;
-use crate::ast::Value;
-use crate::{canonify, check, variables_in};
+use crate::syntax::ast::Value;
+use crate::{canonify, validate, variables_in};
 
 pub(super) fn check(lint: &mut Lint<'_>, hosts: &[String]) {
     groups_named_as_hosts(lint, hosts);
@@ -37,7 +37,12 @@ fn groups_named_as_hosts(lint: &mut Lint<'_>, hosts: &[String]) {
 
 fn split_urls(lint: &mut Lint<'_>) {
     let context = &lint.program.context;
-    for rule in lint.program.rules.iter().filter(|rule| check::iterates(rule.section)) {
+    for rule in lint
+        .program
+        .rules
+        .iter()
+        .filter(|rule| validate::iterates(rule.section))
+    {
         for variable in variables_in(rule.promiser.as_bstr()) {
             let parts = context.iterate(variable);
             if context.split() == b':' && parts.iter().skip(1).any(|part| part.starts_with(b"//")) {

@@ -365,7 +365,7 @@ fn names_of_managed_hosts_are_classes() {
 
 #[test]
 fn every_check_has_a_test() {
-    let golden_files = include_str!("golden_files.rs").split_once("mod tests").unwrap().1;
+    let golden_files = include_str!("golden_files/tests.rs");
     let of_sites = concat!(
         include_str!("../../../../tests/cli/site_check/findings.rs"),
         include_str!("../../../../tests/cli/revisions/unusable.rs"),

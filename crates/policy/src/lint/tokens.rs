@@ -3,7 +3,7 @@
 use bstr::{BStr, ByteSlice};
 
 use super::Lint;
-use crate::uses::{self, Reader};
+use crate::program::uses::{self, Reader};
 
 pub(super) fn check(lint: &mut Lint<'_>) {
     let mut found = Vec::new();

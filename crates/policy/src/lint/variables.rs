@@ -5,10 +5,12 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use bstr::{BStr, BString, ByteSlice};
 
 use super::{Lint, Severity};
-use crate::ast::Value;
-use crate::source::{did_you_mean, distance};
-use crate::uses::{Reader, Reference, references};
-use crate::{Body, Pos, Scope, Section, SiteRules, names, unknown, uses};
+use crate::keywords::builtin_variables;
+use crate::program::uses::{self, Reader, Reference, references};
+use crate::substitution::unknown;
+use crate::syntax::ast::Value;
+use crate::{Body, Pos, Scope, Section, SiteRules};
+use dsau_base::text::{did_you_mean, distance};
 
 pub(super) fn check(lint: &mut Lint<'_>) {
     let set = set(lint);
@@ -25,7 +27,7 @@ fn set(lint: &Lint<'_>) -> BTreeMap<BString, Pos> {
             continue;
         }
         set.entry(assignment.name.clone()).or_insert(assignment.pos.clone());
-        if names::own(&assignment.name) == Some("methodparameters") {
+        if builtin_variables::own(&assignment.name) == Some("methodparameters") {
             for value in &assignment.values {
                 if let Value::Word(name, pos) | Value::Text(name, pos) = value {
                     set.entry(name.clone()).or_insert(pos.clone());
@@ -189,7 +191,13 @@ fn unused(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
         })
         .collect();
     for (name, pos) in own {
-        let hint = did_you_mean(name, names::SCALARS.iter().chain(names::LISTS).copied());
+        let hint = did_you_mean(
+            name,
+            builtin_variables::SCALARS
+                .iter()
+                .chain(builtin_variables::LISTS)
+                .copied(),
+        );
         let message = format!("unused variable '{name}'");
         lint.say("unused-variable", Severity::Note, pos, message, hint);
     }

@@ -7,9 +7,9 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::Outline;
 use super::imports::Guard;
-use crate::ast::Assignment;
-use crate::lexer::Cursor;
-use crate::uses::{assignment_texts, rule_texts};
+use crate::program::uses::{assignment_texts, rule_texts};
+use crate::syntax::ast::Assignment;
+use crate::syntax::lexer::Cursor;
 use crate::{Body, Rule, Section};
 use dsau_base::text::wildcard::matches;
 

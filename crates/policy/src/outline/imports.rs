@@ -6,10 +6,11 @@ use std::sync::Arc;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::Outline;
-use crate::ast::Stmt;
-use crate::lexer::Cursor;
-use crate::parse::{ClassCache, parse};
-use crate::{ClassExpr, look_alikes};
+use crate::ClassExpr;
+use crate::syntax::ast::Stmt;
+use crate::syntax::lexer::Cursor;
+use crate::syntax::look_alikes;
+use crate::syntax::parse::{ClassCache, parse};
 use dsau_base::text::wildcard::matches;
 
 const MAX_FILES: usize = 10_000;

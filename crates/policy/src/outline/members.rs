@@ -7,9 +7,10 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::Outline;
 use super::memberships::GroupNames;
-use crate::ast::{Stmt, Value};
-use crate::parse::{ClassCache, parse};
-use crate::{canonify, look_alikes};
+use crate::canonify;
+use crate::syntax::ast::{Stmt, Value};
+use crate::syntax::look_alikes;
+use crate::syntax::parse::{ClassCache, parse};
 
 /// Finds the members that can concern a host, so that a site is not evaluated in quadratic time.
 #[derive(Debug, Default)]

@@ -5,7 +5,54 @@ use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::Membership;
+use crate::ClassExpr;
+
+/// Classes of one expression that only the client can evaluate. With more, the expression counts as such a class.
+const MAX_UNKNOWN: usize = 8;
+
+/// Whether a class holds on a host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum Membership {
+    No,
+    /// Only the host can tell.
+    Unknown,
+    Yes,
+}
+
+impl Membership {
+    pub fn of(holds: bool) -> Self {
+        if holds { Membership::Yes } else { Membership::No }
+    }
+
+    /// Evaluates an expression for every value of the classes that are unknown.
+    pub fn of_expression(class: &ClassExpr, value: &dyn Fn(&BStr) -> Membership) -> Self {
+        let mut unknown = class.names();
+        unknown.retain(|name| value(name) == Membership::Unknown);
+        if unknown.len() > MAX_UNKNOWN {
+            return Membership::Unknown;
+        }
+        let with = |bits: u32| {
+            class.eval(&|name| match unknown.iter().position(|other| *other == name) {
+                Some(at) => bits >> at & 1 == 1,
+                None => value(name) == Membership::Yes,
+            })
+        };
+        let first = with(0);
+        if (1..1 << unknown.len()).all(|bits| with(bits) == first) {
+            Membership::of(first)
+        } else {
+            Membership::Unknown
+        }
+    }
+
+    pub(super) fn not(self) -> Self {
+        match self {
+            Membership::No => Membership::Yes,
+            Membership::Unknown => Membership::Unknown,
+            Membership::Yes => Membership::No,
+        }
+    }
+}
 
 /// The groups of a policy, in the order of their first lines.
 #[derive(Debug, Default)]

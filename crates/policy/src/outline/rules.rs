@@ -67,7 +67,7 @@ impl Outline {
     pub fn has_source_by_host(&self) -> bool {
         let mut copies = self.rules.iter().filter(|rule| rule.section == Section::Copy);
         copies.any(|rule| {
-            crate::uses::references(&rule.promiser)
+            crate::program::uses::references(&rule.promiser)
                 .iter()
                 .any(|used| used.name == "host" || used.name == "fqhost")
         })

@@ -1,7 +1,7 @@
 //! cfagent.conf(5) is complete.
 
 use super::*;
-use crate::{attr, edit, functions, names};
+use crate::keywords::{attr, builtin_variables, edit, function_names};
 
 #[test]
 fn manual_names_every_keyword() {
@@ -9,10 +9,15 @@ fn manual_names_every_keyword() {
     let words: std::collections::HashSet<&str> = page
         .split(|c: char| !c.is_ascii_alphanumeric() && c != '_' && c != '-')
         .collect();
-    let tables = [attr::NAMES, names::SCALARS, names::LISTS, names::FACTS];
+    let tables = [
+        attr::NAMES,
+        builtin_variables::SCALARS,
+        builtin_variables::LISTS,
+        builtin_variables::FACTS,
+    ];
     let missing: Vec<String> = Section::keywords()
         .chain(tables.into_iter().flatten().copied())
-        .chain(functions::names())
+        .chain(function_names::all())
         .chain(edit::COMMANDS.iter().map(|(name, _)| *name))
         .map(str::to_ascii_lowercase)
         .filter(|name| !words.contains(name.as_str()))

@@ -3,10 +3,11 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::ast::Stmt;
-use crate::parse::{ClassCache, parse};
-use crate::source::Source;
-use crate::{attr, edit, print};
+use crate::keywords::{attr, edit};
+use crate::print;
+use crate::syntax::ast::Stmt;
+use crate::syntax::parse::{ClassCache, parse};
+use crate::syntax::source::Source;
 
 fn parsed(text: &[u8]) -> Vec<Rule> {
     let source = Source::new("p".into(), text.to_vec());

@@ -1,0 +1,416 @@
+//! Expansion of `$(name)` and `${name}`, and iteration over lists.
+//!
+//! A value may contain references that were unknown when it was assigned; they are expanded on use. The result of an
+//! expansion is not expanded again, so `$(dollar)(x)` gives the text `$(x)`. Depth, size and number of substitutions
+//! are limited; a text that exceeds a limit keeps its references.
+
+use bstr::{BStr, BString, ByteSlice};
+
+use crate::Context;
+use crate::keywords::builtin_variables;
+use crate::syntax::lexer::Cursor;
+
+/// Nesting of values in values.
+const MAX_DEPTH: usize = 32;
+/// Substitutions in one text.
+const MAX_STEPS: usize = 20_000;
+/// Bytes of one expanded text.
+const MAX_LEN: usize = 4 << 20;
+/// Texts that one text may iterate to.
+pub const MAX_PRODUCTS: usize = 100_000;
+
+/// Names that lists inside a variable name may produce.
+const MAX_NAMES: usize = 1_000;
+/// Bytes of all texts of one iteration.
+const MAX_BYTES: usize = 64 << 20;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Mode {
+    /// For use: everything is expanded.
+    Use,
+    /// For an assignment: `$(dollar)` and `$(colon)` are left for the use.
+    Assign,
+    /// For splitting: a separator that is text gets a backslash.
+    Split(u8),
+}
+
+struct Budget {
+    steps: usize,
+    bytes: usize,
+    /// The references that have stayed as text, if they are wanted.
+    unresolved: Option<Vec<BString>>,
+}
+
+impl Default for Budget {
+    fn default() -> Self {
+        Budget {
+            steps: MAX_STEPS,
+            bytes: MAX_LEN,
+            unresolved: None,
+        }
+    }
+}
+
+impl Context {
+    /// Expands known variables; unknown references stay as text.
+    pub fn expand(&self, text: &BStr) -> BString {
+        self.expand_as(text, Mode::Use)
+    }
+
+    /// [`Context::expand`] for a value that is assigned: `$(dollar)` and `$(colon)` stay.
+    pub fn expand_value(&self, text: &BStr) -> BString {
+        self.expand_as(text, Mode::Assign)
+    }
+
+    /// The references that [`Context::iterate`] leaves as text, also those within variables.
+    pub(crate) fn unresolved(&self, text: &BStr) -> Vec<BString> {
+        let mut budget = Budget {
+            unresolved: Some(Vec::new()),
+            ..Budget::default()
+        };
+        if text.contains(&b'$') {
+            self.cut(text, self.split(), false, 0, &mut budget);
+        }
+        budget.unresolved.unwrap_or_default()
+    }
+
+    fn expand_as(&self, text: &BStr, mode: Mode) -> BString {
+        if !text.contains(&b'$') {
+            return text.into();
+        }
+        let mut out = Vec::with_capacity(text.len());
+        self.expand_into(text, mode, 0, &mut Budget::default(), &mut out);
+        out.into()
+    }
+
+    fn expand_into(&self, text: &[u8], mode: Mode, depth: usize, budget: &mut Budget, out: &mut Vec<u8>) {
+        let mut rest = text;
+        while let Some(at) = rest.find_byte(b'$') {
+            append(&rest[..at], budget, out);
+            let len = Cursor::reference_len(&rest[at..]);
+            if len == 0 {
+                append(b"$", budget, out);
+                rest = &rest[at + 1..];
+                continue;
+            }
+            self.reference(&rest[at..at + len], mode, depth, budget, out);
+            rest = &rest[at + len..];
+        }
+        append(rest, budget, out);
+    }
+
+    /// Expands one reference.
+    fn reference(&self, written: &[u8], mode: Mode, depth: usize, budget: &mut Budget, out: &mut Vec<u8>) {
+        let literal = |budget: &mut Budget, out: &mut Vec<u8>| {
+            if let Some(unresolved) = &mut budget.unresolved {
+                unresolved.push(written.into());
+            }
+            match mode {
+                Mode::Split(separator) => append(&escape(written, separator), budget, out),
+                _ => append(written, budget, out),
+            }
+        };
+        if depth >= MAX_DEPTH || budget.steps == 0 || budget.bytes == 0 {
+            return literal(budget, out);
+        }
+        budget.steps -= 1;
+        let inner = &written[2..written.len() - 1];
+        let mut name = Vec::new();
+        if inner.contains(&b'$') {
+            self.expand_into(inner, Mode::Use, depth + 1, budget, &mut name);
+        } else {
+            name.extend_from_slice(inner);
+        }
+        if !is_name(&name) {
+            // The outer reference is unknown: `$(arr[$(key)])` stays as written even if `key` is known.
+            return literal(budget, out);
+        }
+        let is_char = builtin_variables::character(&name).is_some() && !self.is_set(&name);
+        if is_char && mode == Mode::Assign && (name == b"dollar" || name == b"colon") {
+            return literal(budget, out);
+        }
+        match self.lookup(&name) {
+            None => literal(budget, out),
+            Some(value) => match mode {
+                Mode::Split(separator) if is_char || name.eq_ignore_ascii_case(b"allclasses") => {
+                    append(&escape(&value, separator), budget, out);
+                }
+                _ => self.expand_into(&value, mode, depth + 1, budget, out),
+            },
+        }
+    }
+
+    /// Expands a text to every combination of its lists; the left list changes slowest. Empty elements count, `\:` is a
+    /// literal separator, and a separator counts only within one fragment. Returns at most [`MAX_PRODUCTS`] texts;
+    /// the check of a policy reports the excess.
+    pub fn iterate(&self, text: &BStr) -> Vec<BString> {
+        product(&self.fragments(text), MAX_PRODUCTS)
+    }
+
+    /// Iterates over the source and destination of a copy. A list that both name advances in step; so do lists of equal
+    /// length. Other lists in the destination multiply.
+    pub fn iterate_tied(&self, a: &BStr, b: &BStr) -> Vec<(BString, BString)> {
+        let (left, right) = (self.fragments(a), self.fragments(b));
+        let lists = |fragments: &[Fragment]| fragments.iter().filter(|f| f.choices.len() > 1).count();
+        if lists(&left) == 0 || lists(&right) == 0 {
+            let (left, right) = (product(&left, MAX_PRODUCTS), product(&right, MAX_PRODUCTS));
+            let pairs = left
+                .iter()
+                .flat_map(|a| right.iter().map(move |b| (a.clone(), b.clone())));
+            return bounded(pairs);
+        }
+        // For each fragment of the right text, the fragment of the left one it advances with.
+        let mut used = vec![false; left.len()];
+        let mut tie: Vec<Option<usize>> = right
+            .iter()
+            .map(|fragment| {
+                let key = fragment.key.as_ref().filter(|_| fragment.choices.len() > 1)?;
+                let at = (0..left.len()).find(|at| !used[*at] && left[*at].key.as_ref() == Some(key))?;
+                used[at] = true;
+                Some(at)
+            })
+            .collect();
+        if tie.iter().all(Option::is_none) && count(&left) == count(&right) {
+            let pairs = product(&left, MAX_PRODUCTS)
+                .into_iter()
+                .zip(product(&right, MAX_PRODUCTS));
+            return pairs.collect();
+        }
+        tie.resize(right.len(), None);
+        let mut odometer = CartesianProduct::new(&left);
+        let mut more = true;
+        let pairs = std::iter::from_fn(|| {
+            let bound: Vec<Fragment> = right
+                .iter()
+                .zip(&tie)
+                .map(|(fragment, tie)| match tie {
+                    Some(at) => Fragment::one(fragment.choices[odometer.at[*at]].clone()),
+                    None => fragment.clone(),
+                })
+                .collect();
+            let first = odometer.text(&left);
+            std::mem::replace(&mut more, odometer.step(&left)).then_some((first, bound))
+        });
+        bounded(pairs.flat_map(|(first, bound)| {
+            let seconds = product(&bound, MAX_PRODUCTS);
+            seconds.into_iter().map(move |second| (first.clone(), second))
+        }))
+    }
+
+    /// Whether the text has a literal list separator outside of variables.
+    pub fn splits_itself(&self, text: &BStr) -> bool {
+        text.contains(&self.split())
+            && self
+                .fragments(text)
+                .iter()
+                .any(|fragment| fragment.key.is_none() && fragment.choices.len() > 1)
+    }
+
+    /// Whether the text has too many combinations.
+    pub(crate) fn too_many(&self, text: &BStr) -> bool {
+        text.contains(&b'$') && count(&self.fragments(text)).is_none_or(|count| count > MAX_PRODUCTS)
+    }
+
+    /// Cuts a text at its references and splits each fragment.
+    fn fragments(&self, text: &BStr) -> Vec<Fragment> {
+        if is_ipv6(text) {
+            return vec![Fragment::one(text.into())];
+        }
+        self.cut(text, self.split(), true, 0, &mut Budget::default())
+    }
+
+    fn cut(&self, text: &[u8], separator: u8, literals: bool, depth: usize, budget: &mut Budget) -> Vec<Fragment> {
+        let literal = |text: &[u8]| {
+            if literals {
+                Fragment::split(text, separator)
+            } else {
+                Fragment::one(text.into())
+            }
+        };
+        let mut fragments = Vec::new();
+        let mut rest = text;
+        let mut from = 0;
+        while let Some(at) = rest[from..].find_byte(b'$').map(|at| at + from) {
+            let len = Cursor::reference_len(&rest[at..]);
+            if len == 0 {
+                from = at + 1;
+                continue;
+            }
+            if at > 0 {
+                fragments.push(literal(&rest[..at]));
+            }
+            fragments.push(self.fragment(&rest[at..at + len], separator, depth, budget));
+            rest = &rest[at + len..];
+            from = 0;
+        }
+        if !rest.is_empty() || fragments.is_empty() {
+            fragments.push(literal(rest));
+        }
+        fragments
+    }
+
+    /// The fragment of one reference. Lists inside its name, as in `$(a[$(keys)])`, give several names.
+    fn fragment(&self, written: &[u8], separator: u8, depth: usize, budget: &mut Budget) -> Fragment {
+        let inner = &written[2..written.len() - 1];
+        let names = if inner.contains(&b'$') && depth < MAX_DEPTH && budget.steps > 0 {
+            product(&self.cut(inner, separator, false, depth + 1, budget), MAX_NAMES)
+        } else {
+            vec![inner.into()]
+        };
+        let mut choices = Vec::new();
+        for name in &names {
+            let mut reference = written[..2].to_vec();
+            reference.extend_from_slice(name);
+            reference.push(written[written.len() - 1]);
+            let mut value = Vec::new();
+            self.reference(&reference, Mode::Split(separator), 0, budget, &mut value);
+            choices.append(&mut Fragment::split(&value, separator).choices);
+        }
+        Fragment {
+            choices,
+            key: Some(written.into()),
+        }
+    }
+}
+
+fn append(bytes: &[u8], budget: &mut Budget, out: &mut Vec<u8>) {
+    budget.bytes = budget.bytes.saturating_sub(bytes.len());
+    out.extend_from_slice(bytes);
+}
+
+fn escape(text: &[u8], separator: u8) -> Vec<u8> {
+    let mut out = Vec::with_capacity(text.len());
+    for &byte in text {
+        if byte == separator {
+            out.push(b'\\');
+        }
+        out.push(byte);
+    }
+    out
+}
+
+/// True for an IPv6 address or network, whose colons are no list separators.
+fn is_ipv6(text: &[u8]) -> bool {
+    let address = text.split_once_str("/").map_or(text, |(address, _)| address);
+    text.len() <= 64
+        && address.contains_str("::")
+        && address.to_str().is_ok_and(|a| a.parse::<std::net::Ipv6Addr>().is_ok())
+}
+
+/// Whether a variable can have this name.
+fn is_name(name: &[u8]) -> bool {
+    !name.is_empty()
+        && name.len() <= 1024
+        && name
+            .iter()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"_[].:-/ ".contains(byte) || *byte >= 0x80)
+}
+
+/// A part of a text and its possible values.
+#[derive(Clone)]
+struct Fragment {
+    choices: Vec<BString>,
+    /// The reference as written; `None` for literal text.
+    key: Option<BString>,
+}
+
+impl Fragment {
+    fn one(text: BString) -> Self {
+        Fragment {
+            choices: vec![text],
+            key: None,
+        }
+    }
+
+    fn split(text: &[u8], separator: u8) -> Self {
+        Fragment {
+            choices: split_list(text, separator),
+            key: None,
+        }
+    }
+}
+
+/// Splits at a separator that has no backslash before it. Empty elements count.
+pub fn split_list(text: &[u8], separator: u8) -> Vec<BString> {
+    let mut choices = Vec::new();
+    let mut current = Vec::new();
+    let mut at = 0;
+    while at < text.len() {
+        if text[at] == b'\\' && text.get(at + 1) == Some(&separator) {
+            current.push(separator);
+            at += 2;
+        } else if text[at] == separator {
+            choices.push(std::mem::take(&mut current).into());
+            at += 1;
+        } else {
+            current.push(text[at]);
+            at += 1;
+        }
+    }
+    choices.push(current.into());
+    choices
+}
+
+/// Number of combinations; `None` on overflow.
+fn count(fragments: &[Fragment]) -> Option<usize> {
+    fragments
+        .iter()
+        .try_fold(1usize, |count, fragment| count.checked_mul(fragment.choices.len()))
+}
+
+fn product(fragments: &[Fragment], most: usize) -> Vec<BString> {
+    let mut odometer = CartesianProduct::new(fragments);
+    let mut texts = Vec::new();
+    let mut bytes = 0usize;
+    while texts.len() < most && bytes < MAX_BYTES {
+        let text = odometer.text(fragments);
+        bytes += text.len();
+        texts.push(text);
+        if !odometer.step(fragments) {
+            break;
+        }
+    }
+    texts
+}
+
+/// Limits the pairs to [`MAX_PRODUCTS`] and to the byte limit of one iteration.
+fn bounded(pairs: impl Iterator<Item = (BString, BString)>) -> Vec<(BString, BString)> {
+    let mut bytes = 0usize;
+    let fits = |(a, b): &(BString, BString)| {
+        bytes += a.len() + b.len();
+        bytes - a.len() - b.len() < MAX_BYTES
+    };
+    pairs.take(MAX_PRODUCTS).take_while(fits).collect()
+}
+
+/// Counts through all combinations, the leftmost slowest.
+struct CartesianProduct {
+    at: Vec<usize>,
+}
+
+impl CartesianProduct {
+    fn new(fragments: &[Fragment]) -> Self {
+        CartesianProduct {
+            at: vec![0; fragments.len()],
+        }
+    }
+
+    fn text(&self, fragments: &[Fragment]) -> BString {
+        let parts = fragments
+            .iter()
+            .zip(&self.at)
+            .map(|(fragment, at)| &fragment.choices[*at]);
+        bstr::concat(parts).into()
+    }
+
+    fn step(&mut self, fragments: &[Fragment]) -> bool {
+        for (at, fragment) in self.at.iter_mut().zip(fragments).rev() {
+            *at += 1;
+            if *at < fragment.choices.len() {
+                return true;
+            }
+            *at = 0;
+        }
+        false
+    }
+}

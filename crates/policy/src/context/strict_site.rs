@@ -1,0 +1,31 @@
+//! The setting `StrictSite`, which selects the [`SiteRules`].
+
+use bstr::ByteSlice;
+
+use crate::{Context, SiteRules};
+
+pub const STRICT_SITE: &str = "StrictSite";
+
+/// `None` for a word that is no switch.
+pub(crate) fn switch(word: &[u8]) -> Option<bool> {
+    match word.trim().to_ascii_lowercase().as_slice() {
+        b"on" | b"true" | b"yes" => Some(true),
+        b"off" | b"false" | b"no" => Some(false),
+        _ => None,
+    }
+}
+
+impl Context {
+    pub fn site_rules(&self) -> SiteRules {
+        if self.get(STRICT_SITE).and_then(|word| switch(&word)) == Some(true) {
+            SiteRules::STRICT
+        } else {
+            SiteRules::default()
+        }
+    }
+
+    // SHIM: is_strict() -> site_rules().FIELD
+    pub fn is_strict(&self) -> bool {
+        self.site_rules().is_strict()
+    }
+}

@@ -1,0 +1,12 @@
+//! What other crates need for the values of a site, see cfvalues(5). It spans several layers, so this crate does not import it.
+
+pub use crate::lint::audit::{Audit, Changes};
+pub use crate::program::element_set::ElementSet;
+pub use crate::substitution::rules::{Instances, instantiate};
+pub use crate::substitution::template::{Rendering, TEMPLATE_SUFFIX, TemplateInput};
+pub use crate::values::directory::{MEMBERS_FILE, ValueFile, ValueNames, files_below, values_beside};
+pub use crate::values::layer::{Layer, MAX_VALUE_FILE, Secret};
+pub use crate::values::members::{Member, member_groups, members_file};
+pub use crate::values::merge::Values;
+pub use crate::values::origin::Origin;
+pub use crate::values::precedence::{Precedence, Rank, Subgroups};

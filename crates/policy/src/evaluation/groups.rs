@@ -1,0 +1,199 @@
+//! Evaluates `groups:` in text order, with the classes and variables known at that point.
+
+use std::cell::RefCell;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::functions::{self, FunctionKind};
+use super::statements::Evaluation;
+use crate::classes::hard_classes;
+use crate::classes::host_names::member_name;
+use crate::facts::Identity;
+use crate::keywords::function_names;
+use crate::syntax::ast::{Call, Expression, Value};
+use crate::{ClassExpr, ClassExprError, Pos};
+use dsau_base::text::same_host;
+
+/// What a member does with its class.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Effect {
+    Defines,
+    Removes,
+    Nothing,
+}
+
+impl Effect {
+    fn of(holds: bool, removes: bool) -> Effect {
+        match (holds, removes) {
+            (false, _) => Effect::Nothing,
+            (true, false) => Effect::Defines,
+            (true, true) => Effect::Removes,
+        }
+    }
+}
+
+impl Evaluation<'_> {
+    pub(super) fn group(&mut self, class: &ClassExpr, name: &BString, values: &[Value], pos: Pos) {
+        if hard_classes::RESERVED
+            .iter()
+            .any(|hard| hard.as_bytes() == name.as_slice())
+        {
+            return self.error(pos, format!("Reserved class ({name})"), None);
+        }
+        if !self.program.context.holds(class) {
+            return;
+        }
+        let mut result = false;
+        for (at, value) in values.iter().enumerate() {
+            let effects = match value {
+                Value::Call(call) => vec![Effect::of(self.class_call(call), false)],
+                Value::Expression(expression) => {
+                    vec![Effect::of(self.holds_expression(expression), expression.removes)]
+                }
+                Value::Text(text, pos) => {
+                    let command = self.program.context.expand(text.as_ref());
+                    if command.starts_with(b"/") {
+                        vec![Effect::of(self.script(&command, pos), false)]
+                    } else {
+                        self.error(pos.clone(), "Quoted scripts must begin with /", None);
+                        Vec::new()
+                    }
+                }
+                Value::Word(word, pos) => {
+                    let word = self.program.context.expand(word.as_ref());
+                    if self.is_torn(&word, values.get(at + 1), pos) {
+                        return;
+                    }
+                    // People write lists with commas; no class or host has one in its name.
+                    let members: Vec<&[u8]> = if word.starts_with(b"/") {
+                        vec![&word]
+                    } else {
+                        word.split(|byte| *byte == b',').collect()
+                    };
+                    let members = members.into_iter().filter(|member| !member.is_empty());
+                    members
+                        .map(|member| self.member_of(name, member.as_bstr(), pos))
+                        .collect()
+                }
+            };
+            for effect in effects {
+                match effect {
+                    Effect::Defines => result = true,
+                    Effect::Nothing => {}
+                    Effect::Removes => {
+                        result = false;
+                        self.program.context.undefine(name);
+                    }
+                }
+            }
+        }
+        if result {
+            self.program.context.define(name);
+        }
+    }
+
+    /// Whether a blank stands within a class expression or before the bracket of a function, which is an error: the parts would
+    /// count as members of their own.
+    fn is_torn(&mut self, word: &BString, next: Option<&Value>, pos: &Pos) -> bool {
+        let name = word.trim_start_with(|c| c == '!');
+        if function_names::is_known(name) && matches!(next, Some(Value::Word(next, _)) if next.starts_with(b"(")) {
+            let message = format!("no space is allowed between {} and '('", name.as_bstr());
+            self.error(pos.clone(), message, None);
+            return true;
+        }
+        // `a | b` means the same as the two members `a` and `b`.
+        let begins = matches!(word.first(), Some(b'.' | b'&'));
+        // A name in full may end in a dot.
+        let ends = match word.last() {
+            Some(b'&' | b'!') => true,
+            Some(b'.') => next.is_some() && word.find_byte(b'.') == Some(word.len() - 1),
+            _ => false,
+        };
+        if begins || ends {
+            let message = format!("members are separated by spaces, and '{word}' is an incomplete class expression");
+            self.error(pos.clone(), message, Some("write it without spaces: 'linux.!debian'"));
+        }
+        begins || ends
+    }
+
+    fn class_call(&mut self, call: &Call) -> bool {
+        let Some(FunctionKind::Class(work)) = functions::find(&call.name) else {
+            self.unknown_function(call, "groups");
+            return false;
+        };
+        let value = self.call(&call.pos, |env| work(call, env));
+        value.is_some_and(|value| value != call.negated)
+    }
+
+    /// Calls only the functions on which the result depends, from left to right.
+    fn holds_expression(&mut self, expression: &Expression) -> bool {
+        let evaluation = RefCell::new(self);
+        expression.class.eval(&|name| match expression.call(name) {
+            Some(call) => evaluation.borrow_mut().class_call(call),
+            None => evaluation.borrow().program.context.has(name),
+        })
+    }
+
+    fn member_of(&mut self, group: &BString, word: &BStr, pos: &Pos) -> Effect {
+        let effect = self.member(word, pos);
+        if effect == Effect::Defines {
+            let context = &mut self.program.context;
+            let mut subgroups = std::mem::take(&mut context.subgroups);
+            subgroups.add(group.as_bstr(), word, |class| context.has(class));
+            context.subgroups = subgroups;
+        }
+        effect
+    }
+
+    fn member(&mut self, word: &BStr, pos: &Pos) -> Effect {
+        match word.as_bytes() {
+            [b'+', b'@', group @ ..] | [b'+', group @ ..] => Effect::of(self.world.in_netgroup(group.as_bstr()), false),
+            [b'-', b'@', group @ ..] => Effect::of(self.world.in_netgroup(group.as_bstr()), true),
+            [b'-', class @ ..] => Effect::of(self.holds_word(class, pos), true),
+            [b'/', ..] => Effect::of(self.script(&word.into(), pos), false),
+            _ => Effect::of(self.holds_word(word, pos), false),
+        }
+    }
+
+    /// True for a name of this host and for a class expression that is true.
+    fn holds_word(&mut self, word: &[u8], pos: &Pos) -> bool {
+        let context = &self.program.context;
+        let is_host = |name: &str| {
+            context
+                .get(name)
+                .is_some_and(|host| match (host.to_str(), word.to_str()) {
+                    (Ok(host), Ok(word)) => same_host(host, word),
+                    _ => false,
+                })
+        };
+        let is_told = |name: &str| {
+            word.to_str()
+                .is_ok_and(|word| same_host(name, word) || same_host(member_name(name), word))
+        };
+        let facts = self.world.host_facts();
+        if is_host("host") || is_host("fqhost") || facts.identity.iter().flat_map(Identity::names).any(is_told) {
+            return true;
+        }
+        // Each host has its name as a class, where '_' stands for '-'.
+        match ClassExpr::parse(word.replace("-", "_")) {
+            Ok(class) => context.holds(&class),
+            Err(why @ ClassExprError::TooDeep) => {
+                self.error(pos.clone(), why.to_string(), None);
+                false
+            }
+            // Of a variable that is not set, the reference is left.
+            Err(_) if word.find_byteset(b"!&|()").is_some() && !word.contains(&b'$') => {
+                let message = format!("'{}' is not a valid class expression", word.as_bstr());
+                self.error(pos.clone(), message, None);
+                false
+            }
+            // Any other word is the name of another host.
+            Err(_) => false,
+        }
+    }
+
+    fn script(&mut self, command: &BString, pos: &Pos) -> bool {
+        self.call(pos, |env| env.returns_zero(command.as_ref(), false))
+            .unwrap_or(false)
+    }
+}

@@ -1,0 +1,82 @@
+//! Reads the files of values that apply to this host, once its classes are known.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use bstr::ByteSlice;
+
+use crate::substitution::rules::instantiate;
+use crate::values::directory::{ValueFile, values_beside};
+use crate::values::layer::{Layer, MAX_VALUE_FILE};
+use crate::values::merge::Values;
+use crate::values::precedence::{Precedence, Rank};
+use crate::{Context, PolicyError, Pos, Program, World};
+use dsau_base::text::error_text;
+
+/// Reads the values beside the policy, and puts them into its rules.
+pub(super) fn apply_values(program: &mut Program, world: &mut dyn World) -> Result<(), Vec<PolicyError>> {
+    let Some(dir) = program.files.first().and_then(|file| values_beside(file)) else {
+        return Ok(());
+    };
+    let values = Values::merge(
+        read_layers(&dir, &program.context, world)?,
+        Precedence::of(&program.context),
+    )?;
+    if values.is_empty() {
+        return Ok(());
+    }
+    program.context.set_values(values);
+    let rules = std::mem::take(&mut program.rules);
+    let mut made = instantiate(program, rules, &program.context);
+    let due = made.rules.iter().filter(|rule| program.context.holds(&rule.class));
+    made.errors
+        .extend(due.filter_map(|rule| rule.origin.as_ref()?.error.clone()));
+    (program.rules, program.sets) = (made.rules, made.sets);
+    if made.errors.is_empty() {
+        Ok(())
+    } else {
+        Err(made.errors)
+    }
+}
+
+type Layers = Vec<(Rank, String, Arc<Layer>)>;
+
+/// The files of a directory whose classes hold, each with its class.
+fn read_layers(dir: &Path, context: &Context, world: &mut dyn World) -> Result<Layers, Vec<PolicyError>> {
+    let unreadable = |path: &Path, cause: io::Error| {
+        let (file, line, col) = (path.to_string_lossy().as_ref().into(), 1, 1);
+        PolicyError::new(
+            &Pos { file, line, col },
+            format!("cannot read values: {}", error_text(&cause)),
+        )
+    };
+    let names = world.files_below(dir).map_err(|cause| vec![unreadable(dir, cause)])?;
+    let (mut layers, mut errors) = (Vec::new(), Vec::new());
+    for name in &names {
+        let Some(file) = ValueFile::of(name) else { continue };
+        let Some(rank) = Rank::of(file.class().into(), |class| context.has(class), &world.host_facts()) else {
+            continue;
+        };
+        let path = dir.join(name.to_path_lossy());
+        let (shown, bytes) = (path.to_string_lossy(), path.as_os_str().as_encoded_bytes().as_bstr());
+        let layer = match &file {
+            ValueFile::Secret {
+                name,
+                is_encrypted: true,
+                ..
+            } => Ok(Layer::secret(&shown, name, None)),
+            // Not as a file of the policy, which is kept and named in reports.
+            ValueFile::Secret { name, .. } => {
+                let text = world.read_file(bytes, MAX_VALUE_FILE + 1);
+                text.map(|text| Layer::secret(&shown, name, Some(&text)))
+            }
+            _ => world.read_policy(bytes).map(|(_, text)| Layer::parse(&shown, &text)),
+        };
+        match layer.unwrap_or_else(|cause| Err(unreadable(&path, cause))) {
+            Ok(layer) => layers.push((rank, file.class().to_string(), Arc::new(layer))),
+            Err(error) => errors.push(error),
+        }
+    }
+    if errors.is_empty() { Ok(layers) } else { Err(errors) }
+}

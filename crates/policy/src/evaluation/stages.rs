@@ -1,0 +1,144 @@
+//! The action sequence of a strict site. cfagent.conf(5), "Strict sites", has the rules.
+
+use bstr::ByteSlice;
+
+use crate::{BEFORE_PACKAGES, ClassExpr, Program, Section, SequenceEntry, Stage, actions_of};
+
+/// Actions that set up the machine for all others. They act even without a rule, so they are added only for the classes of their rules.
+const MACHINE_ACTIONS: [&str; 6] = ["netconfig", "resolve", "unmount", "addmounts", "mountall", "mailcheck"];
+/// Actions that may need packages and accounts, and that may provide the files of `users`.
+const FILE_ACTIONS: [&str; 5] = ["directories", "links", "copy", "files", "editfiles"];
+const OTHER_ACTIONS: [&str; 8] = [
+    "users",
+    "packages",
+    "disable",
+    "tidy",
+    "required",
+    "methods",
+    "processes",
+    "shellcommands",
+];
+
+impl SequenceEntry {
+    /// Whether it is of one of these actions and defines no class. An entry with a class has a place that its author chose.
+    fn is_plain(&self, actions: &[&str]) -> bool {
+        let mut suffixes = self.text.split_str(".").skip(1);
+        actions.iter().any(|action| self.is_of(action))
+            && suffixes.all(|suffix| suffix.starts_with(b"IfElapsed") || suffix.starts_with(b"ExpireAfter"))
+    }
+
+    fn in_stage(&self, stage: Stage) -> SequenceEntry {
+        SequenceEntry { stage, ..self.clone() }
+    }
+}
+
+/// Gives a strict policy its action sequence.
+pub(crate) fn arrange(program: &mut Program) {
+    add_unnamed(program);
+    program.context.may_set(BEFORE_PACKAGES.as_bytes());
+    let is_dependent = |entry: &SequenceEntry| entry.is_plain(&FILE_ACTIONS) || entry.is_plain(&["packages", "users"]);
+    let start = program.sequence.iter().position(is_dependent).unwrap_or(0);
+    let mut rest = program.sequence.split_off(start);
+
+    let all = program.sequence.iter().chain(&rest);
+    let early = all.filter(|entry| entry.is_plain(&FILE_ACTIONS) || entry.is_plain(&OTHER_ACTIONS));
+    let mut early: Vec<_> = early.map(|entry| entry.in_stage(Stage::BeforePackages)).collect();
+    // useradd(8) reads some of the files, and a package must not take a fixed user ID.
+    early.sort_by_key(|entry| (!entry.is_plain(&FILE_ACTIONS), !entry.is_of("users")));
+    program.sequence.extend(early);
+    program
+        .sequence
+        .extend(rest.extract_if(.., |entry| entry.is_plain(&["packages"])));
+    let users = rest.iter().filter(|entry| entry.is_plain(&["users"]));
+    program
+        .sequence
+        .extend(users.map(|entry| entry.in_stage(Stage::Accounts)));
+
+    // Keys, passwords and shells may be golden files.
+    let files_end = rest.iter().rposition(|entry| entry.is_plain(&FILE_ACTIONS));
+    rest[..files_end.map_or(0, |last| last + 1)].sort_by_key(|entry| entry.is_plain(&["users"]));
+    program.sequence.append(&mut rest);
+}
+
+/// Adds entries for the sections that have rules and that no entry names, each before the actions that usually follow it.
+fn add_unnamed(program: &mut Program) {
+    let is_named = |word: &&str| program.sequence.iter().any(|entry| entry.is_of(word));
+    let mut sections: Vec<Section> = program.rules.iter().map(|rule| rule.section).collect();
+    sections.sort_unstable();
+    sections.dedup();
+    sections.retain(|section| !actions_of(*section).is_empty() && !actions_of(*section).iter().any(is_named));
+    let order = [&MACHINE_ACTIONS[..], &FILE_ACTIONS, &OTHER_ACTIONS].concat();
+    for (rank, word) in order.iter().enumerate() {
+        let mut entries: Vec<SequenceEntry> = Vec::new();
+        let rules = program.rules.iter();
+        for rule in rules.filter(|rule| sections.contains(&rule.section) && actions_of(rule.section).contains(word)) {
+            let class = if MACHINE_ACTIONS.contains(word) {
+                rule.class.clone()
+            } else {
+                ClassExpr::any()
+            };
+            if entries.iter().all(|entry| entry.class != class) {
+                entries.push(SequenceEntry::new(class, (*word).into(), rule.pos.clone()));
+            }
+        }
+        let next = program
+            .sequence
+            .iter()
+            .position(|entry| entry.is_plain(&order[rank + 1..]));
+        let next = next.unwrap_or(program.sequence.len());
+        program.sequence.splice(next..next, entries);
+    }
+    program.unnamed_sections = sections;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{errors, loaded};
+
+    /// Without the entries before packages; `+users` creates accounts.
+    fn sequence(policy: &str) -> String {
+        let program = loaded(&format!("control: StrictSite = ( on ) {policy}"));
+        let words = program.sequence.iter().filter_map(|entry| match entry.stage {
+            Stage::BeforePackages => None,
+            Stage::Accounts => Some(format!("+{}", entry.text)),
+            Stage::Main => Some(entry.text.to_string()),
+        });
+        Vec::from_iter(words).join(" ")
+    }
+
+    #[test]
+    fn packages_and_accounts_precede_files() {
+        assert_eq!(
+            sequence("actionsequence = ( resolve users files copy packages.IfElapsed5 tidy )"),
+            "resolve packages.IfElapsed5 +users files copy users tidy"
+        );
+    }
+
+    #[test]
+    fn entries_with_classes_keep_their_place() {
+        assert_eq!(
+            sequence("actionsequence = ( copy.first copy packages shellcommands packages.last )"),
+            "copy.first packages copy shellcommands packages.last"
+        );
+    }
+
+    #[test]
+    fn unnamed_sections_are_added() {
+        assert_eq!(
+            sequence(
+                "actionsequence = ( copy shellcommands ) users: a packages: b files: /c miscmounts: h:/d /d mode=ro"
+            ),
+            "addmounts mountall packages +users copy files users shellcommands"
+        );
+        assert_eq!(
+            sequence("Hr02:: actionsequence = ( tidy ) tidy: /a pattern=* age=1"),
+            "tidy"
+        );
+    }
+
+    #[test]
+    fn misspelled_switch_is_an_error() {
+        assert!(errors("control: StrictSite = ( onn )")[0].contains("must be on or off"));
+    }
+}

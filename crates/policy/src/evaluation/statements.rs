@@ -1,0 +1,348 @@
+//! Evaluates a policy while it is read: `control:` and `groups:` in text order, strategies are drawn, rules are checked
+//! and stored.
+
+use bstr::BString;
+
+use super::functions::Env;
+use crate::keywords::builtin_variables;
+use crate::program::uses;
+use crate::substitution::unknown;
+use crate::syntax::ast::{Access, Assignment, Stmt, Value};
+use crate::syntax::source::Source;
+use crate::{Attrs, Body, ClassExpr, Options, Phase, PolicyError, Pos, Program, Rule, Section, World, validate};
+
+/// Further warnings are dropped.
+const MAX_WARNINGS: usize = 1000;
+
+/// An import that is not read yet.
+pub(super) struct Import {
+    pub class: ClassExpr,
+    pub name: BString,
+    pub from: PolicyError,
+}
+
+pub(super) struct Evaluation<'a> {
+    pub(super) source: &'a Source,
+    pub(super) phase: Phase,
+    pub(super) any_section: bool,
+    pub(super) program: &'a mut Program,
+    pub(super) world: &'a mut dyn World,
+    /// The section belongs to the other kind of file. This is reported once and the section is skipped.
+    foreign: bool,
+    pub errors: Vec<PolicyError>,
+    pub imports: Vec<Import>,
+    /// Number of rules whose class cannot become true yet. cfengine 2.2.10 drops them; they are kept here.
+    pub unlikely: usize,
+}
+
+impl<'a> Evaluation<'a> {
+    pub fn new(
+        source: &'a Source,
+        phase: Phase,
+        options: &Options,
+        program: &'a mut Program,
+        world: &'a mut dyn World,
+    ) -> Self {
+        Evaluation {
+            source,
+            phase,
+            any_section: options.any_section,
+            program,
+            world,
+            foreign: false,
+            errors: Vec::new(),
+            imports: Vec::new(),
+            unlikely: 0,
+        }
+    }
+
+    pub fn run(&mut self, stmts: Vec<Stmt>) {
+        for stmt in stmts {
+            match stmt {
+                Stmt::Section(section, pos) => self.section(section, pos),
+                _ if self.foreign => {}
+                Stmt::Import { class, name, pos } => self.import(class, name, pos),
+                Stmt::Assign(assignment) => self.assignment(assignment),
+                Stmt::Rule(rule, late) => self.rule(rule, late),
+                Stmt::Access { section, class, parts } => self.access(section, &class, parts),
+            }
+        }
+    }
+
+    fn assignment(&mut self, assignment: Assignment) {
+        if let Some(text) = &mut self.program.text {
+            text.assignments.push(assignment.clone());
+        }
+        if self.refuses_command(&assignment) {
+            return;
+        }
+        let Assignment {
+            groups,
+            class,
+            name,
+            values,
+            pos,
+        } = assignment;
+        if self.program.context.holds(&class) {
+            self.note_uses(groups, &name, &values, &pos);
+        }
+        if groups {
+            self.group(&class, &name, &values, pos)
+        } else {
+            self.control(&class, &name, values, pos)
+        }
+    }
+
+    /// On a strict site, a function runs no command that has an unknown name.
+    fn refuses_command(&mut self, assignment: &Assignment) -> bool {
+        let (context, mut found) = (&self.program.context, Vec::new());
+        if context.site_rules().refuses_unknown_names && context.holds(&assignment.class) {
+            uses::assignment_texts(assignment, &mut |used| {
+                if used.reader == uses::Reader::Shell {
+                    found.extend(unknown::in_text(&used, context));
+                }
+            });
+        }
+        for unknown in &found {
+            let hint = "a function sees only the variables above it, and no values; $(dollar) is a literal '$'";
+            let error = validate::error(self.source, unknown.pos.clone(), unknown.message(), Some(hint));
+            if self.world.runs_commands() {
+                self.errors.push(error);
+            } else {
+                self.program.unknown_in_functions.push((unknown.name.clone(), error));
+            }
+        }
+        !found.is_empty() && self.world.runs_commands()
+    }
+
+    /// Records what must not be a value of the site: see [`Program::early_uses`].
+    fn note_uses(&mut self, groups: bool, name: &BString, values: &[Value], pos: &Pos) {
+        let is_variable = !groups && builtin_variables::own(name).is_none();
+        if is_variable {
+            self.program.assigned.push((name.clone(), pos.clone()));
+        }
+        for value in values {
+            if let Value::Word(text, pos) | Value::Text(text, pos) = value {
+                self.note_early_use(text, pos, is_variable && !text.starts_with(b"exec /"));
+            }
+            for call in value.calls() {
+                self.note_early_use(&call.whole, &call.pos, false);
+            }
+        }
+    }
+
+    /// With `is_lazy`, a reference that is still unknown is expanded later.
+    fn note_early_use(&mut self, text: &BString, pos: &Pos, is_lazy: bool) {
+        for reference in uses::references(text) {
+            let written = reference.written;
+            // The field of a table, as in `$(database.host)`, is no special variable.
+            let top = reference.scope.unwrap_or(reference.name);
+            let is_built_in =
+                || self.program.context.is_set(format!("global.{top}")) || builtin_variables::own(top).is_some();
+            if !is_lazy || is_built_in() {
+                self.program.early_uses.push((written.into(), pos.clone()));
+            }
+        }
+    }
+
+    pub(super) fn error(&mut self, pos: Pos, message: impl Into<String>, hint: Option<&str>) {
+        if self.errors.len() < 1000 {
+            self.errors
+                .push(validate::error(self.source, pos, message.into(), hint));
+        }
+    }
+
+    pub(super) fn warn(&mut self, pos: Pos, message: impl Into<String>) {
+        self.warn_with(pos, message, None);
+    }
+
+    pub(super) fn warn_with(&mut self, pos: Pos, message: impl Into<String>, hint: Option<String>) {
+        if self.program.warnings.len() < MAX_WARNINGS {
+            let warning = self.source.error_at(pos, message).with_hint(hint);
+            self.program.warnings.push(warning);
+        }
+    }
+
+    fn section(&mut self, section: Section, pos: Pos) {
+        let server = self.phase == Phase::Server;
+        self.foreign = !self.any_section
+            && if server {
+                !section.in_server()
+            } else {
+                section.in_server() && !section.in_both()
+            };
+        if self.foreign {
+            let (file, what) = if server {
+                ("cfagent.conf", "actions")
+            } else {
+                ("cfservd.conf", "access rules")
+            };
+            let hint = format!("'{}:' holds {what}", section.name());
+            self.error(pos, format!("This belongs in {file}"), Some(&hint));
+        }
+    }
+
+    fn import(&mut self, class: ClassExpr, name: BString, pos: Pos) {
+        self.note_early_use(&name, &pos, false);
+        // Such a name means something only with the variables of a host that has the class.
+        if self.program.is_survey && name.contains(&b'$') && !self.program.context.holds(&class) {
+            return;
+        }
+        let name = self.program.context.expand(name.as_ref());
+        if let Some(text) = &mut self.program.text {
+            text.imports.push((class.clone(), pos.clone()));
+        }
+        let from = self.source.error_at(pos, "");
+        self.imports.push(Import { class, name, from });
+    }
+
+    /// Calls a function and turns its complaints into warnings.
+    pub(super) fn call<T>(&mut self, pos: &Pos, work: impl FnOnce(&mut Env) -> Result<T, String>) -> Option<T> {
+        let mut env = Env {
+            context: &mut self.program.context,
+            world: &mut *self.world,
+            warnings: Vec::new(),
+        };
+        let result = work(&mut env);
+        for warning in env.warnings {
+            self.warn(pos.clone(), warning);
+        }
+        match result {
+            Ok(value) => Some(value),
+            Err(message) => {
+                self.error(pos.clone(), message, None);
+                None
+            }
+        }
+    }
+
+    fn rule(&mut self, rule: Rule, late: Vec<PolicyError>) {
+        let source = self.source;
+        let mut errors = late;
+        if errors.is_empty() || rule.section != Section::EditFiles {
+            validate::rule(&rule, &self.program.context, &mut |pos, message, hint| {
+                errors.push(validate::error(source, pos, message, hint));
+            });
+        }
+        if !errors.is_empty() {
+            return self.refuse(&rule.class, errors);
+        }
+        let warnings = &mut self.program.warnings;
+        validate::warn_about_rule(&rule, &self.program.context, &mut |pos, message, hint| {
+            if warnings.len() < MAX_WARNINGS {
+                warnings.push(validate::error(source, pos, message.into(), hint));
+            }
+        });
+        if validate::iterates(rule.section) && self.program.context.splits_itself(rule.promiser.as_ref()) {
+            let separator = char::from(self.program.context.split());
+            let text = format!("the text contains the list separator '{separator}' and is split there");
+            let mut warning = self.source.error_at(rule.pos.clone(), text);
+            warning.hint = Some(format!(
+                "write \\{separator} for a literal separator, or choose another Split"
+            ));
+            self.program.warnings.push(warning);
+        }
+        if !self.program.context.could_hold(&rule.class) {
+            self.unlikely += 1;
+        }
+        self.remember(&rule);
+        if let (Section::Strategies, Body::Pairs(pairs)) = (rule.section, &rule.body)
+            && self.program.context.holds(&rule.class)
+        {
+            let weights: Vec<u64> = pairs
+                .iter()
+                .filter_map(|(_, weight, _)| validate::weight_of(weight))
+                .collect();
+            let total = weights.iter().sum();
+            if total > 0 {
+                let mut drawn = self.world.random(0, total);
+                for ((class, _, _), weight) in pairs.iter().zip(weights) {
+                    if drawn < weight {
+                        self.program.context.define(class);
+                        break;
+                    }
+                    drawn -= weight;
+                }
+            }
+        }
+        self.program.rules.push(rule);
+    }
+
+    /// Drops a rule with errors. They stop the policy where the rule could run; on other hosts they are warnings, because
+    /// cfengine 2.2.10 does not look at a rule whose class cannot become true.
+    fn refuse(&mut self, class: &ClassExpr, errors: Vec<PolicyError>) {
+        if self.program.context.could_hold(class) {
+            self.errors.extend(errors)
+        } else {
+            let room = MAX_WARNINGS.saturating_sub(self.program.warnings.len());
+            self.program.warnings.extend(errors.into_iter().take(room));
+        }
+    }
+
+    /// Records the classes that the rule may define.
+    fn remember(&mut self, rule: &Rule) {
+        for attr in &rule.attrs.0 {
+            if matches!(attr.name, "define" | "elsedefine" | "failover") {
+                self.program.context.may_set(&attr.value);
+            }
+        }
+        if let Body::Edit(commands) = &rule.body {
+            let defining = |name: &str| matches!(name, "DefineClasses" | "ElseDefineClasses" | "DefineInGroup");
+            for command in commands.iter().filter(|command| defining(command.name)) {
+                self.program.context.may_set(&command.arg);
+            }
+        }
+    }
+
+    /// A word of `admit:` or `deny:` that begins with `/` after expansion is a path; other words belong to the path
+    /// before them.
+    fn access(&mut self, section: Section, class: &ClassExpr, parts: Vec<Access>) {
+        let mut current: Option<Rule> = None;
+        for part in parts {
+            match part {
+                Access::Attr(attr) => match &mut current {
+                    Some(rule) => rule.attrs.0.push(attr),
+                    None => {
+                        let message = "Missing absolute path to a directory".into();
+                        let error = validate::error(self.source, attr.pos, message, None);
+                        self.refuse(class, vec![error]);
+                    }
+                },
+                Access::Word(word, quoted, pos) => {
+                    let expanded = self.program.context.expand(word.as_ref());
+                    if expanded.starts_with(b"/") {
+                        if let Some(rule) = current.take() {
+                            self.rule(rule, Vec::new());
+                        }
+                        current = Some(Rule {
+                            section,
+                            class: class.clone(),
+                            promiser: word,
+                            quoted,
+                            attrs: Attrs::default(),
+                            body: Body::Members(Vec::new()),
+                            pos,
+                            origin: None,
+                        });
+                        continue;
+                    }
+                    match &mut current {
+                        Some(Rule {
+                            body: Body::Members(members),
+                            ..
+                        }) => members.push((word, pos)),
+                        _ => {
+                            let hint = "an access rule is an absolute path followed by hosts";
+                            let message = format!("Missing absolute path to a directory before {word}");
+                            let error = validate::error(self.source, pos, message, Some(hint));
+                            self.refuse(class, vec![error]);
+                        }
+                    }
+                }
+            }
+        }
+        if let Some(rule) = current {
+            self.rule(rule, Vec::new());
+        }
+    }
+}

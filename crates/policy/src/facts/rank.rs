@@ -1,0 +1,37 @@
+//! The rank that a class has on a host.
+
+use bstr::{BStr, ByteSlice};
+
+use super::{HostFacts, initial_context, now};
+use crate::canonify;
+use crate::classes::host_names::first_label;
+use crate::values::precedence::Rank;
+
+impl Rank {
+    /// `None` where the class does not hold.
+    pub fn of(name: &BStr, has: impl Fn(&BStr) -> bool, host: &HostFacts) -> Option<Rank> {
+        if name == "all" {
+            return Some(Rank::All);
+        }
+        let class = canonify(name);
+        if !has(class.as_bstr()) {
+            return None;
+        }
+        let is_name = |name: &str| class.eq_ignore_ascii_case(&canonify(name));
+        let is_alias = |alias: &String| is_name(alias) || is_name(first_label(alias));
+        let identity = host.identity.as_ref();
+        Some(
+            if host.policy_names().into_iter().any(is_name) || identity.is_some_and(|told| is_name(&told.name)) {
+                Rank::Host
+            } else if !initial_context(host, &now()).has(&class) {
+                Rank::Group
+            } else if identity
+                .is_some_and(|told| told.aliases.iter().any(is_alias) && told.classes.iter().any(|own| *own == class))
+            {
+                Rank::Alias
+            } else {
+                Rank::System
+            },
+        )
+    }
+}

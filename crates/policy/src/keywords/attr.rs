@@ -1,0 +1,328 @@
+//! Attribute names: the order that resolves abbreviations, and the attributes of each section (cfagent.conf(5),
+//! ATTRIBUTES).
+
+use crate::Section;
+use dsau_base::text::did_you_mean;
+
+/// A prefix stands for the first name in this order that begins with it.
+pub(crate) static NAMES: &[&str] = &[
+    "findertype",
+    "recurse",
+    "mode",
+    "owner",
+    "group",
+    "age",
+    "action",
+    "pattern",
+    "links",
+    "type",
+    "destination",
+    "force",
+    "forcedirs",
+    "forceipv4",
+    "forcereplyto",
+    "backup",
+    "rotate",
+    "size",
+    "matches",
+    "signal",
+    "exclude",
+    "copy",
+    "symlink",
+    "copytype",
+    "linktype",
+    "include",
+    "dirlinks",
+    "rmdirs",
+    "server",
+    "define",
+    "elsedefine",
+    "failover",
+    "timeout",
+    "freespace",
+    "nofile",
+    "acl",
+    "purge",
+    "useshell",
+    "syslog",
+    "inform",
+    "ipv4",
+    "netmask",
+    "broadcast",
+    "ignore",
+    "deletedir",
+    "deletefstab",
+    "stealth",
+    "checksum",
+    "flags",
+    "encrypt",
+    "verify",
+    "root",
+    "typecheck",
+    "umask",
+    "compress",
+    "filter",
+    "background",
+    "chdir",
+    "chroot",
+    "preview",
+    "repository",
+    "timestamps",
+    "trustkey",
+    "oldserver",
+    "mountoptions",
+    "readonly",
+    "version",
+    "cmp",
+    "pkgmgr",
+    "xdev",
+    "rxdirs",
+    "returnvars",
+    "returnclasses",
+    "sendclasses",
+    "ifelapsed",
+    "expireafter",
+    "scanarrivals",
+    "noabspath",
+    "checkroot",
+    "audit",
+    "classdirs",
+    "validate",
+    "state",
+    "enabled",
+    "watch",
+    "onchange",
+    "health",
+    "healthtimeout",
+    "settle",
+    "optional",
+    "uid",
+    "groups",
+    "shell",
+    "home",
+    "comment",
+    "sshkey",
+    "sshkeyfile",
+    "system",
+    "purgegroups",
+    "purgekeys",
+    "deletehome",
+    "allowremove",
+    "containers",
+    "password",
+    "passwordfile",
+    "unless",
+    "hold",
+];
+
+static COMMON: &[&str] = &[
+    "define",
+    "elsedefine",
+    "syslog",
+    "inform",
+    "audit",
+    "ifelapsed",
+    "expireafter",
+];
+
+/// The attributes of a section without the common ones. `None` for a section without attributes.
+pub(crate) fn allowed(section: Section) -> Option<&'static [&'static str]> {
+    Some(match section {
+        Section::Copy => &[
+            "destination",
+            "mode",
+            "owner",
+            "group",
+            "acl",
+            "flags",
+            "action",
+            "backup",
+            "repository",
+            "recurse",
+            "type",
+            "force",
+            "forcedirs",
+            "forceipv4",
+            "purge",
+            "stealth",
+            "verify",
+            "encrypt",
+            "trustkey",
+            "xdev",
+            "checkroot",
+            "classdirs",
+            "typecheck",
+            "oldserver",
+            "timestamps",
+            "include",
+            "exclude",
+            "ignore",
+            "filter",
+            "symlink",
+            "linktype",
+            "size",
+            "server",
+            "failover",
+            "rxdirs",
+            "findertype",
+            "validate",
+        ],
+        Section::Files => &[
+            "mode",
+            "owner",
+            "group",
+            "action",
+            "recurse",
+            "links",
+            "ignore",
+            "include",
+            "exclude",
+            "filter",
+            "xdev",
+            "acl",
+            "flags",
+            "rxdirs",
+            "checksum",
+            "findertype",
+        ],
+        Section::Directories => &["mode", "owner", "group", "rxdirs", "acl", "flags", "action"],
+        Section::Tidy => &[
+            "pattern", "include", "age", "recurse", "size", "type", "rmdirs", "dirlinks", "links", "compress",
+            "ignore", "exclude", "filter", "xdev",
+        ],
+        Section::Links => &[
+            "type", "copy", "include", "exclude", "ignore", "filter", "copytype", "recurse", "nofile", "action",
+        ],
+        Section::Disable => &["destination", "type", "rotate", "size", "repository", "action"],
+        Section::Processes => &[
+            "signal",
+            "matches",
+            "action",
+            "useshell",
+            "owner",
+            "group",
+            "chdir",
+            "chroot",
+            "umask",
+            "include",
+            "exclude",
+            "filter",
+            "containers",
+        ],
+        Section::Services => &[
+            "state",
+            "enabled",
+            "watch",
+            "validate",
+            "onchange",
+            "health",
+            "healthtimeout",
+            "settle",
+            "timeout",
+            "optional",
+            "action",
+        ],
+        Section::Users => &[
+            "state",
+            "uid",
+            "group",
+            "groups",
+            "shell",
+            "home",
+            "comment",
+            "sshkey",
+            "sshkeyfile",
+            "system",
+            "purgegroups",
+            "purgekeys",
+            "deletehome",
+            "password",
+            "passwordfile",
+            "action",
+        ],
+        Section::ShellCommands => &[
+            "timeout",
+            "useshell",
+            "umask",
+            "owner",
+            "group",
+            "background",
+            "chdir",
+            "chroot",
+            "preview",
+            "noabspath",
+            "unless",
+        ],
+        Section::Packages => &["pkgmgr", "cmp", "version", "action", "allowremove", "hold"],
+        Section::Disks => &["freespace", "force", "scanarrivals"],
+        Section::Mountables => &["readonly", "mountoptions"],
+        Section::Unmount => &["deletedir", "deletefstab", "force"],
+        Section::MiscMounts => &["mode"],
+        Section::Interfaces => &["netmask", "broadcast"],
+        Section::Methods => &[
+            "action",
+            "server",
+            "returnvars",
+            "returnclasses",
+            "sendclasses",
+            "forcereplyto",
+            "owner",
+            "group",
+            "chdir",
+            "chroot",
+        ],
+        Section::Admit | Section::Deny => &["root", "encrypt"],
+        Section::Alerts | Section::Resolve | Section::Scli => &[],
+        _ => return None,
+    })
+}
+
+/// The result of [`find`].
+pub(crate) enum AttrLookup {
+    Name(&'static str),
+    /// The attribute exists, but not in this section.
+    OtherSection(&'static str),
+    /// No attribute begins like this.
+    Unknown,
+}
+
+/// Resolves an abbreviation in any case.
+pub(crate) fn find(section: Section, written: &[u8]) -> AttrLookup {
+    let begins =
+        |name: &&str| name.len() >= written.len() && name.as_bytes()[..written.len()].eq_ignore_ascii_case(written);
+    let exact = NAMES.iter().find(|name| name.as_bytes().eq_ignore_ascii_case(written));
+    match exact.or_else(|| NAMES.iter().find(|name| begins(name))) {
+        None => AttrLookup::Unknown,
+        Some(name) if is_allowed(section, name) => AttrLookup::Name(name),
+        Some(name) => AttrLookup::OtherSection(name),
+    }
+}
+
+fn is_allowed(section: Section, name: &str) -> bool {
+    allowed(section).is_some_and(|names| names.contains(&name) || (common(section) && COMMON.contains(&name)))
+}
+
+fn common(section: Section) -> bool {
+    !matches!(section, Section::Admit | Section::Deny)
+}
+
+/// All attributes of a section.
+pub(crate) fn names(section: Section) -> Vec<&'static str> {
+    let mut names = allowed(section).unwrap_or_default().to_vec();
+    if common(section) && !names.is_empty() {
+        names.extend(COMMON);
+    }
+    names
+}
+
+pub(crate) fn hint(section: Section, written: &[u8]) -> Option<String> {
+    match written.to_ascii_lowercase().as_slice() {
+        b"deadlinks" => return Some("use 'nofile=' instead".into()),
+        b"log" => return Some("use 'syslog=' instead".into()),
+        b"secure" => return Some("no such attribute; did you mean 'encrypt='?".into()),
+        _ => {}
+    }
+    let names = names(section);
+    did_you_mean(written, names.iter().copied())
+        .or_else(|| (!names.is_empty()).then(|| format!("{}: takes {}", section.name(), names.join(" "))))
+}

@@ -1,0 +1,117 @@
+//! The keys of all files of values as one tree, which records how rules and templates use them.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::values::layer::{Kind, Layer, Node, Table};
+use dsau_base::template::Step;
+use dsau_base::text::is_typo;
+
+/// The key under which all elements of a list are kept. No real key has a control character.
+pub(super) const ELEMENT: &str = "\0";
+
+#[derive(Default)]
+pub(super) struct Key<'l> {
+    /// Dotted, from the top.
+    pub name: String,
+    /// One for each file or element that has it.
+    pub nodes: Vec<&'l Node>,
+    pub children: BTreeMap<&'l str, Key<'l>>,
+    pub is_used: Cell<bool>,
+    pub is_wholly_used: Cell<bool>,
+    /// The names that were looked up in it.
+    pub asked: RefCell<BTreeSet<String>>,
+}
+
+/// A part of a name that no file has.
+pub(super) struct Missing<'k, 'l> {
+    pub word: String,
+    pub is_first: bool,
+    /// It stands alone in a loop.
+    pub is_bare_field: bool,
+    /// Where it was looked for.
+    pub tables: Vec<&'k Key<'l>>,
+}
+
+impl<'l> Key<'l> {
+    pub fn add_table(&mut self, table: &'l Table) {
+        table.iter().for_each(|(word, node)| self.add(word, node));
+    }
+
+    fn add(&mut self, word: &'l str, node: &'l Node) {
+        let child = self.children.entry(word).or_insert_with(|| Key {
+            name: match (self.name.as_str(), word) {
+                (name, ELEMENT) | ("", name) => name.into(),
+                (parent, _) => format!("{parent}.{word}"),
+            },
+            ..Key::default()
+        });
+        child.nodes.push(node);
+        match &node.kind {
+            Kind::Table(table) => child.add_table(table),
+            Kind::List(list) => list.iter().for_each(|element| child.add(ELEMENT, element)),
+            _ => {}
+        }
+    }
+
+    /// All keys below it, each with the last part of its name.
+    pub fn descendants(&self) -> Vec<(&'l str, &Key<'l>)> {
+        let children = self.children.iter();
+        children
+            .flat_map(|(word, child)| [(*word, child)].into_iter().chain(child.descendants()))
+            .collect()
+    }
+
+    fn child(&self, word: &str) -> Option<&Key<'l>> {
+        let element = || self.children.get(ELEMENT).filter(|_| word.parse::<usize>().is_ok());
+        self.children.get(word).or_else(element)
+    }
+}
+
+impl Layer {
+    /// Those of its keys at all levels.
+    pub fn dotted_names(&self) -> Vec<String> {
+        let mut root = Key::default();
+        root.add_table(&self.table);
+        root.descendants()
+            .into_iter()
+            .map(|(_, key)| key.name.clone())
+            .collect()
+    }
+}
+
+/// The keys that a name may stand for, which count as used from now on. `start` are the tables in which it may begin.
+pub(super) fn resolve<'k, 'l>(start: &[&'k Key<'l>], path: &[Step]) -> Result<Vec<&'k Key<'l>>, Missing<'k, 'l>> {
+    let elements = |keys: &[&'k Key<'l>]| Vec::from_iter(keys.iter().flat_map(|key| key.children.values()));
+    let mut keys = start.to_vec();
+    for (at, step) in path.iter().enumerate() {
+        keys = match step {
+            Step::This => keys,
+            Step::Element => elements(&keys),
+            Step::Key(word) => {
+                // A repeated rule names the field of an element as `list.field`.
+                if path[..at].iter().any(|step| *step != Step::This) && keys.iter().all(|key| key.child(word).is_none())
+                {
+                    keys.extend(elements(&keys).into_iter().filter(|key| !key.children.is_empty()));
+                }
+                for key in &keys {
+                    key.is_used.set(true);
+                    key.asked.borrow_mut().insert(word.clone());
+                }
+                let found = Vec::from_iter(keys.iter().filter_map(|key| key.child(word)));
+                // The elements of an empty list may have any field.
+                if found.is_empty() && (!keys.is_empty() || is_typo(word, "this")) {
+                    return Err(Missing {
+                        word: word.clone(),
+                        is_first: at == 0,
+                        is_bare_field: path[..at].ends_with(&[Step::Element]),
+                        tables: keys,
+                    });
+                }
+                found
+            }
+        };
+        keys.iter().for_each(|key| key.is_used.set(true));
+    }
+    Ok(keys)
+}

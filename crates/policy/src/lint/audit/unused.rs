@@ -1,0 +1,137 @@
+//! Keys that nothing reads. Such a key is a likely mistake if there is a name that it was meant to have, and otherwise a note.
+
+use std::collections::BTreeSet;
+
+use super::catalog::{ELEMENT, Key};
+use crate::Finding;
+use crate::values::layer::UNSET;
+use dsau_base::text::is_typo;
+
+/// Elements of a table with which each other one is compared, and unused keys for which a name is looked for.
+const MAX_COMPARED: usize = 1000;
+
+/// What a push knows about the dotted names of values.
+#[derive(Default)]
+pub struct Changes<'a> {
+    /// Those of the previous revision.
+    pub former: BTreeSet<&'a str>,
+    /// Those that have gone from one of their files.
+    pub lost: BTreeSet<&'a str>,
+}
+
+/// `missing` are the dotted names that templates ask for in vain.
+pub(super) fn find(root: &Key<'_>, missing: &BTreeSet<String>, changes: &Changes<'_>) -> Vec<Finding> {
+    let (mut tables, mut unused, mut read) = (vec![root], Vec::new(), Vec::new());
+    while let Some(table) = tables.pop() {
+        for (word, key) in table.children.iter().filter(|_| !table.is_wholly_used.get()) {
+            if key.is_used.get() || *word == ELEMENT {
+                read.extend((table.asked.borrow().contains(*word) || !key.children.is_empty()).then_some(key));
+                tables.push(key);
+            } else {
+                unused.push((table, *word, key));
+            }
+        }
+    }
+    let meant = |table: &Key<'_>, word: &str, key: &Key<'_>| {
+        let (asked, is_new) = (table.asked.borrow(), !changes.former.contains(key.name.as_str()));
+        let misspelled = asked
+            .iter()
+            .map(String::as_str)
+            .chain([UNSET])
+            .find(|asked| is_typo(word, asked));
+        // A file does not override its own keys.
+        let is_overridden =
+            |other: &&&Key<'_>| is_at_other_level(&key.name, &other.name) && files(key).is_disjoint(&files(other));
+        let misplaced = || Some(read.iter().find(is_overridden)?.name.as_str());
+        let renamed = || {
+            missing
+                .iter()
+                .map(String::as_str)
+                .find(|name| shares_words(word, name) || is_new && changes.former.contains(name))
+        };
+        Some(format!(
+            "did you mean '{}'?",
+            misspelled.or_else(misplaced).or_else(renamed)?
+        ))
+    };
+    let mut found = Vec::new();
+    for (at, (table, word, key)) in unused.into_iter().enumerate() {
+        let stale = || {
+            changes
+                .lost
+                .contains(key.name.as_str())
+                .then(|| "another file has lost this key: rename or remove it here too".into())
+        };
+        let hint = (at < MAX_COMPARED)
+            .then(|| meant(table, word, key))
+            .flatten()
+            .or_else(stale);
+        let used = table
+            .children
+            .values()
+            .take(MAX_COMPARED)
+            .filter(|key| key.is_used.get());
+        let effective = BTreeSet::from_iter(used.filter(|_| !table.nodes.is_empty()).flat_map(|key| files(key)));
+        for node in &key.nodes {
+            let overridden = table.nodes.iter().find(|other| effective.contains(&*other.pos.file));
+            let overridden = overridden.filter(|_| !effective.contains(&*node.pos.file));
+            let message = format!("no rule or template uses {}", key.name);
+            found.push(
+                match hint
+                    .clone()
+                    .or_else(|| Some(format!("it overrides no key of the table in {}", overridden?.place())))
+                {
+                    Some(hint) => Finding::warning("unused-value", &node.pos, message, Some(hint)),
+                    None => Finding::note("unused-value", &node.pos, message),
+                },
+            );
+        }
+    }
+    found
+}
+
+fn files<'l>(key: &Key<'l>) -> BTreeSet<&'l str> {
+    key.nodes.iter().map(|node| &*node.pos.file).collect()
+}
+
+/// `port` and `sshd_port` for `sshd.port`, and the other way round.
+fn is_at_other_level(one: &str, other: &str) -> bool {
+    let ends_with = |long: &str, short: &str| long.strip_suffix(short).is_some_and(|rest| rest.ends_with('.'));
+    ends_with(one, other) || ends_with(other, one) || one.split(['.', '_']).eq(other.split(['.', '_']))
+}
+
+/// `allow_from` and `vhosts.allow`: one has all words of the other.
+fn shares_words(key: &str, dotted: &str) -> bool {
+    let [one, other] =
+        [key, dotted.rsplit('.').next().unwrap_or(dotted)].map(|name| BTreeSet::from_iter(name.split(['_', '-'])));
+    one.is_subset(&other) || other.is_subset(&one)
+}
+
+/// The elements that seem to override some fields of one in another file, but have a slightly different name, and so lack a field
+/// that all others have.
+pub(super) fn misspelled_elements(table: &Key<'_>) -> Vec<Finding> {
+    let finding = |(word, key): (&&str, &Key<'_>)| {
+        let [node] = key.nodes[..] else { return None };
+        let is_lacking = |field: &&str| {
+            table
+                .children
+                .iter()
+                .all(|(name, element)| element.children.contains_key(field) == (name != word))
+        };
+        let (_, meant) = table.children.iter().take(MAX_COMPARED).find(|(name, other)| {
+            (1..other.children.len()).contains(&key.children.len())
+                && key.children.keys().all(|field| other.children.contains_key(field))
+                && other.nodes.iter().all(|other| other.pos.file != node.pos.file)
+                && is_typo(word, name)
+                && other.children.keys().any(is_lacking)
+        })?;
+        let message = format!("{} overrides nothing, and adds an element", key.name);
+        Some(Finding::warning(
+            "unknown-name",
+            &node.pos,
+            message,
+            Some(format!("did you mean '{}'?", meant.name)),
+        ))
+    };
+    table.children.iter().filter_map(finding).collect()
+}

@@ -1,0 +1,53 @@
+//! What the checks need to know of one golden file.
+
+use bstr::{BStr, BString, ByteSlice};
+
+use crate::lint::tokens;
+use crate::substitution::template::TEMPLATE_SUFFIX;
+use crate::{Flaw, canonify, has_private_key};
+
+/// Bytes at the beginning of a golden file that the checks look at.
+pub const LINTED_BYTES: u64 = 64 * 1024;
+
+/// Whether any check could find something in the beginning of a golden file, on any site. The checks get no other text, and a push
+/// relies on that to skip them.
+pub fn may_have_finding(text: &[u8]) -> bool {
+    may_have_stray_text(text) || Flaw::of(b"", text).is_some() || has_private_key(text)
+}
+
+/// The same for the checks of tags, tokens and conflicts alone.
+pub fn may_have_stray_text(text: &[u8]) -> bool {
+    let has_mark = text.contains_str("{{") || text.contains_str("<<<<<<< ");
+    !text.contains(&0) && (has_mark || text.lines().any(|line| tokens::token(line.as_bstr()).is_some()))
+}
+
+/// A file or directory of the tree.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GoldenFile {
+    /// Below the top: `web/etc/motd`.
+    pub path: BString,
+    pub is_dir: bool,
+    pub is_link: bool,
+    pub mode: u32,
+    /// The beginning of a file that [`may_have_stray_text`]; otherwise empty.
+    pub text: BString,
+}
+
+impl GoldenFile {
+    /// The class that a copy defines when it has changed the file.
+    pub fn changed_class(&self) -> BString {
+        [&canonify(&self.parts().1[1..]), &b"_changed"[..]].concat().into()
+    }
+
+    /// The class directory, and the path on the machines.
+    pub fn parts(&self) -> (&BStr, BString) {
+        match self.path.split_once_str("/") {
+            Some((class, rest)) => {
+                let rest = rest.strip_suffix(b".age").unwrap_or(rest);
+                let rest = rest.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(rest);
+                (class.as_bstr(), [b"/", rest].concat().into())
+            }
+            None => (self.path.as_bstr(), "/".into()),
+        }
+    }
+}

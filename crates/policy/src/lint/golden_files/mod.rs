@@ -1,0 +1,201 @@
+//! The tree of golden files (`master_files`), as far as a policy can tell what is wrong with it. A directory at its top has the
+//! name of a class; what lies below it is kept at the same path on the machines of that class.
+
+pub(crate) mod content;
+mod file;
+mod sources;
+#[cfg(test)]
+mod tests;
+
+pub use file::{GoldenFile, LINTED_BYTES, may_have_finding, may_have_stray_text};
+pub use sources::uncopied_golden_files;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::file_classes::{ALL, Classes};
+use super::{Finding, SiteNames, stray_text, tokens};
+use crate::outline::PUBLIC_DIRECTORIES;
+use crate::program::definers::Definers;
+use crate::program::uses;
+use crate::{Pos, Program, Section, canonify};
+use dsau_base::text::did_you_mean;
+
+/// Finds directories that are no class, classes that name no file, files that a rule changes too, tokens without a value, and
+/// files below `/etc` that everybody could write. `dir` is the path of the tree for messages, `hosts` are the managed hosts. The
+/// program must have been read with [`crate::Options::keep_text`].
+pub fn golden_files(
+    program: &Program,
+    dir: &str,
+    files: &[GoldenFile],
+    hosts: &[String],
+    site: &dyn SiteNames,
+) -> Vec<Finding> {
+    let definers = Definers::of(program);
+    let mut check = Check {
+        dir,
+        site,
+        findings: Vec::new(),
+    };
+    check.directories(program, &definers, files, hosts);
+    check.changed_classes(program, &definers, files);
+    check.rules(program, files);
+    for file in files {
+        check.content(file);
+        if program.is_survey {
+            check
+                .findings
+                .extend(stray_text(&format!("{dir}/{}", file.path), &file.text, site));
+        }
+    }
+    check.findings
+}
+
+struct Check<'a> {
+    dir: &'a str,
+    site: &'a dyn SiteNames,
+    findings: Vec<Finding>,
+}
+
+impl Check<'_> {
+    fn warn(&mut self, check: &'static str, pos: Pos, message: String, hint: Option<String>) {
+        self.findings.push(Finding::warning(check, &pos, message, hint));
+    }
+
+    fn pos(&self, path: &BStr, line: u32) -> Pos {
+        Pos {
+            file: format!("{}/{path}", self.dir).into(),
+            line,
+            col: 1,
+        }
+    }
+
+    fn directories(&mut self, program: &Program, definers: &Definers, files: &[GoldenFile], hosts: &[String]) {
+        let (classes, site) = (Classes::new(program, definers, hosts, self.site), self.site);
+        // Git keeps no empty directory, so a clone would come to another result.
+        let filled = BTreeSet::from_iter(files.iter().filter(|file| !file.is_dir).map(|file| file.parts().0));
+        let is_about_tree = |name: &[u8]| name.starts_with(b".") || name.starts_with(b"README");
+        let public = program.context.get(PUBLIC_DIRECTORIES).unwrap_or_default();
+        let is_public = |name: &[u8]| public.split_str(":").any(|public| public.trim() == name);
+        let is_top = |file: &&GoldenFile| {
+            !file.path.contains(&b'/')
+                && filled.contains(file.path.as_bstr())
+                && !is_about_tree(&file.path)
+                && !is_public(&file.path)
+                && !site.is_source(file.path.as_bstr())
+                && !sources::is_source_of_rule(program, self.dir, &file.path)
+        };
+        for file in files.iter().filter(is_top) {
+            let class = canonify(&file.path);
+            if file.is_link {
+                let message = format!(
+                    "{} is a link, and no class directory: no host gets its files",
+                    file.path
+                );
+                let hint = "define a group that has both classes".to_string();
+                self.warn(
+                    "golden-directory",
+                    self.pos(file.path.as_bstr(), 1),
+                    message,
+                    Some(hint),
+                );
+            } else if !file.is_dir {
+                let message = format!("{} is outside the class directories: no host gets it", file.path);
+                let hint = format!("files for every host belong in {ALL}, under their full path: {ALL}/etc/motd");
+                self.warn(
+                    "golden-directory",
+                    self.pos(file.path.as_bstr(), 1),
+                    message,
+                    Some(hint),
+                );
+            } else if classes.lack(&class) {
+                let near = classes.suggestion(&class);
+                let message = format!("no host has the class {class}, so none gets the files of {}", file.path);
+                self.warn("golden-directory", self.pos(file.path.as_bstr(), 1), message, near);
+            }
+        }
+    }
+
+    /// A copy defines `etc_motd_changed` when it has changed `/etc/motd`.
+    fn changed_classes(&mut self, program: &Program, definers: &Definers, files: &[GoldenFile]) {
+        let made: BTreeSet<BString> = files
+            .iter()
+            .filter(|file| !file.is_dir)
+            .map(GoldenFile::changed_class)
+            .collect();
+        let mut asked: BTreeMap<BString, Pos> = BTreeMap::new();
+        uses::predicates(program, &mut |class, pos, _| {
+            for name in class.names() {
+                asked.entry(name.into()).or_insert_with(|| pos.clone());
+            }
+        });
+        for (class, pos) in asked {
+            if class.ends_with(b"_changed")
+                && !made.contains(&class)
+                && !definers.by_name.contains_key(&class)
+                && !self.site.defines_class(class.as_bstr())
+            {
+                let near = did_you_mean(class.as_bstr(), made.iter().filter_map(|name| name.to_str().ok()));
+                let message = format!("{class} matches no file in {}, so it is never defined", self.dir);
+                self.warn("golden-class", pos, message, near);
+            }
+        }
+    }
+
+    /// Rules that change a file which the copy puts back.
+    fn rules(&mut self, program: &Program, files: &[GoldenFile]) {
+        let mut kept = BTreeMap::<BString, Vec<&GoldenFile>>::new();
+        for file in files.iter().filter(|file| !file.is_dir) {
+            kept.entry(file.parts().1).or_default().push(file);
+        }
+        for rule in &program.rules {
+            let path = match rule.section {
+                Section::EditFiles => program.context.expand(rule.promiser.as_bstr()),
+                Section::Disable
+                    if program.is_survey
+                        && ["action", "type", "size"]
+                            .iter()
+                            .all(|name| rule.attrs.get(name).is_none()) =>
+                {
+                    program.context.expand(rule.promiser.as_bstr())
+                }
+                Section::Copy if rule.attrs.get("classdirs").is_none() => match rule.attrs.get("destination") {
+                    Some(attr) => program.context.expand(attr.value.as_bstr()),
+                    None => continue,
+                },
+                _ => continue,
+            };
+            let mut candidates = kept.get(&path).into_iter().flatten();
+            if let Some(file) = candidates.rfind(|file| self.site.overlaps(file.parts().0, &rule.class)) {
+                let message = format!(
+                    "{path} is changed here and restored from {}/{}: both happen on every run",
+                    self.dir, file.path
+                );
+                let hint = "make the change in the golden file, or remove the golden file";
+                let check = if rule.section == Section::Disable {
+                    "made-and-removed"
+                } else {
+                    "edited-copy"
+                };
+                self.warn(check, rule.pos.clone(), message, Some(hint.into()));
+            }
+        }
+    }
+
+    fn content(&mut self, file: &GoldenFile) {
+        let (_, path) = file.parts();
+        if file.mode & 0o002 != 0 && path.starts_with(b"/etc/") {
+            let message = format!("mode {:o} makes {path} world-writable on the hosts", file.mode);
+            let hint = format!("chmod o-w {}/{}", self.dir, file.path);
+            self.warn("world-writable", self.pos(file.path.as_bstr(), 1), message, Some(hint));
+        }
+        for (number, line) in (1..).zip(file.text.lines()) {
+            if let Some(token) = tokens::token(line.as_bstr()) {
+                let message = format!("{token} is a template token that was never replaced");
+                self.warn("unfilled-token", self.pos(file.path.as_bstr(), number), message, None);
+                break;
+            }
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Whether a class exists, and which one a misspelled name may mean.
+
+use bstr::{BStr, ByteSlice};
+
+use super::Lint;
+use crate::classes::hard_classes;
+use dsau_base::text::{distance, is_typo};
+
+/// Whether the policy, the machine or the name of a managed host defines the class.
+pub(super) fn is_known(lint: &Lint<'_>, name: &BStr) -> bool {
+    let context = &lint.program.context;
+    lint.host_classes.contains(name)
+        || context.has(name)
+        || context.negated().iter().any(|known| known == name)
+        || lint.definers.knows(name)
+        || lint.site.defines_class(name)
+}
+
+/// The class that was probably meant. Names that differ only in a number are not suggested.
+pub(super) fn near(lint: &Lint<'_>, name: &BStr) -> Option<String> {
+    if name.len() < 4 && !lint.program.is_survey {
+        return None;
+    }
+    let letters = |text: &[u8]| -> Vec<u8> { text.iter().filter(|byte| !byte.is_ascii_digit()).copied().collect() };
+    let own = lint.definers.by_name.keys().chain(&lint.host_classes);
+    let own = own.filter_map(|known| known.to_str().ok());
+    let known: Vec<&str> = own
+        .chain(hard_classes::well_known().map(|word| -> &str { word }))
+        .collect();
+    let alike = |known: &&str| {
+        let numbered = letters(known.as_bytes()) == letters(name);
+        let last = |text: &[u8]| {
+            text.rsplit(|byte| *byte == b'_')
+                .next()
+                .is_some_and(|part| part.len() < 2)
+        };
+        let is_close = if lint.program.is_survey {
+            is_typo(&name.to_str_lossy(), known)
+        } else {
+            close(known, name)
+        };
+        !numbered && !last(known.as_bytes()) && !last(name) && is_close
+    };
+    let closest = known
+        .into_iter()
+        .filter(alike)
+        .min_by_key(|known| distance(known.as_bytes(), name));
+    closest.map(|known| format!("did you mean '{known}'?"))
+}
+
+/// Stricter than the hints for language keywords, because class names are often similar.
+fn close(known: &str, name: &BStr) -> bool {
+    known.eq_ignore_ascii_case(&name.to_str_lossy())
+        || (known.len().abs_diff(name.len()) <= 1
+            && distance(known.as_bytes(), name) <= if name.len() < 9 { 1 } else { 2 })
+}

@@ -1,0 +1,233 @@
+//! Finds the statements that define each class.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bstr::{BStr, BString};
+
+use crate::context::class_list;
+use crate::keywords::builtin_variables;
+use crate::syntax::ast::{Assignment, Value};
+use crate::{Body, Pos, Program, Rule, Section, SiteRules};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum When {
+    /// When the policy is read, in text order.
+    Reading,
+    /// When the rule is carried out.
+    Running,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DefinerKind {
+    Group,
+    AddClasses,
+    Strategy,
+    AutoDefine,
+    /// A suffix of an entry in the action sequence.
+    Sequence,
+    SetState,
+    /// `returnclasses=` of a method.
+    Method,
+    /// `define=` and the like, also in edits and filters.
+    Outcome,
+}
+
+/// A statement that defines a class.
+#[derive(Clone, Debug)]
+pub(crate) struct Definer {
+    /// A description such as `web = ( www1 )` or `define= of copy /a`.
+    pub how: String,
+    pub kind: DefinerKind,
+    pub pos: Pos,
+}
+
+impl Definer {
+    pub fn when(&self) -> When {
+        match self.kind {
+            DefinerKind::Group | DefinerKind::AddClasses | DefinerKind::Strategy => When::Reading,
+            _ => When::Running,
+        }
+    }
+}
+
+/// All definers by class name.
+#[derive(Debug, Default)]
+pub(crate) struct Definers {
+    pub by_name: BTreeMap<BString, Vec<Definer>>,
+    /// Names in `AddInstallable`.
+    pub announced: Vec<(BString, Pos)>,
+    /// A copy with `classdirs=` defines classes such as `etc_motd_changed`.
+    pub changed_files: bool,
+    site_rules: SiteRules,
+    /// A module or a variable class list may define any class.
+    pub open: bool,
+}
+
+impl Definers {
+    /// The program must have been read with [`crate::Options::keep_text`].
+    pub fn of(program: &Program) -> Definers {
+        let mut all = Definers {
+            site_rules: program.context.site_rules(),
+            ..Definers::default()
+        };
+        for assignment in program.text.iter().flat_map(|text| &text.assignments) {
+            all.assignment(program, assignment);
+        }
+        for rule in &program.rules {
+            all.rule(program, rule);
+        }
+        for entry in &program.sequence {
+            all.open |= entry.text.starts_with(b"module:") || entry.text.contains(&b'$');
+            if !entry.text.starts_with(b"module:") {
+                for suffix in entry.text.split(|byte| *byte == b'.').skip(1) {
+                    all.add(
+                        suffix,
+                        format!("the entry {} in the action sequence", entry.text),
+                        DefinerKind::Sequence,
+                        &entry.pos,
+                    );
+                }
+            }
+        }
+        all
+    }
+
+    /// Whether a statement defines the class or announces it.
+    pub fn knows(&self, name: &BStr) -> bool {
+        (self.changed_files && name.ends_with(b"_changed"))
+            || (self.site_rules.runs_in_stages && name == crate::BEFORE_PACKAGES)
+            || self.by_name.contains_key(name)
+            || self.announced.iter().any(|(known, _)| known == name)
+    }
+
+    fn add(&mut self, name: &[u8], how: String, kind: DefinerKind, pos: &Pos) {
+        let name = crate::canonify(name);
+        if !name.is_empty() {
+            let pos = pos.clone();
+            self.by_name.entry(name).or_default().push(Definer { how, kind, pos });
+        }
+    }
+
+    fn list(&mut self, program: &Program, list: &BString, how: &str, kind: DefinerKind, pos: &Pos) {
+        for list in program.context.iterate(list.as_ref()).iter().take(1000) {
+            if list.contains(&b'$') {
+                self.open = true;
+                continue;
+            }
+            for name in class_list(list) {
+                self.add(&name, how.to_string(), kind, pos);
+            }
+        }
+    }
+
+    fn assignment(&mut self, program: &Program, assignment: &Assignment) {
+        let mut calls = assignment.values.iter().flat_map(Value::calls);
+        self.open |= calls.any(|call| call.name.eq_ignore_ascii_case(b"PrepModule"));
+        if assignment.groups {
+            let how = super::uses::written(assignment);
+            return self.add(&assignment.name, how, DefinerKind::Group, &assignment.pos);
+        }
+        match builtin_variables::own(&assignment.name) {
+            Some("autodefine") => {
+                for name in assignment.class.names() {
+                    self.add(name, "autodefine".into(), DefinerKind::AutoDefine, &assignment.pos);
+                }
+            }
+            Some(own @ ("addclasses" | "addinstallable")) => {
+                for value in &assignment.values {
+                    let (Value::Word(text, pos) | Value::Text(text, pos)) = value else {
+                        continue;
+                    };
+                    if own == "addclasses" {
+                        self.list(program, text, "AddClasses", DefinerKind::AddClasses, pos);
+                    } else {
+                        let text = program.context.expand(text.as_ref());
+                        let names = class_list(&text).into_iter();
+                        self.announced
+                            .extend(names.map(|name| (crate::canonify(name), pos.clone())));
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
+    pub fn rule(&mut self, program: &Program, rule: &Rule) {
+        let section = rule.section.name();
+        self.changed_files |= rule.attrs.get("classdirs").is_some();
+        for attr in &rule.attrs.0 {
+            if matches!(attr.name, "define" | "elsedefine" | "failover") {
+                let how = format!("{}= of {section} {}", attr.name, super::uses::shown(&rule.promiser));
+                self.list(program, &attr.value, &how, DefinerKind::Outcome, &attr.pos);
+            }
+        }
+        match &rule.body {
+            Body::Edit(commands) => {
+                for command in commands {
+                    if matches!(command.name, "DefineClasses" | "ElseDefineClasses" | "DefineInGroup") {
+                        let how = format!("{} of editfiles {}", command.name, super::uses::shown(&rule.promiser));
+                        self.list(program, &command.arg, &how, DefinerKind::Outcome, &command.pos);
+                    }
+                }
+            }
+            Body::Pairs(pairs) if rule.section == Section::Strategies => {
+                for (name, _, pos) in pairs {
+                    self.add(
+                        name,
+                        format!("the strategy {}", rule.promiser),
+                        DefinerKind::Strategy,
+                        pos,
+                    );
+                }
+            }
+            Body::Pairs(pairs) => {
+                for (key, value, pos) in pairs {
+                    if key.eq_ignore_ascii_case(b"DefineClasses") || key.eq_ignore_ascii_case(b"ElseDefineClasses") {
+                        let how = format!("{key} of the filter {}", rule.promiser);
+                        self.list(program, value, &how, DefinerKind::Outcome, pos);
+                    }
+                }
+            }
+            Body::Call(args) if rule.promiser.eq_ignore_ascii_case(b"SetState") => {
+                if let Some(name) = args.first() {
+                    self.list(program, name, "SetState", DefinerKind::SetState, &rule.pos);
+                }
+            }
+            Body::Call(_) if rule.section == Section::Methods => {
+                for attr in rule.attrs.all("returnclasses") {
+                    for name in class_list(&attr.value) {
+                        let mut full = rule.promiser.clone();
+                        full.push(b'_');
+                        full.extend_from_slice(&name);
+                        self.add(
+                            &full,
+                            format!("the method {}", rule.promiser),
+                            DefinerKind::Method,
+                            &attr.pos,
+                        );
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Program {
+    /// The classes that it defines or announces.
+    pub fn defined_classes(&self) -> BTreeSet<BString> {
+        let definers = Definers::of(self);
+        definers
+            .by_name
+            .into_keys()
+            .chain(definers.announced.into_iter().map(|(name, _)| name))
+            .collect()
+    }
+
+    /// The classes that a rule may define when it runs.
+    pub fn classes_of_rule(&self, rule: &Rule) -> Vec<BString> {
+        let mut definers = Definers::default();
+        definers.rule(self, rule);
+        definers.by_name.into_keys().collect()
+    }
+}

@@ -1,0 +1,89 @@
+//! A policy that has been read, and what its statements define and use.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `sequence` | the entries of the action sequence |
+//! | `element_set` | copies with a file for each element of a list |
+//! | `definers` | where classes are defined |
+//! | `uses` | where classes and variables are used |
+
+pub(crate) mod definers;
+pub(crate) mod element_set;
+pub(crate) mod sequence;
+pub(crate) mod uses;
+
+use std::path::PathBuf;
+
+use bstr::BString;
+
+use crate::syntax::ast::Text;
+use crate::{Context, PolicyError, Pos, Rule, Section, SequenceEntry, Stage};
+use element_set::ElementSet;
+
+/// A policy that is ready to run.
+#[derive(Debug, Default)]
+pub struct Program {
+    /// The rules of all files in text order. Imports come after the file that imports them.
+    pub rules: Vec<Rule>,
+    pub sequence: Vec<SequenceEntry>,
+    /// The sections that run only because the site is strict.
+    pub unnamed_sections: Vec<Section>,
+    /// Classes and variables after the policy is read.
+    pub context: Context,
+    /// The files in reading order. Empty if the entry file does not exist, which is no error.
+    pub files: Vec<PathBuf>,
+    pub warnings: Vec<PolicyError>,
+    /// In a world that runs no commands: the names for which a host would refuse a function, unless it knows them.
+    pub unknown_in_functions: Vec<(String, PolicyError)>,
+    /// The copies that have a file for each element of a list of values.
+    pub sets: Vec<ElementSet>,
+    /// The user variables that this host sets.
+    pub(crate) assigned: Vec<(BString, Pos)>,
+    /// References that were evaluated while the policy was read, before the values of the site were known.
+    pub(crate) early_uses: Vec<(BString, Pos)>,
+    pub(crate) text: Option<Box<Text>>,
+    /// Variables that may be set only once, and where they were set.
+    pub(crate) declared: Vec<(&'static str, Pos)>,
+    /// Possibly misspelled control variables: the variable, the name as written, the warning.
+    pub(crate) near_misses: Vec<(&'static str, BString, PolicyError)>,
+    /// Bytes of all values, for the memory limit.
+    pub(crate) held: usize,
+    /// See [`crate::survey()`].
+    pub(crate) is_survey: bool,
+}
+
+impl Program {
+    pub fn section(&self, section: Section) -> impl Iterator<Item = &Rule> {
+        self.rules.iter().filter(move |rule| rule.section == section)
+    }
+
+    /// The action sequence without the early stages of a strict site.
+    pub fn main_sequence(&self) -> impl Iterator<Item = &SequenceEntry> {
+        self.sequence.iter().filter(|entry| entry.stage == Stage::Main)
+    }
+
+    /// The first rule that an agent without the class [`crate::facts::SERVICES_CLASS`] refuses.
+    pub fn needs_new_agent(&self) -> Option<&Pos> {
+        let is_new = |rule: &&Rule| {
+            matches!(rule.section, Section::Services | Section::Users)
+                || ["validate", "allowremove", "containers"]
+                    .iter()
+                    .any(|name| rule.attrs.get(name).is_some())
+        };
+        self.rules.iter().find(is_new).map(|rule| &rule.pos)
+    }
+
+    /// An error with its source line, if the text was kept.
+    pub(crate) fn error_at(&self, pos: &Pos, message: String) -> PolicyError {
+        let sources = self.text.iter().flat_map(|text| &text.sources);
+        match sources.into_iter().find(|source| source.holds(pos)) {
+            Some(source) => source.error_at(pos.clone(), message),
+            None => PolicyError {
+                pos: pos.clone(),
+                message,
+                hint: None,
+                excerpt: None,
+            },
+        }
+    }
+}

@@ -1,0 +1,18 @@
+//! Puts the values of a site into rules and templates.
+//!
+//! A rule that names a list is repeated for each element, with each value quoted for its place, so the actions of the agent see only
+//! ordinary rules.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `reference` | what `$(a.b)` stands for |
+//! | `quote` | a value as text within a command, a path or a regular expression |
+//! | `rules` | a rule once for each element of its lists |
+//! | `template` | what a template of a golden file sees |
+//! | `unknown` | references that have no variable and no value |
+
+mod quote;
+pub(crate) mod reference;
+pub(crate) mod rules;
+pub(crate) mod template;
+pub(crate) mod unknown;

@@ -1,0 +1,234 @@
+//! Finds the value of a reference such as `$(db.port)` or `$(limits[$(limits)])`. A list or table on the way stands for one of its
+//! elements, the same in all references of a rule.
+
+use bstr::{BStr, ByteSlice};
+use serde_json::Value;
+
+use crate::program::uses::{self, Used};
+use crate::syntax::lexer::Cursor;
+use crate::values::layer::{Kind, Node, Secret};
+use crate::{ClassExpr, Context, Pos, Program};
+use dsau_base::template::Step;
+use dsau_base::text::did_you_mean;
+
+/// A list or table, and the element that it stands for.
+#[derive(Clone)]
+pub(crate) struct Choice<'v> {
+    /// The last part of its name.
+    pub name: String,
+    pub of: &'v Node,
+    pub key: Option<&'v str>,
+    pub element: &'v Node,
+}
+
+/// Why a reference has no text.
+pub(crate) enum Stop<'v> {
+    /// One of these must be chosen first.
+    Choose(Vec<Choice<'v>>),
+    /// With a hint.
+    Error(String, Option<String>),
+}
+
+impl From<String> for Stop<'_> {
+    fn from(message: String) -> Self {
+        Stop::Error(message, None)
+    }
+}
+
+pub(crate) enum Found<'v> {
+    Text(String),
+    /// With its dotted name.
+    Secret(String, Option<&'v Secret>),
+}
+
+/// A part of a name.
+struct Segment<'t> {
+    text: &'t [u8],
+    is_index: bool,
+}
+
+fn segments(name: &[u8]) -> Vec<Segment<'_>> {
+    let (mut all, mut start, mut at, mut is_index) = (Vec::new(), 0, 0, false);
+    while at <= name.len() {
+        let byte = name.get(at);
+        if byte.is_none() || byte == Some(&b']') || !is_index && matches!(byte, Some(b'.' | b'[')) {
+            let text = &name[start..at];
+            all.extend((is_index || !text.is_empty()).then_some(Segment { text, is_index }));
+            (start, is_index) = (at + 1, byte == Some(&b'['));
+        }
+        at += Cursor::reference_len(&name[at.min(name.len())..]).max(1);
+    }
+    all
+}
+
+/// The first part of the name in a reference.
+pub(crate) fn top_name(reference: &[u8]) -> &str {
+    let name = &reference[2..reference.len() - 1];
+    let end = name.find_byteset(b".[").unwrap_or(name.len());
+    name[..end].to_str().unwrap_or_default()
+}
+
+/// The references of a text, including those within others.
+pub(crate) fn all_references(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let all = text
+        .find_iter("$")
+        .map(|at| &text[at..at + Cursor::reference_len(&text[at..])]);
+    all.filter(|reference| !reference.is_empty())
+}
+
+/// The parts of the name in a reference. One that has a reference itself may be any element.
+pub(crate) fn steps(reference: &[u8]) -> Vec<Step> {
+    let step = |segment: &Segment<'_>| match segment.text {
+        text if text.contains(&b'$') => Step::Element,
+        text => Step::Key(text.to_str_lossy().into()),
+    };
+    segments(&reference[2..reference.len() - 1]).iter().map(step).collect()
+}
+
+/// A text as its literal parts and its references, which are marked.
+pub(crate) fn pieces(text: &[u8]) -> Vec<(&[u8], bool)> {
+    let (mut all, mut start, mut at) = (Vec::new(), 0, 0);
+    while let Some(dollar) = text[at..].find_byte(b'$').map(|found| at + found) {
+        let length = Cursor::reference_len(&text[dollar..]);
+        at = dollar + length.max(1);
+        if length > 0 {
+            all.extend([(&text[start..dollar], false), (&text[dollar..at], true)]);
+            start = at;
+        }
+    }
+    all.push((&text[start..], false));
+    all
+}
+
+pub(crate) struct Resolver<'v, 'c> {
+    pub context: &'v Context,
+    pub choices: &'c [Choice<'v>],
+}
+
+impl<'v> Resolver<'v, '_> {
+    /// `None` if the reference is not to a value.
+    pub fn find(&self, reference: &[u8]) -> Result<Option<Found<'v>>, Stop<'v>> {
+        let mut name = top_name(reference).to_string();
+        let Some(mut node) = self.context.values().root.get(&name) else {
+            return Ok(None);
+        };
+        let mut path = name.clone();
+        for segment in segments(&reference[2..reference.len() - 1]).iter().skip(1) {
+            let key = self.name(segment.text)?;
+            let has_fields =
+                |table: &crate::values::layer::Table| table.values().all(|node| matches!(node.kind, Kind::Table(_)));
+            let has_field = |node: &Node| matches!(&node.kind, Kind::Table(fields) if fields.contains_key(&key));
+            if let Kind::Table(table) = &node.kind
+                && !segment.is_index
+                && table.contains_key(&key)
+                && has_fields(table)
+                && table.values().any(has_field)
+            {
+                let message = format!(
+                    "{key} is both an element of {path} ({}) and a field of one",
+                    node.place()
+                );
+                let hint = format!("write {path}[{key}] for the element, or {path}[$({path})].{key} for the field");
+                return Err(Stop::Error(message, Some(hint)));
+            }
+            let is_field = match &node.kind {
+                Kind::List(_) => !segment.is_index,
+                Kind::Table(table) => !segment.is_index && !table.contains_key(&key) && has_fields(table),
+                _ => false,
+            };
+            if is_field {
+                let choice = self.chosen(node, &name)?;
+                path.extend(choice.key.map(|key| format!(".{key}")));
+                node = choice.element;
+            }
+            node = member(node, &key, &path)?;
+            path = format!("{path}.{key}");
+            name = if segment.is_index { name } else { key };
+        }
+        loop {
+            match &node.kind {
+                Kind::Single(Value::String(text)) | Kind::Decimal(text) => return Ok(Some(Found::Text(text.clone()))),
+                Kind::Single(value) => return Ok(Some(Found::Text(value.to_string()))),
+                Kind::Secret(text) => return Ok(Some(Found::Secret(path, text.as_ref()))),
+                Kind::Table(_) | Kind::List(_) => {}
+            }
+            let choice = self.chosen(node, &name)?;
+            match (choice.key, &choice.element.kind) {
+                (Some(key), _) => return Ok(Some(Found::Text(key.into()))),
+                (None, Kind::Table(table)) => {
+                    let message = format!("{path} is a list of tables ({}), which have no text", node.place());
+                    let hint = table
+                        .keys()
+                        .next()
+                        .map(|field| format!("name a field, such as $({path}.{field})"));
+                    return Err(Stop::Error(message, hint));
+                }
+                _ => node = choice.element,
+            }
+        }
+    }
+
+    /// A part of a name, with its own references replaced.
+    pub fn name(&self, text: &[u8]) -> Result<String, Stop<'v>> {
+        let mut name = String::new();
+        for (piece, is_reference) in pieces(text) {
+            match is_reference.then(|| self.find(piece)).transpose()?.flatten() {
+                Some(Found::Text(text)) => name.push_str(&text),
+                Some(Found::Secret(path, _)) => {
+                    return Err(format!("the secret {path} cannot be part of a name").into());
+                }
+                None => name.push_str(&self.context.expand(BStr::new(piece)).to_str_lossy()),
+            }
+        }
+        Ok(name)
+    }
+
+    fn chosen(&self, of: &'v Node, name: &str) -> Result<Choice<'v>, Stop<'v>> {
+        if let Some(choice) = self.choices.iter().find(|choice| std::ptr::eq(choice.of, of)) {
+            return Ok(choice.clone());
+        }
+        let choice = |key, element| Choice {
+            name: name.into(),
+            of,
+            key,
+            element,
+        };
+        Err(Stop::Choose(match &of.kind {
+            Kind::List(list) => list.iter().map(|element| choice(None, element)).collect(),
+            Kind::Table(table) => table
+                .iter()
+                .map(|(key, element)| choice(Some(key.as_str()), element))
+                .collect(),
+            _ => Vec::new(),
+        }))
+    }
+}
+
+fn member<'v>(node: &'v Node, key: &str, path: &str) -> Result<&'v Node, Stop<'v>> {
+    let (found, hint) = match &node.kind {
+        Kind::Table(table) => (table.get(key), Some(table)),
+        Kind::List(list) => (key.parse().ok().and_then(|index: usize| list.get(index)), None),
+        _ => (None, None),
+    };
+    found.ok_or_else(|| {
+        let hint = hint.and_then(|table| did_you_mean(key.as_bytes(), table.keys().map(String::as_str)));
+        Stop::Error(format!("{path} ({}) has no member '{key}'", node.place()), hint)
+    })
+}
+
+impl Program {
+    /// The first part of the name in each reference, with the class and place of its statement.
+    pub fn referenced_names<'p>(&'p self) -> Vec<(&'p str, &'p ClassExpr, &'p Pos)> {
+        let mut all = Vec::new();
+        let mut add = |class: &'p ClassExpr, used: Used<'p>| {
+            all.extend(all_references(used.text).map(|reference| (top_name(reference), class, used.pos)));
+        };
+        for assignment in self.text.iter().flat_map(|text| &text.assignments) {
+            uses::assignment_texts(assignment, &mut |used| add(&assignment.class, used));
+        }
+        for rule in &self.rules {
+            uses::rule_texts(rule, &mut |used| add(&rule.class, used));
+        }
+        all
+    }
+}

@@ -1,0 +1,156 @@
+//! Applies values to the rules of a program.
+
+mod repeater;
+
+use std::sync::Arc;
+
+use bstr::{BString, ByteSlice};
+
+use super::reference::{Resolver, Stop, pieces, top_name};
+use crate::program::element_set::ElementSet;
+use crate::program::uses;
+use crate::values::origin::Origin;
+use crate::{Attr, Attrs, Context, PolicyError, Program, Rule, validate};
+
+/// Variables within variables.
+const MAX_DEPTH: usize = 32;
+
+#[derive(Debug, Default)]
+pub struct Instances {
+    /// In the place of those of the program.
+    pub rules: Vec<Rule>,
+    pub sets: Vec<ElementSet>,
+    /// Those that do not depend on the class of a rule.
+    pub errors: Vec<PolicyError>,
+}
+
+/// Applies the values of `context` to rules of a program.
+pub fn instantiate(program: &Program, rules: Vec<Rule>, context: &Context) -> Instances {
+    let mut all = Instances {
+        errors: misuses(program, context),
+        ..Instances::default()
+    };
+    for rule in rules {
+        let mut has_values = false;
+        uses::rule_texts(&rule, &mut |used| has_values |= names_value(used.text, context, 0));
+        if !has_values {
+            all.rules.push(rule);
+            continue;
+        }
+        let (made, is_set) = repeater::repeat(&rule, context);
+        match made.and_then(|made| checked(made, context)) {
+            Ok(made) => {
+                let destination = rule.attrs.get("destination").filter(|_| is_set);
+                let is_common = |attr: &&Attr| {
+                    matches!(attr.name, "action" | "define" | "inform" | "syslog")
+                        && !names_value(&attr.value, context, 0)
+                };
+                all.sets.extend(destination.map(|attr| ElementSet {
+                    class: rule.class.clone(),
+                    destination: attr.value.clone(),
+                    attrs: Attrs(rule.attrs.0.iter().filter(is_common).cloned().collect()),
+                    pos: rule.pos.clone(),
+                }));
+                all.rules.extend(made);
+            }
+            Err(error) => {
+                let origin = Some(Arc::new(Origin {
+                    error: Some(error),
+                    ..Origin::default()
+                }));
+                all.rules.push(Rule { origin, ..rule });
+            }
+        }
+    }
+    all
+}
+
+fn checked(rules: Vec<Rule>, context: &Context) -> Result<Vec<Rule>, PolicyError> {
+    let mut first = None;
+    for rule in &rules {
+        validate::rule(rule, context, &mut |pos, message, hint| {
+            first.get_or_insert_with(|| PolicyError::new(&pos, message).with_hint(hint.map(String::from)));
+        });
+    }
+    let mut destinations = std::collections::HashSet::new();
+    for rule in rules.iter().filter(|rule| rule.attrs.get("recurse").is_none()) {
+        let is_set = rule.origin.as_ref().is_some_and(|origin| origin.set.is_some());
+        if let Some(attr) = rule
+            .attrs
+            .get("destination")
+            .filter(|attr| is_set && !destinations.insert(&attr.value))
+        {
+            let path = context.expand(attr.value.as_bstr());
+            first.get_or_insert_with(|| {
+                PolicyError::new(&rule.pos, format!("two elements have the destination {path}"))
+            });
+        }
+    }
+    first.map_or(Ok(rules), Err)
+}
+
+/// The classes of a host choose its values, so these exist only once the policy is read.
+fn misuses(program: &Program, context: &Context) -> Vec<PolicyError> {
+    let root = &context.values().root;
+    let assigned = program.assigned.iter().filter_map(|(name, pos)| {
+        let node = root.get(name.to_str().ok()?)?;
+        let hint = "a name is either a variable or a value: rename or remove one".to_string();
+        Some(PolicyError::new(pos, format!("{name} is also set in {}", node.place())).with_hint(Some(hint)))
+    });
+    let early = program
+        .early_uses
+        .iter()
+        .filter(|(reference, _)| names_value(reference, context, 0));
+    let early = early.map(|(reference, pos)| {
+        let hint = "classes, imports, functions and settings are evaluated first; use it in a rule or a template";
+        PolicyError::new(pos, format!("{reference} is a value, which is not known yet")).with_hint(Some(hint.into()))
+    });
+    assigned.chain(early).collect()
+}
+
+/// Whether a text refers to a value, directly or through variables.
+pub(super) fn names_value(text: &[u8], context: &Context, depth: usize) -> bool {
+    let is_value = |reference: &[u8]| {
+        let name = &reference[2..reference.len() - 1];
+        let is_behind = |text: &[u8]| names_value(text, context, depth + 1);
+        context.values().has(top_name(reference))
+            || is_behind(name)
+            || context.get(name).is_some_and(|text| is_behind(&text))
+    };
+    // Two references to itself would otherwise take 2^32 steps.
+    let mut references = pieces(text).into_iter().filter(|(_, is_reference)| *is_reference);
+    depth < 4 && text.contains(&b'$') && references.any(|(reference, _)| is_value(reference))
+}
+
+/// Replaces the variables that refer to values by their texts, and the values in the names of variables.
+pub(super) fn inline_variables<'v>(text: &[u8], resolver: &Resolver<'v, '_>) -> Result<BString, Stop<'v>> {
+    let (context, mut text) = (resolver.context, BString::from(text));
+    for _ in 0..MAX_DEPTH {
+        let mut out = BString::default();
+        for (piece, is_reference) in pieces(&text) {
+            if !is_reference || context.values().has(top_name(piece)) || !names_value(piece, context, 0) {
+                out.extend_from_slice(piece);
+                continue;
+            }
+            let name = resolver.name(&piece[2..piece.len() - 1])?;
+            match context.get(&name) {
+                Some(value) if !names_value(&value, context, 0) => {
+                    out.extend_from_slice(format!("$({name})").as_bytes())
+                }
+                Some(value) if !context.splits_itself(value.as_bstr()) => out.extend_from_slice(&value),
+                Some(_) => return Err(format!("the list {name} of the policy cannot contain values").into()),
+                None => return Err(format!("{name} is not set").into()),
+            }
+        }
+        if out == text {
+            return Ok(text);
+        }
+        text = out;
+        if text.len() > crate::values::layer::MAX_VALUE_FILE {
+            break;
+        }
+    }
+    Err("the variables in this text refer to each other without end"
+        .to_string()
+        .into())
+}

@@ -1,0 +1,329 @@
+//! Replaces the references to values in a rule. A list repeats the rule; one that only a repeatable attribute or a line of
+//! `editfiles:` names repeats that part, so that an empty list still leaves the rule.
+
+use std::sync::Arc;
+
+use bstr::{BString, ByteSlice};
+
+use super::{inline_variables, names_value};
+use crate::substitution::quote::{Syntax, environment_variable, quote};
+use crate::substitution::reference::{Choice, Found, Resolver, Stop, pieces};
+use crate::values::layer::Secret;
+use crate::values::origin::Origin;
+use crate::{Attr, Body, Context, EditCommand, PolicyError, Pos, Rule, Section, validate};
+
+/// Rules, attributes and commands that one rule may become.
+const MAX_REPEATS: usize = 100_000;
+const REPEATABLE: &[&str] = &[
+    "exclude",
+    "filter",
+    "groups",
+    "health",
+    "ignore",
+    "include",
+    "sshkey",
+    "sshkeyfile",
+    "watch",
+];
+/// Without any of these a rule would apply to all files.
+const SELECTING: &[&str] = &["filter", "include"];
+
+/// The rules that one becomes, and whether a list in the destination of a copy has repeated it.
+pub(super) fn repeat(rule: &Rule, context: &Context) -> (Result<Vec<Rule>, PolicyError>, bool) {
+    let mut repeater = Repeater {
+        context,
+        rule,
+        count: 0,
+        pos: &rule.pos,
+        secrets: Vec::new(),
+        is_set: false,
+    };
+    let made = repeater.each(&[], &mut Repeater::instance);
+    let made = made.map_err(|stop| match stop {
+        Stop::Error(message, hint) => PolicyError::new(repeater.pos, message).with_hint(hint),
+        Stop::Choose(_) => PolicyError::new(repeater.pos, "a list cannot be used here"),
+    });
+    (made.map(|made| made.into_iter().flatten().collect()), repeater.is_set)
+}
+
+struct Repeater<'v> {
+    context: &'v Context,
+    rule: &'v Rule,
+    count: usize,
+    /// Of the part that is being replaced.
+    pos: &'v Pos,
+    secrets: Vec<(String, Option<Secret>)>,
+    /// A list in the destination of a copy has repeated the rule.
+    is_set: bool,
+}
+
+type Make<'m, 'v, T> = dyn FnMut(&mut Repeater<'v>, &[Choice<'v>]) -> Result<T, Stop<'v>> + 'm;
+
+impl<'v> Repeater<'v> {
+    /// Calls `make` for each combination of the lists that it needs.
+    fn each<T>(&mut self, choices: &[Choice<'v>], make: &mut Make<'_, 'v, T>) -> Result<Vec<T>, Stop<'v>> {
+        self.count += 1;
+        if self.count > MAX_REPEATS {
+            return Err(format!("the lists of this rule have more than {MAX_REPEATS} combinations").into());
+        }
+        let elements = match make(self, choices) {
+            Err(Stop::Choose(elements)) => elements,
+            made => return made.map(|one| vec![one]),
+        };
+        let mut all = Vec::new();
+        for element in elements {
+            all.extend(self.each(&[choices, &[element]].concat(), make)?);
+        }
+        Ok(all)
+    }
+
+    /// `None` if it would select nothing.
+    fn instance(&mut self, choices: &[Choice<'v>]) -> Result<Option<Rule>, Stop<'v>> {
+        let written = self.rule;
+        let mut rule = written.clone();
+        self.secrets.clear();
+        let destination = written
+            .attrs
+            .get("destination")
+            .filter(|_| written.section == Section::Copy);
+        if let Some(attr) = destination {
+            self.is_set |= matches!(self.attribute(attr, choices), Err(Stop::Choose(_)));
+        }
+        self.pos = &written.pos;
+        rule.promiser = self.text(
+            &written.promiser,
+            self.promiser_syntax(),
+            choices,
+            written.section == Section::ShellCommands,
+        )?;
+        for (attr, from) in rule.attrs.0.iter_mut().zip(&written.attrs.0) {
+            if !REPEATABLE.contains(&attr.name) {
+                *attr = self.attribute(from, choices)?;
+            }
+        }
+        rule.body = self.body(choices)?;
+        let mut attrs = Vec::new();
+        for (attr, from) in rule.attrs.0.into_iter().zip(&written.attrs.0) {
+            if REPEATABLE.contains(&attr.name) {
+                // An empty list must not take the groups beside it along.
+                let parts = if attr.name == "groups" { usize::MAX } else { 1 };
+                for part in from.value.splitn_str(parts, ",") {
+                    attrs.extend(self.each(choices, &mut |this, choices| this.attribute_with(from, part, choices))?);
+                }
+            } else {
+                attrs.push(attr);
+            }
+        }
+        rule.attrs.0 = attrs;
+        let element = |choice: &Choice<'_>| {
+            (
+                choice.name.clone(),
+                choice.key.map(String::from),
+                choice.element.clone(),
+            )
+        };
+        rule.origin = Some(Arc::new(Origin {
+            elements: choices.iter().map(element).collect(),
+            set: destination.filter(|_| self.is_set).map(|attr| attr.value.clone()),
+            secrets: std::mem::take(&mut self.secrets),
+            error: None,
+        }));
+        let is_lost = |name: &&str| written.attrs.get(name).is_some() && rule.attrs.get(name).is_none();
+        let selects_nothing = SELECTING.iter().any(is_lost);
+        Ok((!selects_nothing).then_some(rule))
+    }
+
+    /// That of a command whose rule has this `useshell`.
+    fn command_syntax(&self, switch: Option<&BString>) -> Syntax {
+        let word = switch.map(|word| self.context.expand(word.as_bstr()));
+        match word {
+            Some(word) if !validate::is_one_of(word.as_bstr(), &["true", "on", "yes", "dumb"]) => Syntax::Words,
+            _ => Syntax::Shell,
+        }
+    }
+
+    fn own_command_syntax(&self) -> Syntax {
+        self.command_syntax(self.rule.attrs.get("useshell").map(|attr| &attr.value))
+    }
+
+    fn promiser_syntax(&self) -> Syntax {
+        use Section::{Copy, Directories, Disable, Disks, EditFiles, Files, Links, Tidy};
+        match self.rule.section {
+            Copy | Directories | Disable | Disks | EditFiles | Files | Links | Tidy => Syntax::Path,
+            Section::ShellCommands => self.own_command_syntax(),
+            Section::Processes => Syntax::Regex,
+            _ => Syntax::Plain,
+        }
+    }
+
+    fn attribute(&mut self, attr: &'v Attr, choices: &[Choice<'v>]) -> Result<Attr, Stop<'v>> {
+        self.attribute_with(attr, &attr.value, choices)
+    }
+
+    fn attribute_with(&mut self, attr: &'v Attr, text: &[u8], choices: &[Choice<'v>]) -> Result<Attr, Stop<'v>> {
+        self.pos = &attr.pos;
+        let syntax = match attr.name {
+            "unless" => self.own_command_syntax(),
+            "validate" | "health" => Syntax::Shell,
+            "destination" | "watch" | "home" | "shell" | "sshkeyfile" | "passwordfile" | "chdir" | "chroot"
+            | "repository" => Syntax::Path,
+            "pattern" | "include" | "exclude" | "ignore" => Syntax::Selector,
+            // It decides how the other values are quoted.
+            "useshell" if names_value(&attr.value, self.context, 0) => {
+                return Err("useshell= cannot be a value".to_string().into());
+            }
+            _ => Syntax::Plain,
+        };
+        let value = self.text(text, syntax, choices, attr.name == "unless")?;
+        if attr.name == "validate" && value.find_iter("%s").count() > attr.value.find_iter("%s").count() {
+            return Err("a value in validate= must not contain %s".to_string().into());
+        }
+        Ok(Attr { value, ..attr.clone() })
+    }
+
+    fn body(&mut self, choices: &[Choice<'v>]) -> Result<Body, Stop<'v>> {
+        let (written, command) = (self.rule, self.own_command_syntax());
+        self.pos = &written.pos;
+        let mut body = written.body.clone();
+        let texts: Vec<(&mut BString, Syntax)> = match &mut body {
+            Body::Edit(_) => return self.edit(choices).map(Body::Edit),
+            Body::Link { to, .. } => vec![(to, Syntax::Path)],
+            Body::Restart(line) => vec![(line, command)],
+            Body::Call(args) if written.section == Section::Methods => {
+                args.iter_mut().map(|arg| (arg, Syntax::Argument)).collect()
+            }
+            Body::Call(args) => args.iter_mut().map(|arg| (arg, Syntax::Plain)).collect(),
+            Body::Pairs(pairs) if pairs.iter().any(|pair| names_value(&pair.1, self.context, 0)) => {
+                return Err(format!("values cannot be used in {}:", written.section.name()).into());
+            }
+            Body::Words(words) | Body::Members(words) => {
+                words.iter_mut().map(|(word, _)| (word, Syntax::Plain)).collect()
+            }
+            Body::Pairs(_) | Body::None | Body::SetOptionString => Vec::new(),
+        };
+        for (text, syntax) in texts {
+            *text = self.text(text, syntax, choices, false)?;
+        }
+        Ok(body)
+    }
+
+    fn edit_commands(&self) -> &'v [EditCommand] {
+        match &self.rule.body {
+            Body::Edit(commands) => commands,
+            _ => &[],
+        }
+    }
+
+    fn edit(&mut self, choices: &[Choice<'v>]) -> Result<Vec<EditCommand>, Stop<'v>> {
+        let is_repeatable = |command: &EditCommand| {
+            let is = |start: &str| command.name.starts_with(start);
+            (["Append", "Prepend", "InsertLine", "DeleteLines", "WarnIf"]
+                .into_iter()
+                .any(is)
+                || command.name.contains("CommentLines"))
+                && !command.name.ends_with("IfNoLineMatching")
+        };
+        // The other commands come first, because their lists repeat the whole rule.
+        for command in self.edit_commands().iter().filter(|command| !is_repeatable(command)) {
+            self.edit_command(command, choices)?;
+        }
+        let mut all = Vec::new();
+        for command in self.edit_commands() {
+            let made = self.each(choices, &mut |this, choices| this.edit_command(command, choices))?;
+            // Each would delete the lines that the others keep.
+            if made.len() != 1 && command.name.starts_with("DeleteLinesNot") {
+                return Err(format!("{} cannot take a list", command.name).into());
+            }
+            all.extend(made);
+        }
+        Ok(all)
+    }
+
+    fn edit_command(&mut self, command: &'v EditCommand, choices: &[Choice<'v>]) -> Result<EditCommand, Stop<'v>> {
+        self.pos = &command.pos;
+        let syntax = match command.name {
+            "RunScript" | "SetScript" => {
+                let switch = self.edit_commands().iter().rev().find(|other| other.name == "UseShell");
+                self.command_syntax(switch.map(|switch| &switch.arg))
+            }
+            "ForEachLineIn" | "Repository" => Syntax::Path,
+            "ReplaceAll" | "ReplaceFirst" => Syntax::Regex,
+            name if name.contains("File") => Syntax::Path,
+            name if name.contains("Match") => Syntax::Regex,
+            name if name.ends_with("Containing") || name.ends_with("Starting") => Syntax::Selector,
+            _ => Syntax::Plain,
+        };
+        let arg = self.text(&command.arg, syntax, choices, false)?;
+        Ok(EditCommand { arg, ..command.clone() })
+    }
+
+    fn text(
+        &mut self,
+        text: &[u8],
+        syntax: Syntax,
+        choices: &[Choice<'v>],
+        may_have_secrets: bool,
+    ) -> Result<BString, Stop<'v>> {
+        let resolver = Resolver {
+            context: self.context,
+            choices,
+        };
+        let text = inline_variables(text, &resolver)?;
+        let (mut out, mut at) = (BString::default(), 0);
+        for (piece, is_reference) in pieces(&text) {
+            at += piece.len();
+            let Some(found) = is_reference.then(|| resolver.find(piece)).transpose()?.flatten() else {
+                out.extend_from_slice(piece);
+                continue;
+            };
+            let [before, after] = [out.as_slice(), &text[at..]].map(|text| self.context.expand(text.into()));
+            let quoted = match found {
+                Found::Text(value) => {
+                    quote(&value, syntax, &before, &after).map_err(|why| format!("{}: {why}", piece.as_bstr()))?
+                }
+                Found::Secret(path, secret) if may_have_secrets && syntax == Syntax::Shell => {
+                    let name = self.variable_for(&path, secret);
+                    environment_variable(&name, &before)
+                        .map_err(|why| format!("the secret {path} cannot be used {why}"))?
+                }
+                Found::Secret(path, _) => {
+                    let hint = "secrets are for templates, and for shellcommands: that use the shell";
+                    return Err(Stop::Error(
+                        format!("the secret {path} cannot be used here"),
+                        Some(hint.into()),
+                    ));
+                }
+            };
+            self.push_literal(&quoted, &mut out);
+        }
+        Ok(out)
+    }
+
+    fn variable_for(&mut self, path: &str, secret: Option<&Secret>) -> String {
+        let plain = path.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+        let (mut name, secret) = (format!("SECRET_{plain}"), secret.cloned());
+        while self.secrets.iter().any(|known| known.0 == name && known.1 != secret) {
+            name.push('_');
+        }
+        self.secrets.push((name.clone(), secret));
+        name
+    }
+
+    /// Appends a text so that it is neither expanded nor split later.
+    fn push_literal(&self, text: &str, out: &mut BString) {
+        let separators = self
+            .edit_commands()
+            .iter()
+            .filter(|command| command.name == "EditSplit");
+        let mut special: Vec<u8> = separators.filter_map(|command| command.arg.first().copied()).collect();
+        special.extend([b'$', b':', b'\\', self.context.split()]);
+        for byte in text.bytes() {
+            match byte {
+                b'$' => out.extend_from_slice(b"$(dollar)"),
+                b':' => out.extend_from_slice(b"$(colon)"),
+                _ if special.contains(&byte) => out.extend_from_slice(format!("$(ascii[{byte}])").as_bytes()),
+                _ => out.push(byte),
+            }
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! The names of a template are values, variables and classes, in this order.
+
+use bstr::{BStr, ByteSlice};
+use serde_json::Value;
+
+use super::reference::{Found, Resolver, Stop, pieces};
+use super::rules::{inline_variables, names_value};
+use crate::Context;
+use crate::values::layer::{Kind, Node, Secret};
+use crate::values::origin::Origin;
+use dsau_base::template::{Data, GoldenTemplate, TemplateError, decimal};
+
+/// The end of the name of a template.
+pub const TEMPLATE_SUFFIX: &[u8] = b".cftemplate";
+
+/// What a host gives to its templates.
+#[derive(Clone, Copy)]
+pub struct TemplateInput<'a> {
+    pub context: &'a Context,
+    /// The rule that names the template.
+    pub origin: Option<&'a Origin>,
+    /// For checks: whether only the host knows the value of a name. Secrets that are still encrypted get a placeholder then.
+    pub is_unknown: Option<&'a dyn Fn(&str) -> bool>,
+}
+
+pub struct Rendering {
+    pub content: Vec<u8>,
+    /// It depends on a secret.
+    pub is_secret: bool,
+}
+
+impl TemplateInput<'_> {
+    pub fn render(&self, template: &GoldenTemplate) -> Result<Rendering, TemplateError> {
+        let render = |data: &Data| template.render(data);
+        let data = self.data(template)?;
+        let content = render(&data)?;
+        // A table may have a secret that the template does not use.
+        let other = self.data_with(template, &|secret| {
+            format!("{}-", secret.map_or("", |secret| &secret.0))
+        });
+        let other = other.map_err(|why| template.error(why))?;
+        let is_secret = other != data && render(&other).ok().as_ref() != Some(&content);
+        Ok(Rendering { content, is_secret })
+    }
+
+    /// Equal data gives equal files.
+    pub fn data(&self, template: &GoldenTemplate) -> Result<Data, TemplateError> {
+        let data = self.data_with(template, &|secret| secret.map_or("<secret>", |secret| &secret.0).into());
+        data.map_err(|why| template.error(why))
+    }
+
+    fn data_with(&self, template: &GoldenTemplate, secret: &dyn Fn(Option<&Secret>) -> String) -> Result<Data, String> {
+        let (context, mut data) = (self.context, Data::default());
+        let json = |node: &Node| match node.secrets().iter().find(|node| node.kind == Kind::Secret(None)) {
+            Some(node) if self.is_unknown.is_none() => {
+                Err(format!("{} was not decrypted by the master", node.pos.file))
+            }
+            _ => Ok(node.to_json(secret, decimal)),
+        };
+        for name in template.names() {
+            if let Some(node) = context.values().root.get(name) {
+                data.set(name, json(node)?);
+            } else if self.is_unknown.is_some_and(|is_unknown| is_unknown(name)) {
+                data.set_unknown(name);
+            } else if let Some(text) = context.get(name) {
+                let text = self.with_values(name, text.as_bstr())?;
+                let elements = context.iterate(format!("$({name})").as_bytes().as_bstr());
+                let is_list = !names_value(format!("$({name})").as_bytes(), context, 0);
+                let elements = elements.iter().map(ToString::to_string);
+                let elements = if is_list {
+                    elements.collect()
+                } else {
+                    vec![text.clone()]
+                };
+                data.set_variable(name, text.clone(), if text.is_empty() { Vec::new() } else { elements });
+            } else if context.has(name) {
+                data.set(name, true.into());
+            } else {
+                let array = context
+                    .array(name)
+                    .map(|(key, text)| (key.to_string(), context.expand(text).to_string().into()));
+                let array: serde_json::Map<String, Value> = array.collect();
+                if !array.is_empty() {
+                    data.set(name, array.into());
+                }
+            }
+        }
+        for (name, key, element) in self.origin.iter().flat_map(|origin| &origin.elements) {
+            data.set_element(name, key.as_deref(), json(element)?);
+        }
+        Ok(data)
+    }
+
+    /// The expanded text of a variable, which may refer to single values.
+    fn with_values(&self, name: &str, text: &BStr) -> Result<String, String> {
+        let resolver = Resolver {
+            context: self.context,
+            choices: &[],
+        };
+        let failed = |stop| match stop {
+            Stop::Error(message, _) => format!("{name}: {message}"),
+            Stop::Choose(_) => format!("the variable {name} refers to a list; use the list itself"),
+        };
+        if !names_value(text, self.context, 0) {
+            return Ok(self.context.expand(text).to_string());
+        }
+        let mut out = String::new();
+        for (piece, is_reference) in pieces(&inline_variables(text, &resolver).map_err(failed)?) {
+            match is_reference
+                .then(|| resolver.find(piece))
+                .transpose()
+                .map_err(failed)?
+                .flatten()
+            {
+                Some(Found::Text(text)) => out.push_str(&text),
+                Some(Found::Secret(path, _)) => {
+                    return Err(format!(
+                        "the variable {name} refers to the secret {path}; use the secret itself"
+                    ));
+                }
+                None => out.push_str(&self.context.expand(piece.as_bstr()).to_str_lossy()),
+            }
+        }
+        Ok(out)
+    }
+}

@@ -1,0 +1,448 @@
+//! Parses `name = ( … )` of `control:` and `groups:`, and the `{ … }` groups of `editfiles:`, `filters:`, `strategies:`
+//! and `acl:`.
+
+use bstr::{BString, ByteSlice};
+
+use super::{Parser, member};
+use crate::keywords::edit;
+use crate::syntax::ast::{Assignment, Stmt, Value};
+use crate::syntax::call;
+use crate::syntax::lexer::{is_blank, is_quote};
+use crate::{Body, EditCommand, Pos, Section};
+
+impl<'a> Parser<'a> {
+    /// `name = ( value … )`.
+    pub(super) fn assignment(&mut self, groups: bool) {
+        let pos = self.pos();
+        let rest = self.cursor.rest();
+        let len = name_len(rest);
+        if len == 0 || !self.opens(len) {
+            return self.no_assignment(pos, len);
+        }
+        let name: BString = rest[..len].into();
+        self.cursor.at += len;
+        self.cursor.skip_blank();
+        self.cursor.at += 1; // '='
+        self.cursor.skip_blank();
+        let open = self.pos();
+        self.cursor.at += 1; // '('
+        let values = self.values(&open, &name, groups);
+        if self.keeps() {
+            let class = self.class.clone();
+            self.out.stmts.push(Stmt::Assign(Assignment {
+                groups,
+                class,
+                name,
+                values,
+                pos,
+            }));
+        }
+    }
+
+    /// Whether `= (` follows a name of this length.
+    fn opens(&mut self, len: usize) -> bool {
+        let at = self.cursor.at;
+        self.cursor.at += len;
+        self.cursor.skip_blank();
+        let mut found = false;
+        if self.cursor.peek() == Some(b'=') {
+            self.cursor.at += 1;
+            self.cursor.skip_blank();
+            found = self.cursor.peek() == Some(b'(');
+        }
+        self.cursor.at = at;
+        found
+    }
+
+    fn no_assignment(&mut self, pos: Pos, len: usize) {
+        let run = self.cursor.run();
+        let word: BString = run.into();
+        let whole = run.find_byteset(b"=(").unwrap_or(run.len());
+        if whole > len && !word.ends_with(b":") && self.opens(whole) {
+            // A list follows, so this is a name with a character that names do not have.
+            let name: BString = run[..whole].into();
+            let bad = name[len..].chars().next().unwrap_or_default();
+            let message =
+                format!("syntax error: invalid character '{bad}' in name '{name}' (expected letters, digits and '_')");
+            let hint = format!("did you mean '{}'?", crate::canonify(&name));
+            self.error(pos, message, Some(hint));
+            self.cursor.at += whole;
+            self.cursor.skip_blank();
+            self.cursor.at += 1; // '='
+            self.cursor.skip_blank();
+            let open = self.pos();
+            self.cursor.at += 1; // '('
+            let _ = self.values(&open, &name, false);
+            return;
+        }
+        self.cursor.at += run.len();
+        let line_end = self.cursor.rest().find_byte(b'\n').unwrap_or(self.cursor.rest().len());
+        let line = &self.cursor.rest()[..line_end];
+        let message = if word.ends_with(b":") {
+            format!("There seems to be an action or class syntax error: {word}")
+        } else if len > 0 && line.trim_start().starts_with(b"=") {
+            format!("syntax error: the value of '{word}' must be in parentheses")
+        } else {
+            format!("syntax error: '{word}' is not an assignment")
+        };
+        let hint = Some("variables and classes are set by 'name = ( value )'".into());
+        if self.fresh_line(&pos) {
+            self.error(pos, message, hint);
+        }
+        if !word.ends_with(b":") {
+            self.cursor.skip_line();
+        }
+    }
+
+    fn values(&mut self, open: &Pos, name: &BString, groups: bool) -> Vec<Value> {
+        let mut values = Vec::new();
+        self.muted = false;
+        loop {
+            self.cursor.skip_blank();
+            let pos = self.pos();
+            let Some(byte) = self.cursor.peek() else {
+                self.unclosed(open, name);
+                return values;
+            };
+            if byte == b')' {
+                self.cursor.at += 1;
+                return values;
+            }
+            if self.next_statement() {
+                self.unclosed(open, name);
+                return values;
+            }
+            if is_quote(byte) {
+                match self.quoted() {
+                    Some(text) => values.push(Value::Text(text, pos)),
+                    None => return values,
+                }
+                continue;
+            }
+            // People write lists with commas.
+            let is_separator = groups || matches!(values.last(), Some(Value::Call(_) | Value::Text(..)));
+            if byte == b',' && is_separator {
+                self.cursor.at += 1;
+                continue;
+            }
+            match groups.then(|| member::expression(&mut self.cursor)).flatten() {
+                Some(Ok(expression)) => {
+                    values.push(expression);
+                    continue;
+                }
+                Some(Err(message)) => {
+                    self.error(pos, message, None);
+                    self.cursor.skip_line();
+                    return values;
+                }
+                None => {}
+            }
+            match call::read(&mut self.cursor) {
+                Some(Ok(call)) => values.push(Value::Call(call)),
+                Some(Err(message)) => {
+                    self.error(pos, format!("syntax error: {message}"), None);
+                    self.cursor.skip_line();
+                    return values;
+                }
+                None => {
+                    let word = self.cursor.list_word();
+                    values.push(Value::Word(word.into(), pos));
+                }
+            }
+        }
+    }
+
+    /// Whether the next statement begins here, which means that the closing bracket is missing.
+    fn next_statement(&mut self) -> bool {
+        if let Some(word) = self.cursor.keyword()
+            && Section::from_keyword(word).is_some()
+            && self.cursor.first_on_line()
+        {
+            return true;
+        }
+        if !self.cursor.first_on_line() {
+            return false;
+        }
+        let run = self.cursor.run();
+        if run.ends_with(b"::")
+            && run
+                .iter()
+                .all(|byte| crate::classes::expression::is_class_byte(*byte) || *byte == b':')
+        {
+            return run.len() > 2;
+        }
+        let len = name_len(self.cursor.rest());
+        len > 0 && self.opens(len)
+    }
+
+    fn unclosed(&mut self, open: &Pos, name: &BString) {
+        let text = format!("syntax error: missing ')' after '{name} = ('");
+        self.error(open.clone(), text, Some("')' closes a list".into()));
+    }
+
+    /// A `{ … }` group.
+    pub(super) fn braces(&mut self, section: Section) {
+        let open = self.pos();
+        let run = self.cursor.run();
+        if self.cursor.peek() != Some(b'{') {
+            self.cursor.at += run.len();
+            if run.ends_with(b":") {
+                let text = format!("There seems to be an action or class syntax error: {}", run.as_bstr());
+                self.error(open, text, None);
+            } else if self.fresh_line(&open) {
+                let text = format!("syntax error: '{}' is outside of braces", run.as_bstr());
+                let hint = format!("{}: holds {{ … }} groups", section.name());
+                self.error(open, text, Some(hint));
+            }
+            self.muted = true;
+            return;
+        }
+        self.muted = false;
+        self.cursor.at += 1;
+        self.cursor.skip_blank();
+        let pos = self.pos();
+        let quoted = self.cursor.peek().is_some_and(is_quote);
+        let name: Option<BString> = match self.cursor.peek() {
+            Some(b'}') | None => None,
+            Some(_) if quoted => self.quoted(),
+            Some(_) => Some(self.brace_word().into()),
+        };
+        let Some(name) = name else {
+            let what = if section == Section::EditFiles { "file" } else { "name" };
+            self.error(
+                open,
+                format!("syntax error: expected a {what} after the opening brace"),
+                None,
+            );
+            self.cursor.skip_line();
+            return;
+        };
+        let body = match section {
+            Section::EditFiles => self.edit_body(&open),
+            Section::Acl => self.word_body(&open),
+            _ => self.pair_body(&open),
+        };
+        let late = std::mem::take(&mut self.late);
+        self.begin(name, quoted, body, pos);
+        self.late = late;
+        self.flush();
+    }
+
+    /// A word inside braces. A `}` at its end closes the group.
+    fn brace_word(&mut self) -> &'a [u8] {
+        let run = self.cursor.run();
+        let mut len = run.len();
+        if run.ends_with(b"}")
+            && run.iter().filter(|b| **b == b'{').count() < run.iter().filter(|b| **b == b'}').count()
+        {
+            len -= 1;
+        }
+        self.cursor.at += len;
+        &run[..len]
+    }
+
+    /// Skips blanks inside braces. False after the closing `}`, and if it is missing, which is reported.
+    fn inside(&mut self, open: &Pos) -> bool {
+        self.cursor.skip_blank();
+        match self.cursor.peek() {
+            Some(b'}') => {
+                self.cursor.at += 1;
+                return false;
+            }
+            None => {}
+            Some(b'{') => {
+                let next = self.cursor.peek_at(1);
+                if next.is_some_and(|byte| !is_blank(byte)) || !self.cursor.first_on_line() {
+                    return true;
+                }
+            }
+            Some(_) => {
+                let keyword = self.cursor.first_on_line()
+                    && self.cursor.keyword().is_some_and(|word| {
+                        let rest = &self.cursor.rest()[word.len() + 1..];
+                        let line = &rest[..rest.find_byte(b'\n').unwrap_or(rest.len())];
+                        Section::from_keyword(word).is_some() && line.trim_start().first().is_none_or(|b| *b == b'#')
+                    });
+                if !keyword {
+                    return true;
+                }
+            }
+        }
+        self.error(
+            open.clone(),
+            "syntax error: missing closing brace",
+            Some("'}' closes it".into()),
+        );
+        false
+    }
+
+    fn edit_body(&mut self, open: &Pos) -> Body {
+        let mut commands = Vec::new();
+        let errors_before = self.out.errors.len();
+        while self.inside(open) {
+            let pos = self.pos();
+            if self.cursor.peek().is_some_and(is_quote) {
+                let _ = self.quoted();
+                self.edit_error(pos, "quoted text without an edit command".into(), None);
+                continue;
+            }
+            let word: BString = self.brace_word().into();
+            if word.is_empty() {
+                self.cursor.at += 1;
+                continue;
+            }
+            match edit::find(&word) {
+                Some((name, true)) => {
+                    if let Some(arg) = self.edit_argument(name, &pos) {
+                        commands.push(EditCommand { name, arg, pos });
+                    }
+                }
+                Some((name, false)) => {
+                    if self.edit_switch(name, &pos) {
+                        let arg = BString::default();
+                        commands.push(EditCommand { name, arg, pos });
+                    }
+                }
+                None if word.starts_with(b"/") => {
+                    self.edit_error(pos, format!("Multiple filenames in editfiles: {word}"), None);
+                }
+                None => {
+                    self.cursor.skip_blank();
+                    if self.cursor.peek().is_some_and(is_quote) {
+                        let _ = self.quoted();
+                    }
+                    let hint = if self.late.len() < 100 { edit::hint(&word) } else { None };
+                    self.edit_error(pos, format!("Unknown edit action \"{word}\""), hint);
+                }
+            }
+        }
+        // Structure errors may follow from errors above; report only the first kind.
+        if self.late.is_empty() && self.out.errors.len() == errors_before {
+            for (pos, message) in edit::check(&commands) {
+                self.edit_error(pos, message, None);
+            }
+        }
+        commands.shrink_to_fit();
+        Body::Edit(commands)
+    }
+
+    fn edit_argument(&mut self, name: &str, pos: &Pos) -> Option<BString> {
+        let at = self.cursor.at;
+        self.cursor.skip_blank();
+        match self.cursor.peek() {
+            Some(byte) if is_quote(byte) => self.quoted(),
+            Some(_) if edit::takes_bare_word(name) && self.bare_argument() => Some(self.brace_word().into()),
+            _ => {
+                self.cursor.at = at;
+                self.edit_error(pos.clone(), format!("{name} needs a quoted argument"), None);
+                None
+            }
+        }
+    }
+
+    /// Whether a word begins here that is neither the next command nor the end of the group.
+    fn bare_argument(&self) -> bool {
+        let word = self.cursor.run().trim_end_with(|c| c == '}');
+        !word.is_empty() && !word.starts_with(b"{") && edit::find(word).is_none()
+    }
+
+    /// What follows a command without an argument. False after `"false"`, which switches the command off.
+    fn edit_switch(&mut self, name: &str, pos: &Pos) -> bool {
+        let at = self.cursor.at;
+        self.cursor.skip_blank();
+        if !self.cursor.peek().is_some_and(is_quote) {
+            self.cursor.at = at;
+            return true;
+        }
+        let word = self.quoted().unwrap_or_default().to_ascii_lowercase();
+        match word.as_slice() {
+            b"true" | b"on" | b"yes" if edit::is_switch(name) => true,
+            b"false" | b"off" | b"no" if edit::is_switch(name) => false,
+            _ => {
+                self.edit_error(pos.clone(), format!("{name} takes no argument"), None);
+                true
+            }
+        }
+    }
+
+    /// An error that is reported only if the class of the group can become true.
+    fn edit_error(&mut self, pos: Pos, message: String, hint: Option<String>) {
+        if self.late.len() < 100 {
+            let error = self.cursor.source.error_at(pos, message).with_hint(hint);
+            self.late.push(error);
+        }
+    }
+
+    /// `key: "value" …`
+    fn pair_body(&mut self, open: &Pos) -> Body {
+        let mut pairs = Vec::new();
+        while self.inside(open) {
+            let pos = self.pos();
+            if self.cursor.peek().is_some_and(is_quote) {
+                let _ = self.quoted();
+                self.error(pos, "syntax error: expected a name before the quoted string", None);
+                continue;
+            }
+            let word = self.brace_word();
+            let (key, glued) = match word.find_byte(b':') {
+                Some(at) => (BString::from(&word[..at]), BString::from(&word[at + 1..])),
+                None => (BString::from(word), BString::default()),
+            };
+            let no_colon = !word.contains(&b':');
+            if word.is_empty() {
+                self.cursor.at += 1;
+                continue;
+            }
+            if no_colon {
+                self.cursor.skip_blank();
+                if self.cursor.peek() != Some(b':') {
+                    let text = format!("syntax error: '{key}' is not followed by ':'");
+                    self.error(pos, text, Some("items must be written as name: \"value\"".into()));
+                    continue;
+                }
+                self.cursor.at += 1;
+            }
+            let value: Option<BString> = if glued.is_empty() {
+                self.cursor.skip_blank();
+                match self.cursor.peek() {
+                    Some(byte) if is_quote(byte) => self.quoted(),
+                    Some(b'}') | None => {
+                        self.error(pos.clone(), format!("'{key}:' has no value"), None);
+                        None
+                    }
+                    Some(_) => Some(self.brace_word().into()),
+                }
+            } else {
+                Some(glued)
+            };
+            if let Some(value) = value {
+                pairs.push((key, value, pos));
+            }
+        }
+        Body::Pairs(pairs)
+    }
+
+    fn word_body(&mut self, open: &Pos) -> Body {
+        let mut words = Vec::new();
+        while self.inside(open) {
+            let pos = self.pos();
+            let word: Option<BString> = if self.cursor.peek().is_some_and(is_quote) {
+                self.quoted()
+            } else {
+                Some(self.brace_word().into())
+            };
+            match word {
+                Some(word) if word.is_empty() => self.cursor.at += 1,
+                Some(word) => words.push((word, pos)),
+                None => {}
+            }
+        }
+        Body::Words(words)
+    }
+}
+
+fn name_len(rest: &[u8]) -> usize {
+    rest.iter()
+        .take_while(|byte| byte.is_ascii_alphanumeric() || **byte == b'_')
+        .count()
+}

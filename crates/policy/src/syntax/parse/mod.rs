@@ -1,0 +1,375 @@
+//! The parser: turns one file into statements and errors. After an error it continues on the next line, so one run
+//! reports all errors.
+
+mod braces;
+mod entries;
+mod member;
+
+use std::collections::HashMap;
+
+use bstr::{BString, ByteSlice};
+
+use super::ast::{self, Stmt};
+use super::lexer::{Cursor, Predicate, Quoted, is_blank};
+use super::source::{NO_SECTION, Source};
+use crate::classes::expression::is_class_byte;
+use crate::keywords::attr::{self, AttrLookup};
+use crate::{Attr, Attrs, Body, ClassExpr, PolicyError, Pos, Rule, Section};
+use dsau_base::text::did_you_mean;
+
+/// Parsed class predicates, shared by all files of a program.
+pub(crate) type ClassCache = HashMap<BString, ClassExpr>;
+
+/// The hint for a word with one colon.
+pub(crate) const COLONS: &str = "a class predicate ends in '::', a section keyword in ':'";
+
+/// Further errors of one file are dropped.
+const MAX_ERRORS: usize = 200;
+
+pub(crate) struct Parsed {
+    pub stmts: Vec<Stmt>,
+    pub predicates: Vec<ast::Predicate>,
+    pub errors: Vec<PolicyError>,
+}
+
+pub(crate) fn parse(source: &Source, cache: &mut ClassCache) -> Parsed {
+    let mut parser = Parser {
+        cursor: Cursor::new(source),
+        section: None,
+        class: any(cache),
+        class_valid: true,
+        rule: None,
+        late: Vec::new(),
+        moved: 0,
+        moved_line: None,
+        muted: false,
+        skipping: false,
+        spans_lines: None,
+        cache,
+        out: Parsed {
+            stmts: Vec::new(),
+            predicates: Vec::new(),
+            errors: Vec::new(),
+        },
+    };
+    parser.file();
+    parser.out
+}
+
+fn any(cache: &mut ClassCache) -> ClassExpr {
+    cache.entry("any".into()).or_insert_with(ClassExpr::any).clone()
+}
+
+pub(crate) struct Parser<'a> {
+    pub cursor: Cursor<'a>,
+    pub section: Option<Section>,
+    pub class: ClassExpr,
+    pub class_valid: bool,
+    /// The rule that the next attributes belong to.
+    pub rule: Option<Rule>,
+    /// Errors of this rule. They stop the policy only if the rule can run here.
+    pub late: Vec<PolicyError>,
+    /// Number of errors that were moved to `late`.
+    moved: usize,
+    /// The line of the last one.
+    moved_line: Option<u32>,
+    /// The last promiser was invalid, so its attributes are not checked.
+    pub muted: bool,
+    /// The section keyword was invalid: everything up to the next section is skipped.
+    skipping: bool,
+    /// Line of the first quoted text that spans lines, for the hint about a missing quote.
+    spans_lines: Option<u32>,
+    cache: &'a mut ClassCache,
+    pub out: Parsed,
+}
+
+impl<'a> Parser<'a> {
+    pub fn pos(&self) -> Pos {
+        self.cursor.source.pos(self.cursor.at)
+    }
+
+    /// Whether the error limit is reached.
+    pub fn full(&self) -> bool {
+        self.out.errors.len() + self.moved >= MAX_ERRORS
+    }
+
+    /// Leaves it to the class of the rule whether the errors after the first `known` ones stop the policy.
+    pub fn hold_back(&mut self, known: usize) {
+        if self.rule.is_some() && self.class_valid {
+            let errors = self.out.errors.drain(known.min(self.out.errors.len())..);
+            self.moved += errors.len();
+            self.late.extend(errors);
+            self.moved_line = self.late.last().map(|error| error.pos.line);
+        }
+    }
+
+    /// Whether this line has no error yet. Errors that follow from the first one are not reported.
+    pub fn fresh_line(&self, pos: &Pos) -> bool {
+        let errors = self.out.errors.last().into_iter().chain(self.late.last());
+        errors
+            .map(|error| error.pos.line)
+            .chain(self.moved_line)
+            .all(|line| line != pos.line)
+    }
+
+    pub fn error(&mut self, pos: Pos, message: impl Into<String>, hint: Option<String>) {
+        let error = self.cursor.source.error_at(pos, message).with_hint(hint);
+        self.push(error);
+    }
+
+    fn push(&mut self, error: PolicyError) {
+        if self.out.errors.len() < MAX_ERRORS {
+            self.out.errors.push(error);
+        }
+    }
+
+    fn file(&mut self) {
+        loop {
+            self.cursor.skip_blank();
+            if self.cursor.peek().is_none() {
+                break;
+            }
+            if self.keyword() || self.skip_unjudged() || self.predicate() {
+                continue;
+            }
+            match self.section {
+                None => {
+                    let pos = self.pos();
+                    self.error(
+                        pos,
+                        "syntax error: text before the first section",
+                        Some("a policy must begin with a section such as 'control:'".into()),
+                    );
+                    self.skipping = true;
+                    self.cursor.skip_line();
+                }
+                Some(Section::Control) => self.assignment(false),
+                Some(Section::Groups) => self.assignment(true),
+                Some(Section::Import) => self.import(),
+                Some(section @ (Section::Admit | Section::Deny)) => self.access(section),
+                Some(section) if section.braces() => self.braces(section),
+                Some(section) => self.entry(section),
+            }
+        }
+        self.flush();
+        if self.out.stmts.is_empty() && self.out.errors.is_empty() {
+            let pos = self.cursor.source.pos(0);
+            self.error(pos, "syntax error: the policy is empty", None);
+        }
+    }
+
+    /// A section keyword, or a word that looks like one.
+    fn keyword(&mut self) -> bool {
+        let Some(word) = self.cursor.keyword() else {
+            return false;
+        };
+        let pos = self.pos();
+        match Section::from_keyword(word) {
+            Some(section) => {
+                self.flush();
+                self.cursor.at += word.len() + 1;
+                self.section = Some(section);
+                self.class = any(self.cache);
+                self.class_valid = true;
+                self.muted = false;
+                self.skipping = false;
+                self.out.stmts.push(Stmt::Section(section, pos));
+            }
+            None if self.skipping && !self.cursor.first_on_line() => return false,
+            None => {
+                self.flush();
+                let hint = did_you_mean(word, Section::keywords()).or_else(|| Some(COLONS.into()));
+                let text = format!("syntax error: {NO_SECTION} '{}:'", word.as_bstr());
+                self.error(pos, text, hint);
+                self.cursor.at += word.len() + 1;
+                self.skipping = true;
+            }
+        }
+        true
+    }
+
+    fn skip_unjudged(&mut self) -> bool {
+        if !self.skipping {
+            return false;
+        }
+        let run = self.cursor.run().len();
+        self.cursor.at += run;
+        true
+    }
+
+    /// The words on this line before the cursor, if the predicate that begins there continues a class expression: its parts would be
+    /// objects, and the rules below would hold elsewhere.
+    fn torn_predicate(&self) -> Option<&'a [u8]> {
+        let line = self.cursor.source.line_start(self.cursor.at);
+        let before = self.cursor.bytes()[line..self.cursor.at].trim_with(|c| c.is_ascii_whitespace());
+        let last = before.rsplit(|byte| is_blank(*byte)).next()?;
+        let is_part = !last.is_empty() && last.iter().all(|byte| is_class_byte(*byte));
+        let joins = |byte: Option<&u8>| byte.is_some_and(|byte| b".&|".contains(byte));
+        let open = joins(last.last()) || matches!(last.last(), Some(b'!' | b'('));
+        (is_part && (open || joins(self.cursor.run().first()))).then_some(before)
+    }
+
+    fn predicate(&mut self) -> bool {
+        let start = self.pos();
+        let torn = self.torn_predicate();
+        match self.cursor.predicate() {
+            Predicate::None => return false,
+            Predicate::Text(from, to) => {
+                self.flush();
+                let text = &self.cursor.bytes()[from..to];
+                if let Some(before) = torn {
+                    let message = format!(
+                        "a class predicate must not contain spaces: '{} {}::'",
+                        before.as_bstr(),
+                        text.as_bstr()
+                    );
+                    self.error(
+                        start.clone(),
+                        message,
+                        Some("write it as one word: 'linux.!debian::'".into()),
+                    );
+                }
+                self.class_valid = true;
+                match self.cache.get(text.as_bstr()) {
+                    Some(class) => self.class = class.clone(),
+                    None => match ClassExpr::parse(text) {
+                        Ok(class) => {
+                            self.cache.insert(text.into(), class.clone());
+                            self.class = class;
+                        }
+                        Err(message) => {
+                            self.class_valid = false;
+                            let hint = text
+                                .find_byteset(b",;")
+                                .map(|_| "'.' means and, '|' means or".to_string());
+                            self.error(start.clone(), message.to_string(), hint);
+                        }
+                    },
+                }
+                if self.class_valid {
+                    let (class, section) = (self.class.clone(), self.section);
+                    self.out.predicates.push(ast::Predicate {
+                        class,
+                        section,
+                        pos: start,
+                    });
+                }
+            }
+            Predicate::Illegal(at) => {
+                self.flush();
+                self.class_valid = false;
+                let pos = self.cursor.source.pos(at);
+                let byte = self.cursor.bytes()[at];
+                self.error(
+                    pos,
+                    format!("Illegal character ({}) in a class predicate", [byte].as_bstr()),
+                    Some("class names consist of letters, digits and '_'; other characters become '_'".into()),
+                );
+            }
+        }
+        self.muted = false;
+        true
+    }
+
+    /// Finishes the current rule.
+    pub fn flush(&mut self) {
+        let late = std::mem::take(&mut self.late);
+        if let Some(rule) = self.rule.take()
+            && self.class_valid
+        {
+            self.out.stmts.push(Stmt::Rule(rule, late));
+        }
+    }
+
+    pub fn begin(&mut self, promiser: BString, quoted: bool, body: Body, pos: Pos) {
+        self.flush();
+        self.muted = false;
+        self.rule = self.section.map(|section| Rule {
+            section,
+            class: self.class.clone(),
+            promiser,
+            quoted,
+            attrs: Attrs::default(),
+            body,
+            pos,
+            origin: None,
+        });
+    }
+
+    /// The quoted string at the cursor; reports a missing quote and returns `None`. The missing quote may belong to an
+    /// earlier text, which then ended at the opening quote of this one: the hint names that line.
+    pub fn quoted(&mut self) -> Option<BString> {
+        let pos = self.pos();
+        let start = self.cursor.at;
+        match self.cursor.quoted() {
+            Quoted::Text(text) => {
+                let next = self.cursor.peek();
+                if text.contains(&b'\n')
+                    && next.is_some_and(|byte| byte.is_ascii_alphanumeric() || b"/$.".contains(&byte))
+                {
+                    // The text ended at the opening quote of the next one: `"/bin/a` newline `"/bin/b"`.
+                    self.cursor.at = start;
+                    self.cursor.skip_line();
+                    let hint = Some("the next quote is in the middle of a later line".into());
+                    self.error(pos, "syntax error: unterminated string", hint);
+                    return None;
+                }
+                if self.spans_lines.is_none() && text.contains(&b'\n') {
+                    self.spans_lines = Some(pos.line);
+                }
+                Some(text)
+            }
+            Quoted::Open => {
+                let hint = self.spans_lines.map(|line| {
+                    format!("the string that starts on line {line} spans several lines; is its closing quote missing?")
+                });
+                self.error(pos, "syntax error: unterminated string", hint);
+                None
+            }
+        }
+    }
+
+    /// The attribute at the cursor; reports an invalid one and returns `None`.
+    pub fn option(&mut self, section: Section) -> Option<Attr> {
+        let name = self.cursor.option_name()?;
+        let pos = self.pos();
+        self.cursor.at += name.len() + 1;
+        let value = self.cursor.option_value();
+        if self.full() {
+            return None;
+        }
+        if value.is_empty() {
+            let text = format!("{} attribute '{}=' with no value", section.name(), name.as_bstr());
+            self.error(pos, text, Some("no space is allowed after the '='".into()));
+            return None;
+        }
+        if attr::allowed(section).is_none() {
+            let text = format!("Options cannot be used in this context: {}=", name.as_bstr());
+            self.error(pos, text, None);
+            return None;
+        }
+        match attr::find(section, name) {
+            AttrLookup::Name(name) => Some(Attr { name, value, pos }),
+            AttrLookup::OtherSection(full) => {
+                let what = if full.as_bytes().eq_ignore_ascii_case(name) {
+                    format!("'{full}='")
+                } else {
+                    format!("'{}=' (it stands for '{full}=')", name.as_bstr())
+                };
+                let text = format!("Illegal {} attribute: {what}", section.name());
+                self.error(pos, text, attr::hint(section, name));
+                None
+            }
+            AttrLookup::Unknown => {
+                let text = format!("Illegal {} attribute: '{}='", section.name(), name.as_bstr());
+                self.error(pos, text, attr::hint(section, name));
+                None
+            }
+        }
+    }
+
+    /// False while the predicate in force is invalid.
+    pub fn keeps(&self) -> bool {
+        self.class_valid
+    }
+}

@@ -1,0 +1,128 @@
+//! A policy file that is being parsed: its lines, and what cfengine 2 says of its errors.
+
+use std::sync::Arc;
+
+use bstr::{BString, ByteSlice};
+
+use crate::{PolicyError, Pos};
+
+/// Start of the detail for an unknown section.
+pub(crate) const NO_SECTION: &str = "there is no section";
+
+/// A policy file that is being parsed.
+#[derive(Debug)]
+pub(crate) struct Source {
+    /// The name for messages.
+    pub name: Arc<str>,
+    pub bytes: Vec<u8>,
+    lines: Vec<u32>,
+    /// `#line N "file"` directives of a preprocessor: the line after them (from 0), the line number and file they set.
+    marks: Vec<(u32, u32, Arc<str>)>,
+}
+
+impl Source {
+    pub fn new(name: Arc<str>, bytes: Vec<u8>) -> Self {
+        let mut lines = vec![0u32];
+        lines.extend(bytes.find_iter(b"\n").map(|at| at as u32 + 1));
+        let mut marks = Vec::new();
+        for at in bytes.find_iter(b"#line ") {
+            let line = lines.partition_point(|start| *start as usize <= at) - 1;
+            if lines[line] as usize == at {
+                let text = bytes[at + 6..].lines().next().unwrap_or_default();
+                marks.extend(mark(text, &name).map(|(number, file)| (line as u32 + 1, number, file)));
+            }
+        }
+        Source {
+            name,
+            bytes,
+            lines,
+            marks,
+        }
+    }
+
+    /// The line of an offset, from 0.
+    fn line_of(&self, at: usize) -> usize {
+        self.lines.partition_point(|start| *start as usize <= at).max(1) - 1
+    }
+
+    pub fn line_start(&self, at: usize) -> usize {
+        self.lines[self.line_of(at)] as usize
+    }
+
+    /// Whether the position is in this file.
+    pub fn holds(&self, pos: &Pos) -> bool {
+        self.name == pos.file || self.marks.iter().any(|(_, _, file)| *file == pos.file)
+    }
+
+    pub fn pos(&self, at: usize) -> Pos {
+        let line = self.line_of(at);
+        let col = (at - self.lines[line] as usize) as u32 + 1;
+        let line = line as u32;
+        match self.marks.iter().rev().find(|(from, ..)| *from <= line) {
+            None => Pos {
+                file: Arc::clone(&self.name),
+                line: line + 1,
+                col,
+            },
+            Some((from, number, file)) => Pos {
+                file: Arc::clone(file),
+                line: number.saturating_add(line - from),
+                col,
+            },
+        }
+    }
+
+    /// The source line of a position, cut at 200 bytes.
+    fn line(&self, pos: &Pos) -> BString {
+        let marked = self.marks.iter().rev().find_map(|(from, number, file)| {
+            (*file == pos.file && *number <= pos.line).then(|| from + (pos.line - number))
+        });
+        let index = marked.map_or(pos.line as usize, |line| line as usize + 1);
+        let start = self.lines[index.clamp(1, self.lines.len()) - 1] as usize;
+        let rest = &self.bytes[start..];
+        let end = rest.find_byte(b'\n').unwrap_or(rest.len()).min(200);
+        rest[..end].trim_end_with(|c| c == '\r').into()
+    }
+
+    pub fn error_at(&self, pos: Pos, message: impl Into<String>) -> PolicyError {
+        PolicyError {
+            excerpt: Some(self.line(&pos)),
+            pos,
+            message: message.into(),
+            hint: None,
+        }
+    }
+}
+
+/// Parses `N "file"` of a `#line` directive. The file is optional.
+fn mark(text: &[u8], name: &Arc<str>) -> Option<(u32, Arc<str>)> {
+    let (number, file) = text.trim().split_once_str(" ").unwrap_or((text.trim(), b""));
+    let file = file.trim().trim_with(|c| c == '"').to_str_lossy();
+    let number = number.to_str().ok()?.parse().ok()?;
+    if file.is_empty() {
+        Some((number, Arc::clone(name)))
+    } else {
+        Some((number, Arc::from(file.as_ref())))
+    }
+}
+
+/// Splits a message into the wording of cfengine 2 and the detail added here: `syntax error` and `the brace is never closed`. Scripts
+/// may search for the old wording at the end of a line.
+pub fn wording(error: &PolicyError) -> (&str, Option<&str>) {
+    match error.message.split_once(": ") {
+        Some((words, detail)) => (words, Some(detail)),
+        None => (&error.message, None),
+    }
+}
+
+/// An extra line that cfengine 2 prints for some errors, for scripts that search for it.
+pub fn aside(error: &PolicyError) -> Option<String> {
+    match wording(error) {
+        ("Illegal switch value", Some(detail)) => {
+            let name = detail.split('=').next().unwrap_or(detail);
+            Some(format!("Switch {name}=(true/false)|(on/off)"))
+        }
+        ("syntax error", Some(detail)) if detail.starts_with(NO_SECTION) => Some("Stray character (:)".into()),
+        _ => None,
+    }
+}

@@ -1,0 +1,307 @@
+//! Semantic errors of a rule: attribute values, relative paths. Text with unknown references is checked when it is
+//! used.
+
+pub(crate) mod accounts;
+mod attributes;
+mod filters;
+mod undefined;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use crate::{Body, Context, PolicyError, Pos, Rule, Section};
+
+pub use attributes::is_password_hash;
+pub(crate) use attributes::{COPY_TYPES, SWITCH, is_one_of};
+pub(crate) use undefined::{undefined, undefined_in_rules};
+
+pub(crate) fn rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String, Option<&str>)) {
+    unclosed(rule, report);
+    for attr in &rule.attrs.0 {
+        let Some(value) = known(context, attr.value.as_ref()) else {
+            continue;
+        };
+        if let Err(wrong) = attributes::attribute(rule.section, attr, &value) {
+            report(attr.pos.clone(), wrong.message, wrong.hint.as_deref());
+        }
+    }
+    if iterates(rule.section) && context.too_many(rule.promiser.as_ref()) {
+        let text = format!(
+            "the lists in this string expand to more than {} combinations",
+            crate::MAX_PRODUCTS
+        );
+        report(rule.pos.clone(), text, None);
+    }
+    cut_in_two(rule, context, report);
+    let missing = |name: &str| rule.attrs.get(name).is_none();
+    match rule.section {
+        Section::Tidy if missing("age") => {
+            report(
+                rule.pos.clone(),
+                "Must specify an age for tidy actions".into(),
+                Some("age=DAYS; 0 means any age"),
+            );
+        }
+        Section::Copy if missing("destination") => {
+            report(
+                rule.pos.clone(),
+                "a copy needs a destination".into(),
+                Some("dest=/absolute/name"),
+            );
+        }
+        Section::Copy => {
+            let attr = rule.attrs.get("linktype");
+            if let Some(attr) = attr.filter(|attr| attr.value.eq_ignore_ascii_case(b"hard")) {
+                let text = "hard links inappropriate for copy".into();
+                report(
+                    attr.pos.clone(),
+                    text,
+                    Some("linktype=copy copies the target of a link"),
+                );
+            }
+        }
+        Section::ShellCommands => {
+            let is_in_background = rule.attrs.get("background").is_some_and(|attr| is_true(&attr.value));
+            if is_in_background && rule.attrs.get("unless").is_some() {
+                report(
+                    rule.pos.clone(),
+                    "unless= and background= are mutually exclusive".into(),
+                    None,
+                );
+            }
+            let relative = known(context, rule.promiser.as_ref()).is_some_and(|text| !text.starts_with(b"/"));
+            let allowed = rule.attrs.get("noabspath").is_some_and(|attr| is_true(&attr.value));
+            // As cfengine 2: a relative command is an error only if its class can become true here.
+            if relative && !allowed && context.could_hold(&rule.class) {
+                let text = "scripts or commands must have absolute path names".into();
+                report(
+                    rule.pos.clone(),
+                    text,
+                    Some("noabspath=true searches PATH for the command"),
+                );
+            }
+        }
+        Section::Alerts if rule.class.is_any() && !returns(rule) => {
+            let text = "Alerts cannot be in class any - probably a mistake".into();
+            report(rule.pos.clone(), text, Some("put a class predicate before the alert"));
+        }
+        Section::Links => {
+            let hard = rule
+                .attrs
+                .get("type")
+                .is_some_and(|attr| attr.value.eq_ignore_ascii_case(b"hard"));
+            if hard && matches!(rule.body, Body::Link { children: true, .. }) {
+                report(
+                    rule.pos.clone(),
+                    "hard links inappropriate for multiple linkage".into(),
+                    None,
+                );
+            }
+        }
+        // `anna state = absent` would keep anna, and create the accounts `state` and `absent`.
+        Section::Users if rule.promiser == "=" => {
+            let hint = "an attribute must be written as name=value, without spaces";
+            report(rule.pos.clone(), "'=' is not a user name".into(), Some(hint));
+        }
+        Section::Strategies => strategy(rule, report),
+        Section::Filters => filters::check(rule, report),
+        Section::EditFiles => lists_in_groups(rule, context, report),
+        _ => {}
+    }
+}
+
+/// Reports a list separator in a path or command if one of the parts is not a path: then the text was not meant as a list, and
+/// its other parts would name objects that nobody intended.
+fn cut_in_two(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String, Option<&str>)) {
+    let acts_on_paths = matches!(
+        rule.section,
+        Section::ShellCommands
+            | Section::Copy
+            | Section::Files
+            | Section::Tidy
+            | Section::Disable
+            | Section::Directories
+    );
+    if !acts_on_paths || !context.splits_itself(rule.promiser.as_ref()) {
+        return;
+    }
+    let is_path = |part: &BString| part.starts_with(b"/") || part.starts_with(b"home") || part.starts_with(b"$");
+    if let Some(part) = context
+        .iterate(rule.promiser.as_ref())
+        .iter()
+        .find(|part| !is_path(part))
+    {
+        let separator = char::from(context.split());
+        let text = format!("the list separator '{separator}' splits the text, and '{part}' is not an absolute path");
+        let hint = format!("write \\{separator} for a literal separator, or choose another Split");
+        report(rule.pos.clone(), text, Some(&hint));
+    }
+}
+
+/// This many old copies get a warning: nearly three years of daily ones.
+const MAX_SENSIBLE_ROTATE: u64 = 1000;
+
+/// Warnings about a rule.
+pub(crate) fn warn_about_rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, &str, Option<&str>)) {
+    if let Some(pos) = odd_mode(rule, context) {
+        report(pos.clone(), "Symbolic and numeric form for modes mixed", None);
+        let hint = "permissions without u, g, o or a have no effect; 'a+x' applies to all";
+        report(pos, "mode string is incomplete", Some(hint));
+    }
+    if rule.promiser == "=" && rule.section != Section::Users {
+        let hint = "an attribute must be written as name=value, without spaces";
+        report(
+            rule.pos.clone(),
+            "a lone '=' is treated as the name of an object",
+            Some(hint),
+        );
+    }
+    for again in rule.attrs.all("links").skip(1) {
+        report(
+            again.pos.clone(),
+            "redefinition of links= option",
+            Some("the last one wins"),
+        );
+    }
+    let copies = rule.attrs.get("rotate").filter(|_| rule.section == Section::Disable);
+    if let Some(attr) = copies
+        && let Some(value) = known(context, attr.value.as_ref())
+        && attributes::number(&value).is_some_and(|count| count == 0 || count >= MAX_SENSIBLE_ROTATE)
+    {
+        let hint = "rotate=N keeps N old copies, rotate=empty keeps none";
+        report(attr.pos.clone(), "rotate value looks silly", Some(hint));
+    }
+}
+
+/// A mode such as `rw`, whose letters do not name user, group or others.
+fn odd_mode(rule: &Rule, context: &Context) -> Option<Pos> {
+    let attr = rule.attrs.get("mode").filter(|_| rule.section != Section::MiscMounts)?;
+    let value = known(context, attr.value.as_ref())?;
+    let whose = |part: &[u8]| part.first().is_none_or(|byte| b"ugoa".contains(byte));
+    let letters = |part: &[u8]| part.last().is_some_and(|byte| b"rwxst".contains(byte));
+    // There is one sticky bit for all.
+    let sticky = |part: &[u8]| part.trim_start_with(|c| matches!(c, '+' | '-')) == b"t";
+    let odd = value
+        .split(|byte| *byte == b',')
+        .any(|part| letters(part) && !whose(part) && !sticky(part));
+    odd.then(|| attr.pos.clone())
+}
+
+/// `ReturnVariables` and `ReturnClasses` need no class, unlike other alerts.
+fn returns(rule: &Rule) -> bool {
+    matches!(rule.body, Body::Call(_))
+        && (rule.promiser.eq_ignore_ascii_case(b"ReturnVariables")
+            || rule.promiser.eq_ignore_ascii_case(b"ReturnClasses"))
+}
+
+/// Whether a list in the promiser of this section iterates.
+pub(crate) fn iterates(section: Section) -> bool {
+    matches!(
+        section,
+        Section::Copy
+            | Section::Files
+            | Section::Tidy
+            | Section::Disable
+            | Section::Directories
+            | Section::Disks
+            | Section::Resolve
+            | Section::Ignore
+            | Section::ShellCommands
+            | Section::Services
+            | Section::Users
+            | Section::Admit
+            | Section::Deny
+    )
+}
+
+fn strategy(rule: &Rule, report: &mut dyn FnMut(Pos, String, Option<&str>)) {
+    if let Body::Pairs(pairs) = &rule.body {
+        for (_, weight, pos) in pairs {
+            if weight_of(weight).is_none() {
+                let text = "strategy distribution weight must be an integer";
+                report(pos.clone(), text.into(), Some("a weight must not be negative"));
+            }
+        }
+    }
+}
+
+/// The weight of a class in `strategies:`.
+pub(crate) fn weight_of(text: &BString) -> Option<u64> {
+    text.to_str()
+        .ok()?
+        .parse()
+        .ok()
+        .filter(|weight| *weight <= 1_000_000_000)
+}
+
+/// The expanded text; `None` while it holds unknown references.
+fn known<'a>(context: &Context, text: &'a BStr) -> Option<std::borrow::Cow<'a, BStr>> {
+    if !text.contains(&b'$') {
+        return Some(std::borrow::Cow::Borrowed(text));
+    }
+    let expanded = context.expand(text);
+    (!expanded.contains_str("$(") && !expanded.contains_str("${")).then_some(std::borrow::Cow::Owned(expanded))
+}
+
+fn is_true(value: &[u8]) -> bool {
+    value.eq_ignore_ascii_case(b"true") || value.eq_ignore_ascii_case(b"on")
+}
+
+/// References without a closing bracket. Text for a shell is exempt.
+fn unclosed(rule: &Rule, report: &mut dyn FnMut(Pos, String, Option<&str>)) {
+    let mut look = |text: &[u8], pos: &Pos| {
+        if undefined::unclosed(text) {
+            let hint = "a reference must be written as $(name) or ${name}";
+            report(
+                pos.clone(),
+                "Incomplete variable syntax or bracket mismatch".into(),
+                Some(hint),
+            );
+        }
+    };
+    look(&rule.promiser, &rule.pos);
+    if let Body::Link { to, .. } = &rule.body {
+        look(to, &rule.pos);
+    }
+    for attr in &rule.attrs.0 {
+        look(&attr.value, &attr.pos);
+    }
+}
+
+/// With `EditSplit`, lists iterate in most edit commands, but not in conditions and replacements.
+fn lists_in_groups(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String, Option<&str>)) {
+    let Body::Edit(commands) = &rule.body else { return };
+    let mut separator = None;
+    for command in commands.iter() {
+        if command.name == "EditSplit" {
+            separator = command.arg.first().copied();
+        }
+        let Some(separator) = separator.filter(|_| command.arg.contains(&b'$')) else {
+            continue;
+        };
+        let what = match command.name {
+            name if name.starts_with("BeginGroup") => "BeginGroup*",
+            "ReplaceAll" | "ReplaceFirst" | "With" => "ReplaceAll/With",
+            _ => continue,
+        };
+        let count = |text: &[u8]| text.iter().filter(|byte| **byte == separator).count();
+        if known(context, command.arg.as_ref()).is_some_and(|text| count(&text) > count(&command.arg))
+            && context.could_hold(&rule.class)
+        {
+            let text = format!("List variables are not currently supported in {what}");
+            report(
+                command.pos.clone(),
+                text,
+                Some("choose another EditSplit to keep the text from being split"),
+            );
+        }
+    }
+}
+
+pub(crate) fn error(
+    source: &crate::syntax::source::Source,
+    pos: Pos,
+    message: String,
+    hint: Option<&str>,
+) -> PolicyError {
+    source.error_at(pos, message).with_hint(hint.map(str::to_string))
+}

@@ -1,0 +1,221 @@
+//! The values of one host. Tables are merged; anything else is replaced by a more specific class.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::layer::{Kind, Layer, Node, Table, UNSET, find};
+use super::precedence::{Precedence, Rank};
+use super::unset;
+use crate::{Finding, PolicyError, Pos};
+
+#[derive(Clone, Debug, Default)]
+pub struct Values {
+    pub(crate) root: Table,
+    /// The least specific first.
+    pub(crate) layers: Vec<(Rank, String, Arc<Layer>)>,
+}
+
+/// A value, and the class that has it.
+#[derive(Clone, Copy)]
+struct Candidate<'a> {
+    rank: Rank,
+    class: &'a str,
+    node: &'a Node,
+}
+
+impl Values {
+    /// Each layer comes with its class.
+    pub fn merge(
+        mut layers: Vec<(Rank, String, Arc<Layer>)>,
+        precedence: Precedence<'_>,
+    ) -> Result<Values, Vec<PolicyError>> {
+        precedence.sort(&mut layers, |(rank, class, _)| (*rank, class.as_bytes()));
+        let mut errors = Vec::new();
+        let remaining = unset::apply(&layers, precedence, &mut errors);
+        let tables = layers.iter().zip(&remaining);
+        let tables = Vec::from_iter(tables.map(|((rank, class, _), table)| (*rank, class.as_str(), &**table)));
+        let root = merge_tables(&tables, "", precedence, &mut errors);
+        if errors.is_empty() {
+            Ok(Values { root, layers })
+        } else {
+            Err(errors)
+        }
+    }
+
+    /// Whether the host has no file of values.
+    pub fn is_empty(&self) -> bool {
+        self.layers.is_empty()
+    }
+
+    pub fn has(&self, name: &str) -> bool {
+        self.root.contains_key(name)
+    }
+
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.root.keys().map(String::as_str)
+    }
+
+    /// The names that the classes of the host unset.
+    pub fn unset(&self) -> impl Iterator<Item = &(String, Pos)> {
+        self.layers.iter().flat_map(|(.., layer)| &layer.unset)
+    }
+
+    /// The empty tables that stand where the host inherits keys. Unlike an empty list, they replace nothing.
+    pub fn ignored_tables(&self) -> Vec<Finding> {
+        let mut found = Vec::new();
+        for (at, (.., layer)) in self.layers.iter().enumerate() {
+            for (name, pos) in &layer.empty_tables {
+                let earlier = self.layers[..at].iter().filter(|(rank, ..)| *rank != Rank::Possible);
+                let mut inherited = earlier
+                    .filter_map(|(.., other)| table_at(&other.table, name))
+                    .flat_map(Table::keys);
+                if let Some(key) =
+                    inherited.find(|key| table_at(&self.root, name).is_some_and(|merged| merged.contains_key(*key)))
+                {
+                    let message = format!("the empty table has no effect: tables are merged, so {name}.{key} stays");
+                    let hint = format!("add {UNSET} = [\"{name}\"] at the top of this file");
+                    found.push(Finding::warning("no-effect", pos, message, Some(hint)));
+                }
+            }
+        }
+        found
+    }
+
+    /// The texts of all secrets.
+    pub fn secrets(&self) -> BTreeSet<&str> {
+        let nodes = self.layers.iter().flat_map(|(_, _, layer)| layer.table.values());
+        let texts = nodes.flat_map(Node::secrets).filter_map(|node| match &node.kind {
+            Kind::Secret(text) => Some(text.as_ref()?.0.as_str()),
+            _ => None,
+        });
+        texts.collect()
+    }
+
+    /// Each value at or below a dotted name: its name, its text, and where it comes from.
+    pub fn explain(&self, name: &str) -> Vec<(String, String, String)> {
+        let mut lines = Vec::new();
+        if let Some((path, node)) = find(&self.root, name) {
+            self.explain_node(path, node, &mut lines);
+        }
+        let is_within = |inner: &str, outer: &str| format!("{inner}.").starts_with(&format!("{outer}."));
+        for (unset, pos) in self.unset() {
+            if (is_within(unset, name) || is_within(name, unset)) && find(&self.root, unset).is_none() {
+                lines.push((unset.clone(), "(unset)".into(), format!("{}:{}", pos.file, pos.line)));
+            }
+        }
+        lines
+    }
+
+    fn explain_node<'a>(&self, path: Vec<&'a str>, node: &'a Node, lines: &mut Vec<(String, String, String)>) {
+        if let Kind::Table(table) = &node.kind
+            && !table.is_empty()
+        {
+            for (key, node) in table.iter() {
+                self.explain_node([path.as_slice(), &[key]].concat(), node, lines);
+            }
+            return;
+        }
+        let others = self
+            .layers
+            .iter()
+            .rev()
+            .filter_map(|(_, _, layer)| at_path(&layer.table, &path));
+        let others = others.filter(|other| other.pos != node.pos);
+        let replaced: String = others
+            .map(|other| format!(", over {} in {}", other.shown(), other.place()))
+            .collect();
+        lines.push((path.join("."), node.shown(), node.place() + &replaced));
+    }
+}
+
+fn at_path<'a>(table: &'a Table, path: &[&str]) -> Option<&'a Node> {
+    let (first, rest) = path.split_first()?;
+    match table.get(*first)? {
+        node if rest.is_empty() => Some(node),
+        Node {
+            kind: Kind::Table(table),
+            ..
+        } => at_path(table, rest),
+        _ => None,
+    }
+}
+
+fn merge_tables(
+    tables: &[(Rank, &str, &Table)],
+    prefix: &str,
+    precedence: Precedence<'_>,
+    errors: &mut Vec<PolicyError>,
+) -> Table {
+    let mut candidates = BTreeMap::<&String, Vec<Candidate<'_>>>::new();
+    for &(rank, class, table) in tables {
+        for (key, node) in table {
+            candidates.entry(key).or_default().push(Candidate { rank, class, node });
+        }
+    }
+    let merged = candidates.into_iter().filter_map(|(key, candidates)| {
+        let node = merge_nodes(&candidates, &format!("{prefix}{key}"), precedence, errors)?;
+        Some((key.clone(), node))
+    });
+    merged.collect()
+}
+
+fn merge_nodes(
+    candidates: &[Candidate<'_>],
+    name: &str,
+    precedence: Precedence<'_>,
+    errors: &mut Vec<PolicyError>,
+) -> Option<Node> {
+    let winner = candidates.last()?;
+    let rivals = precedence.rivals(candidates, |one| (one.rank, one.class.as_bytes()));
+    if let Some(rival) = rivals.into_iter().find(|other| disagree(other.node, winner.node)) {
+        let message = format!(
+            "{name} is {} here, but {} in {}",
+            winner.node.shown(),
+            rival.node.shown(),
+            rival.node.place()
+        );
+        let hint = if rival.class == winner.class {
+            "remove one of them".into()
+        } else {
+            let (one, other) = (rival.class, winner.class);
+            let nesting = if precedence.site_rules().subgroups_win && winner.rank == Rank::Group {
+                "make one a member of the other, "
+            } else {
+                ""
+            };
+            format!(
+                "neither {one} nor {other} takes precedence: {nesting}remove one, or set it in the file of the host"
+            )
+        };
+        errors.push(PolicyError::new(&winner.node.pos, message).with_hint(Some(hint)));
+    }
+    let tables = candidates.iter().rev().map_while(|one| match &one.node.kind {
+        Kind::Table(table) => Some((one.rank, one.class, table.as_ref())),
+        _ => None,
+    });
+    let mut tables: Vec<_> = tables.collect();
+    if tables.len() < 2 {
+        return Some(winner.node.clone());
+    }
+    tables.reverse();
+    Some(Node {
+        kind: Kind::Table(Arc::new(merge_tables(&tables, &format!("{name}."), precedence, errors))),
+        pos: winner.node.pos.clone(),
+    })
+}
+
+fn disagree(one: &Node, other: &Node) -> bool {
+    match (&one.kind, &other.kind) {
+        (Kind::Table(_), Kind::Table(_)) => false,
+        // A check without the key must come to the same result.
+        (Kind::Secret(_), _) | (_, Kind::Secret(_)) => true,
+        _ => one.to_public_json() != other.to_public_json(),
+    }
+}
+
+fn table_at<'t>(table: &'t Table, name: &str) -> Option<&'t Table> {
+    match &find(table, name)?.1.kind {
+        Kind::Table(table) => Some(table),
+        _ => None,
+    }
+}

@@ -1,0 +1,26 @@
+//! The values that a rule was made from.
+
+use bstr::BString;
+
+use super::layer::{Node, Secret};
+use crate::PolicyError;
+
+/// What a rule with values was made from.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Origin {
+    /// For the template of a copy: the name of each list, the key of its element, and that element.
+    pub(crate) elements: Vec<(String, Option<String>, Node)>,
+    /// Of a copy with a file for each element: [`crate::program::element_set::ElementSet::destination`].
+    pub set: Option<BString>,
+    /// The environment variables by which a command gets its secrets.
+    pub secrets: Vec<(String, Option<Secret>)>,
+    /// The values do not fit. The rule is as it was written, and fails if its class comes to hold.
+    pub error: Option<PolicyError>,
+}
+
+impl Origin {
+    /// The lists whose elements a template sees, each by the last part of its name.
+    pub fn lists(&self) -> impl Iterator<Item = &str> {
+        self.elements.iter().map(|(name, ..)| name.as_str())
+    }
+}

@@ -1,0 +1,209 @@
+//! Which of two classes wins where both have a golden file or a value. The agent and the check of a site both ask here.
+
+use std::collections::BTreeSet;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use crate::{SiteRules, canonify};
+
+/// The kind of a class that names golden files or values, the least specific first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Rank {
+    /// For checks: a class that only the host can evaluate. Its values stand in where no other class has any.
+    Possible,
+    All,
+    /// A class of the system, such as `debian`.
+    System,
+    /// A class of the policy.
+    Group,
+    /// On a strict site: another name of the host.
+    Alias,
+    /// The name of the host.
+    Host,
+}
+
+/// A name in `values` or `master_files`, with its rank.
+pub type Ranked<'a> = (Rank, &'a [u8]);
+
+/// Distributions that also have the class of the first in their row.
+const FAMILIES: [&[&str]; 3] = [
+    &["debian", "ubuntu", "raspbian", "linuxmint", "pop"],
+    &["redhat", "rhel", "centos", "rocky", "almalinux", "ol", "amzn"],
+    &["suse", "sles", "sled", "opensuse"],
+];
+
+/// The groups of one host that it has through another class: each group with that member.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Subgroups(BTreeSet<(BString, BString)>);
+
+impl Subgroups {
+    /// For a member of `group` that holds. `has` evaluates the alternatives of `a|b`.
+    pub(crate) fn add(&mut self, group: &BStr, member: &[u8], has: impl Fn(&BStr) -> bool) {
+        let names = member
+            .split_str("|")
+            .filter(|name| name.find_byteset(b".&!()").is_none());
+        let names = names.map(canonify).filter(|name| name != group && has(name.as_bstr()));
+        self.0.extend(names.map(|name| (group.into(), name)));
+    }
+
+    fn is_below(&self, member: &BString, group: &BString) -> bool {
+        let (mut seen, mut pending) = (BTreeSet::new(), vec![group]);
+        while let Some(group) = pending.pop() {
+            let members = self
+                .0
+                .iter()
+                .filter(|(parent, _)| parent == group)
+                .map(|(_, member)| member);
+            pending.extend(members.filter(|member| seen.insert(*member)));
+        }
+        seen.contains(member)
+    }
+}
+
+/// The order of the classes of one host.
+#[derive(Clone, Copy, Debug)]
+pub struct Precedence<'a> {
+    site_rules: SiteRules,
+    subgroups: &'a Subgroups,
+}
+
+impl<'a> Precedence<'a> {
+    pub fn in_site(site_rules: SiteRules, subgroups: &'a Subgroups) -> Self {
+        Precedence { site_rules, subgroups }
+    }
+
+    // SHIM: Precedence::new(is_strict, subgroups) -> Precedence::in_site(site_rules, subgroups)
+    pub fn new(is_strict: bool, subgroups: &'a Subgroups) -> Self {
+        let site_rules = if is_strict {
+            SiteRules::STRICT
+        } else {
+            SiteRules::default()
+        };
+        Precedence::in_site(site_rules, subgroups)
+    }
+
+    pub fn site_rules(&self) -> SiteRules {
+        self.site_rules
+    }
+
+    // SHIM: is_strict() -> site_rules().subgroups_win
+    pub fn is_strict(&self) -> bool {
+        self.site_rules.subgroups_win
+    }
+
+    pub(super) fn overrides(&self, one: Ranked<'_>, other: Ranked<'_>) -> bool {
+        if !self.site_rules.subgroups_win || one.0 != other.0 {
+            return one.0 > other.0;
+        }
+        let [class, other] = [one.1, other.1].map(canonify);
+        match one.0 {
+            Rank::Group => self.subgroups.is_below(&class, &other) && !self.subgroups.is_below(&other, &class),
+            Rank::System | Rank::Alias | Rank::Host => {
+                is_narrower(&class.to_ascii_lowercase(), &other.to_ascii_lowercase())
+            }
+            Rank::Possible | Rank::All => false,
+        }
+    }
+
+    /// Puts each class after all that it overrides, and otherwise in the order of their names.
+    pub fn sort<T>(&self, items: &mut [T], class_of: impl Fn(&T) -> Ranked<'_>) {
+        let all = BTreeSet::from_iter(items.iter().map(&class_of).map(|(rank, name)| (rank, name.to_vec())));
+        items.sort_by_cached_key(|item| {
+            let (rank, name) = class_of(item);
+            let below = all
+                .iter()
+                .filter(|other| other.0 == rank && self.overrides((rank, name), (rank, &other.1)));
+            (rank, below.count(), name.to_vec())
+        });
+    }
+
+    /// Those of the sorted `items` that tie with the last one. On a site that is not strict, only groups can.
+    pub fn rivals<'i, T>(&self, items: &'i [T], class_of: impl Fn(&T) -> Ranked<'_>) -> Vec<&'i T> {
+        let Some((last, others)) = items.split_last() else {
+            return Vec::new();
+        };
+        let (rank, winner) = class_of(last);
+        let can_tie = rank == Rank::Group || self.site_rules.subgroups_win && rank != Rank::Possible;
+        let is_rival = |other: &&T| {
+            let other = class_of(other);
+            other.0 == rank
+                && (other.1 == winner || can_tie && !items.iter().any(|any| self.overrides(class_of(any), other)))
+        };
+        others.iter().filter(is_rival).collect()
+    }
+}
+
+/// Whether every host with `class` has `other`, as their names show: `debian_12` and `debian`, `a_example_com` and `example_com`.
+fn is_narrower(class: &[u8], other: &[u8]) -> bool {
+    let extends = |class: &[u8], name: &[u8]| {
+        class
+            .strip_prefix(name)
+            .is_some_and(|rest| matches!(rest, [] | [b'_', ..]))
+    };
+    let is_derived = |family: &&[&str]| {
+        let is_of = |class, names: &[&str]| names.iter().any(|name| extends(class, name.as_bytes()));
+        is_of(other, &family[..1]) && is_of(class, &family[1..])
+    };
+    class != other
+        && class != b"any"
+        && (matches!(other, b"any" | b"linux")
+            || extends(class, other)
+            || class.strip_suffix(other).is_some_and(|rest| rest.ends_with(b"_"))
+            || FAMILIES.iter().any(is_derived))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The winner among these classes of one rank, followed by those that tie with it.
+    fn winners(subgroups_win: bool, rank: Rank, names: &str) -> String {
+        let mut subgroups = Subgroups::default();
+        for (group, member) in [
+            ("proxy", "blog|shop"),
+            ("zone", "proxy"),
+            ("loop", "ring"),
+            ("ring", "loop"),
+        ] {
+            subgroups.add(group.into(), member.as_bytes(), |_| true);
+        }
+        let site_rules = SiteRules {
+            subgroups_win,
+            ..SiteRules::default()
+        };
+        let precedence = Precedence::in_site(site_rules, &subgroups);
+        let mut items = Vec::from_iter(names.split(' ').map(|name| (rank, name)));
+        precedence.sort(&mut items, |(rank, name)| (*rank, name.as_bytes()));
+        let rivals = precedence.rivals(&items, |(rank, name)| (*rank, name.as_bytes()));
+        Vec::from_iter(items.last().into_iter().chain(rivals).map(|(_, name)| *name)).join(" ")
+    }
+
+    #[test]
+    fn narrower_class_wins_whatever_its_name() {
+        for (rank, names, expected) in [
+            (Rank::Group, "proxy blog", "blog"),
+            (Rank::Group, "shop proxy zone", "shop"),
+            (Rank::Group, "zone blog", "blog"),
+            (Rank::Group, "blog proxy web", "blog web"),
+            (Rank::Group, "blog shop proxy", "shop blog"),
+            (Rank::Group, "loop ring", "ring loop"),
+            (Rank::System, "linux debian_12 debian any", "debian_12"),
+            (
+                Rank::System,
+                "debian_bookworm almalinux redhat_9",
+                "almalinux debian_bookworm",
+            ),
+            (Rank::System, "example_com a_example_com", "a_example_com"),
+            (Rank::System, "debian x86_64", "x86_64 debian"),
+            (Rank::Host, "web1.a.b web1", "web1.a.b"),
+        ] {
+            assert_eq!(winners(true, rank, names), expected, "{names}");
+        }
+    }
+
+    #[test]
+    fn other_sites_go_by_the_alphabet() {
+        assert_eq!(winners(false, Rank::Group, "proxy blog"), "proxy blog");
+        assert_eq!(winners(false, Rank::System, "linux debian_12"), "linux");
+    }
+}
