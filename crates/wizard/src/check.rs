@@ -19,7 +19,7 @@ use super::context::{Wizard, worst_exit};
 use super::current_config::CurrentConfig;
 use super::error::WizardError;
 use super::files;
-use super::first_run::FirstRun;
+use super::first_run::{FetchFailure, FirstRun};
 use super::fleet::Fleet;
 use super::names::ResolvedHost;
 use super::staging;
@@ -71,7 +71,7 @@ pub(super) struct ClientHealth {
     pub trouble: Vec<String>,
     /// Why it cannot fetch.
     #[serde(skip)]
-    cannot_fetch: Option<String>,
+    cannot_fetch: Option<FetchFailure>,
     /// The digest of its public key.
     #[serde(skip)]
     key: Option<String>,
@@ -189,15 +189,16 @@ impl Wizard<'_> {
         for health in all {
             let push = pushes.remove(&health.client);
             health.push = is_ready(health).then_some(push.is_none());
-            let fetch = health
-                .cannot_fetch
-                .as_ref()
-                .filter(|_| !is_down && health.keys == Some(true));
+            let fetch = if !is_down && health.keys == Some(true) {
+                health.cannot_fetch.as_ref()
+            } else {
+                None
+            };
             let mut twins = health.key.iter().filter_map(|key| owners.get(key)).flatten();
             let twin = twins.find(|name| **name != health.client);
             let copied = twin.map(|twin| format!("it has the same key as {twin}"));
             let copied = copied.or_else(|| Location::read(self.paths, &health.client)?.suspicion(now));
-            let fetch = fetch.map(|why| self.fetch_problem(why));
+            let fetch = fetch.map(|failure| self.fetch_problem(failure));
             health.trouble.extend([copied, fetch, push].into_iter().flatten());
             health.ok = health.trouble.is_empty();
         }
@@ -216,7 +217,7 @@ impl Wizard<'_> {
         }
         let (own, mut others): (Vec<_>, Vec<_>) = self.member_names()?.into_iter().partition(|name| self.is_own(name));
         let cluster = self.cluster()?;
-        others.extend(clients.filter(|name| !cluster.as_ref().is_some_and(|cluster| cluster.has(name))));
+        others.extend(clients.filter(|name| !cluster.as_ref().is_some_and(|cluster| cluster.has(self.names, name))));
         Ok((own.into_iter().next().unwrap_or_else(|| master.name.clone()), others))
     }
 

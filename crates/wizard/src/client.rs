@@ -493,3 +493,46 @@ fn of_run(run: &str, master: &ResolvedHost) -> Vec<String> {
     args.extend(to_words(&master.addresses));
     args
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dsau_base::hosts::{HostName, kernel_host_name};
+    use dsau_base::sys::Paths;
+    use dsau_setup::process::run_with_input;
+    use dsau_transfer::keys::KeyStore;
+    use std::fs;
+
+    #[test]
+    fn master_gets_no_alias_on_its_namesake() {
+        let own = kernel_host_name().to_ascii_lowercase();
+        let own = HostName::new(&own).short();
+        for (short, alias) in [(own, ""), ("other-master", " other-master")] {
+            let master = ResolvedHost {
+                name: format!("{short}.dc1"),
+                addresses: vec![[192, 0, 2, 1].into()],
+            };
+            let line = |address: &str| format!("{address}\t{short}.dc1 {short}\n");
+            for before in [String::new(), line("192.0.2.1"), line("192.0.2.9")] {
+                let top = tempfile::tempdir().unwrap();
+                let paths = Paths::under(top.path());
+                let store = KeyStore::at(paths.ppkeys());
+                store.prepare().unwrap();
+                let key = KeyStore::create(&store.local()).unwrap().public();
+                fs::create_dir(paths.at("/etc")).unwrap();
+                fs::write(paths.at("/etc/hosts"), before).unwrap();
+                for run in ["1", "2"] {
+                    let call = prepare("client", run, &master, &key).take_call();
+                    let mut shell = std::process::Command::new("/bin/sh");
+                    shell
+                        .args(["-c", call.script, "sh"])
+                        .args(&call.args)
+                        .env("DSAU_ROOT", top.path());
+                    assert_eq!(run_with_input(&mut shell, &call.stdin).unwrap().status, 0);
+                    let hosts = fs::read_to_string(paths.at("/etc/hosts")).unwrap();
+                    assert_eq!(hosts, format!("192.0.2.1\t{short}.dc1{alias}\n"));
+                }
+            }
+        }
+    }
+}

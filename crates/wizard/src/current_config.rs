@@ -71,6 +71,11 @@ impl CurrentConfig {
         })
     }
 
+    /// The master and its clients.
+    pub(crate) fn hosts(&self) -> impl Iterator<Item = &String> {
+        self.policy_host.iter().chain(&self.clients)
+    }
+
     /// The text of choice 5 of the menu.
     pub fn display(&self, paths: &Paths, names: &dyn NameService) -> String {
         let Some(policy_host) = &self.policy_host else {

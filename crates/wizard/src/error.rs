@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use dsau_base::diag::Exit;
+use dsau_base::hosts::HostName;
 use dsau_base::rcconf::RcError;
 use dsau_base::text::FileError;
 use dsau_master::staging::StagingError;
@@ -193,7 +194,7 @@ impl WizardError {
             }
             WizardError::NotClient(_) => "menu option 5 lists the managed clients".to_string(),
             WizardError::Member(name) => {
-                let short = name.split('.').next().unwrap_or(name);
+                let short = HostName::new(name).short();
                 format!(
                     "add and delete members with 'cmapplyconf'; 'csync_dispatcher MEMBER_ADDED: {short}' on the master's node \
                      reconfigures this member"

@@ -11,10 +11,28 @@ use dsau_master::calls::events::AgentEvent;
 /// Files that are listed by name.
 const MAX_LISTED: usize = 10;
 
+/// Why an agent could not fetch the policy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FetchFailure {
+    pub why: String,
+    /// No connection to the master could be made.
+    pub is_unreachable: bool,
+}
+
+impl FetchFailure {
+    /// The events of released agents have the cause only as text.
+    fn decode(why: &str) -> Self {
+        FetchFailure {
+            why: clean(why),
+            is_unreachable: why.contains("cannot connect"),
+        }
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FirstRun {
     /// Why it could not fetch the policy.
-    pub cannot_fetch: Option<String>,
+    pub cannot_fetch: Option<FetchFailure>,
     /// Why promises of the policy failed.
     failures: Vec<String>,
     /// Files that existed before, and were changed or removed.
@@ -31,7 +49,8 @@ impl FirstRun {
             match AgentEvent::parse(line) {
                 Some(AgentEvent::Promise(promise)) if promise.outcome == "failed" => {
                     if promise.phase == "update" && promise.action == "copy" {
-                        run.cannot_fetch.get_or_insert(clean(&promise.why));
+                        run.cannot_fetch
+                            .get_or_insert_with(|| FetchFailure::decode(&promise.why));
                     } else {
                         run.failures.push(clean(&promise.why));
                     }
@@ -77,5 +96,16 @@ impl FirstRun {
 
     pub(super) fn has_replaced(&self) -> bool {
         !self.replaced.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cause_of_a_failed_fetch_is_decoded() {
+        assert!(FetchFailure::decode("cannot connect to m (192.0.2.1:5308): no answer").is_unreachable);
+        assert!(!FetchFailure::decode("access denied").is_unreachable);
     }
 }

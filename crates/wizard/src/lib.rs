@@ -87,4 +87,4 @@ pub use install::Package;
 pub use logins::remembered_logins;
 pub use names::{NameError, NameService, SystemNameService};
 pub use reach::PushFailure;
-pub use strict::NAME as STRICT;
+pub use strict::{NAME as STRICT, is_strict_policy};

@@ -7,6 +7,7 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, symlink};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use dsau_base::hosts::HostName;
 use dsau_base::sys::{self, Paths, child, lock};
 use dsau_transfer::keys::{KeyError, KeyStore, PublicKey};
 
@@ -131,7 +132,7 @@ pub(super) fn trees_differ(paths: &Paths, one: &Path, other: &Path) -> bool {
 
 /// The line of /etc/hosts that [`super::scripts::PREPARE`] writes for a master.
 fn hosts_line(name: &str, address: IpAddr) -> String {
-    let short = dsau_base::hosts::short_name(name);
+    let short = HostName::new(name).short();
     format!("{address}\t{name} {short}")
 }
 

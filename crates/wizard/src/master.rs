@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use dsau_base::diag::Exit;
+use dsau_base::hosts::HostName;
 use dsau_base::sys::{self, DeferredSignals, Paths};
 use dsau_master::Master;
 
@@ -376,11 +377,7 @@ pub(super) fn roll_out(fleet: &mut Fleet<'_>, members: &[String], made: &[Policy
     fleet.each(
         |member| {
             let name = &member.host.name;
-            let is_own = |full: &&String| {
-                full.split('.')
-                    .next()
-                    .is_some_and(|short| short.eq_ignore_ascii_case(name))
-            };
+            let is_own = |full: &&String| HostName::new(full).is_alike(name);
             let listed = members.iter().find(is_own).unwrap_or(name);
             client::set_up(name, listed, [update, server], &member.rc, no_run)
         },

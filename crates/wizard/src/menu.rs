@@ -252,6 +252,11 @@ impl Wizard<'_> {
         if self.package_of(master).is_some() && self.is_node(&host.name) {
             return Err(WizardError::Member(host.name));
         }
+        // One that is listed already must still get new keys.
+        if host.is_mistakable_for(master) && !CurrentConfig::read(self.paths)?.clients.contains(&host.name) {
+            let (client, master) = (host.name, master.name.clone());
+            return Err(NameError::LikeMaster { client, master }.into());
+        }
         Ok(host)
     }
 

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, ToSocketAddrs};
 
+use dsau_base::hosts::{HostName, kernel_host_name};
 use dsau_base::sys::names::{is_reachable_by_others, source_address};
+use dsau_base::text::same_host;
 
 /// A resolved host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,7 +19,7 @@ pub struct ResolvedHost {
 impl ResolvedHost {
     /// The name without the domain.
     pub fn short(&self) -> &str {
-        dsau_base::hosts::short_name(&self.name)
+        HostName::new(&self.name).short()
     }
 
     /// This system with that address first from which it reaches another host.
@@ -33,6 +35,12 @@ impl ResolvedHost {
         own
     }
 
+    /// Whether this is another system, although one name is the other without its domain.
+    pub(crate) fn is_mistakable_for(&self, other: &ResolvedHost) -> bool {
+        HostName::new(&self.name).is_alike(&other.name)
+            && !self.addresses.iter().any(|address| other.addresses.contains(address))
+    }
+
     /// The part after the first dot.
     pub fn domain(&self) -> &str {
         domain_of(&self.name).unwrap_or_default()
@@ -40,7 +48,11 @@ impl ResolvedHost {
 }
 
 fn domain_of(name: &str) -> Option<&str> {
-    name.split_once('.').filter(|_| is_name(name)).map(|(_, domain)| domain)
+    if is_name(name) {
+        HostName::new(name).domain()
+    } else {
+        None
+    }
 }
 
 /// Why a name cannot be used.
@@ -58,6 +70,12 @@ pub enum NameError {
     /// It has only loopback addresses.
     #[error("the name {0} resolves only to loopback addresses")]
     Loopback(String),
+    /// Several known hosts have this short name.
+    #[error("{name} is the short name of several hosts ({}): use the full name", .hosts.join(", "))]
+    Ambiguous { name: String, hosts: Vec<String> },
+    /// A client has the short name of the master, and one of the two has no domain.
+    #[error("{client} has the same short name as the master server {master}, so both need fully qualified names")]
+    LikeMaster { client: String, master: String },
     /// This system has no host name.
     #[error("this system has no host name")]
     Nameless,
@@ -94,7 +112,7 @@ pub struct SystemNameService;
 
 impl NameService for SystemNameService {
     fn own(&self) -> Option<String> {
-        nix::unistd::gethostname().ok()?.into_string().ok()
+        Some(kernel_host_name()).filter(|name| !name.is_empty())
     }
 
     fn canonical(&self, name: &str) -> Option<String> {
@@ -168,14 +186,14 @@ pub fn find(names: &dyn NameService, name: &str, own: bool) -> Result<ResolvedHo
         return Err(NameError::Form(name.chars().take(80).collect()));
     }
     let found = names.addresses(name);
-    if found.is_empty() && !(own && names.own().is_some_and(|own| own.eq_ignore_ascii_case(name))) {
+    if found.is_empty() && !(own && names.own().is_some_and(|own| same_host(&own, name))) {
         return Err(NameError::Unknown(name.to_string()));
     }
     let full = [names.canonical(name), Some(name.to_string())]
         .into_iter()
         .flatten()
         .map(|name| name.trim_end_matches('.').to_ascii_lowercase())
-        .find(|name| name.contains('.') && is_name(name))
+        .find(|name| domain_of(name).is_some())
         .unwrap_or_else(|| name.to_ascii_lowercase());
     let mut addresses = unique(found.into_iter().filter(|address| is_reachable_by_others(*address)));
     if addresses.is_empty() && own {
@@ -192,6 +210,21 @@ pub fn find_qualified(names: &dyn NameService, name: &str, own: bool) -> Result<
     let host = find(names, name, own)?;
     domain_of(&host.name).ok_or_else(|| NameError::Unqualified(name.to_string()))?;
     Ok(host)
+}
+
+/// Fails if `name` is not one of the known hosts, but the short name of several.
+pub(crate) fn refuse_ambiguous<'a>(name: &str, known: impl IntoIterator<Item = &'a String>) -> Result<(), NameError> {
+    let alike = known
+        .into_iter()
+        .filter(|host| same_host(HostName::new(host).short(), name));
+    let hosts: BTreeSet<String> = alike.map(|host| host.to_ascii_lowercase()).collect();
+    if hosts.len() < 2 || hosts.iter().any(|host| same_host(host, name)) {
+        return Ok(());
+    }
+    Err(NameError::Ambiguous {
+        name: name.to_string(),
+        hosts: hosts.into_iter().collect(),
+    })
 }
 
 /// The value of `domain_list` in cfservd.conf: `*.` and the domain of each host, or the host if it has none, without duplicates.
@@ -267,5 +300,17 @@ mod tests {
             Err(NameError::Unqualified(_))
         ));
         assert!(matches!(find(&Fake, "gone", false), Err(NameError::Unknown(_))));
+    }
+
+    #[test]
+    fn shared_short_name_is_refused() {
+        let known = ["web.dc1", "web.dc2", "db.dc1", "DB.dc1", "box", "box.dc2"].map(String::from);
+        for name in ["web.dc2", "db", "box", "unknown"] {
+            assert!(refuse_ambiguous(name, &known).is_ok(), "{name}");
+        }
+        assert_eq!(
+            refuse_ambiguous("WEB", &known).unwrap_err().to_string(),
+            "WEB is the short name of several hosts (web.dc1, web.dc2): use the full name"
+        );
     }
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use super::client;
 use super::cluster::ThisNode;
 use super::context::Wizard;
+use super::first_run::FetchFailure;
 use dsau_base::hosts::{CfrunHost, CfrunHosts};
 use dsau_base::sys::Paths;
 use dsau_master::calls::{Connector, FailureKind, Progress, Run};
@@ -95,9 +96,9 @@ impl Wizard<'_> {
     }
 
     /// A clause for a client whose agent has given this reason.
-    pub(super) fn fetch_problem(&self, why: &str) -> String {
-        let mut problem = format!("it cannot fetch from the master: {why}");
-        if why.contains("cannot connect") {
+    pub(super) fn fetch_problem(&self, failure: &FetchFailure) -> String {
+        let mut problem = format!("it cannot fetch from the master: {}", failure.why);
+        if failure.is_unreachable {
             let (host, paths, port) = (self.host, self.paths, sync::port());
             let command = client::firewall("", port).run(&ThisNode { host, paths });
             problem = format!("{problem}; {}", advice(port, "the master", command.ok()));

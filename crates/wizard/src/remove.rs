@@ -5,7 +5,9 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use dsau_base::diag::Exit;
+use dsau_base::hosts::HostName;
 use dsau_base::sys::DeferredSignals;
+use dsau_base::text::same_host;
 use dsau_master::Master;
 use dsau_master::fleet::Archive;
 
@@ -17,7 +19,7 @@ use super::error::WizardError;
 use super::fleet::{Fleet, Member};
 use super::journal::Journal;
 use super::leftovers;
-use super::names::ResolvedHost;
+use super::names::{ResolvedHost, refuse_ambiguous};
 use super::question;
 use super::text;
 use super::transaction::addresses;
@@ -43,10 +45,14 @@ impl Wizard<'_> {
         let before = self.recover()?;
         let (site, master) = self.managed()?;
         let uncleaned = self.uncleaned();
-        let names = names.iter().map(|name| self.take_login(name));
-        let (managed, others): (Vec<_>, Vec<_>) = names.partition(|name| managed_name(&site, name).is_some());
-        let removed = Vec::from_iter(others.iter().filter_map(|name| find_name(&uncleaned, name)));
         let waiting = self.load_retries()?;
+        let names: Vec<String> = names.iter().map(|name| self.take_login(name)).collect();
+        for name in &names {
+            refuse_ambiguous(name, site.hosts().chain(&uncleaned).chain(&waiting))?;
+        }
+        let (managed, others): (Vec<_>, Vec<_>) =
+            names.into_iter().partition(|name| managed_name(&site, name).is_some());
+        let removed = Vec::from_iter(others.iter().filter_map(|name| find_name(&uncleaned, name)));
         let find_waiting = |name: String| find_name(&waiting, &name).ok_or(WizardError::NotClient(name));
         let others = others.into_iter().filter(|name| find_name(&uncleaned, name).is_none());
         let never_added = others.map(find_waiting).collect::<Result<Vec<_>, _>>()?;
@@ -76,6 +82,10 @@ impl Wizard<'_> {
             let answer = self.dialog.ask(&question::REMOVE)?;
             if answer.is_empty() {
                 return Ok(Exit::Done);
+            }
+            if let Err(error) = refuse_ambiguous(&answer, site.hosts().chain(&self.load_retries()?)) {
+                self.dialog.say(&format!("{error}."))?;
+                continue;
             }
             match managed_name(&site, &answer) {
                 Some(name) => return self.remove(&[name], IfUnreachable::Ask),
@@ -146,6 +156,7 @@ impl Wizard<'_> {
     ) -> Result<Vec<Member>, WizardError> {
         let mut members: Vec<Member> = Vec::new();
         for name in names {
+            refuse_ambiguous(name, site.hosts())?;
             let name = managed_name(site, name).ok_or_else(|| WizardError::NotClient(name.clone()))?;
             if name == master.name {
                 return Err(WizardError::MasterItself(name));
@@ -216,6 +227,7 @@ impl Wizard<'_> {
 
     /// Says what is left of each client, and remembers those that were not cleaned.
     fn report_removed(&mut self, fleet: &Fleet<'_>) -> Result<(), WizardError> {
+        let site = CurrentConfig::read(self.paths)?;
         let mut uncleaned = self.uncleaned();
         for Member {
             host,
@@ -233,7 +245,7 @@ impl Wizard<'_> {
                     "It could not be cleaned: {fault}. 'csync_wizard --remove {name}' tries that again."
                 ))?;
             }
-            for line in leftovers::report(self.paths, name, *is_unconfigured) {
+            for line in leftovers::report(self.paths, &site, name, *is_unconfigured) {
                 self.dialog.line(&line)?;
             }
         }
@@ -274,7 +286,7 @@ impl Wizard<'_> {
             .archives()
             .into_iter()
             .flat_map(|archive| archive.all().unwrap_or_default());
-        let own = reports.filter(|stored| stored.name.eq_ignore_ascii_case(name));
+        let own = reports.filter(|stored| same_host(&stored.name, name));
         let mut addresses: BTreeSet<IpAddr> = own.filter_map(|stored| stored.address.parse().ok()).collect();
         let clients = site.clients.iter().flat_map(|client| self.names.addresses(client));
         for used in clients.chain(master.addresses.iter().copied()) {
@@ -301,11 +313,10 @@ pub(super) fn managed_name(site: &CurrentConfig, name: &str) -> Option<String> {
 }
 
 fn find_name(clients: &[String], name: &str) -> Option<String> {
-    let wanted = name.trim_end_matches('.').to_ascii_lowercase();
-    let exact = clients.iter().find(|client| client.eq_ignore_ascii_case(&wanted));
+    let exact = clients.iter().find(|client| same_host(client, name));
     let mut short = clients
         .iter()
-        .filter(|client| dsau_base::hosts::short_name(client) == wanted);
+        .filter(|client| same_host(HostName::new(client).short(), name));
     // An ambiguous short name matches nothing.
     match (exact, short.next(), short.next()) {
         (Some(found), _, _) | (None, Some(found), None) => Some(found.clone()),

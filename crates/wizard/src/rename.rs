@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use super::context::Wizard;
 use super::error::WizardError;
 use super::master::write_policy_file;
-use super::names::{NameError, is_name};
+use super::names::{NameError, is_name, refuse_ambiguous};
 use super::remove::managed_name;
 use super::trust::Trust;
 use super::{local, staging};
@@ -20,10 +20,11 @@ impl Wizard<'_> {
         let before = self.recover()?;
         let (site, master) = self.managed()?;
         let mut trust = Trust::read(self.paths);
+        refuse_ambiguous(old, site.hosts())?;
         let listed = managed_name(&site, old);
         let old = listed
             .clone()
-            .or_else(|| trust.name_like(old))
+            .or_else(|| trust.name_like(old).filter(|name| !site.clients.contains(name)))
             .ok_or_else(|| WizardError::NotClient(old.into()))?;
         self.client_host(&old, &master).map(drop).or_else(|error| match error {
             WizardError::MasterItself(_) | WizardError::Member(_) => Err(error),
@@ -35,6 +36,7 @@ impl Wizard<'_> {
             // The name servers may still have the new name as an alias of the old one.
             Ok(host) if host.name != old => host.name,
             Err(error @ (WizardError::MasterItself(_) | WizardError::Member(_))) => return Err(error),
+            Err(error @ WizardError::Name(NameError::LikeMaster { .. })) => return Err(error),
             // A key by name is found at its last address.
             Err(error) if !trust.has_name(&old) => return Err(error),
             _ if is_name(new) => new.to_ascii_lowercase(),

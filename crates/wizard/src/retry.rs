@@ -8,7 +8,7 @@ use bstr::ByteSlice;
 use serde::{Deserialize, Serialize};
 
 use dsau_base::diag::Exit;
-use dsau_base::hosts::{Host, short_name};
+use dsau_base::hosts::{Host, HostName};
 use dsau_base::rcconf::{RcFile, UnknownLines};
 
 use super::answers::{Action, Answers};
@@ -19,7 +19,7 @@ use super::fleet::Fleet;
 use super::install::Package;
 use super::local;
 use super::logins;
-use super::names::{NameError, ResolvedHost};
+use super::names::{NameError, ResolvedHost, refuse_ambiguous};
 use super::text;
 
 /// The list, an answer file.
@@ -143,9 +143,8 @@ impl Wizard<'_> {
             };
             let mut text = answers.to_text();
             for (name, options) in options.iter().filter(|(name, _)| clients.contains(name)) {
-                if let Some(json) = serde_json::to_string(options)
-                    .ok()
-                    .filter(|_| *options != RetryOptions::default())
+                if *options != RetryOptions::default()
+                    && let Ok(json) = serde_json::to_string(options)
                 {
                     text.push_str(&format!("{OPTIONS}{name} {json}\n"));
                 }
@@ -209,15 +208,15 @@ impl Wizard<'_> {
     }
 
     /// Those of the listed clients that are one of `names`, in any spelling or by address. A name without a domain that does not resolve
-    /// matches a full one only if that does not resolve either, or if `is_certain`.
+    /// matches a full one only if that does not resolve either, or if `is_certain`. It never matches several.
     fn spellings(&self, listed: &[String], names: &[String], is_certain: bool) -> Vec<String> {
         if listed.is_empty() || names.is_empty() {
             return Vec::new();
         }
         let resolve = |name: &String| (name.to_ascii_lowercase(), self.resolve_client(name).ok());
         let names: Vec<_> = names.iter().map(resolve).collect();
-        let is_named = |listed: &&String| {
-            let (name, host) = resolve(listed);
+        let is_named = |entry: &&String| {
+            let (name, host) = resolve(entry);
             names.iter().any(|(other, other_host)| match (&host, other_host) {
                 _ if name == *other => true,
                 (Some(one), Some(two)) => {
@@ -225,8 +224,10 @@ impl Wizard<'_> {
                     let by_address = is_certain || [&name, other].iter().any(|name| name.parse::<IpAddr>().is_ok());
                     one.name == two.name || (by_address && one.addresses.iter().any(|own| two.addresses.contains(own)))
                 }
-                (None, Some(_)) => is_certain && name == short_name(other),
-                (_, None) => name == short_name(other) || short_name(&name) == other,
+                (None, Some(_)) => is_certain && name == HostName::new(other).short(),
+                (_, None) if HostName::new(&name).short() == other => refuse_ambiguous(other, listed).is_ok(),
+                (Some(one), None) => HostName::new(&one.name).is_alike(other),
+                (None, None) => name == HostName::new(other).short(),
             })
         };
         listed.iter().filter(is_named).cloned().collect()

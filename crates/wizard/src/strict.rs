@@ -1,5 +1,7 @@
 //! What `--enable strict` needs besides its example in cf.main.
 
+use std::path::Path;
+
 use dsau_base::sys::Paths;
 use dsau_master::Master;
 use dsau_master::groups::Groups;
@@ -13,7 +15,12 @@ pub const NAME: &str = "strict";
 
 /// Whether the working tree is strict, by the example or by a line that an administrator wrote.
 pub(super) fn is_enabled(paths: &Paths) -> bool {
-    Groups::read(&paths.master().join("inputs")).is_strict()
+    is_strict_policy(&paths.master().join("inputs"))
+}
+
+/// Whether the policy in this directory makes a site strict.
+pub fn is_strict_policy(inputs: &Path) -> bool {
+    Groups::read(inputs).site_rules().is_strict()
 }
 
 impl Wizard<'_> {

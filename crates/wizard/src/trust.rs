@@ -16,6 +16,7 @@ use super::master::write_policy_file;
 use super::names::ResolvedHost;
 use super::transaction::KEY_PREFIX;
 use dsau_base::hosts::CfrunHosts;
+use dsau_base::hosts::HostName;
 use dsau_base::sys::Paths;
 use dsau_base::text::{TextFormat, same_host};
 use dsau_transfer::keys::{KeyStore, Location, Machine, NamedKey, PublicKey, TrustedKey};
@@ -140,7 +141,7 @@ impl<'a> Trust<'a> {
         let mut alike = self
             .named
             .iter()
-            .filter(|named| dsau_base::hosts::spelled_alike(&named.name, name));
+            .filter(|named| HostName::new(&named.name).is_alike(name));
         alike
             .next()
             .filter(|_| alike.next().is_none())

@@ -7,6 +7,7 @@ use clap::builder::PossibleValuesParser;
 
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
+use dsau_base::hosts::{HostName, kernel_host_name};
 use dsau_base::sys::Paths;
 use dsau_cluster::applied::Applied;
 use dsau_cluster::configuration::Configuration;
@@ -14,8 +15,8 @@ use dsau_cluster::control::running_on;
 use dsau_cluster::engine::{Engine, LocalRunner};
 use dsau_cluster::model::{ClusterConfig, Node};
 use dsau_setup::remote::SshRemote;
+use dsau_wizard::SystemNameService;
 use dsau_wizard::csync::Members;
-use dsau_wizard::{NameService, SystemNameService};
 
 pub static TOOL: Tool = Tool {
     name: "csync_dispatcher",
@@ -42,7 +43,7 @@ struct Options {
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let options: Options = crate::tools::options(&TOOL, args)?;
     let added = options.event == ADDED;
-    let member = options.member.split('.').next().unwrap_or_default();
+    let member = HostName::new(&options.member).short();
     let paths = Paths::from_env();
     dsau_base::log::init(c"csync_dispatcher", ::log::LevelFilter::Info);
     dsau_base::log::to_syslog();
@@ -88,8 +89,8 @@ fn others(paths: &Paths, member: &str, added: bool) -> Result<(Vec<String>, Clus
         let first = problems.first().map(|problem| problem.message.clone());
         failed(first.unwrap_or_default())
     })?;
-    let own = SystemNameService.own().unwrap_or_default();
-    let own = own.split('.').next().unwrap_or_default();
+    let own = kernel_host_name();
+    let own = HostName::new(&own).short();
     let state = Engine::new(&LocalRunner)
         .state()
         .map_err(|error| Fail::new(Exit::Failed, error))?;

@@ -15,12 +15,12 @@ use dsau_base::hosts;
 use dsau_base::rcconf::{RcError, RcFile, UnknownLines};
 use dsau_base::sys::Paths;
 use dsau_fanout::ssh::MultiplexOptions;
-use dsau_master::groups::Groups;
 use dsau_setup::dialog::{Dialog, ReplayDialog, TextDialog};
 use dsau_setup::remote::{Progress, SshRemote};
 use dsau_site_check::Purpose;
 use dsau_wizard::{
     Action, Answers, CurrentConfig, Package, STRICT, SystemClusterHost, SystemNameService, Wizard, WizardError,
+    is_strict_policy,
 };
 
 pub static TOOL: Tool = Tool {
@@ -156,10 +156,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         options: adding,
     };
     if !options.enable.is_empty() {
-        let is_strict = || Groups::read(&paths.edited_inputs()).is_strict();
-        let was_strict = is_strict();
+        let was_strict = is_strict_policy(&paths.edited_inputs());
         let done = wizard.switch_examples(&options.enable, true).map_err(failed)?;
-        if !was_strict && is_strict() {
+        if !was_strict && is_strict_policy(&paths.edited_inputs()) {
             report_woken_rules(&paths, wizard.dialog)?;
         }
         if answers.is_none() {

@@ -16,6 +16,7 @@ use crate::journal::{self, Journal};
 use crate::local;
 use crate::recover::Interrupted;
 use dsau_base::diag::Exit;
+use dsau_base::hosts::HostName;
 use dsau_setup::backup::Backups;
 
 use super::error::ClusterError;
@@ -210,6 +211,6 @@ impl Wizard<'_> {
     /// The unqualified name of this system, as the cluster uses it.
     pub(crate) fn short_name(&self) -> Result<String, WizardError> {
         let own = self.own_name()?;
-        Ok(own.split('.').next().unwrap_or_default().to_string())
+        Ok(HostName::new(&own).short().to_string())
     }
 }

@@ -5,8 +5,10 @@ use std::net::IpAddr;
 use ipnetwork::IpNetwork;
 
 use crate::current_config::CurrentConfig;
-use crate::names::{NameService, ResolvedHost};
+use crate::names::{self, NameService, ResolvedHost};
+use dsau_base::hosts::{HostName, ThisMachine};
 use dsau_base::sys::Paths;
+use dsau_base::text::same_host;
 use dsau_cluster::applied::Applied;
 use dsau_cluster::configuration::Configuration;
 use dsau_cluster::control::running_on;
@@ -57,7 +59,7 @@ impl Cluster {
         })?;
         let own = names.own().unwrap_or_default();
         Ok(Some(Cluster {
-            here: own.split('.').next().unwrap_or_default().to_string(),
+            here: HostName::new(&own).short().to_string(),
             packages: packages.iter().map(|package| package.name.to_string()).collect(),
             config: cluster,
         }))
@@ -96,9 +98,33 @@ impl Cluster {
     }
 
     /// Whether this name, with or without a domain, is that of a member.
-    pub fn has(&self, name: &str) -> bool {
-        let short = name.split('.').next().unwrap_or(name);
-        self.node_names().any(|node| node == short)
+    pub fn has(&self, names: &dyn NameService, name: &str) -> bool {
+        self.node_named(names, name).is_some()
+    }
+
+    /// Whether this name is that of this member.
+    pub fn is_here(&self, names: &dyn NameService, name: &str) -> bool {
+        self.node_named(names, name) == Some(self.here.as_str())
+    }
+
+    /// The member that a name means. Its short name in another domain means it only if that resolves to one of its addresses.
+    fn node_named(&self, names: &dyn NameService, name: &str) -> Option<&str> {
+        let name = HostName::new(name);
+        let node = self
+            .config
+            .nodes
+            .iter()
+            .find(|node| same_host(&node.name, name.short()))?;
+        let is_here = *node.name == self.here;
+        let full = names::find(names, &node.name, is_here).map_or_else(|_| node.name.to_string(), |host| host.name);
+        let mut addresses = names.addresses(&full);
+        addresses.extend(node.addresses().map(|(_, address)| address.ip.value));
+        if is_here {
+            addresses.extend(names.interfaces());
+        }
+        let machine = ThisMachine { name: full, addresses };
+        name.is_machine(&machine, &|name| names.addresses(name))
+            .then_some(node.name.as_str())
     }
 
     fn state(&self, host: &dyn ClusterHost) -> Result<EngineState, ClusterError> {

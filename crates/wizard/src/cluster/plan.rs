@@ -1,5 +1,6 @@
 //! What the wizard knows before it makes the package or changes it, and names of the cluster that other choices ask for.
 
+use dsau_base::hosts::HostName;
 use std::net::IpAddr;
 
 use crate::WizardError;
@@ -50,7 +51,7 @@ impl<'w> Wizard<'w> {
         let mut wanted: Vec<String> = answers.clients.clone();
         let old = site.clients.iter().filter(|old| !answers.clients.contains(old));
         wanted.extend(old.cloned());
-        wanted.retain(|name| !cluster.has(name));
+        wanted.retain(|name| !cluster.has(self.names, name));
         let (clients, lost) = self.members(&wanted, &master, &site.clients)?;
         let mut clients = Fleet::new(self.remote, clients);
         self.probe_clients(&mut clients)?;
@@ -195,10 +196,10 @@ impl<'w> Wizard<'w> {
             let name = self
                 .names
                 .canonical(&name)
-                .filter(|full| full.contains('.'))
+                .filter(|full| HostName::new(full).domain().is_some())
                 .unwrap_or(name);
             Some(name.trim_end_matches('.').to_ascii_lowercase())
-                .filter(|name| name.contains('.') && names::is_name(name))
+                .filter(|name| HostName::new(name).domain().is_some() && names::is_name(name))
         };
         let known = wanted.map(String::from).or_else(|| self.names.name_of(address));
         let name = match known.and_then(full) {
@@ -209,7 +210,7 @@ impl<'w> Wizard<'w> {
             }
         };
         let found = self.names.addresses(&name);
-        if let Some(there) = found.first().copied().filter(|_| !found.contains(&address))
+        if let Some(there) = found.first().copied() && !found.contains(&address)
             // The wizard corrects its own line in /etc/hosts, which a package with another address has left.
             && !local::is_own_hosts_line(self.paths, &name, there)
         {
@@ -229,12 +230,11 @@ impl<'w> Wizard<'w> {
 
     /// Whether a name is that of this system, which is among the clients of a cluster's master.
     pub(crate) fn is_own(&self, name: &str) -> bool {
-        let short = |name: &str| name.split('.').next().unwrap_or_default().to_string();
-        self.is_node(name) && self.own_name().is_ok_and(|own| short(&own) == short(name))
+        matches!(self.cluster(), Ok(Some(cluster)) if cluster.is_here(self.names, name))
     }
 
     /// Whether a name is that of a member of this system's cluster.
     pub(crate) fn is_node(&self, name: &str) -> bool {
-        matches!(self.cluster(), Ok(Some(cluster)) if cluster.has(name))
+        matches!(self.cluster(), Ok(Some(cluster)) if cluster.has(self.names, name))
     }
 }

@@ -6,8 +6,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::client;
-use crate::{NameService, SystemNameService};
 use dsau_base::digest::{hex, sha256};
+use dsau_base::hosts::{HostName, kernel_host_name};
 use dsau_base::sys::Paths;
 use dsau_cluster::engine::{Engine, LocalRunner};
 use dsau_setup::remote::SshRemote;
@@ -42,8 +42,8 @@ fn look(paths: &Paths, members: &mut BTreeMap<String, Member>) {
     let Ok(state) = Engine::new(&LocalRunner).state() else {
         return;
     };
-    let own = SystemNameService.own().unwrap_or_default();
-    let own = own.split('.').next().unwrap_or_default();
+    let own = kernel_host_name();
+    let own = HostName::new(&own).short();
     let up = state.nodes.iter().filter(|node| node.online && node.name != own);
     let up: Vec<String> = up.map(|node| node.name.clone()).collect();
     for node in due(members, &up, Instant::now()) {

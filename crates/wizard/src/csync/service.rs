@@ -16,9 +16,10 @@ use nix::unistd::Pid;
 
 use super::trusted_keys::TrustedKeys;
 use super::{completion, locations};
+use crate::WizardError;
 use crate::files;
 use crate::local::{self, USER};
-use crate::{NameService, SystemNameService, WizardError};
+use dsau_base::hosts::{HostName, kernel_host_name};
 use dsau_base::sys::{Paths, wait};
 use dsau_cluster::package::address;
 use dsau_master::Master;
@@ -262,8 +263,8 @@ impl<'a> MasterService<'a> {
 
     /// cfservd stores reports on this node, because it cannot write to the package's file system.
     fn publish_reports(&self, master: &Master) {
-        let own = SystemNameService.own().unwrap_or_default();
-        let node = own.split('.').next().unwrap_or_default();
+        let own = kernel_host_name();
+        let node = HostName::new(&own).short();
         if let Err(error) = Archive::below(&self.paths.state()).publish(master.records(), node) {
             ::log::warn!("cannot copy the reports for the next master: {error}");
         }

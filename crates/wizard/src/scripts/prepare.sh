@@ -31,9 +31,12 @@ case $key in
     ;;
 esac
 [ -f "$hosts" ] || (umask 022; mkdir -p "$R/etc"; : >"$hosts")
-found=$(awk -v name="$name" -v own="$name $short" '
-    { line = $0; sub(/#.*/, "")
-      for (i = 2; i <= NF; i++) if (tolower($i) == name) print $1, (line == $1 "\t" own ? "own" : "theirs") }' "$hosts")
+# If this system has the master's short name, that alias would make it resolve its own name to the master.
+entry="$name $short"
+if uname -n | grep -qiE "^$short(\\.|\$)"; then entry=$name; fi
+found=$(awk -v name="$name" -v own="$entry" -v aliased="$name $short" '
+    { whose = ($0 == $1 "\t" own) ? "own" : ($0 == $1 "\t" aliased) ? "aliased" : "theirs"; sub(/#.*/, "")
+      for (i = 2; i <= NF; i++) if (tolower($i) == name) print $1, whose }' "$hosts")
 present='' other='' outdated=''
 while read -r address whose; do
     [ -n "$address" ] || continue
@@ -42,8 +45,9 @@ while read -r address whose; do
         [ "$address" != "$wanted" ] || known=yes
     done
     case $known$whose in
+    *aliased) outdated="$outdated$address\t$name $short\n" ;;
     yes*) present=${present:-$address} ;;
-    own) outdated="$outdated $address" ;;
+    own) outdated="$outdated$address\t$entry\n" ;;
     *) other="$other $address" ;;
     esac
 done <<END
@@ -66,15 +70,15 @@ if [ "$noted" != "$run" ]; then
     [ ! -f "/proc/${pid:-none}/comm" ] || read -r comm <"/proc/$pid/comm" || :
     [ "$comm" != cfservd ] || : >"$old/running"
     if [ -z "$present" ]; then
-        printf '%s\t%s %s\n' "$1" "$name" "$short" >"$old/hosts.added"
-        for address in $outdated; do printf '%s\t%s %s\n' "$address" "$name" "$short"; done >"$old/hosts.removed"
+        printf '%s\t%s\n' "$1" "$entry" >"$old/hosts.added"
+        printf '%b' "$outdated" >"$old/hosts.removed"
     fi
     echo "$run" >"$old/run"
 fi
 if [ -z "$present" ]; then
     [ -z "$outdated" ] || without_lines "$hosts" "$old/hosts.removed"
     [ -z "$(tail -c 1 "$hosts")" ] || echo >>"$hosts"
-    printf '%s\t%s %s\n' "$1" "$name" "$short" >>"$hosts"
+    printf '%s\t%s\n' "$1" "$entry" >>"$hosts"
 fi
 printf '%s %s\n' "${present:-$1}" "$name" >"$work/master-address"
 if [ ! -f "$keys/localhost.priv" ] || [ ! -f "$keys/localhost.pub" ]; then
