@@ -1,8 +1,12 @@
-//! What every step of the wizard works with.
+//! The wizard's connections to the outside, and its options.
 
-use super::{ClusterHost, NameService, Package};
-use dsau_base::{diag::Exit, sys::Paths};
-use dsau_setup::{dialog::Dialog, remote::ScriptRunner};
+use dsau_base::sys::Paths;
+use dsau_setup::dialog::Dialog;
+use dsau_setup::remote::ScriptRunner;
+
+use crate::names::NameService;
+use crate::remote::installation::Package;
+use crate::this_node::ClusterHost;
 
 /// The wizard and its connections to the outside.
 pub struct Wizard<'a> {
@@ -14,6 +18,26 @@ pub struct Wizard<'a> {
     pub options: Options,
 }
 
+/// The systems that the wizard works on, without its dialog. A step that needs only one or two of these takes them separately.
+#[derive(Clone, Copy)]
+pub(crate) struct Environment<'a> {
+    pub paths: &'a Paths,
+    pub names: &'a dyn NameService,
+    pub remote: &'a dyn ScriptRunner,
+    pub host: &'a dyn ClusterHost,
+}
+
+impl<'a> Wizard<'a> {
+    pub(crate) fn env(&self) -> Environment<'a> {
+        Environment {
+            paths: self.paths,
+            names: self.names,
+            remote: self.remote,
+            host: self.host,
+        }
+    }
+}
+
 /// How clients are added.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
@@ -23,9 +47,4 @@ pub struct Options {
     pub packages: Vec<Package>,
     /// Leave out the first run of cfagent.
     pub no_run: bool,
-}
-
-/// The first status that is not 0.
-pub(super) fn worst_exit(a: Exit, b: Exit) -> Exit {
-    if a == Exit::Done { b } else { a }
 }

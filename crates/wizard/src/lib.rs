@@ -5,86 +5,54 @@
 //! run again at any time. A run that fails is rolled back, on the master and on the clients. After a crash the next run rolls
 //! back or finishes.
 //!
-//! | file | owns |
+//! Each module uses only those below it. Only the first two take the whole [`Wizard`].
+//!
+//! | module | owns |
 //! |---|---|
-//! | `question`, `text` | prompts and screens |
-//! | `answers` | the answer file |
+//! | `commands` | the menu, and the options of the tool |
+//! | `operations` | setting up, adding, removing, new keys, recovery |
+//! | `transaction` | the steps of a run, its journal and its rollback |
+//! | `csync` | the service of the package, and members that come and go |
+//! | `clients` | resolving, installing, checking, retrying and releasing clients |
+//! | `role` | whether this system is the master |
+//! | `cluster` | the members, their storage and their shared files |
+//! | `context`, `this_node` | the connections to the outside, and the options |
+//! | `site` | policy, keys, answers and services on this system; examples, staging, roaming |
+//! | `remote` | logins, scripts, and steps on many systems |
+//! | `dialog` | prompts and screens |
+//! | `error` | errors, exit statuses and hints |
 //! | `names` | fully qualified names, addresses, domain lists |
-//! | `logins` | how each client is reached over ssh |
-//! | `install`, `bundle` | `--install`; trees of files on their way to other members |
-//! | `trust` | the keys of clients on the master, `--enable roaming` |
-//! | `first_run`, `reach` | what the first run has done; whether connections work in both directions |
-//! | `scripts`, `client` | shell scripts for clients, and the steps that use them |
-//! | `fleet` | a step on many clients |
-//! | `current_config` | the current configuration |
-//! | `files` | the policy files |
-//! | `transaction` | choices 1 and 2 as steps that can be rolled back; the transaction around every change of the configuration |
-//! | `journal`, `recover` | the journal of a run, rollback and recovery |
-//! | `revert` | edits that were made since, kept when a run is taken back |
-//! | `local` | programs, services and keys on the master |
-//! | `context` | the wizard's connections to the outside, and its options |
-//! | `menu` | the menu, and the replay of an answer file |
-//! | `master`, `add`, `remove`, `rekey` | choices 1 to 4 of the menu |
-//! | `leftovers` | what remains of a removed client |
-//! | `examples` | the examples in cf.main, `--enable` and `--disable` |
-//! | `secrets` | `--enable secrets` |
-//! | `staging` | `--enable staging`, and the wizard's settings in the revisions |
-//! | `cluster` | choice 1 where the master becomes a package of this cluster |
-//! | `retry`, `undo`, `check` | `--retry`, `--undo` and `--backups`, `--check` |
 
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
-mod add;
-mod answers;
-mod bundle;
-mod check;
-pub mod client;
+mod clients;
 mod cluster;
+mod commands;
 mod context;
 pub mod csync;
-mod current_config;
-mod departure;
+mod dialog;
 mod error;
-mod examples;
-pub mod files;
-mod first_run;
-mod fleet;
-mod install;
-mod journal;
-mod leftovers;
-pub mod local;
-mod logins;
-pub mod master;
-mod menu;
 pub mod names;
-mod question;
-mod reach;
-mod recover;
-mod rekey;
-mod remove;
-mod rename;
-mod retry;
-mod revert;
-mod scripts;
-mod secrets;
-mod staging;
-mod strict;
-mod text;
+#[cfg(test)]
+mod namesake_tests;
+mod operations;
+mod remote;
+mod role;
+mod site;
+mod this_node;
 mod transaction;
-mod trust;
-mod undo;
 
-pub use answers::{Action, Answers};
-pub use client::ClientError;
-pub use cluster::{ClusterError, ClusterHost, PackageSettings, SystemClusterHost};
-pub use cluster::{member_files, package_master};
 pub use context::{Options, Wizard};
-pub use current_config::CurrentConfig;
-pub use error::WizardError;
-pub use examples::switch as switch_example;
-pub use install::Package;
-pub use logins::remembered_logins;
+pub use error::{ClientError, ClusterError, FilesError, WizardError};
 pub use names::{NameError, NameService, SystemNameService};
-pub use reach::PushFailure;
-pub use strict::{NAME as STRICT, is_strict_policy};
+pub use remote::installation::Package;
+pub use remote::logins::remembered_logins;
+pub use remote::push::PushFailure;
+pub use site::answers::{Action, Answers};
+pub use site::current_config::CurrentConfig;
+pub use site::examples::switch as switch_example;
+pub use site::local;
+pub use site::package_settings::PackageSettings;
+pub use site::strict::{NAME as STRICT, is_strict_policy};
+pub use this_node::{ClusterHost, SystemClusterHost};

@@ -241,6 +241,16 @@ pub fn domain_list<'a>(hosts: impl IntoIterator<Item = &'a str>) -> String {
     list.join(",")
 }
 
+/// The unqualified name of this system, as the cluster uses it.
+pub(crate) fn own_short_name(names: &dyn NameService) -> Result<String, NameError> {
+    let own = own_name(names)?;
+    Ok(HostName::new(&own).short().to_string())
+}
+
+pub(crate) fn own_name(names: &dyn NameService) -> Result<String, NameError> {
+    names.own().ok_or(NameError::Nameless)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

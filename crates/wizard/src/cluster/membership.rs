@@ -2,10 +2,6 @@
 
 use std::net::IpAddr;
 
-use ipnetwork::IpNetwork;
-
-use crate::current_config::CurrentConfig;
-use crate::names::{self, NameService, ResolvedHost};
 use dsau_base::hosts::{HostName, ThisMachine};
 use dsau_base::sys::Paths;
 use dsau_base::text::same_host;
@@ -15,25 +11,25 @@ use dsau_cluster::control::running_on;
 use dsau_cluster::engine::EngineState;
 use dsau_cluster::files::unfenced_nodes;
 use dsau_cluster::model::{ClusterConfig, Node};
+use ipnetwork::IpNetwork;
 
-use super::error::ClusterError;
-use super::host::ClusterHost;
-use super::settings::PackageSettings;
-
-/// The name of the package. Other parts of the suite look for it.
-pub(super) const PACKAGE: &str = "csync";
+use crate::error::ClusterError;
+use crate::names::{self, NameService, ResolvedHost};
+use crate::site::current_config::CurrentConfig;
+use crate::site::package_settings::{PACKAGE, PackageSettings};
+use crate::this_node::ClusterHost;
 
 /// The configured cluster.
 pub(crate) struct Cluster {
     config: ClusterConfig,
     packages: Vec<String>,
     /// The unqualified name of this node.
-    pub(super) here: String,
+    pub(crate) here: String,
 }
 
 /// The package and where it runs.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum PackageState {
+pub(crate) enum PackageState {
     /// Not configured.
     Absent,
     /// It runs on this system.
@@ -71,12 +67,12 @@ impl Cluster {
     }
 
     /// The members that cannot be fenced.
-    pub(super) fn unfenced(&self) -> Vec<&str> {
+    pub(crate) fn unfenced(&self) -> Vec<&str> {
         unfenced_nodes(&self.config)
     }
 
     /// The members without this one.
-    pub(super) fn others(&self) -> Vec<ResolvedHost> {
+    pub(crate) fn others(&self) -> Vec<ResolvedHost> {
         let others = self.config.nodes.iter().filter(|node| *node.name != self.here);
         others
             .map(|node| ResolvedHost {
@@ -87,13 +83,13 @@ impl Cluster {
     }
 
     /// The addresses of all members.
-    pub(super) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         let nodes = self.config.nodes.iter();
         nodes.flat_map(|node| node.addresses().map(|(_, address)| address.ip.value))
     }
 
     /// Whether the package is configured.
-    pub(super) fn has_package(&self) -> bool {
+    pub(crate) fn has_package(&self) -> bool {
         self.packages.iter().any(|name| name == PACKAGE)
     }
 
@@ -135,7 +131,7 @@ impl Cluster {
     }
 
     /// Whether and where the package runs.
-    pub(super) fn package(&self, host: &dyn ClusterHost) -> Result<PackageState, ClusterError> {
+    pub(crate) fn package(&self, host: &dyn ClusterHost) -> Result<PackageState, ClusterError> {
         if self.has_package() {
             Ok(self.package_in(&self.state(host)?))
         } else {
@@ -153,13 +149,13 @@ impl Cluster {
     }
 
     /// Whether a member is up, as the others see it.
-    pub(super) fn is_up(&self, host: &dyn ClusterHost, node: &str) -> Result<bool, ClusterError> {
+    pub(crate) fn is_up(&self, host: &dyn ClusterHost, node: &str) -> Result<bool, ClusterError> {
         let state = self.state(host)?;
         Ok(state.node(node).is_some_and(|node| node.online))
     }
 
     /// Fails if a member is down.
-    pub(super) fn all_up(&self, host: &dyn ClusterHost) -> Result<(), ClusterError> {
+    pub(crate) fn all_up(&self, host: &dyn ClusterHost) -> Result<(), ClusterError> {
         self.all_up_in(&self.state(host)?)
     }
 
@@ -174,7 +170,7 @@ impl Cluster {
     }
 
     /// Checks that all members are up, and that the package can be made or runs here.
-    pub(super) fn ready(&self, host: &dyn ClusterHost) -> Result<PackageState, ClusterError> {
+    pub(crate) fn ready(&self, host: &dyn ClusterHost) -> Result<PackageState, ClusterError> {
         self.judge(&self.state(host)?)
     }
 
@@ -196,14 +192,14 @@ impl Cluster {
     }
 
     /// The subnet of the cluster that an address is in, as this node has it.
-    pub(super) fn subnet_of(&self, host: &dyn ClusterHost, ip: IpAddr) -> Result<IpNetwork, ClusterError> {
+    pub(crate) fn subnet_of(&self, host: &dyn ClusterHost, ip: IpAddr) -> Result<IpNetwork, ClusterError> {
         host.network_with(ip)
             .filter(|network| self.addresses().any(|own| network.contains(own)))
             .ok_or(ClusterError::NoSubnet(ip))
     }
 
     /// Whether there is a subnet that all members are in, as far as this node can tell.
-    pub(super) fn has_common_subnet(&self, host: &dyn ClusterHost) -> bool {
+    pub(crate) fn has_common_subnet(&self, host: &dyn ClusterHost) -> bool {
         let Some(own) = self.config.node(&self.here) else {
             return true;
         };
@@ -218,7 +214,7 @@ impl Cluster {
     }
 
     /// Checks that nobody has the address.
-    pub(super) fn check_free(&self, host: &dyn ClusterHost, ip: IpAddr) -> Result<(), ClusterError> {
+    pub(crate) fn check_free(&self, host: &dyn ClusterHost, ip: IpAddr) -> Result<(), ClusterError> {
         let in_use = |by: String| Err(ClusterError::AddressInUse { address: ip, by });
         let has = |node: &&Node| node.addresses().any(|(_, address)| address.ip.value == ip);
         if let Some(node) = self.config.nodes.iter().find(has) {

@@ -1,18 +1,18 @@
 //! The steps on the other members. Any failure there ends the run: the package could not move to that member.
 
-use crate::client::{self, ClientStep};
-use crate::fleet::{Fleet, Member};
-use crate::names::ResolvedHost;
 use dsau_cluster::package::disks::Name;
 use dsau_setup::remote::ScriptRunner;
 
-use super::error::ClusterError;
-use super::settings::{PackageFiles, PackageSettings};
-use crate::scripts;
+use crate::error::ClusterError;
+use crate::names::ResolvedHost;
+use crate::remote::client::{self, ClientStep};
+use crate::remote::fleet::{Fleet, Member};
+use crate::remote::scripts;
+use crate::site::package_settings::{PackageFiles, PackageSettings};
 
 /// What the administrator has said about the storage; empty: not asked yet.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Storage {
+pub(crate) struct Storage {
     pub group: String,
     pub device: String,
     pub mount_point: String,
@@ -50,7 +50,7 @@ pub(super) fn check(node: &str, what: &str, storage: &Storage) -> ClientStep<()>
 }
 
 /// Stores the package files.
-pub(super) fn store(node: &str, is_here: bool, package: &PackageSettings, files: &PackageFiles) -> ClientStep<()> {
+pub(crate) fn store(node: &str, is_here: bool, package: &PackageSettings, files: &PackageFiles) -> ClientStep<()> {
     let args = vec![
         package.mount_point.clone(),
         files.conf.len().to_string(),
@@ -62,13 +62,13 @@ pub(super) fn store(node: &str, is_here: bool, package: &PackageSettings, files:
 }
 
 /// Takes keys and package files back.
-pub(super) fn restore(node: &str, run: &str, package: &PackageSettings) -> ClientStep<()> {
+pub(crate) fn restore(node: &str, run: &str, package: &PackageSettings) -> ClientStep<()> {
     let args = vec![run.to_string(), package.mount_point.clone()];
     client::node_step("restoring the previous state", node, scripts::RESTORE_MEMBER, args, &[])
 }
 
 /// The members to work on, under the names that the cluster uses.
-pub(super) fn nodes(remote: &dyn ScriptRunner, others: Vec<ResolvedHost>) -> Fleet<'_> {
+pub(crate) fn nodes(remote: &dyn ScriptRunner, others: Vec<ResolvedHost>) -> Fleet<'_> {
     Fleet::new(remote, others.into_iter().map(|host| Member::new(host, true)).collect())
 }
 

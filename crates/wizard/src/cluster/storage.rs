@@ -1,15 +1,17 @@
 //! The package's file system, while the package does not run.
 
-use crate::WizardError;
-use dsau_base::sys::Paths;
+use std::path::PathBuf;
 
-use super::error::ClusterError;
-use super::host::ClusterHost;
-use super::settings::{DRBD, PackageSettings};
-use crate::scripts::ACTIVATE_GROUP;
+use dsau_base::sys::Paths;
+use dsau_master::Master;
+
+use crate::error::{ClusterError, WizardError};
+use crate::remote::scripts::ACTIVATE_GROUP;
+use crate::site::package_settings::{DRBD, PackageSettings};
+use crate::this_node::ClusterHost;
 
 /// The file system, mounted here until [`Mounted::end`] or a failure.
-pub(super) struct Mounted<'a> {
+pub(crate) struct Mounted<'a> {
     host: &'a dyn ClusterHost,
     paths: &'a Paths,
     package: &'a PackageSettings,
@@ -103,4 +105,19 @@ impl Drop for Mounted<'_> {
             ::log::warn!("{error}");
         }
     }
+}
+
+/// The master's directory on the package's file system, while that is mounted.
+pub(crate) fn master_place(paths: &Paths, package: &PackageSettings) -> PathBuf {
+    paths.at(&package.mount_point).join("dsau/cfengine_master")
+}
+
+pub(crate) fn on_package(paths: &Paths, package: &PackageSettings) -> Master {
+    Master::on_package(paths, &paths.at(&package.mount_point))
+}
+
+/// Copies history, revisions and reports.
+pub(crate) fn copy_records(from: &Master, to: &Master) -> Result<(), WizardError> {
+    let what = format!("cannot copy {} to {}", from.records().display(), to.records().display());
+    from.copy_records_to(to).map_err(WizardError::io(what))
 }

@@ -5,13 +5,14 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::client;
 use dsau_base::digest::{hex, sha256};
 use dsau_base::hosts::{HostName, kernel_host_name};
 use dsau_base::sys::Paths;
 use dsau_cluster::engine::{Engine, LocalRunner};
 use dsau_setup::remote::SshRemote;
 use dsau_transfer::keys::KeyStore;
+
+use crate::remote::client;
 
 /// Time between two looks at the members.
 const INTERVAL: Duration = Duration::from_secs(20);

@@ -2,16 +2,15 @@
 
 use std::net::IpAddr;
 
-use crate::client::{self, ClientError};
-use crate::files;
-use crate::local;
-use crate::master;
-use crate::names::{self, NameService, ResolvedHost};
-use crate::staging;
-use crate::{self as wizard, WizardError};
 use dsau_base::sys::Paths;
 use dsau_setup::remote::ScriptRunner;
 use dsau_transfer::keys::{KeyStore, PublicKey};
+
+use crate::cluster::{membership, shared_files};
+use crate::error::{ClientError, WizardError};
+use crate::names::{self, NameService, ResolvedHost};
+use crate::remote::client;
+use crate::site::{files, local, policy, staging, strict};
 
 /// Why a member is not, or not wholly, configured.
 #[derive(Debug, thiserror::Error)]
@@ -76,19 +75,19 @@ impl Members<'_> {
             // Without the package files it cannot become the master.
             client::supports_staging(host).run(self.remote).map_err(at_host)?;
         }
-        if crate::strict::is_enabled(self.paths) {
+        if strict::is_enabled(self.paths) {
             client::supports_strict(host).run(self.remote).map_err(at_host)?;
         }
         let store = KeyStore::at(self.paths.ppkeys());
         let key = store.load_local().map_err(WizardError::from)?.public();
         local::trust(&store, &member.addresses, &key)?;
         errors.extend(self.trust_elsewhere(&member, &key));
-        if let Some(master) = wizard::package_master(self.paths, self.names) {
+        if let Some(master) = membership::package_master(self.paths, self.names) {
             // Its name may be in /etc/hosts only.
             let prepared = client::prepare(host, "member", &master, &key).run(self.remote);
             prepared.map_err(at_host)?;
         }
-        let files = wizard::member_files(self.paths)?;
+        let files = shared_files::member_files(self.paths)?;
         let rc = client::receive(host, files).run(self.remote).map_err(at_host)?;
         // The policy that is handed over must be that of the last change.
         errors.extend(local::run_agent(self.paths).err().map(MemberError::from));
@@ -116,7 +115,7 @@ impl Members<'_> {
             files::without_clients(&inputs, &[&full, host])
         };
         let listed = listed.map_err(WizardError::from)?;
-        Ok(master::write_policy_file(self.paths, "cfrun.hosts", &listed)?)
+        Ok(policy::write_policy_file(self.paths, "cfrun.hosts", &listed)?)
     }
 
     /// Ends the trust in a member that was deleted, on all members. `nodes`: those that are left, with their addresses in the

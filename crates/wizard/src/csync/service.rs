@@ -11,14 +11,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bstr::ByteSlice;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
-
-use super::trusted_keys::TrustedKeys;
-use super::{completion, locations};
-use crate::WizardError;
-use crate::files;
-use crate::local::{self, USER};
 use dsau_base::hosts::{HostName, kernel_host_name};
 use dsau_base::sys::{Paths, wait};
 use dsau_cluster::package::address;
@@ -27,6 +19,14 @@ use dsau_master::fleet::Archive;
 use dsau_transfer::fsx::SourceError;
 use dsau_transfer::keys::{KeyError, KeyStore};
 use dsau_transfer::sync::{self, Options};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use super::trusted_keys::TrustedKeys;
+use super::{completion, locations};
+use crate::error::WizardError;
+use crate::site::files;
+use crate::site::local::{self, USER};
 
 const SERVER_POLICY: &str = "cfservd.conf";
 /// Time between two checks of cfservd.

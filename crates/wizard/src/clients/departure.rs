@@ -1,0 +1,138 @@
+//! Ends management on clients that leave, and remembers those that could not be cleaned. A system that is now managed by another
+//! master, or under another name, is left as it is.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use dsau_base::sys::Paths;
+use dsau_setup::dialog::Dialog;
+use dsau_transfer::keys::KeyStore;
+
+use super::leftovers;
+use crate::context::Environment;
+use crate::dialog::prompt::Prompt;
+use crate::dialog::text;
+use crate::error::WizardError;
+use crate::names::{NameService, ResolvedHost};
+use crate::remote::client::{self, Standing};
+use crate::remote::fleet::{Fleet, Member};
+use crate::remote::logins;
+use crate::site::current_config::CurrentConfig;
+use crate::site::local;
+use crate::site::trust::Trust;
+
+pub(crate) fn unconfigure(
+    paths: &Paths,
+    names: &dyn NameService,
+    dialog: &mut dyn Dialog,
+    master: &ResolvedHost,
+    fleet: &mut Fleet<'_>,
+) -> Result<(), WizardError> {
+    let own = own_clients(paths, names, dialog, master, fleet)?;
+    let is_own = |member: &Member| own.contains_key(&member.host.name);
+    fleet.some(
+        |member| Ok(is_own(member).then(|| client::forget(&member.host.name, master))),
+        |member, rc| member.rc = rc,
+    );
+    let disable = |member: &Member| is_own(member).then(|| client::disable(&member.host.name, &member.rc));
+    fleet.some(
+        |member| disable(member).transpose(),
+        |member, ()| member.is_unconfigured = true,
+    );
+    Ok(())
+}
+
+/// The members that are still these clients, each with whether its removal has stopped a schedule. The others are named.
+pub(crate) fn own_clients(
+    paths: &Paths,
+    names: &dyn NameService,
+    dialog: &mut dyn Dialog,
+    master: &ResolvedHost,
+    fleet: &mut Fleet<'_>,
+) -> Result<BTreeMap<String, bool>, WizardError> {
+    let (site, trust) = (CurrentConfig::read(paths)?, Trust::read(paths));
+    let mut interfaces = names.interfaces();
+    interfaces.retain(|address| !address.is_loopback());
+    let master_key = KeyStore::at(paths.ppkeys()).load_local().ok();
+    let master_key = master_key.map(|key| key.public().pem()).unwrap_or_default();
+    let leaving: Vec<String> = fleet.members.iter().map(|member| member.host.name.clone()).collect();
+    let stays = |name: &&str| !leaving.iter().any(|one| one == name) && site.clients.iter().any(|one| one == name);
+    let (mut own, mut notes, mut gone) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
+    fleet.each(
+        |member| Ok(client::standing(&member.host.name, master, &interfaces, &master_key)),
+        |member, (standing, key)| {
+            let name = &member.host.name;
+            match (
+                standing,
+                key.and_then(|key| trust.other_owner(name, &key)).filter(stays),
+            ) {
+                (Standing::Follows(other, addresses), _) => {
+                    gone.insert(name.clone(), ResolvedHost { addresses, ..master.clone() });
+                    notes.push(format!("The system {name} is set to fetch from {other}, which is not an address of this master. Its policy, cfservd and scheduled runs are left as they are."));
+                }
+                (_, Some(other)) => {
+                    notes.push(format!("The system {name} is now the client {other}, and stays one."))
+                }
+                (Standing::Own { was_scheduled }, None) => drop(own.insert(name.clone(), was_scheduled)),
+            }
+        },
+    );
+    // A client of another master stops trusting this one.
+    let distrust = |member: &Member| Some(client::distrust(&member.host.name, gone.get(&member.host.name)?));
+    fleet.some(|member| Ok(distrust(member)), |_, ()| {});
+    notes.iter().for_each(|line| dialog.note(line));
+    Ok(own)
+}
+
+/// Says what is left of each client, and remembers those that were not cleaned.
+pub(crate) fn report_removed(
+    env: Environment<'_>,
+    dialog: &mut dyn Dialog,
+    fleet: &Fleet<'_>,
+) -> Result<(), WizardError> {
+    let site = CurrentConfig::read(env.paths)?;
+    let mut uncleaned = uncleaned(env);
+    for Member {
+        host,
+        fault,
+        is_unconfigured,
+        ..
+    } in &fleet.members
+    {
+        let name = &host.name;
+        uncleaned.retain(|other| other != name);
+        dialog.say(&text::removed(name))?;
+        if let Some(fault) = fault {
+            uncleaned.push(name.clone());
+            dialog.say(&format!(
+                "It could not be cleaned: {fault}. 'csync_wizard --remove {name}' tries that again."
+            ))?;
+        }
+        for line in leftovers::report(env.paths, &site, name, *is_unconfigured) {
+            dialog.line(&line)?;
+        }
+    }
+    let (file, logins) = (
+        uncleaned_file(env.paths),
+        uncleaned.iter().map(|name| format!("{}\n", env.remote.login(name))),
+    );
+    if uncleaned.is_empty() {
+        local::remove(&file)
+    } else {
+        local::write(&file, String::from_iter(logins).as_bytes(), 0o600)
+    }
+}
+
+fn uncleaned_file(paths: &Paths) -> PathBuf {
+    paths.wizard_answers().with_file_name("csync_wizard_uncleaned.txt")
+}
+
+/// The removed clients that still have their policy. Their logins are used from now on, unless others are.
+pub(crate) fn uncleaned(env: Environment<'_>) -> Vec<String> {
+    let text = std::fs::read_to_string(uncleaned_file(env.paths)).unwrap_or_default();
+    let hosts = Vec::from_iter(text.lines().filter_map(logins::parse));
+    hosts
+        .iter()
+        .for_each(|host| logins::use_recorded_login(env.names, env.remote, host.clone()));
+    hosts.into_iter().map(|host| host.name).collect()
+}

@@ -1,0 +1,52 @@
+//! The stored reports of clients that leave.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use dsau_base::sys::Paths;
+use dsau_base::text::same_host;
+use dsau_master::Master;
+use dsau_master::fleet::Archive;
+
+use crate::error::WizardError;
+use crate::names::{NameService, ResolvedHost};
+use crate::site::current_config::CurrentConfig;
+
+fn archives(paths: &Paths) -> Vec<Archive> {
+    let records = Master::find(paths).map(|master| master.records().to_path_buf());
+    let dirs = records.into_iter().chain([paths.state()]);
+    dirs.filter(|dir| dir.exists())
+        .map(|dir| Archive::below(&dir))
+        .collect()
+}
+
+/// For a client whose name no longer resolves: the addresses that it has reported from, unless another host has them now.
+pub(crate) fn reported_addresses(
+    paths: &Paths,
+    names: &dyn NameService,
+    name: &str,
+    site: &CurrentConfig,
+    master: &ResolvedHost,
+) -> Vec<IpAddr> {
+    let reports = archives(paths)
+        .into_iter()
+        .flat_map(|archive| archive.all().unwrap_or_default());
+    let own = reports.filter(|stored| same_host(&stored.name, name));
+    let mut addresses: BTreeSet<IpAddr> = own.filter_map(|stored| stored.address.parse().ok()).collect();
+    let clients = site.clients.iter().flat_map(|client| names.addresses(client));
+    for used in clients.chain(master.addresses.iter().copied()) {
+        addresses.remove(&used);
+    }
+    addresses.into_iter().collect()
+}
+
+/// Takes removed clients out of the overview and the metrics.
+pub(crate) fn retire_reports(paths: &Paths, names: &[String]) -> Result<(), WizardError> {
+    for archive in archives(paths) {
+        for name in names {
+            let retired = archive.retire(name);
+            retired.map_err(WizardError::io(format!("cannot remove the reports of {name}")))?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,149 @@
+//! Resolves the names of clients, and refuses hosts that cannot be clients.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+
+use dsau_setup::dialog::Dialog;
+
+use crate::cluster::lookup;
+use crate::context::Environment;
+use crate::error::WizardError;
+use crate::names::{self, NameError, ResolvedHost};
+use crate::remote::fleet::Member;
+use crate::remote::logins;
+use crate::site::current_config::CurrentConfig;
+use crate::site::package_settings::package_of;
+use crate::site::trust;
+
+/// The owner of each address. Keys are trusted by address, so two systems cannot share one.
+struct AddressOwners(HashMap<IpAddr, String>);
+
+impl AddressOwners {
+    fn of(master: &ResolvedHost) -> Self {
+        let own = master.addresses.iter().map(|address| (*address, master.name.clone()));
+        AddressOwners(own.collect())
+    }
+
+    fn take(&mut self, host: &ResolvedHost) -> Result<(), WizardError> {
+        for address in &host.addresses {
+            if let Some(by) = self.0.get(address) {
+                return Err(WizardError::AddressTaken {
+                    name: host.name.clone(),
+                    address: *address,
+                    by: by.clone(),
+                });
+            }
+        }
+        for address in &host.addresses {
+            self.0.insert(*address, host.name.clone());
+        }
+        Ok(())
+    }
+}
+
+/// Resolves a client whose addresses no other system has.
+pub(crate) fn free_host<'a>(
+    env: Environment<'_>,
+    name: &str,
+    master: &ResolvedHost,
+    taken: impl Iterator<Item = &'a ResolvedHost>,
+) -> Result<ResolvedHost, WizardError> {
+    let host = client_host(env, name, master)?;
+    let mut addresses = AddressOwners::of(master);
+    for other in taken.filter(|other| other.name != host.name) {
+        let _ = addresses.take(other);
+    }
+    addresses.take(&host)?;
+    Ok(host)
+}
+
+/// With roaming, a name that only ssh_config(5) knows is enough: cfrun finds the host by the addresses of its key.
+pub(super) fn resolve_client(env: Environment<'_>, name: &str) -> Result<ResolvedHost, NameError> {
+    if let Some(address) = logins::moved_to(env.paths, name) {
+        let (name, addresses) = (name.to_string(), vec![address]);
+        return Ok(ResolvedHost { name, addresses });
+    }
+    let found = names::find(env.names, name, false);
+    if matches!(found, Err(NameError::Unknown(_)))
+        && trust::is_roaming(env.paths)
+        && let Some(target) = env.remote.target(name)
+        && let Ok(host) = names::find(env.names, &target, false)
+    {
+        let name = name.trim_end_matches('.').to_ascii_lowercase();
+        return Ok(ResolvedHost { name, ..host });
+    }
+    found
+}
+
+/// The names that are worth recording.
+pub(crate) fn without_refused(env: Environment<'_>, names: &[String], lost: &[String]) -> Vec<String> {
+    let kept = names
+        .iter()
+        .filter(|name| !lost.contains(name) || may_resolve(env, name));
+    kept.cloned().collect()
+}
+
+/// Resolves the name of a client.
+pub(crate) fn client_host(
+    env: Environment<'_>,
+    name: &str,
+    master: &ResolvedHost,
+) -> Result<ResolvedHost, WizardError> {
+    let host = resolve_client(env, name)?;
+    if name != host.name {
+        env.remote.set_alias(&host.name, name);
+    }
+    // The members of the master's cluster have its key, and are configured with it.
+    if host.name == master.name {
+        return Err(WizardError::MasterItself(host.name));
+    }
+    if package_of(env.paths, master).is_some() && lookup::is_node(env.paths, env.names, &host.name) {
+        return Err(WizardError::Member(host.name));
+    }
+    // One that is listed already must still get new keys.
+    if host.is_mistakable_for(master) && !CurrentConfig::read(env.paths)?.clients.contains(&host.name) {
+        let (client, master) = (host.name, master.name.clone());
+        return Err(NameError::LikeMaster { client, master }.into());
+    }
+    Ok(host)
+}
+
+/// Resolves clients. Returns them and the names that cannot be used, which are reported here.
+pub(crate) fn resolve_all(
+    env: Environment<'_>,
+    dialog: &mut dyn Dialog,
+    wanted: &[String],
+    master: &ResolvedHost,
+    known: &[String],
+) -> Result<(Vec<Member>, Vec<String>), WizardError> {
+    let mut members: Vec<Member> = Vec::new();
+    let mut lost = Vec::new();
+    let mut taken = AddressOwners::of(master);
+    for name in wanted {
+        let found = client_host(env, name, master).and_then(|host| {
+            let twice = members.iter().any(|member| member.host.name == host.name);
+            if !twice {
+                taken.take(&host)?;
+            }
+            Ok((host, twice))
+        });
+        match found {
+            Ok((_, true)) => {}
+            Ok((host, false)) => {
+                let known = known.contains(&host.name);
+                members.push(Member::new(host, known));
+            }
+            // Administrators may list the master in cfrun.hosts, so that cfrun reaches it too. It is not a client.
+            Err(WizardError::MasterItself(own) | WizardError::Member(own)) if known.contains(&own) => {}
+            Err(error) => {
+                lost.push(name.clone());
+                dialog.say(&format!("The client {name} could not be configured: {error}."))?;
+            }
+        }
+    }
+    Ok((members, lost))
+}
+
+pub(super) fn may_resolve(env: Environment<'_>, name: &str) -> bool {
+    matches!(resolve_client(env, name), Err(NameError::Unknown(_)))
+}

@@ -1,0 +1,295 @@
+//! The list of clients that could not be configured.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use bstr::ByteSlice;
+use dsau_base::hosts::{Host, HostName};
+use dsau_base::rcconf::{RcFile, UnknownLines};
+use dsau_base::sys::Paths;
+use dsau_setup::dialog::Dialog;
+use dsau_setup::remote::ScriptRunner;
+use serde::{Deserialize, Serialize};
+
+use super::resolve::{self, resolve_client};
+use crate::context::{Environment, Options};
+use crate::dialog::text;
+use crate::error::WizardError;
+use crate::names::{ResolvedHost, refuse_ambiguous};
+use crate::remote::fleet::Fleet;
+use crate::remote::logins;
+use crate::site::answers::{Action, Answers};
+use crate::site::local;
+use crate::site::package_settings::PackageSettings;
+
+/// The list, an answer file.
+const FILE: &str = "csync_wizard_retry.txt";
+
+/// Begins a comment with the name of a client and its [`RetryOptions`].
+const OPTIONS: &str = "# options of ";
+
+/// How a client was to be added.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct RetryOptions {
+    pub install: bool,
+    pub packages: Vec<PathBuf>,
+    pub no_run: bool,
+}
+
+/// The clients of a list. An invalid line must not block the wizard, and is dropped.
+fn read_list(file: &Path) -> Result<Vec<(Host, RetryOptions)>, WizardError> {
+    let bytes = match std::fs::read(file) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+        read => read.map_err(WizardError::io(format!("cannot read {}", file.display())))?,
+    };
+    let text = dsau_base::text::read(&bytes).unwrap_or(bytes.as_slice().into());
+    let answers = |line: &[u8]| Answers::parse(&RcFile::parse(FILE, line, UnknownLines::Refuse).ok()?).ok();
+    let clients = text.lines().filter_map(answers).flat_map(|answers| answers.clients);
+    let comments = text
+        .lines()
+        .filter_map(|line| line.to_str().ok()?.strip_prefix(OPTIONS)?.split_once(' '));
+    let options: BTreeMap<&str, &str> = comments.collect();
+    let with_options = |host: Host| {
+        let own = options
+            .get(&*host.name)
+            .and_then(|json| serde_json::from_str(json).ok());
+        (host, own.unwrap_or_default())
+    };
+    Ok(clients
+        .filter_map(|client| logins::parse(&client))
+        .map(with_options)
+        .collect())
+}
+
+/// The list of a single master, and that on the package's file system if the package runs here. Only the last is written.
+fn retry_files(paths: &Paths) -> Vec<PathBuf> {
+    let mut files = vec![paths.wizard_answers().with_file_name(FILE)];
+    if paths.master().is_symlink()
+        && PackageSettings::installed(paths).is_some()
+        && let Ok(tree) = paths.master().canonicalize()
+    {
+        files.push(tree.with_file_name(FILE));
+    }
+    files
+}
+
+/// The listed clients with the logins of their failed attempts, which may be mistyped: only `--retry` uses them.
+pub(crate) fn stored_retries(paths: &Paths) -> Result<Vec<Host>, WizardError> {
+    let mut clients: Vec<Host> = Vec::new();
+    for file in retry_files(paths) {
+        for (client, _) in read_list(&file)? {
+            if clients.iter().all(|other| other.name != client.name) {
+                clients.push(client);
+            }
+        }
+    }
+    Ok(clients)
+}
+
+pub(crate) fn load_retries(paths: &Paths) -> Result<Vec<String>, WizardError> {
+    Ok(stored_retries(paths)?.into_iter().map(|client| client.name).collect())
+}
+
+pub(crate) fn retry_options(paths: &Paths) -> BTreeMap<String, RetryOptions> {
+    let lists = retry_files(paths).into_iter().filter_map(|file| read_list(&file).ok());
+    lists.flatten().map(|(host, options)| (host.name, options)).collect()
+}
+
+/// `failed`: the clients that failed in this run, with its options. `given`: the options of clients that have none yet; its
+/// `no_run` also counts for the others.
+fn store_retries(
+    paths: &Paths,
+    remote: &dyn ScriptRunner,
+    clients: &[String],
+    failed: &BTreeMap<String, RetryOptions>,
+    given: BTreeMap<String, RetryOptions>,
+) -> Result<(), WizardError> {
+    let mut options = retry_options(paths);
+    for (name, given) in given {
+        let no_run = given.no_run;
+        options.entry(name).or_insert(given).no_run |= no_run;
+    }
+    options.extend(failed.clone());
+    let stored = stored_retries(paths)?;
+    // Root is named too: it may replace the user in cfrun.hosts.
+    let login = |name: &String| {
+        let old = stored.iter().find(|client| client.name == *name);
+        let new = Host {
+            name: remote.alias(name).unwrap_or_else(|| name.clone()),
+            user: remote.user(name).or(old.and_then(|old| old.user.clone())),
+            port: remote.port(name).or(old.and_then(|old| old.port)),
+        };
+        match old {
+            Some(old) if !failed.contains_key(name) => old.to_string(),
+            _ => new.to_string(),
+        }
+    };
+    let mut files = retry_files(paths);
+    if !clients.is_empty()
+        && let Some(file) = files.pop()
+    {
+        let answers = Answers {
+            action: Action::Add,
+            clients: clients.iter().map(login).collect(),
+            ..Answers::NONE
+        };
+        let mut text = answers.to_text();
+        for (name, options) in options.iter().filter(|(name, _)| clients.contains(name)) {
+            if *options != RetryOptions::default()
+                && let Ok(json) = serde_json::to_string(options)
+            {
+                text.push_str(&format!("{OPTIONS}{name} {json}\n"));
+            }
+        }
+        local::write(&file, text.as_bytes(), 0o600)?;
+    }
+    files.iter().try_for_each(|file| local::remove(file))
+}
+
+/// Adds the list that a deleted package has left beside its tree.
+pub(crate) fn take_over_retries(env: Environment<'_>, tree: &Path) -> Result<(), WizardError> {
+    let file = tree.with_file_name(FILE);
+    if !file.exists() {
+        return Ok(());
+    }
+    let clients = read_list(&file)?;
+    let names: Vec<String> = clients
+        .iter()
+        .map(|(client, _)| logins::take_login(env.names, env.remote, &client.to_string()))
+        .collect();
+    list_retries(
+        env.paths,
+        env.remote,
+        names
+            .into_iter()
+            .zip(clients.into_iter().map(|(_, options)| options))
+            .collect(),
+    )?;
+    local::remove(&file)
+}
+
+/// Those of the listed clients that are one of `names`, in any spelling or by address. A name without a domain that does not resolve
+/// matches a full one only if that does not resolve either, or if `is_certain`. It never matches several.
+fn spellings(env: Environment<'_>, listed: &[String], names: &[String], is_certain: bool) -> Vec<String> {
+    if listed.is_empty() || names.is_empty() {
+        return Vec::new();
+    }
+    let resolve = |name: &String| (name.to_ascii_lowercase(), resolve_client(env, name).ok());
+    let names: Vec<_> = names.iter().map(resolve).collect();
+    let is_named = |entry: &&String| {
+        let (name, host) = resolve(entry);
+        names.iter().any(|(other, other_host)| match (&host, other_host) {
+            _ if name == *other => true,
+            (Some(one), Some(two)) => {
+                // A new machine, or a new name, can have the address of a client that is being removed.
+                let by_address = is_certain || [&name, other].iter().any(|name| name.parse::<IpAddr>().is_ok());
+                one.name == two.name || (by_address && one.addresses.iter().any(|own| two.addresses.contains(own)))
+            }
+            (None, Some(_)) => is_certain && name == HostName::new(other).short(),
+            (_, None) if HostName::new(&name).short() == other => refuse_ambiguous(other, listed).is_ok(),
+            (Some(one), None) => HostName::new(&one.name).is_alike(other),
+            (None, None) => name == HostName::new(other).short(),
+        })
+    };
+    listed.iter().filter(is_named).cloned().collect()
+}
+
+/// Updates the list after a run. `lost`: names that could not be used; only those that may yet resolve are listed.
+pub(crate) fn record_failed(
+    env: Environment<'_>,
+    dialog: &mut dyn Dialog,
+    options: &Options,
+    master: &ResolvedHost,
+    fleet: &Fleet<'_>,
+    lost: &[String],
+) -> Result<(), WizardError> {
+    let done = fleet.succeeded_names();
+    let (lost, refused): (Vec<String>, Vec<String>) =
+        lost.iter().cloned().partition(|name| resolve::may_resolve(env, name));
+    let failed: Vec<String> = fleet
+        .failed()
+        .map(|(member, _)| member.host.name.clone())
+        .chain(lost.iter().cloned())
+        .collect();
+    let mut clients = load_retries(env.paths)?;
+    // A client has one entry, with the name and the options of its last attempt.
+    let mut outdated = spellings(env, &clients, &[&done[..], &failed].concat(), true);
+    outdated.retain(|name| !failed.contains(name));
+    clients.retain(|name| !outdated.contains(name) && *name != master.name && !refused.contains(name));
+    for name in &failed {
+        if !clients.contains(name) {
+            clients.push(name.clone());
+        }
+    }
+    let current = RetryOptions {
+        install: options.install,
+        packages: options.packages.iter().map(|package| package.path.clone()).collect(),
+        no_run: options.no_run,
+    };
+    let attempts = failed.iter().map(|name| (name.clone(), current.clone())).collect();
+    store_retries(env.paths, env.remote, &clients, &attempts, BTreeMap::new())?;
+    if !failed.is_empty() {
+        dialog.say(&format!("\n{}", text::remaining(done.len(), done.len() + failed.len())))?;
+    }
+    if !lost.is_empty() {
+        dialog.say(text::MISSPELLED)?;
+    }
+    Ok(())
+}
+
+/// Removes clients from the list. Returns whether one was there.
+pub(crate) fn drop_retries(
+    env: Environment<'_>,
+    dialog: &mut dyn Dialog,
+    names: &[String],
+) -> Result<bool, WizardError> {
+    let mut clients = load_retries(env.paths)?;
+    let found = spellings(env, &clients, names, false);
+    clients.retain(|name| !found.contains(name));
+    let dropped = !found.is_empty();
+    if dropped {
+        store_retries(env.paths, env.remote, &clients, &BTreeMap::new(), BTreeMap::new())?;
+    }
+    // The removed machine under another name, or its successor.
+    for name in spellings(env, &clients, names, true) {
+        add_retries(env.paths, env.remote, std::slice::from_ref(&name), true)?;
+        dialog.say(&format!(
+            "{name} may be the same system, and is still listed for --retry, which will not apply the policy there."
+        ))?;
+    }
+    Ok(dropped)
+}
+
+/// Adds clients to the list. With `no_run`, their retry does not apply the policy.
+pub(crate) fn add_retries(
+    paths: &Paths,
+    remote: &dyn ScriptRunner,
+    names: &[String],
+    no_run: bool,
+) -> Result<(), WizardError> {
+    let options = RetryOptions {
+        no_run,
+        ..RetryOptions::default()
+    };
+    list_retries(
+        paths,
+        remote,
+        names.iter().map(|name| (name.clone(), options.clone())).collect(),
+    )
+}
+
+fn list_retries(
+    paths: &Paths,
+    remote: &dyn ScriptRunner,
+    new: BTreeMap<String, RetryOptions>,
+) -> Result<(), WizardError> {
+    let mut clients = load_retries(paths)?;
+    for name in new.keys() {
+        if !clients.contains(name) {
+            clients.push(name.clone());
+        }
+    }
+    store_retries(paths, remote, &clients, &BTreeMap::new(), new)
+}

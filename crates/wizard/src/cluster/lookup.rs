@@ -1,0 +1,107 @@
+//! Looks up this system's cluster, the names of its members, and its package.
+
+use std::net::IpAddr;
+
+use dsau_base::hosts::HostName;
+use dsau_base::sys::Paths;
+
+use super::membership::{Cluster, PackageState};
+use crate::context::Environment;
+use crate::error::{ClusterError, WizardError};
+use crate::names::{self, NameService, ResolvedHost, own_name};
+use crate::site::current_config::followed_master;
+use crate::site::local;
+use crate::site::package_settings::{PACKAGE, PackageSettings};
+
+/// The cluster of this system; `None`: it is in none.
+pub(crate) fn own_cluster(paths: &Paths, names: &dyn NameService) -> Result<Option<Cluster>, WizardError> {
+    Ok(Cluster::find(paths, names)?)
+}
+
+/// The error if this system has no files of a master: it is not one, or the package runs on another member or nowhere.
+pub(crate) fn not_master(env: Environment<'_>) -> WizardError {
+    let Ok(Some(cluster)) = own_cluster(env.paths, env.names) else {
+        return WizardError::NotMaster;
+    };
+    match cluster.package(env.host) {
+        Ok(PackageState::Absent) => WizardError::NotMaster,
+        Ok(PackageState::Here) => ClusterError::NotServed.into(),
+        Ok(PackageState::On(node)) => ClusterError::RunsOn(node).into(),
+        Ok(PackageState::Halted) => ClusterError::Halted.into(),
+        Err(error) => error.into(),
+    }
+}
+
+/// The deleted package that was the master of this cluster. This system still has its package files, and is still its client.
+pub(crate) fn ended_package(paths: &Paths, names: &dyn NameService) -> Result<Option<PackageSettings>, WizardError> {
+    if own_cluster(paths, names)?.is_some_and(|cluster| cluster.has_package())
+        || paths.master().join("inputs/update.conf").exists()
+    {
+        return Ok(None);
+    }
+    let Some(followed) = followed_master(paths) else {
+        return Ok(None);
+    };
+    // The name may have gone from DNS together with the package.
+    let addresses = names.addresses(&followed);
+    let package = PackageSettings::installed(paths);
+    Ok(package.filter(|package| addresses.is_empty() || addresses.contains(&package.address)))
+}
+
+/// The fully qualified names of all members; none outside a cluster.
+pub(crate) fn member_names(paths: &Paths, resolver: &dyn NameService) -> Result<Vec<String>, WizardError> {
+    let Some(cluster) = own_cluster(paths, resolver)? else {
+        return Ok(Vec::new());
+    };
+    let names = cluster.node_names();
+    let names = names.map(|name| Ok(names::find_qualified(resolver, name, name == cluster.here)?.name));
+    names.collect()
+}
+
+/// The master under the package's name: the one that is wanted, the one that its address has, or `csync` in the domain of
+/// this system.
+pub(crate) fn package_host(
+    paths: &Paths,
+    names: &dyn NameService,
+    address: IpAddr,
+    wanted: Option<&str>,
+) -> Result<ResolvedHost, WizardError> {
+    let full = |name: String| {
+        let name = names
+            .canonical(&name)
+            .filter(|full| HostName::new(full).domain().is_some())
+            .unwrap_or(name);
+        Some(name.trim_end_matches('.').to_ascii_lowercase())
+            .filter(|name| HostName::new(name).domain().is_some() && names::is_name(name))
+    };
+    let known = wanted.map(String::from).or_else(|| names.name_of(address));
+    let name = match known.and_then(full) {
+        Some(name) => name,
+        None => {
+            let own = names::find_qualified(names, &own_name(names)?, true)?;
+            format!("{PACKAGE}.{}", own.domain())
+        }
+    };
+    let found = names.addresses(&name);
+    if let Some(there) = found.first().copied() && !found.contains(&address)
+        // The wizard corrects its own line in /etc/hosts, which a package with another address has left.
+        && !local::is_own_hosts_line(paths, &name, there)
+    {
+        return Err(ClusterError::OtherAddress { name, there, address }.into());
+    }
+    let mut addresses = vec![address];
+    if let Some(cluster) = own_cluster(paths, names)? {
+        addresses.extend(cluster.addresses());
+    }
+    Ok(ResolvedHost { name, addresses })
+}
+
+/// Whether a name is that of this system, which is among the clients of a cluster's master.
+pub(crate) fn is_own(paths: &Paths, names: &dyn NameService, name: &str) -> bool {
+    matches!(own_cluster(paths, names), Ok(Some(cluster)) if cluster.is_here(names, name))
+}
+
+/// Whether a name is that of a member of this system's cluster.
+pub(crate) fn is_node(paths: &Paths, names: &dyn NameService, name: &str) -> bool {
+    matches!(own_cluster(paths, names), Ok(Some(cluster)) if cluster.has(names, name))
+}

@@ -1,0 +1,124 @@
+//! `--check`: one line about each client: ssh, keys, policy, cfservd, connections, clock, the last run of cfagent, and the changes that a
+//! run would make now. Changes nothing.
+
+use std::collections::BTreeMap;
+use std::time::SystemTime;
+
+use dsau_base::diag::Exit;
+use dsau_base::sys::Paths;
+use dsau_transfer::keys::KeyStore;
+
+use crate::clients::health::{self, digest, evaluate, unreachable_client};
+use crate::cluster::lookup::{self, own_cluster};
+use crate::context::Wizard;
+use crate::error::{ClientError, WizardError, worst_exit};
+use crate::names::{NameService, ResolvedHost};
+use crate::remote::fleet::{self, Fleet};
+use crate::remote::{client, logins};
+use crate::role;
+use crate::site::current_config::CurrentConfig;
+use crate::site::package_settings::package_of;
+use crate::site::staging;
+use crate::this_node::ThisNode;
+
+impl Wizard<'_> {
+    /// Checks all clients. `json`: prints one object per line.
+    pub fn check(&mut self, json: bool) -> Result<Exit, WizardError> {
+        let (site, master) = role::managed(self.env())?;
+        logins::load_logins(self.paths, self.names, self.remote);
+        logins::follow_moves(self.paths, self.remote, &site.clients);
+        let is_package = package_of(self.paths, &master).is_some();
+        let (own, others) = hosts_to_check(self.paths, self.names, &site, &master)?;
+        let store = KeyStore::at(self.paths.ppkeys());
+        let mut here = health::master_state(self.paths, &store)?;
+        let this = ThisNode::new(self.host, self.paths);
+        let mut results = Vec::new();
+        let own_fleet = Fleet::new(&this, fleet::named(self.remote, std::slice::from_ref(&own)).members);
+        for mut fleet in [own_fleet, fleet::named(self.remote, &others)] {
+            let mut outputs = BTreeMap::new();
+            fleet.each(
+                |member| Ok(client::collect_facts(&member.host.name, &master)),
+                |member, output| drop(outputs.insert(member.host.name.clone(), output)),
+            );
+            for member in fleet.members {
+                results.push((outputs.remove(&member.host.name), member));
+            }
+        }
+        here.now = SystemTime::now();
+        // In a cluster the package has a cfservd of its own.
+        let is_down = site.running.is_none() && !is_package;
+        let is_staged = staging::staged_master(self.paths).is_some();
+        let mut all = Vec::new();
+        let names = others.iter().chain(is_package.then_some(&own));
+        let width = names.map(String::len).max().unwrap_or(0);
+        for (output, member) in &results {
+            let name = &member.host.name;
+            let mut health = match (&member.fault, output) {
+                (None, Some(output)) => {
+                    let addresses = if *name == own {
+                        master.addresses.clone()
+                    } else {
+                        self.names.addresses(name)
+                    };
+                    let known = store.key_of(name, &addresses).map(|key| digest(key.pem().as_bytes()));
+                    if is_staged {
+                        here.policy = health::policy_digests(self.paths, Some(name))?;
+                    }
+                    evaluate(name, output, &here, known.as_deref())
+                }
+                (fault, _) => unreachable_client(name, fault.as_ref()),
+            };
+            // A single master is not a client, and is listed only if it fails a promise.
+            if *name == own && !is_package && health.failed.unwrap_or(0) == 0 {
+                continue;
+            }
+            if is_down {
+                health.ok = false;
+                health
+                    .trouble
+                    .insert(0, "cfservd is not running on the master".to_string());
+            }
+            all.push((health, member));
+        }
+        let checked = all.iter_mut().map(|(health, _)| health).collect();
+        health::check_connections(self.env(), checked, &here, is_down);
+        let mut exit = Exit::Done;
+        for (health, member) in all {
+            let status = match (&health.ok, &member.fault) {
+                (true, _) => Exit::Done,
+                (false, Some(ClientError::Unreachable(_))) => Exit::Unreachable,
+                (false, _) => Exit::Failed,
+            };
+            exit = match (exit, status) {
+                (Exit::Failed, _) | (_, Exit::Failed) => Exit::Failed,
+                (a, b) => worst_exit(a, b),
+            };
+            self.dialog.line(&if json {
+                serde_json::to_string(&health).unwrap_or_default()
+            } else {
+                health.line(width)
+            })?;
+        }
+        Ok(exit)
+    }
+}
+
+/// The name of this system, and those of the other members and the clients, each once.
+fn hosts_to_check(
+    paths: &Paths,
+    names: &dyn NameService,
+    site: &CurrentConfig,
+    master: &ResolvedHost,
+) -> Result<(String, Vec<String>), WizardError> {
+    let clients = site.clients.iter().filter(|name| **name != master.name).cloned();
+    if package_of(paths, master).is_none() {
+        let clients = clients.filter(|name| !lookup::is_own(paths, names, name));
+        return Ok((master.name.clone(), clients.collect()));
+    }
+    let (own, mut others): (Vec<_>, Vec<_>) = lookup::member_names(paths, names)?
+        .into_iter()
+        .partition(|name| lookup::is_own(paths, names, name));
+    let cluster = own_cluster(paths, names)?;
+    others.extend(clients.filter(|name| !cluster.as_ref().is_some_and(|cluster| cluster.has(names, name))));
+    Ok((own.into_iter().next().unwrap_or_else(|| master.name.clone()), others))
+}

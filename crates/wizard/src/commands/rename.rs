@@ -1,0 +1,85 @@
+//! `--rename`: lists a client under another name. It keeps its key, its revisions and, as an alias, its old name.
+
+use std::fs;
+use std::net::IpAddr;
+
+use dsau_base::diag::Exit;
+use dsau_base::hosts::CfrunHostsFile;
+
+use crate::clients::{reports, resolve};
+use crate::context::Wizard;
+use crate::dialog::prompt::Prompt;
+use crate::error::WizardError;
+use crate::names::{NameError, is_name, refuse_ambiguous};
+use crate::operations::recover::recover;
+use crate::role;
+use crate::site::current_config::managed_name;
+use crate::site::policy::{self, write_policy_file};
+use crate::site::trust::Trust;
+use crate::site::{local, staging};
+use crate::transaction::record::record;
+
+impl Wizard<'_> {
+    /// No client is contacted. Repeating it completes an interrupted run, or follows a line that was edited by hand.
+    pub fn rename(&mut self, old: &str, new: &str) -> Result<Exit, WizardError> {
+        let _lock = local::lock(self.paths)?;
+        let before = recover(self)?;
+        let (site, master) = role::managed(self.env())?;
+        let mut trust = Trust::read(self.paths);
+        refuse_ambiguous(old, site.hosts())?;
+        let listed = managed_name(&site, old);
+        let old = listed
+            .clone()
+            .or_else(|| trust.name_like(old).filter(|name| !site.clients.contains(name)))
+            .ok_or_else(|| WizardError::NotClient(old.into()))?;
+        resolve::client_host(self.env(), &old, &master)
+            .map(drop)
+            .or_else(|error| match error {
+                WizardError::MasterItself(_) | WizardError::Member(_) => Err(error),
+                _ => Ok(()),
+            })?;
+        let resolved = resolve::client_host(self.env(), new, &master);
+        let is_unresolved = resolved.is_err();
+        let new = match resolved {
+            // The name servers may still have the new name as an alias of the old one.
+            Ok(host) if host.name != old => host.name,
+            Err(error @ (WizardError::MasterItself(_) | WizardError::Member(_))) => return Err(error),
+            Err(error @ WizardError::Name(NameError::LikeMaster { .. })) => return Err(error),
+            // A key by name is found at its last address.
+            Err(error) if !trust.has_name(&old) => return Err(error),
+            _ if is_name(new) => new.to_ascii_lowercase(),
+            _ => return Err(NameError::Form(new.into()).into()),
+        };
+        let taken = site.clients.iter().find(|client| **client == new);
+        match (&listed, taken) {
+            (Some(_), Some(_)) => return Err(WizardError::NameInUse(new)),
+            (None, None) => return Err(WizardError::NotClient(old)),
+            _ => {}
+        }
+        trust.copy_name(&old, &new)?;
+        if listed.is_some() {
+            let file = self.paths.master().join("inputs/cfrun.hosts");
+            let bytes = fs::read(&file).map_err(WizardError::io(format!("cannot read {}", file.display())))?;
+            let mut hosts = CfrunHostsFile::from_bytes(&bytes);
+            if !hosts.rename(&old, &new, old.parse::<IpAddr>().is_err()) {
+                trust.unname(&new)?;
+                return Err(WizardError::NotClient(old));
+            }
+            write_policy_file(self.paths, "cfrun.hosts", &hosts.to_bytes())?;
+        }
+        trust.unname(&old)?;
+        policy::update_domains(self.paths, &master)?;
+        staging::renew_hosts(self.paths, std::slice::from_ref(&new))?;
+        record(self.env(), &master)?;
+        reports::retire_reports(self.paths, std::slice::from_ref(&old))?;
+        self.dialog.say(&format!(
+            "The client {old} is now listed as {new}. 'cfrun --preview {new}' shows what that changes."
+        ))?;
+        if is_unresolved {
+            self.dialog.note(&format!(
+                "The name {new} does not resolve. It is listed as typed, and ssh cannot reach the client by it."
+            ));
+        }
+        Ok(before)
+    }
+}

@@ -1,0 +1,29 @@
+//! `-f`, and clients on the command line.
+
+use dsau_base::diag::Exit;
+
+use crate::cluster::requirements::require_owner;
+use crate::context::Wizard;
+use crate::dialog::text;
+use crate::error::{WizardError, worst_exit};
+use crate::names::own_name;
+use crate::operations::dispatch;
+use crate::operations::recover::recover;
+use crate::site::answers::{Action, Answers};
+use crate::site::local;
+
+impl Wizard<'_> {
+    /// Executes recorded answers without questions (`-f`). After an error the master is as before.
+    pub fn replay(&mut self, answers: &Answers) -> Result<Exit, WizardError> {
+        let _lock = local::lock(self.paths)?;
+        let own = own_name(self.names)?;
+        self.dialog.say(&text::querying(&own))?;
+        let before = recover(self)?;
+        require_owner(self.env())?;
+        self.dialog.say("")?;
+        if answers.action == Action::Master && answers.package.is_none() {
+            self.dialog.say(&text::configured_on(&own))?;
+        }
+        Ok(worst_exit(dispatch::execute(self, answers)?, before))
+    }
+}

@@ -1,0 +1,51 @@
+//! `--retry`: another attempt for the clients that could not be configured.
+
+use std::collections::BTreeMap;
+
+use dsau_base::diag::Exit;
+use dsau_base::hosts::Host;
+
+use crate::clients::retry_list;
+use crate::cluster::requirements::require_owner;
+use crate::context::Wizard;
+use crate::error::{WizardError, worst_exit};
+use crate::operations::add::add;
+use crate::operations::recover::recover;
+use crate::remote::installation::Package;
+use crate::remote::logins;
+use crate::site::local;
+
+impl Wizard<'_> {
+    /// Configures the clients that failed in earlier runs.
+    pub fn retry(&mut self) -> Result<Exit, WizardError> {
+        let _lock = local::lock(self.paths)?;
+        let before = recover(self)?;
+        require_owner(self.env())?;
+        let take = |client: &Host| logins::take_login(self.names, self.remote, &client.to_string());
+        let clients: Vec<String> = retry_list::stored_retries(self.paths)?.iter().map(take).collect();
+        if clients.is_empty() {
+            self.dialog.say("All requested clients are configured.")?;
+            return Ok(before);
+        }
+        let (mut stored, mut groups) = (retry_list::retry_options(self.paths), BTreeMap::<_, Vec<String>>::new());
+        for name in clients {
+            groups
+                .entry(stored.remove(&name).unwrap_or_default())
+                .or_default()
+                .push(name);
+        }
+        let (given, mut exit) = (self.options.clone(), before);
+        for (stored, clients) in groups {
+            self.options = given.clone();
+            self.options.no_run |= stored.no_run;
+            if stored.install && !given.install {
+                let packages = stored.packages.iter().map(|path| Package::read(path));
+                let packages = packages.collect::<Result<_, _>>().map_err(std::io::Error::other);
+                self.options.packages = packages.map_err(WizardError::io("cannot repeat the installation"))?;
+                self.options.install = true;
+            }
+            exit = worst_exit(add(self, &clients)?, exit);
+        }
+        Ok(exit)
+    }
+}

@@ -1,0 +1,114 @@
+//! `--examples`, `--enable` and `--disable`.
+
+use dsau_base::diag::Exit;
+use dsau_setup::dialog::Dialog;
+
+use crate::cluster::requirements::{
+    require_of_members, require_owner, require_staging_support, require_strict_support,
+};
+use crate::context::{Environment, Wizard};
+use crate::error::WizardError;
+use crate::remote::client;
+use crate::role;
+use crate::site::current_config::CurrentConfig;
+use crate::site::{examples, local, roaming, secrets, staging, strict, trust};
+
+impl Wizard<'_> {
+    /// Lists the examples of cf.main.
+    pub fn examples(&mut self) -> Result<Exit, WizardError> {
+        require_owner(self.env())?;
+        let text = examples::main_policy(self.paths)?;
+        let all = examples::parse(&text);
+        let mut all: Vec<_> = all.iter().map(|found| (found.name, found.about, found.is_on)).collect();
+        all.push((staging::NAME, staging::ABOUT, staging::is_wanted(self.paths)));
+        all.push((secrets::NAME, secrets::ABOUT, secrets::is_enabled(self.paths)));
+        all.push((roaming::NAME, roaming::ABOUT, trust::is_roaming(self.paths)));
+        let width = all.iter().map(|(name, ..)| name.len()).max().unwrap_or(0);
+        for (name, about, is_on) in all {
+            let state = if is_on { "on " } else { "off" };
+            self.dialog.line(&format!("{state}  {name:width$}  {about}"))?;
+        }
+        Ok(Exit::Done)
+    }
+
+    /// Enables or disables examples, roaming, staging and secrets. Before the master is set up this prepares it.
+    pub fn switch_examples(&mut self, names: &[String], on: bool) -> Result<Exit, WizardError> {
+        let _lock = local::lock(self.paths)?;
+        require_owner(self.env())?;
+        role::refuse_on_client(self.env())?;
+        let (staging, examples): (Vec<_>, Vec<_>) = names.iter().cloned().partition(|name| name == staging::NAME);
+        let (roaming, examples): (Vec<_>, Vec<_>) = examples.into_iter().partition(|name| name == roaming::NAME);
+        let (secrets, examples): (Vec<_>, Vec<_>) = examples.into_iter().partition(|name| name == secrets::NAME);
+        if !on && !secrets.is_empty() {
+            return Err(WizardError::SecretsStay);
+        }
+        let switches_strict = examples.iter().any(|name| name == strict::NAME);
+        if on && switches_strict {
+            if staging.is_empty() && !staging::is_wanted(self.paths) {
+                return Err(WizardError::StrictNeedsStaging);
+            }
+            require_strict_support(self.env())?;
+        }
+        if !on && !staging.is_empty() && !switches_strict && strict::is_enabled(self.paths) {
+            return Err(WizardError::StrictNeedsStaging);
+        }
+        if !examples.is_empty() {
+            examples::edit_examples(self.paths, self.dialog, &examples, on)?;
+            let has_policy = self.paths.master().join("inputs/cfagent.conf").exists();
+            if switches_strict && has_policy && strict::is_enabled(self.paths) != on {
+                return Err(WizardError::StrictElsewhere);
+            }
+            if staging::targets(self.paths).is_some_and(|targets| targets.has_checkouts()) {
+                let file = self.paths.master().join("inputs/cf.main");
+                self.dialog.line(&format!(
+"The hosts get their revisions from checkouts, so this has no effect until you copy the change of {}, \
+ with the files that it names, into your repository.", file.display()))?;
+            } else if staging::staged_master(self.paths).is_some() {
+                self.dialog
+                    .line("With staging enabled, this takes effect on the next push: run cfrun.")?;
+            } else if on
+                && examples.iter().any(|name| name == "schedule" || name == "cron")
+                && CurrentConfig::read(self.paths).is_ok_and(|site| !site.clients.is_empty())
+            {
+                self.dialog
+                    .line("Existing clients start their schedule with the next push: run cfrun.")?;
+            }
+        }
+        if !roaming.is_empty() {
+            roaming::switch_roaming(self.paths, self.names, self.dialog, on)?;
+        }
+        // Last, so that the first revision has the examples.
+        if !staging.is_empty() {
+            if on
+                && CurrentConfig::read(self.paths)?.policy_host.is_some()
+                && staging::find_master(self.paths)?.is_package()
+            {
+                require_staging_support(self.env())?;
+            }
+            staging::switch_staging(self.paths, self.dialog, on)?;
+        }
+        if !secrets.is_empty() {
+            enable_secrets(self.env(), self.dialog)?;
+        }
+        Ok(Exit::Done)
+    }
+}
+
+fn enable_secrets(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<(), WizardError> {
+    if !staging::is_wanted(env.paths) {
+        return Err(WizardError::SecretsNeedStaging);
+    }
+    let master = secrets::master(env.paths);
+    if master.is_package() {
+        require_of_members(env, client::supports_secrets)?;
+    }
+    let recipients = dsau_master::secrets::enable(&master).map_err(WizardError::io("cannot enable secrets"))?;
+    let (recipients, identity) = (recipients.display(), dsau_master::secrets::identity_file(&master));
+    dialog.line(&format!(
+        "Secrets are enabled: encrypt them with 'age -R {recipients}', and add your own public key to that file."
+    ))?;
+    Ok(dialog.line(&format!(
+        "Back up {}: the master cannot decrypt them without it.",
+        identity.display()
+    ))?)
+}

@@ -1,0 +1,275 @@
+//! `--undo`: restores the files of a backup and starts or stops cfservd accordingly.
+//!
+//! The current files are saved first, so that the next `--undo` reverts this one.
+
+use dsau_base::diag::Exit;
+use dsau_base::hosts::CfrunHosts;
+use dsau_base::sys::{DeferredSignals, Paths};
+use dsau_base::text::read_file;
+use dsau_setup::backup::{Backups, SavedFile, is_version};
+use dsau_setup::dialog::Dialog;
+
+use crate::clients::{departure, reports, retry_list};
+use crate::cluster::requirements::{refuse_beside_package, require_owner};
+use crate::context::{Environment, Wizard};
+use crate::dialog::prompt::Prompt;
+use crate::dialog::question;
+use crate::error::{WizardError, worst_exit};
+use crate::names::{NameService, own_name};
+use crate::operations::add::add_again;
+use crate::operations::recover::recover;
+use crate::remote::fleet::{self, Fleet, addresses};
+use crate::remote::{client, logins};
+use crate::role;
+use crate::site::current_config::{CurrentConfig, value};
+use crate::site::trust::{self, KEY_PREFIX, Trust};
+use crate::site::{examples, local, roaming, staging};
+use crate::this_node::ThisNode;
+use crate::transaction::commit::transact;
+use crate::transaction::journal::Journal;
+
+/// The name of the newest backup on the command line.
+const NEWEST: &str = "newest";
+
+impl Wizard<'_> {
+    /// Lists the backups, the newest first.
+    pub fn backups(&mut self) -> Result<Exit, WizardError> {
+        require_owner(self.env())?;
+        let backups = Backups::at(self.paths.backups());
+        let failed = || WizardError::io(format!("cannot read {}", backups.dir().display()));
+        for version in backups.versions().map_err(failed())? {
+            let made = backups.created(version.as_deref()).map_err(failed())?;
+            let made = local_time(made);
+            let saved = backups.read(version.as_deref());
+            let files = match saved {
+                Ok(saved) => format!("{} files", saved.iter().filter(|saved| saved.content.is_some()).count()),
+                Err(error) => format!("unusable: {error}"),
+            };
+            let name = version.as_deref().unwrap_or(NEWEST);
+            self.dialog.line(&format!("{name:<20} {made}  {files}"))?;
+        }
+        Ok(Exit::Done)
+    }
+
+    /// Restores a backup; `None`: the newest. After an error everything is as before.
+    pub fn undo(&mut self, version: Option<&str>) -> Result<Exit, WizardError> {
+        let _lock = local::lock(self.paths)?;
+        let before = recover(self)?;
+        require_owner(self.env())?;
+        refuse_beside_package(self.paths, self.names, "restoring a backup")?;
+        let version = version.filter(|name| *name != NEWEST);
+        let backups = Backups::at(self.paths.backups());
+        let known = backups
+            .versions()
+            .map_err(WizardError::io(format!("cannot read {}", backups.dir().display())))?;
+        let wanted = version.map(str::to_string);
+        if version.is_some_and(|name| !is_version(name)) || !known.contains(&wanted) {
+            return Err(WizardError::NoBackup(wanted));
+        }
+        let saved = backups
+            .read(version)
+            .map_err(WizardError::io("the backup cannot be used"))?;
+        let site = CurrentConfig::read(self.paths)?;
+        let then = clients_in_backup(&saved)?;
+        let without = |all: &[String], some: &[String]| -> Vec<String> {
+            all.iter().filter(|name| !some.contains(name)).cloned().collect()
+        };
+        let (left, back) = (without(&site.clients, &then), without(&then, &site.clients));
+        refuse_other_master(self.paths, self.names, &saved)?;
+        let made = backups
+            .created(version)
+            .map_err(WizardError::io("the backup cannot be used"))?;
+        for line in consequences(&local_time(made), &saved, &left, &back) {
+            self.dialog.say(&line)?;
+        }
+        // Without a terminal there is nobody to ask, and the option itself is the confirmation.
+        if self.dialog.is_answered() && !self.dialog.ask_yes(&question::UNDO)? {
+            self.dialog.say("Nothing was changed.")?;
+            return Ok(before);
+        }
+        logins::follow_moves(self.paths, self.remote, &left);
+        // The question for sudo's password must come while Control-C still works.
+        let mut with_sudo = left.clone();
+        with_sudo.retain(|name| self.remote.login(name).user.is_some());
+        let mut asked = fleet::named(self.remote, &with_sudo);
+        asked.all(|member| client::probe(&member.host.name));
+        if let Some((member, fault)) = asked.failed().find(|(_, fault)| fault.is_sudo()) {
+            let name = &member.host.name;
+            self.dialog
+                .say(&format!("{name} cannot be configured: {fault}. Nothing was changed."))?;
+            return Ok(Exit::Failed);
+        }
+        let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
+        let journal = Journal::new(None, left.clone(), site.running.is_some());
+        let mut keys: Vec<_> = saved
+            .iter()
+            .filter_map(|saved| saved.name.strip_prefix(KEY_PREFIX)?.parse().ok())
+            .collect();
+        let mut fleet = fleet::named(self.remote, &left);
+        for member in &mut fleet.members {
+            member.host.addresses = self.names.addresses(&member.host.name);
+        }
+        keys.extend(addresses(&fleet));
+        let env = self.env();
+        let done = transact(env, self.dialog, &self.options, &journal, &keys, true, |dialog| {
+            put_back(env, dialog, &saved, &site, &mut fleet)
+        });
+        hold.release();
+        if let Err(error) = done {
+            if matches!(error, WizardError::RolledBack(_)) && !left.is_empty() {
+                let _ = add_again(self, &left);
+            }
+            return Err(error);
+        }
+        retry_list::drop_retries(self.env(), self.dialog, &left)?;
+        // They may never have had the policy.
+        retry_list::add_retries(self.paths, self.remote, &back, true)?;
+        reports::retire_reports(self.paths, &left)?;
+        for line in report(&fleet, &back) {
+            self.dialog.say(&line)?;
+        }
+        if staging::staged_master(self.paths).is_some() {
+            self.dialog
+                .say("With staging enabled, clients keep their policy until the next push: run cfrun.")?;
+        }
+        Ok(worst_exit(fleet.exit(), before))
+    }
+}
+
+/// Refuses the policy of a master that this system is not, such as the package of a cluster that was deleted since: clients
+/// would ask an address that nobody has.
+fn refuse_other_master(paths: &Paths, names: &dyn NameService, saved: &[SavedFile]) -> Result<(), WizardError> {
+    let update = saved.iter().find(|saved| saved.name == "update.conf");
+    let Some((_, text)) = update.and_then(|saved| saved.content.as_ref()) else {
+        return Ok(());
+    };
+    let Some(policy) = value(text, "policyhost") else {
+        return Ok(());
+    };
+    match role::own_master(paths, names, Some(&policy)) {
+        Ok(_) => Ok(()),
+        Err(_) => Err(WizardError::Renamed {
+            policy,
+            own: own_name(names)?,
+        }),
+    }
+}
+
+/// Ends management of the clients that are not in the backup, then restores the files.
+fn put_back(
+    env: Environment<'_>,
+    dialog: &mut dyn Dialog,
+    saved: &[SavedFile],
+    site: &CurrentConfig,
+    fleet: &mut Fleet<'_>,
+) -> Result<(), WizardError> {
+    if let Some(policy_host) = site.policy_host.as_deref()
+        && !fleet.members.is_empty()
+    {
+        let master = role::own_master(env.paths, env.names, Some(policy_host))?;
+        departure::unconfigure(env.paths, env.names, dialog, &master, fleet)?;
+    }
+    let (mut trust, was_roaming) = (Trust::read(env.paths), trust::is_roaming(env.paths));
+    let own = env.names.interfaces();
+    for member in &fleet.members {
+        // The master may be listed too.
+        if !member.host.addresses.iter().any(|address| own.contains(address)) {
+            trust.remove(&member.host)?;
+        }
+    }
+    let needed = trust.needed_files(&site.clients);
+    for saved in saved {
+        // Keys may have been renewed since the backup: current ones stay, and only unknown ones are removed.
+        let key = saved.name.starts_with(KEY_PREFIX);
+        if key && saved.content.is_some() && saved.path.exists() || needed.contains(&saved.path) {
+            continue;
+        }
+        saved.put_back().map_err(WizardError::io("cannot restore a file"))?;
+    }
+    staging::follow_restore(env.paths)?;
+    if site.policy_host.is_some() && env.paths.master().join("inputs/cfrun.hosts").exists() {
+        roaming::set_roaming(env.paths, was_roaming)?;
+    }
+    if CurrentConfig::read(env.paths)?.policy_host.is_none() {
+        examples::remove_prepared(env.paths)?;
+        if let Err(error) = client::stop_schedule("").run(&ThisNode::new(env.host, env.paths)) {
+            dialog.note(&format!("On this system, {error}."));
+        }
+    }
+    // Without policy files this is no master: the directory would make cfservd take it for one.
+    if std::fs::remove_dir(env.paths.master().join("inputs")).is_ok() {
+        dialog.note("This system is no longer a master.");
+    }
+    let verb = if CurrentConfig::read(env.paths)?.at_boot {
+        "restart"
+    } else {
+        "stop"
+    };
+    local::service(env.paths, verb)
+}
+
+fn local_time(at: std::time::SystemTime) -> String {
+    let at = jiff::Timestamp::try_from(at).map(|at| at.to_zoned(jiff::tz::TimeZone::system()));
+    at.map(|at| at.strftime("%Y-%m-%d %H:%M:%S").to_string())
+        .unwrap_or_default()
+}
+
+/// What follows from a backup, before it is put back.
+fn consequences(made: &str, saved: &[SavedFile], left: &[String], back: &[String]) -> Vec<String> {
+    let mut lines = vec![format!("The backup was made on {made}. Once it is restored,")];
+    let is_master = saved
+        .iter()
+        .any(|saved| saved.name == "update.conf" && saved.content.is_some());
+    if !is_master {
+        lines.push("  this system is no longer a master,".to_string());
+    }
+    for (clients, what) in [(left, "no longer managed"), (back, "managed again")] {
+        match clients {
+            [] => {}
+            [one] => lines.push(format!("  the client {one} is {what},")),
+            all => lines.push(format!("  {} clients are {what}: {},", all.len(), all.join(", "))),
+        }
+    }
+    lines.push("  the policy will be as it was at that time.".to_string());
+    lines
+}
+
+/// The clients in the cfrun.hosts of a backup.
+fn clients_in_backup(saved: &[SavedFile]) -> Result<Vec<String>, WizardError> {
+    let mut clients: Vec<String> = Vec::new();
+    let list = saved.iter().find(|saved| saved.name == "cfrun.hosts");
+    if let Some(saved) = list
+        && let Some((_, bytes)) = &saved.content
+    {
+        for host in CfrunHosts::parse(&saved.path, bytes, &mut |name, _| read_file(name))?.hosts {
+            if !clients.contains(&host.name) {
+                clients.push(host.name);
+            }
+        }
+    }
+    Ok(clients)
+}
+
+/// The report: what changed, and for which clients.
+fn report(fleet: &Fleet<'_>, back: &[String]) -> Vec<String> {
+    let mut lines = vec![
+        "The configuration files have been restored from the backup.".to_string(),
+        "The files that were replaced have been saved as the newest backup: 'csync_wizard --undo' restores them."
+            .to_string(),
+    ];
+    for name in fleet.succeeded_names() {
+        lines.push(format!("The client {name} is no longer managed."));
+    }
+    for (member, fault) in fleet.failed() {
+        let name = &member.host.name;
+        lines.push(format!(
+            "The client {name} is no longer managed, but could not be unconfigured: {fault}."
+        ));
+    }
+    for name in back {
+        lines.push(format!(
+            "The client {name} is managed again; 'csync_wizard --retry' configures it."
+        ));
+    }
+    lines
+}

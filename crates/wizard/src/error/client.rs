@@ -1,0 +1,101 @@
+//! Why a step on a client failed, and what helps.
+
+use dsau_base::rcconf::RcError;
+use dsau_fanout::ssh::{Cause, SshFailure};
+use dsau_setup::remote::RemoteError;
+
+/// Why a step on a client failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientError {
+    /// ssh could not connect or log in without a password.
+    #[error("root cannot run commands on it over ssh: {0}")]
+    Unreachable(SshFailure),
+    /// dsau is not installed.
+    #[error("dsau is not installed there (no /opt/dsau/sbin/cfkey)")]
+    NotInstalled,
+    /// What `--install` was given does not fit.
+    #[error("nothing was installed: {0}")]
+    NeedsPackage(String),
+    /// Its key is that of this other client.
+    #[error("it has the same key as {0}")]
+    CopiedKey(String),
+    /// ssh logs in as another user.
+    #[error("ssh does not log in to it as root")]
+    NotRoot,
+    /// Its /etc/hosts has another address for the master.
+    #[error("its /etc/hosts maps the master {master} to {there} instead of {here}")]
+    OtherAddress {
+        /// The name of the master.
+        master: String,
+        /// The address in its /etc/hosts.
+        there: String,
+        /// The addresses of the master.
+        here: String,
+    },
+    /// Its public key file is invalid.
+    #[error("its public key is not an Ed25519 key")]
+    BadKey,
+    /// A script failed.
+    #[error("{step} failed there: {why}")]
+    Step {
+        /// The step as a noun phrase.
+        step: &'static str,
+        /// The last line of output.
+        why: String,
+    },
+    /// Its start-up file cannot be edited.
+    #[error(transparent)]
+    Rc(#[from] RcError),
+    /// ssh could not be run.
+    #[error(transparent)]
+    Remote(RemoteError),
+}
+
+impl ClientError {
+    pub(crate) fn is_sudo(&self) -> bool {
+        matches!(self, ClientError::Remote(RemoteError::Sudo(_)))
+    }
+
+    /// Whether csshsetup(1) would help.
+    pub(crate) fn needs_login(&self) -> bool {
+        match self {
+            ClientError::Unreachable(trouble) => matches!(trouble.cause, Cause::Auth | Cause::HostKeyUnknown),
+            _ => false,
+        }
+    }
+
+    /// A remedy for the administrator.
+    pub fn hint(&self, name: &str) -> Option<String> {
+        match self {
+            ClientError::Unreachable(trouble) => match trouble.cause {
+                Cause::Auth | Cause::HostKeyUnknown => Some(csshsetup(name)),
+                cause => Some(cause.hint()?.replace("HOST", name)),
+            },
+            ClientError::NotRoot => Some(csshsetup(name)),
+            ClientError::NotInstalled => Some("Install dsau there first, or use --install.".to_string()),
+            ClientError::NeedsPackage(_) => Some("Name a package for it with --package.".to_string()),
+            ClientError::CopiedKey(other) => Some(format!(
+                "If it is a copy of that system, remove /var/opt/dsau/cfengine/ppkeys/localhost.* on it. If it is the same system \
+                 under a new name, run 'csync_wizard --rename {other} NAME'."
+            )),
+            ClientError::OtherAddress { .. } => Some("Correct the line in its /etc/hosts.".to_string()),
+            _ => None,
+        }
+    }
+}
+
+fn csshsetup(name: &str) -> String {
+    if name.contains('@') {
+        return format!("Set up ssh with 'csshsetup {name}' first.");
+    }
+    format!("Set up ssh for root with 'csshsetup {name}' first.\nA user with sudo will also do: USER@{name}")
+}
+
+impl From<RemoteError> for ClientError {
+    fn from(error: RemoteError) -> Self {
+        match error {
+            RemoteError::Unreachable(why) => ClientError::Unreachable(why),
+            other => ClientError::Remote(other),
+        }
+    }
+}

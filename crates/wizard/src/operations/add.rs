@@ -1,0 +1,115 @@
+//! Choice 2 of the menu: add clients.
+
+use dsau_base::diag::Exit;
+use dsau_base::sys::DeferredSignals;
+
+use super::set_up::set_up;
+use super::summary;
+use crate::clients::{departure, install, resolve, retry_list};
+use crate::context::Wizard;
+use crate::dialog::text;
+use crate::error::{WizardError, worst_exit};
+use crate::remote::fleet::{self, Fleet};
+use crate::role;
+use crate::site::answers::{Action, Answers};
+use crate::site::package_settings::package_of;
+use crate::site::staging;
+use crate::transaction::commit::set_up_run;
+use crate::transaction::journal::Journal;
+use crate::transaction::journal_copy;
+use crate::transaction::run::Run;
+
+/// Adds clients. A master whose tree was restored on a new installation is set up first, or they could not fetch anything.
+pub(crate) fn add_or_set_up(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exit, WizardError> {
+    let (site, master) = role::managed(wizard.env())?;
+    if site.at_boot || site.running.is_some() || package_of(wizard.paths, &master).is_some() {
+        return add(wizard, names);
+    }
+    set_up(
+        wizard,
+        &Answers {
+            action: Action::Master,
+            policy_host: Some(master.name),
+            clients: names.to_vec(),
+            package: None,
+        },
+    )
+}
+
+/// Adds clients, or configures existing ones again. A client that fails is reported and left out.
+pub(crate) fn add(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exit, WizardError> {
+    let (site, master) = role::managed(wizard.env())?;
+    let (members, lost) = resolve::resolve_all(wizard.env(), wizard.dialog, names, &master, &site.clients)?;
+    let mut fleet = Fleet::new(wizard.remote, members);
+    install::probe_clients(wizard.env(), wizard.dialog, &wizard.options, &mut fleet)?;
+    let mut run = Run {
+        journal: Journal::default(),
+        master,
+        site,
+        clients: fleet,
+        nodes: Fleet::new(wizard.remote, Vec::new()),
+        members: Vec::new(),
+        made: Vec::new(),
+        agent: None,
+    };
+    if run.clients.succeeded().next().is_some() {
+        let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
+        wizard.dialog.say("")?;
+        let asked = Answers {
+            action: Action::Add,
+            policy_host: Some(run.master.name.clone()),
+            clients: resolve::without_refused(wizard.env(), names, &lost),
+            package: None,
+        };
+        let is_running = run.site.running.is_some();
+        run.journal = Journal::new(Some(asked), run.clients.succeeded_names(), is_running);
+        journal_copy::name_members(wizard.paths, wizard.names, &mut run.journal)?;
+        set_up_run(wizard.env(), wizard.dialog, &wizard.options, &mut run)?;
+        hold.release();
+    }
+    let fleet = &run.clients;
+    for line in fleet.report() {
+        wizard.dialog.say(&line)?;
+    }
+    let targets = staging::targets(wizard.paths);
+    for name in fleet.succeeded_names() {
+        wizard.dialog.say(&text::added(&name))?;
+        if let Some(note) = targets
+            .as_ref()
+            .and_then(|targets| staging::revision_note(targets, &name))
+        {
+            wizard.dialog.say(&note)?;
+        }
+    }
+    retry_list::record_failed(wizard.env(), wizard.dialog, &wizard.options, &run.master, fleet, &lost)?;
+    summary::report_first_runs(wizard, &run)?;
+    Ok(worst_exit(
+        fleet.exit(),
+        if lost.is_empty() { Exit::Done } else { Exit::Failed },
+    ))
+}
+
+/// Resumes management after a removal was rolled back.
+///
+/// Only a client whose schedule was stopped runs the policy, which starts it again. Others may be waiting for a push.
+pub(crate) fn add_again(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exit, WizardError> {
+    let (_, master) = role::managed(wizard.env())?;
+    let mut fleet = fleet::named(wizard.remote, names);
+    let mut own = departure::own_clients(wizard.paths, wizard.names, wizard.dialog, &master, &mut fleet)?;
+    // The addition reports them, and records them for a retry.
+    own.extend(fleet.failed().map(|(member, _)| (member.host.name.clone(), false)));
+    let (no_run, mut exit) = (wizard.options.no_run, Ok(Exit::Done));
+    for was_scheduled in [true, false] {
+        let names = own
+            .iter()
+            .filter(|(_, its)| **its == was_scheduled)
+            .map(|(name, _)| name.clone());
+        let names: Vec<String> = names.collect();
+        if let (Ok(before), false) = (&exit, names.is_empty()) {
+            wizard.options.no_run = no_run || !was_scheduled;
+            exit = add(wizard, &names).map(|added| worst_exit(added, *before));
+        }
+    }
+    wizard.options.no_run = no_run;
+    exit
+}

@@ -1,0 +1,228 @@
+//! Choice 4 of the menu: new keys for the master and all clients.
+//!
+//! All systems create their next key pair first. Only if every one succeeds, all switch to it. Each client does that in one step. One
+//! that is lost meanwhile is named and left to `--retry`, which exchanges keys over ssh.
+
+use std::fs;
+use std::io;
+
+use dsau_base::diag::Exit;
+use dsau_base::sys::{DeferredSignals, Paths};
+use dsau_base::text::counted;
+use dsau_setup::backup::Backups;
+use dsau_setup::dialog::Dialog;
+use dsau_setup::remote::ScriptRunner;
+use dsau_transfer::keys::{KeyStore, PrivateKey, PublicKey};
+
+use crate::clients::{resolve, retry_list};
+use crate::cluster::requirements::require_members;
+use crate::cluster::shared_files;
+use crate::context::Environment;
+use crate::csync::TrustedKeys;
+use crate::dialog::prompt::Prompt;
+use crate::dialog::text;
+use crate::error::WizardError;
+use crate::names::{NameService, ResolvedHost};
+use crate::remote::fleet::{self, Fleet};
+use crate::remote::{client, logins};
+use crate::role;
+use crate::site::answers::{Action, Answers};
+use crate::site::package_settings::package_of;
+use crate::site::trust::Trust;
+use crate::site::{local, staging};
+use crate::transaction::journal::{Interrupted, Journal};
+use crate::transaction::journal_copy;
+
+pub(crate) fn new_keys(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Exit, WizardError> {
+    let (site, master) = role::managed(env)?;
+    let list = env.paths.master().join("inputs/cfrun.hosts");
+    if !list.exists() {
+        return Err(WizardError::NoClientList(list));
+    }
+    if package_of(env.paths, &master).is_some() {
+        // All members share the master's key, so all of them must be up.
+        require_members(env)?;
+    }
+    let (members, lost) = resolve::resolve_all(env, dialog, &site.clients, &master, &site.clients)?;
+    let mut fleet = Fleet::new(env.remote, members);
+    logins::follow_moves(env.paths, env.remote, &site.clients);
+    fleet.all(|member| client::probe(&member.host.name));
+    all_or_none(env.names, env.remote, dialog, &fleet, lost.len())?;
+
+    let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
+    dialog.note(&format!("\n{}", text::KEYS_MADE));
+    let asked = Answers {
+        action: Action::Keys,
+        policy_host: Some(master.name.clone()),
+        clients: Vec::new(),
+        package: None,
+    };
+    let mut journal = Journal::new(Some(asked), fleet.succeeded_names(), site.running.is_some());
+    journal_copy::name_members(env.paths, env.names, &mut journal)?;
+    journal.store(env.paths)?;
+    fleet.all(|member| client::stage_key(&member.host.name));
+    let store = KeyStore::at(env.paths.ppkeys());
+    let own = discard_next_key(env.paths).and_then(|()| Ok(KeyStore::create(&store.dir().join("next"))?));
+    journal.switching = true;
+    let ready = all_or_none(env.names, env.remote, dialog, &fleet, 0)
+        .and(own)
+        .and_then(|_| journal.store(env.paths))
+        // The next master must be able to finish it.
+        .and_then(|()| journal_copy::copy_next_keys(env.paths, env.remote, &journal));
+    if let Err(error) = ready {
+        drop_next_keys(env.paths, env.remote, &journal.touched)?;
+        return Err(error);
+    }
+    dialog.note(text::KEYS_SENT);
+    let run = Interrupted {
+        journal,
+        backups: Backups::at(env.paths.backups()),
+        is_copy: false,
+    };
+    let exit = switch(env, dialog, &run, &master, &mut fleet);
+    hold.release();
+    exit
+}
+
+/// Continues a run that was interrupted while systems switched to new keys.
+pub(super) fn finish_keys(
+    env: Environment<'_>,
+    dialog: &mut dyn Dialog,
+    run: &Interrupted,
+) -> Result<Exit, WizardError> {
+    let (site, master) = role::managed(env)?;
+    let (members, lost) = resolve::resolve_all(env, dialog, &run.journal.touched, &master, &site.clients)?;
+    let mut fleet = Fleet::new(env.remote, members);
+    logins::follow_moves(env.paths, env.remote, &site.clients);
+    let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
+    if run.is_copy {
+        journal_copy::take_next_keys(env.paths)?;
+    }
+    let exit = switch(env, dialog, run, &master, &mut fleet);
+    hold.release();
+    match exit {
+        Ok(Exit::Done) if !lost.is_empty() => Ok(Exit::Failed),
+        other => other,
+    }
+}
+
+/// Fails if a client cannot take part, and reports each.
+fn all_or_none(
+    names: &dyn NameService,
+    remote: &dyn ScriptRunner,
+    dialog: &mut dyn Dialog,
+    fleet: &Fleet<'_>,
+    lost: usize,
+) -> Result<(), WizardError> {
+    let bad = fleet.failed().count() + lost;
+    if bad == 0 {
+        return Ok(());
+    }
+    for (member, fault) in fleet.failed() {
+        let name = &member.host.name;
+        dialog.note(&format!("{name} cannot be updated: {fault}."));
+        if let Some(hint) = fault.hint(&logins::with_login(names, remote, name)) {
+            dialog.note(&hint);
+        }
+    }
+    Err(WizardError::NotAll(bad))
+}
+
+/// Switches all systems that have not switched yet. If the master fails, the journal stays and the next run continues.
+fn switch(
+    env: Environment<'_>,
+    dialog: &mut dyn Dialog,
+    run: &Interrupted,
+    master: &ResolvedHost,
+    fleet: &mut Fleet<'_>,
+) -> Result<Exit, WizardError> {
+    use_next_keys(env, dialog, master, fleet).map_err(|cause| WizardError::PartialRekey(Box::new(cause)))?;
+    journal_copy::end_run(env, run)?;
+    let mut lost = Vec::new();
+    for (member, fault) in fleet.failed() {
+        lost.push(member.host.name.clone());
+        let name = &member.host.name;
+        dialog.note(&format!(
+            "The client {name} became unreachable while its key was being changed: {fault}."
+        ));
+    }
+    if !lost.is_empty() {
+        retry_list::add_retries(env.paths, env.remote, &lost, false)?;
+        dialog.say(text::KEYS_RETRY)?;
+    }
+    let done = fleet.succeeded().count();
+    dialog.say(&format!(
+        "New keys are in use on the master server and on {}.",
+        counted(done, "managed client")
+    ))?;
+    Ok(fleet.exit())
+}
+
+fn use_next_keys(
+    env: Environment<'_>,
+    dialog: &mut dyn Dialog,
+    master: &ResolvedHost,
+    fleet: &mut Fleet<'_>,
+) -> Result<(), WizardError> {
+    let store = KeyStore::at(env.paths.ppkeys());
+    let key = next_key(&store)?;
+    fleet.each(
+        |member| Ok(client::switch_key(&member.host.name, master, &key)),
+        |member, key| member.key = Some(key),
+    );
+    let next = store.dir().join("next.priv");
+    match fs::rename(&next, store.dir().join("localhost.priv")) {
+        Err(e) if e.kind() != io::ErrorKind::NotFound => {
+            return Err(WizardError::io(format!("cannot activate {}", next.display()))(e));
+        }
+        _ => {}
+    }
+    discard_next_key(env.paths)?;
+    local::ensure_own_key(&store, &master.addresses)?;
+    let mut trust = Trust::read(env.paths);
+    for member in &fleet.members {
+        if let Some(key) = &member.key {
+            trust.add(&member.host, key)?;
+        }
+    }
+    staging::publish_settings(env.paths)?;
+    if let Some(package) = package_of(env.paths, master) {
+        // A member with the new key must not find the old one in the copy.
+        let mut keys = TrustedKeys::on_package(env.paths, &env.paths.at(&package.mount_point));
+        keys.publish()
+            .map_err(WizardError::io("cannot copy the trusted keys for the next master"))?;
+        shared_files::renew_member_keys(env, dialog)?;
+    }
+    local::service(env.paths, "restart")
+}
+
+/// The next key of the master, or the current one if it has switched already.
+fn next_key(store: &KeyStore) -> Result<PublicKey, WizardError> {
+    let file = store.dir().join("next.priv");
+    let failed = |e| WizardError::io(format!("cannot read {}", file.display()))(e);
+    match fs::read(&file) {
+        Ok(pem) => {
+            let key = PrivateKey::from_pem(&pem);
+            Ok(key.ok_or_else(|| failed(io::ErrorKind::InvalidData.into()))?.public())
+        }
+        // Already switched.
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(store.load_local()?.public()),
+        Err(e) => Err(failed(e)),
+    }
+}
+
+/// Removes the next key pair of the master.
+pub(super) fn discard_next_key(paths: &Paths) -> Result<(), WizardError> {
+    for end in ["priv", "pub"] {
+        local::remove(&paths.ppkeys().join(format!("next.{end}")))?;
+    }
+    Ok(())
+}
+
+/// Removes next key pairs that are not in use.
+pub(super) fn drop_next_keys(paths: &Paths, remote: &dyn ScriptRunner, clients: &[String]) -> Result<(), WizardError> {
+    // A pair left on an unreachable client is harmless; the next change of keys replaces it.
+    fleet::named(remote, clients).all(|member| client::unstage_key(&member.host.name));
+    discard_next_key(paths)?;
+    Journal::remove(paths).map_err(WizardError::io("cannot remove the journal"))
+}

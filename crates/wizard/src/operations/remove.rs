@@ -1,0 +1,185 @@
+//! Choice 3 of the menu: remove clients.
+
+use dsau_base::diag::Exit;
+use dsau_base::sys::{DeferredSignals, Paths};
+use dsau_setup::dialog::Dialog;
+use dsau_setup::remote::ScriptRunner;
+
+use super::add::add_again;
+use crate::clients::{departure, leftovers, reports, retry_list};
+use crate::cluster::lookup;
+use crate::context::{Environment, Wizard};
+use crate::dialog::prompt::Prompt;
+use crate::dialog::question;
+use crate::error::{ClientError, WizardError, worst_exit};
+use crate::names::{NameService, ResolvedHost, refuse_ambiguous};
+use crate::remote::fleet::{Fleet, Member, addresses};
+use crate::remote::{client, logins};
+use crate::role;
+use crate::site::answers::{Action, Answers};
+use crate::site::current_config::{CurrentConfig, managed_name};
+use crate::site::package_settings::package_of;
+use crate::site::trust::Trust;
+use crate::site::{policy, staging};
+use crate::transaction::commit::transact;
+use crate::transaction::journal::Journal;
+use crate::transaction::journal_copy;
+use crate::transaction::record::record;
+
+/// What happens to a client that cannot be reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum IfUnreachable {
+    /// It stays a client.
+    Keep,
+    /// The administrator decides.
+    Ask,
+    /// It is removed from the master only.
+    Remove,
+}
+
+/// Removes clients: first here, which revokes their keys, and then on them.
+pub(crate) fn remove(
+    wizard: &mut Wizard<'_>,
+    names: &[String],
+    unreachable: IfUnreachable,
+) -> Result<Exit, WizardError> {
+    let (site, master) = role::managed(wizard.env())?;
+    let members = leaving(wizard.paths, wizard.names, names, &site, &master)?;
+    let mut fleet = Fleet::new(wizard.remote, members);
+    logins::follow_moves(wizard.paths, wizard.remote, &site.clients);
+    fleet.all(|member| client::probe(&member.host.name));
+    let mut staying = Fleet::new(wizard.remote, Vec::new());
+    for member in std::mem::take(&mut fleet.members) {
+        let is_removed = may_remove(wizard.paths, wizard.remote, wizard.dialog, &member, unreachable)?;
+        if is_removed { &mut fleet } else { &mut staying }.members.push(member);
+    }
+    if fleet.members.is_empty() {
+        return Ok(staying.exit());
+    }
+    let faulty = Vec::from_iter(fleet.failed().map(|(member, _)| member.host.name.clone()));
+    let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
+    let going = Vec::from_iter(fleet.members.iter().map(|member| member.host.name.clone()));
+    let known_secrets = leftovers::known_secrets(wizard.paths, &going);
+    let asked = Answers {
+        action: Action::Remove,
+        policy_host: Some(master.name.clone()),
+        clients: going.clone(),
+        package: None,
+    };
+    let mut journal = Journal::new(Some(asked), going.clone(), site.running.is_some());
+    journal_copy::name_members(wizard.paths, wizard.names, &mut journal)?;
+    let env = wizard.env();
+    let keys = addresses(&fleet);
+    let done = transact(env, wizard.dialog, &wizard.options, &journal, &keys, false, |dialog| {
+        revoke(env, dialog, &master, &fleet)?;
+        departure::unconfigure(env.paths, env.names, dialog, &master, &mut fleet)
+    });
+    hold.release();
+    if matches!(done, Err(WizardError::RolledBack(_))) {
+        // The rollback has restored the files; this configures the clients again.
+        let _ = add_again(wizard, &going);
+    }
+    done?;
+    departure::report_removed(wizard.env(), wizard.dialog, &fleet)?;
+    known_secrets.iter().try_for_each(|line| wizard.dialog.line(line))?;
+    retry_list::drop_retries(wizard.env(), wizard.dialog, &going)?;
+    reports::retire_reports(wizard.paths, &going)?;
+    // A client that was gone from the start is no error.
+    let has_failed = fleet.failed().any(|(member, fault)| {
+        !faulty.contains(&member.host.name)
+            || unreachable != IfUnreachable::Ask && is_still_there(wizard.remote, member, fault)
+    });
+    Ok(worst_exit(
+        if has_failed { Exit::Failed } else { Exit::Done },
+        staying.exit(),
+    ))
+}
+
+fn leaving(
+    paths: &Paths,
+    resolver: &dyn NameService,
+    names: &[String],
+    site: &CurrentConfig,
+    master: &ResolvedHost,
+) -> Result<Vec<Member>, WizardError> {
+    let mut members: Vec<Member> = Vec::new();
+    for name in names {
+        refuse_ambiguous(name, site.hosts())?;
+        let name = managed_name(site, name).ok_or_else(|| WizardError::NotClient(name.clone()))?;
+        if name == master.name {
+            return Err(WizardError::MasterItself(name));
+        }
+        if package_of(paths, master).is_some() && lookup::is_node(paths, resolver, &name) {
+            return Err(WizardError::Member(name));
+        }
+        let mut addresses = resolver.addresses(&name);
+        if addresses.is_empty() {
+            addresses = reports::reported_addresses(paths, resolver, &name, site, master);
+        }
+        if members.iter().all(|member| member.host.name != name) {
+            members.push(Member::new(ResolvedHost { name, addresses }, true));
+        }
+    }
+    Ok(members)
+}
+
+/// Whether a client that has failed is still there: user or password may be mistyped.
+fn is_still_there(remote: &dyn ScriptRunner, member: &Member, fault: &ClientError) -> bool {
+    match fault {
+        ClientError::Unreachable(_) => fault.needs_login() && remote.user(&member.host.name).is_some(),
+        _ => fault.is_sudo() || matches!(fault, ClientError::Step { .. }),
+    }
+}
+
+/// Decides about a client that cannot be cleaned. With staging it has private files to lose, so only a mistyped user or password keeps it.
+fn may_remove(
+    paths: &Paths,
+    remote: &dyn ScriptRunner,
+    dialog: &mut dyn Dialog,
+    member: &Member,
+    unreachable: IfUnreachable,
+) -> Result<bool, WizardError> {
+    let (name, Some(fault)) = (&member.host.name, &member.fault) else {
+        return Ok(true);
+    };
+    dialog.say(&format!("{name} cannot be configured: {fault}."))?;
+    let (is_removed, advice) = match unreachable {
+        IfUnreachable::Keep => (false, ""),
+        IfUnreachable::Ask => (dialog.ask_yes(&question::REMOVE_HERE)?, ""),
+        IfUnreachable::Remove => (
+            !is_still_there(remote, member, fault)
+                || matches!(fault, ClientError::Step { .. }) && staging::staged_master(paths).is_some(),
+            " Choice 3 of the menu can remove it from the master only.",
+        ),
+    };
+    if !is_removed {
+        dialog.say(&format!("The client {name} has not been removed.{advice}"))?;
+    }
+    Ok(is_removed)
+}
+
+/// Takes the keys and the lines of clients away.
+fn revoke(
+    env: Environment<'_>,
+    dialog: &mut dyn Dialog,
+    master: &ResolvedHost,
+    fleet: &Fleet<'_>,
+) -> Result<(), WizardError> {
+    let mut trust = Trust::read(env.paths);
+    for Member { host, .. } in &fleet.members {
+        if host.addresses.is_empty() && !trust.has_name(&host.name) {
+            dialog.note(&format!(
+                "The name {} no longer resolves: remove its key from {} by hand.",
+                host.name,
+                env.paths.ppkeys().display()
+            ));
+        }
+        trust.remove(host)?;
+    }
+    policy::remove_from_policy(
+        env.paths,
+        master,
+        &Vec::from_iter(fleet.members.iter().map(|member| member.host.name.as_str())),
+    )?;
+    record(env, master)
+}

@@ -1,0 +1,53 @@
+//! Choice 1 of the menu: set up a master, with or without clients.
+
+use dsau_base::diag::Exit;
+use dsau_base::sys::DeferredSignals;
+use dsau_master::Master;
+
+use super::plan::{plan_package, plan_single};
+use super::summary;
+use crate::clients::retry_list;
+use crate::context::Wizard;
+use crate::dialog::prompt::Prompt;
+use crate::dialog::text;
+use crate::error::{WizardError, worst_exit};
+use crate::site::answers::Answers;
+use crate::site::staging;
+use crate::transaction::commit::set_up_run;
+
+/// Sets up the master and its clients. An error on the master rolls everything back; a client that fails is reported and
+/// left out.
+pub(crate) fn set_up(wizard: &mut Wizard<'_>, answers: &Answers) -> Result<Exit, WizardError> {
+    let (mut run, lost) = match &answers.package {
+        Some(package) => plan_package(wizard, answers, package)?,
+        None => plan_single(wizard, answers)?,
+    };
+    let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
+    wizard.dialog.note(&match answers.package {
+        Some(_) => format!("\n{}\n", text::WARNING),
+        None => format!("\n{}\n\n{}\n", text::WARNING, text::STARTING),
+    });
+    set_up_run(wizard.env(), wizard.dialog, &wizard.options, &mut run)?;
+    staging::clear_request(wizard.paths)?;
+    if run.journal.new_package {
+        let retired = Master::single(wizard.paths).retire_records();
+        retired.map_err(WizardError::io("cannot rename the records of the standalone master"))?;
+    }
+    hold.release();
+
+    let (fleet, nodes) = (&run.clients, &run.nodes);
+    let mut exit = worst_exit(fleet.exit(), if lost.is_empty() { Exit::Done } else { Exit::Failed });
+    for line in fleet.report().into_iter().chain(nodes.report()) {
+        wizard.dialog.say(&format!("\n{line}"))?;
+    }
+    retry_list::record_failed(wizard.env(), wizard.dialog, &wizard.options, &run.master, fleet, &lost)?;
+    if let Some((_, Some(error))) = &run.agent {
+        wizard
+            .dialog
+            .say(&format!("\nThe first run of cfagent on this system failed: {error}."))?;
+        exit = worst_exit(exit, Exit::Failed);
+    }
+    summary::show_screens(wizard.paths, wizard.dialog, &run.master)?;
+    summary::report_first_runs(wizard, &run)?;
+    Ok(worst_exit(exit, nodes.exit()))
+}

@@ -1,0 +1,77 @@
+//! The closing screens of a run.
+
+use dsau_base::sys::Paths;
+use dsau_setup::dialog::Dialog;
+
+use crate::clients::reach;
+use crate::context::Wizard;
+use crate::dialog::text;
+use crate::error::WizardError;
+use crate::names::ResolvedHost;
+use crate::remote::fleet::Member;
+use crate::site::current_config::CurrentConfig;
+use crate::site::examples;
+use crate::site::package_settings::package_of;
+use crate::transaction::run::Run;
+
+/// The closing lines: connections that do not work, and what the first runs have changed. A host that only cannot be pushed to
+/// can still fetch, so that does not change the exit status.
+pub(super) fn report_first_runs(wizard: &mut Wizard<'_>, run: &Run<'_>) -> Result<(), WizardError> {
+    let (mut lines, mut has_replaced) = (Vec::new(), false);
+    if let Some((own, _)) = &run.agent {
+        lines.extend(own.report("this system", None));
+        has_replaced |= own.has_replaced();
+    }
+    let members = || run.nodes.succeeded().chain(run.clients.succeeded());
+    for member in members() {
+        let name = &member.host.name;
+        lines.extend(member.first_run.report(name, Some(&wizard.remote.ssh_login(name))));
+        has_replaced |= member.first_run.has_replaced();
+    }
+    if has_replaced {
+        lines.push("The next run changes them again, unless the policy has changed by then.".to_string());
+    }
+    if wizard.options.no_run && members().next().is_some() {
+        lines.push("The policy was not applied: 'cfrun --preview' shows what the next run will change.".to_string());
+        lines.push(
+            "If cfexecd or cron already runs cfagent there, it continues; a new schedule starts with a push.".into(),
+        );
+    }
+    let names: Vec<String> = members().map(|member| member.host.name.clone()).collect();
+    let fetch = |member: &Member| {
+        Some((
+            member.host.name.clone(),
+            reach::fetch_problem(wizard.paths, wizard.host, member.first_run.cannot_fetch.as_ref()?),
+        ))
+    };
+    for (name, problem) in members()
+        .filter_map(fetch)
+        .chain(reach::push_problems(wizard.env(), &names))
+    {
+        lines.push(format!("The client {name} is configured, but {problem}"));
+    }
+    if !lines.is_empty() {
+        wizard.dialog.line(&format!("\n{}", lines.join("\n")))?;
+    }
+    Ok(())
+}
+
+/// The three screens at the end.
+pub(super) fn show_screens(paths: &Paths, dialog: &mut dyn Dialog, master: &ResolvedHost) -> Result<(), WizardError> {
+    let site = CurrentConfig::read(paths)?;
+    let manuals = paths.opt().join("doc/cfengine");
+    let main = site.main.display().to_string();
+    let enabled = examples::enabled_examples(paths);
+    let completed = text::completed(&main, &manuals.display().to_string(), &enabled);
+    dialog.say(&format!("\n{completed}"))?;
+    dialog.pause()?;
+    let cluster = package_of(paths, master).is_some();
+    dialog.say(&text::environment(&master.name, cluster, &site.clients))?;
+    let file = paths.wizard_answers().display().to_string();
+    let wizard = paths.opt().join("sbin/csync_wizard").display().to_string();
+    dialog.say(&text::answers(&file, &wizard))?;
+    if !examples::is_scheduled(paths) {
+        dialog.say(&format!("\n{}", text::NEXT))?;
+    }
+    Ok(())
+}

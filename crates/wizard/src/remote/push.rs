@@ -1,0 +1,51 @@
+//! A push that changes nothing, to test the connection.
+
+use std::collections::{BTreeMap, HashSet};
+
+use dsau_base::hosts::{CfrunHost, CfrunHosts};
+use dsau_base::sys::Paths;
+use dsau_master::calls::{Connector, FailureKind, Progress, Run};
+use dsau_transfer::sync;
+
+/// Each closed port can cost a time-out.
+const AT_ONCE: usize = 64;
+
+/// A push that has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PushFailure {
+    pub why: String,
+    /// The port of cfservd, if no connection could be made.
+    pub closed_port: Option<u16>,
+}
+
+/// Has the cfservd of each of these clients start an agent that only prints its version. Returns the failures by name.
+pub(crate) fn try_push(paths: &Paths, names: &[String]) -> BTreeMap<String, PushFailure> {
+    let list = CfrunHosts::read(&paths.master().join("inputs/cfrun.hosts")).unwrap_or_default();
+    let mut wanted: HashSet<&String> = names.iter().collect();
+    let hosts: Vec<&CfrunHost> = list.hosts.iter().filter(|host| wanted.remove(&host.name)).collect();
+    let run = Run {
+        connector: &Connector::new([]),
+        hosts: &hosts,
+        trusted: Vec::new(),
+        options: vec!["--version".into()],
+        classes: Vec::new(),
+        soft_classes: false,
+        preview: false,
+        offers_revisions: false,
+        keeps_newer: true,
+        paths: paths.clone(),
+        list: &list,
+        at_once: AT_ONCE,
+        on_old_host: &|_, _| {},
+        note: &|_, _| {},
+    };
+    let (mut failures, all) = (BTreeMap::new(), Vec::from_iter(0..hosts.len()));
+    run.each(&all, &|number| run.call(number, None).failure, &mut |progress| {
+        if let Progress::Ended(number, Some((kind, why))) = progress {
+            let port = || hosts[number].port.unwrap_or_else(sync::port);
+            let closed_port = (kind == FailureKind::Unreachable).then(port);
+            failures.insert(hosts[number].name.clone(), PushFailure { why, closed_port });
+        }
+    });
+    failures
+}

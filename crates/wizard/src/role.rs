@@ -1,0 +1,59 @@
+//! Whether this system is the master, and under which name.
+
+use dsau_base::sys::Paths;
+
+use crate::cluster::{lookup, membership};
+use crate::context::Environment;
+use crate::error::WizardError;
+use crate::names::{self, NameService, ResolvedHost, own_name};
+use crate::site::current_config::{CurrentConfig, followed_master};
+
+/// The current configuration and the master; an error if this system is not one.
+pub(crate) fn managed(env: Environment<'_>) -> Result<(CurrentConfig, ResolvedHost), WizardError> {
+    let site = CurrentConfig::read(env.paths)?;
+    let policy_host = site.policy_host.clone().ok_or_else(|| lookup::not_master(env))?;
+    let master = own_master(env.paths, env.names, Some(&policy_host)).map_err(|error| match error {
+        WizardError::OtherMaster { file, own } => WizardError::Renamed { policy: file, own },
+        other => other,
+    })?;
+    Ok((site, master))
+}
+
+/// Fails if this system is a managed client of another master: as a master, it would refuse that one's cfrun. It may become a
+/// master if that one was a package of this cluster and has been deleted.
+pub(crate) fn refuse_on_client(env: Environment<'_>) -> Result<(), WizardError> {
+    if CurrentConfig::read(env.paths)?.policy_host.is_some() || lookup::ended_package(env.paths, env.names)?.is_some() {
+        return Ok(());
+    }
+    match lookup::not_master(env) {
+        WizardError::NotMaster => {}
+        elsewhere => return Err(elsewhere),
+    }
+    match followed_master(env.paths) {
+        Some(other) if own_master(env.paths, env.names, Some(&other)).is_err() => {
+            Err(WizardError::ManagedElsewhere(other))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// This system under its fully qualified name. `wanted`: the name in the answers, which must belong to this system.
+pub(crate) fn own_master(
+    paths: &Paths,
+    names: &dyn NameService,
+    wanted: Option<&str>,
+) -> Result<ResolvedHost, WizardError> {
+    let own = names::find(names, &own_name(names)?, true);
+    let Some(wanted) = wanted else { return Ok(own?) };
+    let host = names::find(names, wanted, true)?;
+    // The name of another interface of this system is valid too.
+    let ours = names.interfaces();
+    let same = own.as_ref().is_ok_and(|own| own.name == host.name);
+    if same || host.addresses.iter().any(|address| ours.contains(address)) {
+        return Ok(membership::master_with_nodes(paths, names, host));
+    }
+    Err(WizardError::OtherMaster {
+        file: host.name,
+        own: own.map_or_else(|_| own_name(names).unwrap_or_default(), |own| own.name),
+    })
+}

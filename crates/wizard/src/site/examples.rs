@@ -1,0 +1,263 @@
+//! The examples in cf.main, which are switched on and off by their names.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use bstr::ByteSlice;
+use dsau_base::sys::{self, Paths};
+use dsau_setup::dialog::Dialog;
+
+use super::files::MODE;
+use super::local;
+use crate::error::WizardError;
+
+/// The first line of an example: `## Example NAME: what it does`. It ends at the next empty line.
+const HEAD: &[u8] = b"## Example ";
+/// The example that keeps files without a rule for each.
+const FILES: &str = "files";
+
+/// An example in a text.
+pub(crate) struct Example<'t> {
+    pub name: &'t str,
+    pub about: &'t str,
+    /// The bytes after its first line.
+    start: usize,
+    end: usize,
+    pub is_on: bool,
+}
+
+pub(crate) fn parse(text: &[u8]) -> Vec<Example<'_>> {
+    let mut found: Vec<Example<'_>> = Vec::new();
+    let (mut at, mut inside) = (0, false);
+    for line in text.lines_with_terminator() {
+        at += line.len();
+        let head = line
+            .strip_prefix(HEAD)
+            .and_then(|head| head.to_str().ok()?.split_once(':'));
+        if let Some((name, about)) = head {
+            found.push(Example {
+                name,
+                about: about.trim(),
+                start: at,
+                end: at,
+                is_on: false,
+            });
+            inside = true;
+        } else if line.trim().is_empty() {
+            inside = false;
+        } else if inside && let Some(example) = found.last_mut() {
+            example.end = at;
+            example.is_on |= !line.starts_with(b"#");
+        }
+    }
+    found
+}
+
+/// The text with an example switched on or off; `None` if it has none of that name.
+pub fn switch(text: &[u8], name: &str, on: bool) -> Option<Vec<u8>> {
+    let example = parse(text).into_iter().find(|example| example.name == name)?;
+    if example.is_on == on {
+        return Some(text.to_vec());
+    }
+    let mut out = text[..example.start].to_vec();
+    for line in text[example.start..example.end].lines_with_terminator() {
+        match (on, line) {
+            // Comments have two signs, also those that an administrator wrote with one.
+            (_, [b'#', b'#', ..]) => out.extend_from_slice(line),
+            (true, [b'#', rest @ ..]) => out.extend_from_slice(rest),
+            (true, _) => out.extend_from_slice(line),
+            (false, _) => {
+                out.push(b'#');
+                out.extend_from_slice(line);
+            }
+        }
+    }
+    out.extend_from_slice(&text[example.end..]);
+    Some(out)
+}
+
+fn all_off(mut text: Vec<u8>) -> Vec<u8> {
+    let on = |text: &[u8]| -> Option<String> {
+        let on = parse(text).into_iter().find(|example| example.is_on)?;
+        Some(on.name.to_string())
+    };
+    while let Some(off) = on(&text)
+        .and_then(|name| switch(&text, &name, false))
+        .filter(|off| *off != text)
+    {
+        text = off;
+    }
+    text
+}
+
+pub(crate) fn edit_examples(
+    paths: &Paths,
+    dialog: &mut dyn Dialog,
+    names: &[String],
+    on: bool,
+) -> Result<(), WizardError> {
+    let file = paths.master().join("inputs/cf.main");
+    let mut text = main_policy(paths)?;
+    for name in names {
+        text = match switch(&text, name, on) {
+            Some(text) => text,
+            // A cf.main that is older than the example gets it from the template.
+            None if on => {
+                let template = template(paths)?;
+                let found = parse(&template).into_iter().find(|example| example.name == *name);
+                let example = found.ok_or_else(|| WizardError::NoExample(name.clone()))?;
+                let head = format!("\n## Example {name}: {}\n", example.about);
+                // The empty line keeps rules that are appended later out of the example.
+                let added = [&text, head.as_bytes(), &template[example.start..example.end], b"\n"].concat();
+                switch(&added, name, true).unwrap_or(added)
+            }
+            None => return Err(WizardError::NoExample(name.clone())),
+        };
+    }
+    let mut missing = Vec::new();
+    for example in parse(&text) {
+        if on && names.iter().any(|name| name == example.name) {
+            let rules = install_imports(paths, &text[example.start..example.end])?;
+            missing.extend(missing_golden_files(paths, &rules));
+        }
+    }
+    let failed = || WizardError::io(format!("cannot write {}", file.display()));
+    fs::create_dir_all(file.parent().unwrap_or(Path::new("/"))).map_err(failed())?;
+    sys::replace(&file, &text, MODE).map_err(failed())?;
+    let state = if on { "enabled" } else { "disabled" };
+    for name in names {
+        dialog.line(&format!("The example {name} is {state} in {}.", file.display()))?;
+    }
+    for path in missing {
+        dialog.line(&format!(
+            "Create {} before the next push: the example copies it.",
+            path.display()
+        ))?;
+    }
+    if on && names.iter().any(|name| name == FILES) {
+        let dir = paths.master().join("master_files/all");
+        fs::create_dir_all(&dir).map_err(WizardError::io(format!("cannot create {}", dir.display())))?;
+        dialog.line(&format!(
+            "Files below {} will now be distributed to all clients.",
+            dir.display()
+        ))?;
+    }
+    let is_scheduled = is_scheduled(paths) || local::daemon_pid(paths, "cfexecd").is_some();
+    if on && names.iter().any(|name| name == "alerts") && !is_scheduled {
+        dialog.line("Alerts are sent after scheduled runs: enable those with 'csync_wizard --enable schedule'.")?;
+    }
+    Ok(())
+}
+
+/// The files that `rules` import and that have a template: their place in the policy, and the template's text.
+fn imports(paths: &Paths, rules: &[u8]) -> Vec<(PathBuf, Vec<u8>)> {
+    let lines = rules.lines().filter_map(|line| line.to_str().ok());
+    let names = lines.map(|line| line.trim_start_matches('#').trim());
+    let import = |name: &str| {
+        let text = fs::read(paths.templates().join(format!("{name}.template"))).ok()?;
+        Some((paths.master().join("inputs").join(name), text))
+    };
+    names
+        .filter(|name| name.starts_with("cf."))
+        .filter_map(import)
+        .collect()
+}
+
+/// Creates the missing files that an example imports. Returns its rules with those of the files.
+fn install_imports(paths: &Paths, example: &[u8]) -> Result<Vec<u8>, WizardError> {
+    let mut rules = example.to_vec();
+    for (path, template) in imports(paths, example) {
+        if !path.exists() {
+            local::write(&path, &template, MODE)?;
+        }
+        rules.extend(fs::read(&path).map_err(WizardError::io(format!("cannot read {}", path.display())))?);
+    }
+    Ok(rules)
+}
+
+/// The sources of copy rules that do not exist yet.
+fn missing_golden_files(paths: &Paths, rules: &[u8]) -> Vec<PathBuf> {
+    let words = rules.lines().filter_map(|line| line.fields().next()?.to_str().ok());
+    let sources = words.filter_map(|word| word.strip_prefix("$(master_files)/"));
+    let paths = sources.map(|source| paths.master().join("master_files").join(source));
+    paths.filter(|path| !path.exists()).collect()
+}
+
+/// The names of the examples that are switched on.
+pub(crate) fn enabled_examples(paths: &Paths) -> Vec<String> {
+    let text = main_policy(paths).unwrap_or_default();
+    let enabled = parse(&text).into_iter().filter(|example| example.is_on);
+    enabled.map(|example| example.name.to_string()).collect()
+}
+
+/// Whether an example runs the agent regularly.
+pub(crate) fn is_scheduled(paths: &Paths) -> bool {
+    enabled_examples(paths)
+        .iter()
+        .any(|name| name == "cron" || name == "schedule")
+}
+
+/// Removes a cf.main that is the template apart from its switches, and the unedited files of its examples: they were
+/// prepared for a master that is not set up.
+pub(crate) fn remove_prepared(paths: &Paths) -> Result<(), WizardError> {
+    let file = paths.master().join("inputs/cf.main");
+    let Ok(template) = template(paths) else { return Ok(()) };
+    if fs::read(&file).is_ok_and(|text| all_off(text) != all_off(template.clone())) {
+        return Ok(());
+    }
+    for (path, text) in imports(paths, &template) {
+        if fs::read(&path).is_ok_and(|found| found == text) {
+            local::remove(&path)?;
+        }
+    }
+    local::remove(&file)
+}
+
+pub(crate) fn main_policy(paths: &Paths) -> Result<Vec<u8>, WizardError> {
+    let file = paths.master().join("inputs/cf.main");
+    match fs::read(&file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => template(paths),
+        other => other.map_err(WizardError::io(format!("cannot read {}", file.display()))),
+    }
+}
+
+fn template(paths: &Paths) -> Result<Vec<u8>, WizardError> {
+    let file = paths.templates().join("cf.main.template");
+    fs::read(&file).map_err(WizardError::io(format!("cannot read {}", file.display())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEXT: &[u8] = b"x\n## Example a: one\n## more\n#copy:\n#   /a dest=/b\n\n## Example a b: two\n#files:\n";
+
+    #[test]
+    fn example_is_switched_on_and_off() {
+        let on = switch(TEXT, "a", true).unwrap();
+        assert_eq!(
+            on.as_bstr(),
+            "x\n## Example a: one\n## more\ncopy:\n   /a dest=/b\n\n## Example a b: two\n#files:\n"
+        );
+        assert_eq!(switch(&on, "a", true).unwrap(), on);
+        assert_eq!(switch(&on, "a", false).unwrap().as_bstr(), TEXT.as_bstr());
+        assert_eq!(switch(TEXT, "b", true), None);
+    }
+
+    #[test]
+    fn appended_rules_belong_to_no_example() {
+        let template = include_bytes!("../../../../share/templates/cfengine/cf.main.template");
+        let text = [&template[..], b"import: any:: cf.site\n"].concat();
+        assert!(parse(&text).iter().all(|example| !example.is_on));
+    }
+
+    #[test]
+    fn comments_of_the_administrator_stay_comments() {
+        let on = b"## Example a: one\ncopy:\n# mine\n   /a dest=/b\n";
+        let off = switch(on, "a", false).unwrap();
+        assert_eq!(off.as_bstr(), "## Example a: one\n#copy:\n## mine\n#   /a dest=/b\n");
+        let again = switch(&off, "a", true).unwrap();
+        assert_eq!(again.as_bstr(), "## Example a: one\ncopy:\n## mine\n   /a dest=/b\n");
+    }
+}

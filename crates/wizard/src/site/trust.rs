@@ -1,0 +1,206 @@
+//! The keys of clients on the master: by address, and with roaming also by name.
+
+use std::cell::OnceCell;
+use std::fs;
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use dsau_base::hosts::{CfrunHosts, HostName};
+use dsau_base::sys::Paths;
+use dsau_base::text::same_host;
+use dsau_transfer::keys::{KeyStore, Location, Machine, NamedKey, PublicKey, TrustedKey};
+
+use super::local::{self, USER};
+use crate::error::WizardError;
+use crate::names::ResolvedHost;
+use crate::remote::logins;
+
+/// The prefix of trusted keys in a backup.
+pub(crate) const KEY_PREFIX: &str = "key_";
+
+pub(crate) struct Trust<'a> {
+    paths: &'a Paths,
+    pub store: KeyStore,
+    is_roaming: bool,
+    /// The valid keys by name.
+    named: Vec<NamedKey>,
+    /// The keys by address, as they were when they were first needed.
+    trusted: OnceCell<Vec<TrustedKey>>,
+}
+
+impl<'a> Trust<'a> {
+    pub fn read(paths: &'a Paths) -> Self {
+        let store = KeyStore::at(paths.ppkeys());
+        let stored = store.all_named();
+        Trust {
+            paths,
+            is_roaming: is_roaming(paths),
+            named: stored.iter().filter_map(|named| store.named(&named.name)).collect(),
+            trusted: OnceCell::new(),
+            store,
+        }
+    }
+
+    /// Another host that is known by this key.
+    pub fn other_owner(&self, name: &str, key: &PublicKey) -> Option<&str> {
+        let other = self
+            .named
+            .iter()
+            .find(|named| named.key == *key && !same_host(&named.name, name));
+        other.map(|named| named.name.as_str())
+    }
+
+    /// Trusts a key that came over ssh, in the place of the host's earlier one.
+    pub fn add(&mut self, host: &ResolvedHost, key: &PublicKey) -> Result<(), WizardError> {
+        // A host that has moved away from one of the addresses keeps its key.
+        for other in self
+            .named
+            .iter_mut()
+            .filter(|other| !same_host(&other.name, &host.name))
+        {
+            if other.addresses.iter().any(|address| host.addresses.contains(address)) {
+                other.addresses.retain(|address| !host.addresses.contains(address));
+                self.store.store_named(other)?;
+            }
+        }
+        let earlier = self.take(&host.name).map(|named| named.addresses).unwrap_or_default();
+        if logins::moved_to(self.paths, &host.name).is_none() {
+            Location::forget(self.paths, &host.name);
+        }
+        let failed = WizardError::io(format!("cannot reset the recorded machine of {}", host.name));
+        Machine::forget(self.paths, &host.name).map_err(failed)?;
+        local::trust(&self.store, &host.addresses, key)?;
+        // Members of the master's cluster share its key.
+        if self.is_roaming && self.store.load_local()?.public() != *key {
+            self.name(host, key)?;
+        } else {
+            self.unname(&host.name)?;
+        }
+        let left: Vec<IpAddr> = earlier
+            .into_iter()
+            .filter(|old| !host.addresses.contains(old))
+            .collect();
+        local::distrust(&self.store, &left)
+    }
+
+    /// Removes the key of a host wherever it is stored, and no key of another host that is stored by name.
+    pub fn remove(&mut self, host: &ResolvedHost) -> Result<(), WizardError> {
+        let mut addresses = self.addresses_of(&host.name);
+        self.take(&host.name);
+        let is_free = |address: &&IpAddr| self.named.iter().all(|other| !other.addresses.contains(address));
+        addresses.extend(host.addresses.iter().filter(is_free));
+        local::distrust(&self.store, &addresses)?;
+        self.unname(&host.name)
+    }
+
+    /// All addresses for which the key with this name is stored.
+    fn addresses_of(&self, name: &str) -> Vec<IpAddr> {
+        let Some(named) = self.named.iter().find(|named| same_host(&named.name, name)) else {
+            return Vec::new();
+        };
+        let trusted = self
+            .trusted
+            .get_or_init(|| self.store.all_trusted().unwrap_or_default());
+        let own = trusted.iter().filter(|one| one.user == USER && one.key == named.key);
+        own.map(|one| one.address).collect()
+    }
+
+    /// The files on which the keys of these hosts depend.
+    pub fn needed_files(&self, names: &[String]) -> Vec<PathBuf> {
+        let mut files = Vec::new();
+        for named in self.named.iter().filter(|named| names.contains(&named.name)) {
+            files.extend(self.store.named_file(&named.name));
+            let file = |address: &IpAddr| self.store.trusted_file(USER, *address).ok();
+            files.extend(named.addresses.iter().filter_map(file));
+        }
+        files
+    }
+
+    pub fn has_name(&self, name: &str) -> bool {
+        self.named.iter().any(|named| same_host(&named.name, name))
+    }
+
+    /// The one name of a key that is this full or short name.
+    pub fn name_like(&self, name: &str) -> Option<String> {
+        let mut alike = self
+            .named
+            .iter()
+            .filter(|named| HostName::new(&named.name).is_alike(name));
+        match (alike.next(), alike.next()) {
+            (Some(named), None) => Some(named.name.clone()),
+            _ => None,
+        }
+    }
+
+    /// Stores the key of a host, and what is known about its machine, under a further name.
+    pub fn copy_name(&mut self, old: &str, new: &str) -> Result<(), WizardError> {
+        for directory in [Location::directory(self.paths), Machine::directory(self.paths)] {
+            // The next connection records them again.
+            let _ = fs::copy(directory.join(old), directory.join(new));
+        }
+        let Some(NamedKey { key, addresses, .. }) =
+            self.named.iter().find(|named| same_host(&named.name, old)).cloned()
+        else {
+            return Ok(());
+        };
+        self.name(
+            &ResolvedHost {
+                name: new.into(),
+                addresses,
+            },
+            &key,
+        )
+    }
+
+    fn take(&mut self, name: &str) -> Option<NamedKey> {
+        let position = self.named.iter().position(|named| same_host(&named.name, name))?;
+        Some(self.named.swap_remove(position))
+    }
+
+    pub fn name(&mut self, host: &ResolvedHost, key: &PublicKey) -> Result<(), WizardError> {
+        let named = NamedKey {
+            name: host.name.clone(),
+            key: *key,
+            addresses: host.addresses.clone(),
+        };
+        self.store.store_named(&named)?;
+        self.named.push(named);
+        Ok(())
+    }
+
+    /// Leaves the key of a host to its addresses.
+    pub fn unname(&mut self, name: &str) -> Result<(), WizardError> {
+        self.take(name);
+        Location::forget(self.paths, name);
+        self.store.named_file(name).map_or(Ok(()), |file| local::remove(&file))
+    }
+
+    /// The files that may change when hosts with these names and addresses are added or removed: name in a backup, path.
+    pub fn files(&self, names: &[String], addresses: &[IpAddr]) -> Result<Vec<(String, PathBuf)>, WizardError> {
+        let (mut all_names, mut all_addresses) = (names.to_vec(), addresses.to_vec());
+        for named in &self.named {
+            if names.iter().any(|name| same_host(name, &named.name)) {
+                all_addresses.extend(self.addresses_of(&named.name));
+            } else if named.addresses.iter().any(|address| addresses.contains(address)) {
+                all_names.push(named.name.clone());
+            }
+        }
+        let named = |name: &String| Some((format!("{KEY_PREFIX}@{name}"), self.store.named_file(name)?));
+        let mut files: Vec<_> = all_names.iter().filter_map(named).collect();
+        for address in all_addresses {
+            files.push((
+                format!("{KEY_PREFIX}{address}"),
+                self.store.trusted_file(USER, address)?,
+            ));
+        }
+        files.sort();
+        files.dedup();
+        Ok(files)
+    }
+}
+
+/// Whether clients get keys by name. They do on a master that is not set up yet, because the template says so.
+pub(crate) fn is_roaming(paths: &Paths) -> bool {
+    let file = paths.master().join("inputs/cfrun.hosts");
+    !file.exists() || CfrunHosts::read(&file).is_ok_and(|list| list.host_name_keys)
+}

@@ -1,0 +1,95 @@
+//! Makes a change completely, or rolls it back.
+
+use std::net::IpAddr;
+
+use dsau_setup::backup::Backups;
+use dsau_setup::dialog::Dialog;
+
+use super::journal::{Interrupted, Journal, files_to_save};
+use super::rollback::roll_back;
+use super::run::Run;
+use super::{journal_copy, policy_place, steps};
+use crate::context::{Environment, Options};
+use crate::dialog::prompt::Prompt;
+use crate::dialog::text;
+use crate::error::WizardError;
+use crate::remote::logins;
+use crate::site::answers::Action;
+use crate::site::local;
+
+/// Does all steps, or rolls them back.
+pub(crate) fn set_up_run(
+    env: Environment<'_>,
+    dialog: &mut dyn Dialog,
+    options: &Options,
+    run: &mut Run<'_>,
+) -> Result<(), WizardError> {
+    let (journal, keys) = (run.journal.clone(), run.keys());
+    let stop = run.answers().action == Action::Master && run.answers().package.is_none();
+    transact(env, dialog, options, &journal, &keys, stop, |dialog| {
+        steps::run_all(env, dialog, options, run)
+    })
+}
+
+/// Writes the journal, saves the files, calls `change`, and rolls everything back if that fails. `keys`: the addresses
+/// whose trusted keys may change. `stop`: cfservd must not run meanwhile.
+pub(crate) fn transact<R>(
+    env: Environment<'_>,
+    dialog: &mut dyn Dialog,
+    options: &Options,
+    journal: &Journal,
+    keys: &[IpAddr],
+    stop: bool,
+    change: impl FnOnce(&mut dyn Dialog) -> Result<R, WizardError>,
+) -> Result<R, WizardError> {
+    let saved_files = files_to_save(env.paths, &journal.touched, keys)?;
+    let mut journal = journal.clone();
+    let logins = journal
+        .touched
+        .iter()
+        .map(|name| (name, logins::with_login(env.names, env.remote, name)));
+    journal.logins = logins
+        .filter(|(name, login)| *name != login)
+        .map(|(_, login)| login)
+        .collect();
+    journal.no_run = options.no_run;
+    journal.store(env.paths)?;
+    let run = Interrupted {
+        journal: journal.clone(),
+        backups: Backups::at(env.paths.backups()),
+        is_copy: false,
+    };
+    let begun = run.backups.begin(&saved_files);
+    let begun = begun.map_err(WizardError::io("cannot save the configuration files"));
+    if let Err(error) = begun.and_then(|()| journal_copy::copy_journal(env.paths, env.remote, &run)) {
+        journal_copy::end_run(env, &run)?;
+        return Err(error);
+    }
+    if stop {
+        dialog.note(&text::saved_at(&run.backups.dir().display().to_string()));
+    }
+    let stopped = if stop && journal.running {
+        local::service(env.paths, "stop")
+    } else {
+        Ok(())
+    };
+    match stopped.and_then(|()| change(dialog)) {
+        Ok(value) => {
+            policy_place::remove_keys_on_members(env.remote, &run);
+            journal_copy::end_run(env, &run)?;
+            Ok(value)
+        }
+        Err(cause) => {
+            let cause = Box::new(cause);
+            let dir = run.backups.dir().to_path_buf();
+            Err(match roll_back(env, dialog, &run) {
+                Ok(()) => WizardError::RolledBack(cause),
+                Err(source) => WizardError::RollbackFailed {
+                    cause,
+                    source: Box::new(source),
+                    dir,
+                },
+            })
+        }
+    }
+}

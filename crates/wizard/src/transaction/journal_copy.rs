@@ -1,0 +1,204 @@
+//! Copies of the journal on the other members, so that each of them can finish a run or take it back when the one that it was
+//! started on is gone.
+//!
+//! All members get the copy before the first change, and lose it at the end. While one has it, the run may have to be recovered.
+
+use std::fs;
+use std::io;
+use std::path::PathBuf;
+
+use dsau_base::sys::Paths;
+use dsau_setup::backup::Backups;
+use dsau_setup::dialog::Dialog;
+use dsau_setup::remote::ScriptRunner;
+
+use super::journal::{self, Interrupted, Journal};
+use crate::cluster::lookup::own_cluster;
+use crate::cluster::node_step;
+use crate::context::Environment;
+use crate::dialog::prompt::Prompt;
+use crate::error::{ClusterError, WizardError};
+use crate::names::{NameService, own_short_name};
+use crate::remote::client::{self, RunState};
+use crate::remote::{bundle, fleet};
+use crate::site::local;
+use crate::this_node::ThisNode;
+
+/// The copy of another member's run, beside the answer file.
+const COPY: &str = "csync_wizard.run";
+
+/// Notes the members that share the journal: all others, if the cluster's package is concerned.
+pub(crate) fn name_members(paths: &Paths, names: &dyn NameService, journal: &mut Journal) -> Result<(), WizardError> {
+    let Some(cluster) = own_cluster(paths, names)? else {
+        return Ok(());
+    };
+    if journal.new_package || cluster.has_package() {
+        journal.members = cluster.others().into_iter().map(|node| node.name).collect();
+        journal.origin = Some(cluster.here);
+    }
+    Ok(())
+}
+
+fn copy_dir(paths: &Paths) -> PathBuf {
+    paths.wizard_answers().with_file_name(COPY)
+}
+
+/// Gives journal and saved files to the other members. Where the run makes the package, or changes all members, all of them
+/// must get it.
+pub(super) fn copy_journal(paths: &Paths, remote: &dyn ScriptRunner, run: &Interrupted) -> Result<(), WizardError> {
+    let journal = &run.journal;
+    if journal.members.is_empty() {
+        return Ok(());
+    }
+    let tmp = local::tmpdir(paths).map_err(WizardError::io("cannot read the journal"))?;
+    let parts = [(run.backups.dir(), "."), (&tmp, journal::FILE)];
+    let archive = bundle::pack(&parts, &|name| name.starts_with(b"v_"))?;
+    let mut nodes = fleet::named(remote, &journal.members);
+    nodes.all(|node| client::copy_run(&node.host.name, archive.clone()));
+    if journal
+        .answers
+        .as_ref()
+        .is_some_and(|answers| answers.package.is_some())
+    {
+        Ok(node_step::all_done(&mut nodes)?)
+    } else {
+        Ok(())
+    }
+}
+
+/// Gives the journal and the master's next key pair to the other members, before the first client uses new keys.
+pub(crate) fn copy_next_keys(paths: &Paths, remote: &dyn ScriptRunner, journal: &Journal) -> Result<(), WizardError> {
+    if journal.members.is_empty() {
+        return Ok(());
+    }
+    let tmp = local::tmpdir(paths).map_err(WizardError::io("cannot read the journal"))?;
+    let keys = paths.ppkeys();
+    let parts = [(&*keys, "next.priv"), (&keys, "next.pub"), (&tmp, journal::FILE)];
+    let archive = bundle::pack(&parts, &|_| false)?;
+    let mut nodes = fleet::named(remote, &journal.members);
+    nodes.all(|node| client::copy_run(&node.host.name, archive.clone()));
+    Ok(node_step::all_done(&mut nodes)?)
+}
+
+/// Takes the next key pair of the master from the copy of its journal.
+pub(crate) fn take_next_keys(paths: &Paths) -> Result<(), WizardError> {
+    for name in ["next.priv", "next.pub"] {
+        let from = copy_dir(paths).join(name);
+        let bytes = fs::read(&from).map_err(WizardError::io(format!("cannot read {}", from.display())))?;
+        local::write(&paths.ppkeys().join(name), &bytes, 0o600)?;
+    }
+    Ok(())
+}
+
+/// Ends a run: nobody has to recover it any more.
+pub(crate) fn end_run(env: Environment<'_>, run: &Interrupted) -> Result<(), WizardError> {
+    run.backups
+        .finish()
+        .map_err(WizardError::io("cannot finish the backup"))?;
+    let journal = &run.journal;
+    let here = own_short_name(env.names)?;
+    let all = journal.members.iter().chain(&journal.origin);
+    let others: Vec<String> = all.filter(|node| **node != here).cloned().collect();
+    // A member that cannot be reached now will ask the others before it uses its copy.
+    fleet::named(env.remote, &others).all(|node| client::end_run(&node.host.name, &journal.run));
+    // This is done last: after an interruption, the next wizard here needs the journal to complete this step.
+    if run.is_copy {
+        drop_copy(env.paths)
+    } else {
+        Journal::remove(env.paths).map_err(WizardError::io("cannot remove the journal"))
+    }
+}
+
+fn drop_copy(paths: &Paths) -> Result<(), WizardError> {
+    match fs::remove_dir_all(copy_dir(paths)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(WizardError::io("cannot remove the copy of the journal")(error))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether another member has recovered a run that was started here. No other member has a copy of the journal in this case.
+pub(crate) fn was_recovered(remote: &dyn ScriptRunner, journal: &Journal) -> bool {
+    let mut nodes = fleet::named(remote, &journal.members);
+    let mut states = Vec::new();
+    nodes.each(
+        |node| Ok(client::run_state(&node.host.name, &journal.run)),
+        |_, state| states.push(state),
+    );
+    !states.is_empty() && states.iter().all(|state| *state == RunState::Ended)
+}
+
+/// Whether a member other than this one and the origin has forgotten the run: all had a copy before its first change.
+fn has_ended(names: &dyn NameService, remote: &dyn ScriptRunner, journal: &Journal, origin: &str) -> bool {
+    let here = own_short_name(names).unwrap_or_default();
+    let others = journal.members.iter().filter(|node| **node != here && *node != origin);
+    let mut nodes = fleet::named(remote, &others.cloned().collect::<Vec<_>>());
+    let mut ended = false;
+    nodes.each(
+        |node| Ok(client::run_state(&node.host.name, &journal.run)),
+        |_, state| ended |= state == RunState::Ended,
+    );
+    ended
+}
+
+/// Rolls back this member, which could not be reached when another member rolled back the run ([`was_recovered`]).
+pub(crate) fn restore_this_member(
+    env: Environment<'_>,
+    dialog: &mut dyn Dialog,
+    run: &Interrupted,
+) -> Result<(), WizardError> {
+    let journal = &run.journal;
+    let saved = fs::read_to_string(env.paths.work().join("wizard.before/run")).unwrap_or_default();
+    let package = journal.answers.as_ref().and_then(|answers| answers.package.as_ref());
+    if let Some(package) = package
+        && journal.new_package
+        && saved.trim() == journal.run
+    {
+        let here = own_short_name(env.names)?;
+        let this = ThisNode::new(env.host, env.paths);
+        let restored = node_step::restore(&here, &journal.run, package).run(&this);
+        restored.map_err(|source| ClusterError::node(&here, source))?;
+        dialog.note("The last run of this wizard was rolled back on another member. Rolling back this member now.");
+    }
+    end_run(env, run)
+}
+
+/// A run that was interrupted on another member.
+pub(crate) fn interrupted_elsewhere(env: Environment<'_>) -> Result<Option<Interrupted>, WizardError> {
+    let dir = copy_dir(env.paths);
+    let Some(journal) = Journal::load_file(&dir.join(journal::FILE))? else {
+        return Ok(None);
+    };
+    let origin = journal.origin.clone().unwrap_or_default();
+    match client::run_state(&origin, &journal.run).run(env.remote) {
+        Ok(RunState::Open) => {}
+        Ok(RunState::Ended) => return drop_copy(env.paths).map(|()| None),
+        Ok(RunState::Busy) => return Err(WizardError::Busy(format!(": on {origin}"))),
+        Err(source) => {
+            // If the member is up, its wizard may still be running.
+            if let Some(cluster) = own_cluster(env.paths, env.names)?
+                && cluster.is_up(env.host, &origin)?
+            {
+                return Err(ClusterError::node(&origin, source).into());
+            }
+            if has_ended(env.names, env.remote, &journal, &origin) {
+                return drop_copy(env.paths).map(|()| None);
+            }
+        }
+    }
+    Ok(Some(Interrupted {
+        journal,
+        backups: Backups::at(dir),
+        is_copy: true,
+    }))
+}
+
+/// Fails if a run cannot be finished now, before anything is taken back.
+pub(crate) fn can_finish(env: Environment<'_>, journal: &Journal) -> Result<(), WizardError> {
+    let package = journal.answers.as_ref().and_then(|answers| answers.package.as_ref());
+    match own_cluster(env.paths, env.names)? {
+        Some(cluster) if package.is_some() => Ok(cluster.all_up(env.host)?),
+        _ => Ok(()),
+    }
+}

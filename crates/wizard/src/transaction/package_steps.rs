@@ -1,0 +1,319 @@
+//! The steps that make the package, each with its way back. In runs that do not make it they do nothing.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use dsau_base::rcconf;
+use dsau_base::sys::{Paths, wait};
+use dsau_master::Master;
+use dsau_setup::dialog::Dialog;
+use dsau_transfer::keys::KeyStore;
+
+use super::journal::{Interrupted, Journal};
+use super::revert::{Revert, Versions, revert};
+use super::run::Run;
+use crate::cluster::lookup::{self, own_cluster};
+use crate::cluster::membership::{Cluster, PackageState};
+use crate::cluster::node_step;
+use crate::cluster::storage::{Mounted, copy_records, master_place, on_package};
+use crate::context::Environment;
+use crate::csync::TrustedKeys;
+use crate::dialog::prompt::Prompt;
+use crate::dialog::{package_text, text};
+use crate::error::{ClientError, ClusterError, WizardError};
+use crate::names::{NameService, own_short_name};
+use crate::remote::client::{self, CONFIGURED};
+use crate::site::package_settings::{PACKAGE, PACKAGE_DIR, PackageSettings};
+use crate::site::policy::policy_values;
+use crate::site::{files, local, staging};
+use crate::this_node::{ClusterHost, ThisNode};
+
+/// How long the package's service may take to serve the master's files after the package has started.
+const SERVED: Duration = Duration::from_secs(20);
+/// In the master's directory on the package's file system: the run that filled it.
+const FILLED_BY: &str = ".csync_wizard.run";
+
+/// The package that a run makes.
+fn new_package(journal: &Journal) -> Option<&PackageSettings> {
+    let package = journal.answers.as_ref()?.package.as_ref()?;
+    journal.new_package.then_some(package)
+}
+
+/// Saves the state of all members, and gives them the master's key and the package files.
+pub(super) fn prepare_members(
+    env: Environment<'_>,
+    dialog: &mut dyn Dialog,
+    run: &mut Run<'_>,
+) -> Result<(), WizardError> {
+    let Some(package) = new_package(&run.journal) else {
+        return Ok(());
+    };
+    dialog.note(package_text::CONFIGURING);
+    let key = local::ensure_own_key(&KeyStore::at(env.paths.ppkeys()), &[])?;
+    let files = package.files(env.paths)?;
+    let (id, master) = (&run.journal.run, &run.master);
+    let here = own_short_name(env.names)?;
+    let this = ThisNode::new(env.host, env.paths);
+    let prepared = client::prepare(&here, id, master, &key).run(&this);
+    let stored = prepared.and_then(|_| node_step::store(&here, true, package, &files).run(&this));
+    stored.map_err(|source| ClusterError::node(&here, source))?;
+    run.nodes.each(
+        |node| Ok(client::prepare(&node.host.name, id, master, &key)),
+        |node, (_, rc)| node.rc = rc,
+    );
+    run.nodes
+        .all(|node| node_step::store(&node.host.name, false, package, &files));
+    Ok(node_step::all_done(&mut run.nodes)?)
+}
+
+/// Restores the earlier state of all members. If one cannot be reached, the next wizard that is started there does it.
+pub(super) fn restore_members(
+    env: Environment<'_>,
+    dialog: &mut dyn Dialog,
+    run: &Interrupted,
+) -> Result<(), WizardError> {
+    let Some(package) = new_package(&run.journal) else {
+        return Ok(());
+    };
+    let wanted = run
+        .journal
+        .answers
+        .as_ref()
+        .and_then(|answers| answers.policy_host.as_deref());
+    let master = lookup::package_host(env.paths, env.names, package.address, wanted)?;
+    let id = &run.journal.run;
+    let here = own_short_name(env.names)?;
+    let this = ThisNode::new(env.host, env.paths);
+    let restored = node_step::restore(&here, id, package).run(&this);
+    let restored = restored.and_then(|()| client::undo(&here, id, &master).run(&this));
+    restored.map_err(|source| ClusterError::node(&here, source))?;
+    let Some(cluster) = own_cluster(env.paths, env.names)? else {
+        return Ok(());
+    };
+    let mut nodes = node_step::nodes(env.remote, cluster.others());
+    nodes.all(|node| node_step::restore(&node.host.name, id, package));
+    nodes.all(|node| client::undo(&node.host.name, id, &master));
+    let mut failed = Vec::new();
+    for (node, fault) in nodes.failed() {
+        match fault {
+            ClientError::Unreachable(_) => failed.push(format!(
+                "The member {} could not be restored: {fault}. Run csync_wizard on it once it is back up.",
+                node.host.name
+            )),
+            _ => failed.push(format!("The member {} could not be restored: {fault}.", node.host.name)),
+        }
+    }
+    for line in failed {
+        dialog.note(&line);
+    }
+    Ok(())
+}
+
+/// Puts the policy on the package's file system: that of a single master with its records, else the one that is there, else the
+/// templates.
+pub(super) fn fill_file_system(paths: &Paths, host: &dyn ClusterHost, run: &mut Run<'_>) -> Result<(), WizardError> {
+    let Some(package) = new_package(&run.journal) else {
+        return Ok(());
+    };
+    let mounted = Mounted::new(host, paths, package)?;
+    let place = master_place(paths, package);
+    if run.site.policy_host.is_some() {
+        local::replace_tree(paths, &paths.master(), &place)?;
+        copy_records(&Master::single(paths), &on_package(paths, package))?;
+        // An earlier package may have left the keys of clients that were removed since.
+        let keys = TrustedKeys::on_package(paths, &paths.at(&package.mount_point)).originate();
+        keys.map_err(WizardError::io("cannot copy the trusted keys"))?;
+    }
+    let inputs = place.join("inputs");
+    for dir in [&inputs, &place.join("master_files")] {
+        fs::create_dir_all(dir).map_err(WizardError::io(format!("cannot create {}", dir.display())))?;
+    }
+    let values = policy_values(&run.master, &run.members);
+    // With staging, the working tree may hold a draft, which this node must not run.
+    let own = match staging::staged_master(paths) {
+        Some(_) => paths.inputs(),
+        None => inputs.clone(),
+    };
+    for (from, to) in [(&inputs, &inputs), (&own, &paths.inputs())] {
+        for made in files::make(&paths.templates(), from, &values)? {
+            local::write(&to.join(made.name), &made.bytes, files::MODE)?;
+        }
+    }
+    local::write(&place.join(FILLED_BY), run.journal.run.as_bytes(), files::MODE)?;
+    mounted.end()
+}
+
+/// If this system was a master before, restores its files, including edits made on the package's file system since.
+pub(super) fn bring_edits_back(
+    env: Environment<'_>,
+    dialog: &mut dyn Dialog,
+    run: &Interrupted,
+) -> Result<(), WizardError> {
+    let Some(package) = new_package(&run.journal) else {
+        return Ok(());
+    };
+    let paths = env.paths;
+    let (master, aside) = (paths.master(), paths.master().with_extension("standalone"));
+    if fs::symlink_metadata(&master).is_ok_and(|found| found.is_symlink()) {
+        fs::remove_file(&master).map_err(WizardError::io(format!("cannot remove {}", master.display())))?;
+    }
+    // The run may have been killed while it had the file system mounted.
+    Mounted::end_leftover(env.host, paths, package);
+    if run.is_copy {
+        return Ok(());
+    }
+    let old = run
+        .backups
+        .read(None)
+        .map_err(WizardError::io("cannot read the backup"))?;
+    let was_master = old
+        .iter()
+        .any(|saved| saved.name == "update.conf" && saved.content.is_some());
+    if !was_master {
+        return Ok(());
+    }
+    // The package's service has moved the files there.
+    let has_served = aside.exists();
+    if fs::symlink_metadata(&master).is_err() && has_served {
+        let moved = fs::rename(&aside, &master);
+        moved.map_err(WizardError::io(format!("cannot move {} back", aside.display())))?;
+    }
+    let mounted = match Mounted::new(env.host, paths, package) {
+        Ok(mounted) => mounted,
+        Err(error) => {
+            if has_served {
+                dialog.note(&format!("Later edits remain on the package's file system: {error}."));
+            }
+            return Ok(());
+        }
+    };
+    let place = master_place(paths, package);
+    if fs::read(place.join(FILLED_BY)).is_ok_and(|id| id == run.journal.run.as_bytes()) {
+        for name in files::NAMES {
+            let read = |dir: &Path| fs::read(dir.join("inputs").join(name)).ok();
+            let (old, now) = (read(&master), read(&place));
+            let versions = Versions {
+                old: old.as_deref(),
+                written: None,
+                now: now.as_deref(),
+            };
+            let mut hosts = run.journal.touched.clone();
+            hosts.extend(lookup::member_names(env.paths, env.names)?);
+            if let Revert::Merge(text) = revert(name, versions, &hosts, &paths.templates()) {
+                dialog.note(&format!("{name} was edited after the run; the edits have been kept."));
+                local::write(&master.join("inputs").join(name), &text, files::MODE)?;
+            }
+        }
+        let golden = |dir: &Path| dir.join("master_files");
+        if local::trees_differ(paths, &golden(&place), &golden(&master)) {
+            local::replace_tree(paths, &golden(&place), &golden(&master))?;
+        }
+    }
+    mounted.end()
+}
+
+/// Applies and starts the package here, and waits until it serves the files.
+pub(super) fn start_package(
+    paths: &Paths,
+    names: &dyn NameService,
+    dialog: &mut dyn Dialog,
+    run: &mut Run<'_>,
+) -> Result<(), WizardError> {
+    if run.answers().package.is_none() {
+        return Ok(());
+    }
+    if run.journal.new_package {
+        // The package watches cfservd, so it must run before.
+        rcconf::set_in_file(&paths.rc_cfservd(), CONFIGURED, "1")?;
+        local::link_programs(paths)?;
+        local::service(paths, "restart")?;
+        dialog.note(package_text::APPLYING);
+        let conf = paths.at(PACKAGE_DIR).join("csync.conf");
+        let conf = conf.to_string_lossy();
+        let mut args = vec!["-f", "-P", &*conf];
+        // The administrator was told before the first question.
+        if own_cluster(paths, names)?.is_some_and(|cluster| !cluster.unfenced().is_empty()) {
+            args.push("--unfenced");
+        }
+        cluster_command(paths, "cmapplyconf", &args)?;
+        dialog.note(package_text::STARTING);
+        let here = own_short_name(names)?;
+        cluster_command(paths, "cmrunpkg", &["-n", &here, PACKAGE])?;
+        cluster_command(paths, "cmmodpkg", &["-e", PACKAGE])?;
+        wait_until_served(paths)?;
+        dialog.note(&package_text::started(&here));
+    }
+    dialog.note(&format!("\n{}\n", text::STARTING));
+    let backups = paths.backups().display().to_string();
+    dialog.note(&text::saved_at(&backups));
+    Ok(())
+}
+
+/// Halts the package, wherever it runs, and deletes it.
+pub(super) fn delete_package(env: Environment<'_>, run: &Interrupted) -> Result<(), WizardError> {
+    if new_package(&run.journal).is_none() {
+        return Ok(());
+    }
+    let Some(cluster) = own_cluster(env.paths, env.names)?.filter(Cluster::has_package) else {
+        return Ok(());
+    };
+    // A package that does not run cannot be halted.
+    if cluster.package(env.host)? != PackageState::Halted {
+        cluster_command(env.paths, "cmhaltpkg", &[PACKAGE])?;
+    }
+    Ok(cluster_command(env.paths, "cmdeleteconf", &["-f", "-p", PACKAGE])?)
+}
+
+/// Runs a cluster command out of reach of the terminal's signals.
+fn cluster_command(paths: &Paths, tool: &'static str, args: &[&str]) -> Result<(), ClusterError> {
+    let failed = |why: String| ClusterError::Command { tool, why };
+    let program = paths.opt().join("sbin").join(tool);
+    let output = local::capture(paths, &program, args).map_err(|error| failed(error.to_string()))?;
+    if output.status == 0 {
+        return Ok(());
+    }
+    Err(failed(reason(tool, &String::from_utf8_lossy(&output.stdout))))
+}
+
+/// The error in what a cluster command has said: without warnings, progress and hints.
+fn reason(tool: &str, said: &str) -> String {
+    let start = format!("{tool}: ");
+    let lines = || {
+        said.lines()
+            .filter(|line| !line.contains("warning: ") && !line.trim().is_empty())
+    };
+    let error = lines().find_map(|line| line.strip_prefix(&start));
+    error
+        .or_else(|| lines().next_back())
+        .unwrap_or("no error message")
+        .to_string()
+}
+
+/// Waits until the service of the package has linked the master's files.
+fn wait_until_served(paths: &Paths) -> Result<(), ClusterError> {
+    let is_served = || fs::read_link(paths.master()).is_ok() && paths.master().join("inputs").is_dir();
+    wait::until(SERVED, Duration::from_millis(100), is_served)
+        .then_some(())
+        .ok_or(ClusterError::NotServed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_of_a_cluster_command_is_told() {
+        for (said, told) in [
+            (
+                "Running package csync on node n2\ncmrunpkg: csync is halted\n  hint: see the log\n",
+                "csync is halted",
+            ),
+            ("cmrunpkg: warning: old\ncmrunpkg: no quorum\n", "no quorum"),
+            ("Running package csync on node n2\nThe log is full\n", "The log is full"),
+            ("", "no error message"),
+        ] {
+            assert_eq!(reason("cmrunpkg", said), told);
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! The rollback of a policy file.
+//!
+//! The wizard writes one line of a policy file, or the hosts in cfrun.hosts. If somebody has edited the file since, only these are
+//! rolled back.
+
+use std::fs;
+use std::path::Path;
+
+use bstr::ByteSlice;
+use dsau_base::hosts::CfrunHostsFile;
+
+use crate::site::current_config::value;
+use crate::site::files::{own_setting, set_line};
+
+/// The states of a file. `None`: it is not there.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Versions<'a> {
+    /// Before the run.
+    pub old: Option<&'a [u8]>,
+    /// What the run wrote; `None`: not known, as of a run of an earlier version.
+    pub written: Option<&'a [u8]>,
+    pub now: Option<&'a [u8]>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Revert {
+    /// Nothing of the run is in it.
+    Keep,
+    /// Back to the old version, or removed if there was none.
+    Restore,
+    /// The edits stay, without the line of the run.
+    Merge(Vec<u8>),
+    /// As [`Revert::Restore`], but the edited file is kept in the backup: it cannot stay.
+    SetAside,
+}
+
+/// `clients`: the hosts that the run added or removed.
+pub(super) fn revert(name: &str, file: Versions<'_>, clients: &[String], templates: &Path) -> Revert {
+    let Some(now) = file.now else {
+        return match file.old {
+            Some(_) => Revert::Restore,
+            None => Revert::Keep,
+        };
+    };
+    if file.old == Some(now) {
+        return Revert::Keep;
+    }
+    if file.written == Some(now) {
+        return Revert::Restore;
+    }
+    let Some(old) = file.old else {
+        let unedited = file.written.is_none() && is_from_template(name, now, templates);
+        return match name {
+            _ if unedited => Revert::Restore,
+            // This file alone would make the system a master.
+            "update.conf" => Revert::SetAside,
+            _ => Revert::Keep,
+        };
+    };
+    let edited = match own_setting(name) {
+        Some(line) => value(old, line).and_then(|value| {
+            let old = set_line(old, line, &value)?;
+            Some((set_line(now, line, &value)?, old))
+        }),
+        None if name == "cfrun.hosts" => Some((with_old_hosts(old, now, clients), old.to_vec())),
+        None => return Revert::Keep,
+    };
+    match edited {
+        Some((text, old)) if text == old => Revert::Restore,
+        Some((text, _)) if text == now => Revert::Keep,
+        Some((text, _)) => Revert::Merge(text),
+        None => Revert::SetAside,
+    }
+}
+
+fn with_old_hosts(old: &[u8], now: &[u8], clients: &[String]) -> Vec<u8> {
+    let (old, mut file) = (CfrunHostsFile::from_bytes(old), CfrunHostsFile::from_bytes(now));
+    for client in clients {
+        if old.contains(client) {
+            // Fails for no name that was in the file.
+            drop(file.add(client));
+        } else {
+            file.remove(client);
+        }
+    }
+    file.to_bytes()
+}
+
+/// Whether a file is its template with whatever values.
+fn is_from_template(name: &str, text: &[u8], templates: &Path) -> bool {
+    let Ok(template) = fs::read(templates.join(format!("{name}.template"))) else {
+        return false;
+    };
+    let plain = |text: &[u8]| match own_setting(name) {
+        Some(line) => set_line(text, line, "").unwrap_or_else(|| text.to_vec()),
+        None if name == "cfrun.hosts" => {
+            let lines = text.lines_with_terminator().filter(|line| {
+                let line = line.trim();
+                line.is_empty() || line.starts_with(b"#") || (line.contains(&b'=') && !line.starts_with(b"domain"))
+            });
+            lines.collect::<Vec<_>>().concat()
+        }
+        None => text.to_vec(),
+    };
+    plain(text) == plain(&template)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OLD: &[u8] = b"control:\n policyhost = ( \"a.x\" )\n";
+    const WRITTEN: &[u8] = b"control:\n policyhost = ( \"b.x\" )\n";
+
+    fn of(name: &str, old: Option<&[u8]>, written: Option<&[u8]>, now: &[u8]) -> Revert {
+        let templates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../share/templates/cfengine");
+        let now = Some(now);
+        revert(name, Versions { old, written, now }, &["c2.x".to_string()], &templates)
+    }
+
+    #[test]
+    fn unedited_file_is_restored() {
+        for written in [Some(WRITTEN), None] {
+            assert_eq!(of("cf.main", Some(OLD), written, WRITTEN), Revert::Restore);
+        }
+        assert_eq!(of("cf.main", None, Some(WRITTEN), WRITTEN), Revert::Restore);
+        assert_eq!(of("cf.main", Some(OLD), Some(WRITTEN), OLD), Revert::Keep);
+    }
+
+    #[test]
+    fn edits_since_the_run_stay() {
+        let edited = [WRITTEN, b"tidy:\n /x\n"].concat();
+        let merged = [OLD, b"tidy:\n /x\n"].concat();
+        for written in [Some(WRITTEN), None] {
+            assert_eq!(
+                of("cf.main", Some(OLD), written, &edited),
+                Revert::Merge(merged.clone())
+            );
+        }
+        assert_eq!(of("cf.main", None, Some(WRITTEN), &edited), Revert::Keep);
+        assert_eq!(of("update.conf", None, Some(WRITTEN), &edited), Revert::SetAside);
+        assert_eq!(of("cfagent.conf", Some(OLD), None, &edited), Revert::Keep);
+        let hosts = of("cfrun.hosts", Some(b"c1.x\n"), None, b"c1.x\nc2.x\n# mine\nc3.x\n");
+        assert_eq!(hosts, Revert::Merge(b"c1.x\n# mine\nc3.x\n".to_vec()));
+    }
+
+    #[test]
+    fn file_of_an_earlier_version_is_known_by_its_template() {
+        let template = |name: &str| {
+            let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../share/templates/cfengine");
+            fs::read_to_string(dir.join(format!("{name}.template"))).unwrap()
+        };
+        let main = template("cf.main").replace("<%POLICYHOST_NAME%>", "m.x");
+        assert_eq!(of("cf.main", None, None, main.as_bytes()), Revert::Restore);
+        assert_eq!(of("cf.main", None, None, (main + "tidy:\n").as_bytes()), Revert::Keep);
+        let hosts = template("cfrun.hosts").replace("<%DEFAULT_CLIENT_DNS_DOMAIN%>", "x") + "c1.x\n";
+        assert_eq!(of("cfrun.hosts", None, None, hosts.as_bytes()), Revert::Restore);
+    }
+}

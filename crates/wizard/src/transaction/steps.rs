@@ -1,0 +1,246 @@
+//! The steps that set up a master and add clients.
+
+use dsau_base::hosts::HostName;
+use dsau_base::rcconf;
+use dsau_base::sys::Paths;
+use dsau_base::text::same_host;
+use dsau_setup::dialog::Dialog;
+use dsau_setup::remote::ScriptRunner;
+use dsau_transfer::keys::KeyStore;
+
+use super::journal::Interrupted;
+use super::package_steps;
+use super::record::{self, record};
+use super::run::Run;
+use crate::cluster::{lookup, node_step, shared_files};
+use crate::context::{Environment, Options};
+use crate::dialog::prompt::Prompt;
+use crate::dialog::text;
+use crate::error::{ClientError, WizardError};
+use crate::names::{NameService, ResolvedHost};
+use crate::remote::client::{self, CONFIGURED};
+use crate::remote::first_run::FirstRun;
+use crate::remote::fleet::{self, Fleet};
+use crate::role;
+use crate::site::answers::{self, Action};
+use crate::site::files::PolicyFile;
+use crate::site::package_settings::{PackageSettings, package_of};
+use crate::site::trust::Trust;
+use crate::site::{current_config, local, policy};
+use crate::this_node::ThisNode;
+
+/// Choices 1 and 2 of the menu: a master on a single machine or as a package, and clients. The first three steps make the package
+/// and do nothing in other runs.
+pub(super) fn run_all(
+    env: Environment<'_>,
+    dialog: &mut dyn Dialog,
+    options: &Options,
+    run: &mut Run<'_>,
+) -> Result<(), WizardError> {
+    package_steps::prepare_members(env, dialog, run)?;
+    package_steps::fill_file_system(env.paths, env.host, run)?;
+    package_steps::start_package(env.paths, env.names, dialog, run)?;
+    exchange_keys(env.paths, env.names, dialog, run)?;
+    write_policy(env.paths, env.remote, dialog, run)?;
+    start_service(env.paths, dialog, run)?;
+    configure_clients(env.paths, options, run)?;
+    record_answers(env, options, run)
+}
+
+/// Rolls back all steps, the last one first. For those that are not named here, restoring the saved files is enough.
+pub(super) fn undo_all(env: Environment<'_>, dialog: &mut dyn Dialog, run: &Interrupted) -> Result<(), WizardError> {
+    restore_clients(env, dialog, run)?;
+    package_steps::delete_package(env, run)?;
+    package_steps::bring_edits_back(env, dialog, run)?;
+    package_steps::restore_members(env, dialog, run)
+}
+
+/// Creates missing keys and lets the master and the clients trust each other.
+fn exchange_keys(
+    paths: &Paths,
+    names: &dyn NameService,
+    dialog: &mut dyn Dialog,
+    run: &mut Run<'_>,
+) -> Result<(), WizardError> {
+    if run.answers().action == Action::Add {
+        dialog.note(text::HOSTS);
+    }
+    dialog.note(text::KEYS_MADE);
+    let store = KeyStore::at(paths.ppkeys());
+    let key = local::ensure_own_key(&store, &run.master.addresses)?;
+    let (master, id) = (&run.master, &run.journal.run);
+    // A package is reached at its own address, which is the first.
+    let is_package = run.answers().package.is_some() || package_of(paths, master).is_some();
+    let seen_from = |client: &ResolvedHost| {
+        if is_package {
+            master.clone()
+        } else {
+            master.seen_from(client, names)
+        }
+    };
+    run.clients.each(
+        |member| Ok(client::prepare(&member.host.name, id, &seen_from(&member.host), &key)),
+        |member, (key, rc)| {
+            member.key = Some(key);
+            member.rc = rc;
+        },
+    );
+    dialog.note(text::KEYS_SENT);
+    let (mut trust, mut listed) = (Trust::read(paths), run.site.clients.clone());
+    for member in run.clients.members.iter_mut().filter(|member| member.fault.is_none()) {
+        let Some(key) = &member.key else { continue };
+        match trust.other_owner(&member.host.name, key).map(String::from) {
+            Some(other) if listed.iter().any(|name| same_host(name, &other)) => {
+                member.fault = Some(ClientError::CopiedKey(other));
+                continue;
+            }
+            // It was taken out of cfrun.hosts by hand.
+            Some(other) => trust.unname(&other)?,
+            None => {}
+        }
+        trust.add(&member.host, key)?;
+        listed.push(member.host.name.clone());
+    }
+    Ok(())
+}
+
+/// Puts the clients back that the run has changed. One that cannot be reached is named.
+fn restore_clients(env: Environment<'_>, dialog: &mut dyn Dialog, run: &Interrupted) -> Result<(), WizardError> {
+    let journal = &run.journal;
+    let Some(answers) = &journal.answers else { return Ok(()) };
+    if journal.touched.is_empty() {
+        return Ok(());
+    }
+    let wanted = answers.policy_host.as_deref();
+    let master = match &answers.package {
+        Some(package) => lookup::package_host(env.paths, env.names, package.address, wanted),
+        // The package may have moved to another member since.
+        None => role::own_master(env.paths, env.names, wanted).or_else(|error| {
+            match PackageSettings::installed(env.paths) {
+                Some(package) => lookup::package_host(env.paths, env.names, package.address, wanted),
+                None => Err(error),
+            }
+        }),
+    };
+    let master = match master {
+        Ok(master) => master,
+        Err(error) => {
+            dialog.note(&format!("The clients could not be restored: {error}."));
+            return Ok(());
+        }
+    };
+    let mut fleet = fleet::named(env.remote, &journal.touched);
+    fleet.all(|member| client::undo(&member.host.name, &journal.run, &master));
+    for (member, fault) in fleet.failed() {
+        let name = &member.host.name;
+        dialog.note(&format!(
+            "The client {name} could not be restored: {fault}. Add or remove it once it is reachable."
+        ));
+    }
+    Ok(())
+}
+
+/// Writes the policy for the members, the clients there were and those that are being added.
+fn write_policy(
+    paths: &Paths,
+    remote: &dyn ScriptRunner,
+    dialog: &mut dyn Dialog,
+    run: &mut Run<'_>,
+) -> Result<(), WizardError> {
+    let mut clients = run.members.clone();
+    clients.extend(all_clients(&run.site.clients, &run.clients));
+    current_config::drop_repeated(&mut clients);
+    let reached = run.clients.succeeded_names();
+    run.made = policy::write_master_policy(paths, remote, dialog, &run.master, &clients, &reached)?;
+    Ok(())
+}
+
+/// Has this system serve the policy, now and at boot. The members of a cluster get the keys and the policy of this one.
+fn start_service(paths: &Paths, dialog: &mut dyn Dialog, run: &mut Run<'_>) -> Result<(), WizardError> {
+    let answers = run.answers();
+    if answers.action == Action::Add {
+        return if run.site.running.is_none() && run.site.at_boot {
+            local::service(paths, "start")
+        } else {
+            Ok(())
+        };
+    }
+    if answers.package.is_some() {
+        shared_files::share_with_nodes(paths, &mut run.nodes)?;
+    }
+    // `exchange_keys` has done this already; a separate step would double the connections.
+    dialog.note(text::HOSTS);
+    dialog.note(text::RUNNING);
+    if run.answers().package.is_none() {
+        rcconf::set_in_file(&paths.rc_cfservd(), CONFIGURED, "1")?;
+        local::link_programs(paths)?;
+        local::service(paths, "start")?;
+    }
+    Ok(())
+}
+
+/// Installs the first policy on members and clients. A client that fails is left out; a member that fails ends the run.
+fn configure_clients(paths: &Paths, options: &Options, run: &mut Run<'_>) -> Result<(), WizardError> {
+    if !run.nodes.members.is_empty() {
+        roll_out(&mut run.nodes, &run.members, &run.made, options.no_run);
+        node_step::all_done(&mut run.nodes)?;
+    }
+    roll_out(&mut run.clients, &[], &run.made, options.no_run);
+    drop_failed(paths, &run.master, &run.clients)
+}
+
+/// Records answers that lead to this configuration.
+fn record_answers(env: Environment<'_>, options: &Options, run: &mut Run<'_>) -> Result<(), WizardError> {
+    if run.answers().action == Action::Add {
+        return record(env, &run.master);
+    }
+    let recorded = record::answers_of_run(env, run);
+    answers::store_answers(env.names, env.remote, recorded, &env.paths.wizard_answers())?;
+    let done = client::first_run("", options.no_run).run(&ThisNode::new(env.host, env.paths));
+    run.agent = Some(done.unwrap_or_else(|error| (FirstRun::default(), Some(error))));
+    Ok(())
+}
+
+/// Removes failed clients from the configuration, unless they were managed before.
+fn drop_failed(paths: &Paths, master: &ResolvedHost, fleet: &Fleet<'_>) -> Result<(), WizardError> {
+    let failed: Vec<&ResolvedHost> = fleet
+        .failed()
+        .filter(|(member, _)| !member.known)
+        .map(|(member, _)| &member.host)
+        .collect();
+    if !failed.is_empty() {
+        let mut trust = Trust::read(paths);
+        failed.iter().try_for_each(|host| trust.remove(host))?;
+    }
+    let names: Vec<&str> = failed.iter().map(|host| host.name.as_str()).collect();
+    policy::remove_from_policy(paths, master, &names)
+}
+
+/// The existing clients and those that are being added.
+fn all_clients(old: &[String], fleet: &Fleet<'_>) -> Vec<String> {
+    let mut all = old.to_vec();
+    for member in fleet.succeeded() {
+        if !all.contains(&member.host.name) {
+            all.push(member.host.name.clone());
+        }
+    }
+    all
+}
+
+/// Runs [`client::set_up`] on all clients. A member of the cluster is reached by its node name, and has its full name in `members`.
+fn roll_out(fleet: &mut Fleet<'_>, members: &[String], made: &[PolicyFile], no_run: bool) {
+    let file = |name: &str| {
+        let found = made.iter().find(|made| made.name == name);
+        found.map_or(&[][..], |made| &made.bytes)
+    };
+    let (update, server) = (file("update.conf"), file("cfservd.conf"));
+    fleet.each(
+        |member| {
+            let name = &member.host.name;
+            let is_own = |full: &&String| HostName::new(full).is_alike(name);
+            let listed = members.iter().find(is_own).unwrap_or(name);
+            client::set_up(name, listed, [update, server], &member.rc, no_run)
+        },
+        |member, result| (member.first_run, member.warning) = result,
+    );
+}
