@@ -6,23 +6,12 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use super::smtp::{self, SmtpServer};
+use super::smtp::{self, Mail, SmtpServer};
 use super::{RunOutput, SchedError, Settings};
 use dsau_base::sys::child;
 
 /// The usual paths of sendmail(8).
 const SENDMAIL: &[&str] = &["/usr/sbin/sendmail", "/usr/lib/sendmail", "/usr/bin/sendmail"];
-
-/// A message ready to be sent.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Mail {
-    /// The sender.
-    pub from: String,
-    /// The recipients, separated by commas.
-    pub to: String,
-    /// Header, empty line, body.
-    pub text: Vec<u8>,
-}
 
 /// Composes the mail about a run. `None` if the output is empty or unchanged, or if the policy has no address or allows no
 /// lines.
@@ -127,13 +116,6 @@ fn by_sendmail(mail: &Mail) -> Result<(), SchedError> {
     }
 }
 
-/// Checks an address for use in a header and as an argument: printable, one line, no option.
-pub(super) fn address(text: &str) -> Option<String> {
-    let text = text.trim();
-    let fit = !text.is_empty() && text.len() <= 1000 && !text.starts_with('-') && !text.chars().any(char::is_control);
-    fit.then(|| text.to_string())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -215,13 +197,5 @@ mod tests {
                 .unwrap()
                 .contains("truncated")
         );
-    }
-
-    #[test]
-    fn unsafe_addresses_are_refused() {
-        assert_eq!(address(" root@example.com "), Some("root@example.com".into()));
-        assert_eq!(address("root@example.com\nBcc: x@y"), None);
-        assert_eq!(address("-bs"), None);
-        assert_eq!(address(""), None);
     }
 }

@@ -19,11 +19,12 @@ mod settings;
 mod smtp;
 mod unsent;
 
-pub use mail::{Mail, compose, message, send};
+pub use mail::{compose, message, send};
 pub use outputs::{Outputs, RunOutput};
 pub use run::{AgentRun, agent};
 pub use run_lock::{RunLock, RunLockError};
 pub use settings::Settings;
+pub use smtp::Mail;
 pub use unsent::Unsent;
 
 use std::io;

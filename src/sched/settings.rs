@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use bstr::ByteSlice;
 use jiff::Zoned;
 
-use super::mail::address;
 use super::smtp::SmtpServer;
 use dsau_base::sys::Paths;
 use dsau_policy::facts::{self, HostFacts, Machine};
@@ -162,6 +161,13 @@ impl Settings {
     }
 }
 
+/// Checks an address for use in a header and as an argument: printable, one line, no option.
+fn address(text: &str) -> Option<String> {
+    let text = text.trim();
+    let fit = !text.is_empty() && text.len() <= 1000 && !text.starts_with('-') && !text.chars().any(char::is_control);
+    fit.then(|| text.to_string())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -232,5 +238,13 @@ mod tests {
         assert_eq!(of(&[("smtpserver", "mail\r\nQUIT")]).faults.len(), 1);
         assert_eq!(of(&[("EmailMaxLines", "INF")]).max_lines, None);
         assert_eq!(of(&[("EmailMaxLines", "0")]).max_lines, Some(0));
+    }
+
+    #[test]
+    fn unsafe_addresses_are_refused() {
+        assert_eq!(address(" root@example.com "), Some("root@example.com".into()));
+        assert_eq!(address("root@example.com\nBcc: x@y"), None);
+        assert_eq!(address("-bs"), None);
+        assert_eq!(address(""), None);
     }
 }

@@ -8,7 +8,16 @@ use std::time::{Duration, Instant};
 
 use bstr::ByteSlice;
 
-use super::Mail;
+/// A message ready to be sent.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Mail {
+    /// The sender.
+    pub from: String,
+    /// The recipients, separated by commas.
+    pub to: String,
+    /// Header, empty line, body.
+    pub text: Vec<u8>,
+}
 
 /// The time-out of a connection to one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);

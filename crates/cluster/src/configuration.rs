@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::applied::Applied;
-use super::files::{self, Problem};
-use super::model::{ClusterConfig, PackageConfig};
-use super::node::protocol::ConfigKind;
+use crate::applied::Applied;
+use crate::config_files::ConfigKind;
+use crate::files::{self, Problem};
+use crate::model::{ClusterConfig, PackageConfig};
 use dsau_base::sys::Paths;
 
 /// What a cluster and its packages are configured to be.

@@ -4,34 +4,44 @@
 //! membership, quorum, fencing and placement. The applied files are authoritative, not Pacemaker's copy of them: a cluster that starts
 //! begins with what was applied.
 //!
+//! The modules are layers: none uses one in a later row.
+//!
 //! | module | owns |
 //! |---|---|
 //! | `files`, `model` | the cluster file and the package files, as text and as types |
-//! | `applied` | the configuration that is in force |
+//! | `config_files`, `applied`, `configuration` | the configuration that is in force: its files, its texts and its types |
+//! | `local_node` | the name and the interfaces of this node |
 //! | `plan` | the configuration of Corosync and Pacemaker that follows from the files; no I/O |
-//! | `node` | the agent `cmclconfd`, through which a command reaches each node |
-//! | `control` | the steps of the cm commands |
 //! | `engine` | the running cluster, and its simulation for previews |
-//! | `package`, `action`, `unit` | running a package on this node |
-//! | `status`, `readiness`, `history` | what `cmviewcl` shows: the state, warnings about the next failover, and past events |
+//! | `obstacle`, `troubles` | why a package cannot run on a node, and what is wrong in the cluster; no I/O |
+//! | `package`, `unit` | running a package on this node |
+//! | `readiness`, `history` | warnings about the next failover, and past events |
+//! | `node` | the agent `cmclconfd`, through which a command reaches each node |
+//! | `status` | what `cmviewcl` shows |
+//! | `control` | the steps of the cm commands |
+//! | `action` | what the cluster adds to the actions of the package agent |
 
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod action;
 pub mod applied;
+pub mod config_files;
 pub mod configuration;
 pub mod control;
 mod corosync;
 pub mod engine;
 pub mod files;
 pub mod history;
+pub mod local_node;
 pub mod model;
 pub mod node;
+mod obstacle;
 pub mod package;
 pub mod plan;
 pub mod readiness;
 pub mod status;
+pub mod troubles;
 mod unit;
 
 use dsau_base::sys::Paths;

@@ -30,8 +30,8 @@ pub enum Error {
     Locked(PathBuf),
     #[error("user {0} does not exist")]
     NoUser(&'static str),
-    #[error("{} is not one of the text logs in {}", .0.display(), crate::settings::RC_FILE)]
-    UnknownTextLog(PathBuf),
+    #[error("{} is not one of the text logs in {file}", log.display())]
+    UnknownTextLog { log: PathBuf, file: &'static str },
 }
 
 impl Error {

@@ -5,6 +5,8 @@
 //! | `settings` | `/etc/rc.config.d/clog` |
 //! | `export` | the parser of `journalctl -o export` |
 //! | `record` | the line format of the collected files |
+//! | `cursor` | journal cursors: duplicates and gaps |
+//! | `space` | the free space of a file system |
 //! | `store` | the log directory: host list, day files, state, expiry |
 //! | `collect` | clogd(8): one ssh connection for each host |
 //! | `query` | clog(1): filters, the merge by time, output formats, the health check |
@@ -18,6 +20,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod collect;
+mod cursor;
 mod error;
 pub mod export;
 pub mod query;
@@ -26,6 +29,7 @@ pub mod report;
 pub mod settings;
 pub mod setup;
 pub mod source;
+pub mod space;
 mod spool;
 pub mod store;
 pub mod tail;

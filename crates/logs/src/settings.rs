@@ -152,7 +152,10 @@ pub fn change_text_logs(paths: &Paths, add: &[TextLogSetting], remove: &[PathBuf
     for log in remove {
         let keys = keys_of(&file, log);
         if keys.is_empty() {
-            return Err(Error::UnknownTextLog(log.clone()));
+            return Err(Error::UnknownTextLog {
+                log: log.clone(),
+                file: RC_FILE,
+            });
         }
         keys.iter().try_for_each(|key| file.set(key, ""))?;
     }

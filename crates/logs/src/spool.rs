@@ -142,7 +142,7 @@ impl Writer {
 
     /// Removes old files that were sent, and finds out how much may be appended.
     pub fn make_room(&mut self, limit: u64) -> io::Result<()> {
-        let is_low = crate::store::Space::of(&self.dir)?.is_low();
+        let is_low = crate::space::Space::of(&self.dir)?.is_low();
         let limit = if is_low { limit.min(MIN_LIMIT) } else { limit };
         let sent = Position::load(&self.dir.join("sent"))?.filter(|sent| sent.spool == self.end.spool);
         let needed = sent.map_or(0, |sent| sent.offset.saturating_sub(KEEP.min(limit / 2)));

@@ -82,7 +82,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if !steps.is_empty() {
         let running = proposal.survey.member(&proposal.nodes);
         let packages: BTreeSet<&String> = steps.iter().map(|step| &step.package).collect();
-        super::record(&TOOL, args, &Vec::from_iter(packages), running);
+        super::record(&TOOL, args, super::Effect::Other, &Vec::from_iter(packages), running);
     }
     let absent = proposal
         .apply(&super::progress_printer(&TOOL, options.verbose))

@@ -6,7 +6,7 @@ use super::Site;
 use super::members::{self, Purpose};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail};
-use dsau_cluster::control::{ChangeRequest, ControlError, Operation, Proposal, Survey, distribute, permit};
+use dsau_cluster::control::{ChangeRequest, ControlError, Operation, Proposal, Survey, distribution, permit};
 use dsau_cluster::node::protocol::Request;
 
 pub static TOOL: Tool = Tool {
@@ -81,7 +81,7 @@ fn delete_cluster(mut site: Site, force: bool) -> Result<Exit, Fail> {
     if !force {
         super::confirm(&format!("Delete the cluster {} from all its nodes", site.cluster.name))?;
     }
-    distribute::lock(&nodes).map_err(ControlError::from)?;
+    distribution::lock(&nodes).map_err(ControlError::from)?;
     // It may have been started during the question.
     require_halted()?;
     nodes.tell_all(&Request::Forget).map_err(ControlError::from)?;

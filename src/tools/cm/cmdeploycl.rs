@@ -53,7 +53,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         let fail = Fail::new(Exit::Failed, "this node is already configured in a cluster");
         return Err(fail.hint("change it with cmgetconf and cmapplyconf, or delete it with cmdeleteconf"));
     }
-    if !options.nodes.contains(&dsau_cluster::node::this_node()) {
+    if !options.nodes.contains(&dsau_cluster::local_node::this_node()) {
         return Err(Fail::usage("this node must be one of the nodes"));
     }
     let file = paths.at("/etc/cmcluster/cluster.ascii");

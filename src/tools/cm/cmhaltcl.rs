@@ -64,7 +64,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             })?;
         }
         let names: Vec<&String> = nodes.members.iter().map(|member| &member.name).collect();
-        super::record(&TOOL, args, &names, &nodes.members);
+        super::record(&TOOL, args, super::Effect::HaltsCluster, &names, &nodes.members);
     }
     let halted = if options.detach {
         detach_cluster(&nodes, &survey, &site.cluster, &say)

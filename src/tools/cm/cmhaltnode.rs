@@ -113,7 +113,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
 
 fn halt(site: &Site, member: &Member, options: &Options, args: &super::Args) -> Result<(), ControlError> {
     let say = super::progress_printer(&TOOL, options.verbose);
-    super::record(&TOOL, args, &[&member.name], [member]);
+    super::record(&TOOL, args, super::Effect::HaltsNode, &[&member.name], [member]);
     let warning = if options.detach {
         detach_node(member, &site.packages, &say)?
     } else {

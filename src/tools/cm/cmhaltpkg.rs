@@ -68,7 +68,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     }
     protect_caller(&site.paths, || predict().map(Prediction::into_steps))?;
     let names: Vec<_> = packages.iter().map(|package| &package.name).collect();
-    super::record(&TOOL, args, &names, [&member]);
+    super::record(&TOOL, args, super::Effect::Other, &names, [&member]);
     let mut failed = false;
     for package in packages {
         let name = &package.name;

@@ -8,7 +8,8 @@ use super::Site;
 use super::preview::{Prediction, Preview, errors, protect_caller};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_cluster::control::{ControlError, Packages, Running, running_on};
+use dsau_cluster::control::{ControlError, Packages, Running};
+use dsau_cluster::engine::running_on;
 use dsau_cluster::model::PackageConfig;
 use dsau_cluster::node::MemberError;
 use dsau_cluster::node::protocol::{Reply, Request};
@@ -187,7 +188,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if options.action.enable || options.action.maintenance == Some(Maintenance::Off) {
         // Enabling a node can cause a failback.
         protect_caller(&site.paths, || predict().map(Prediction::into_steps))?;
-        super::record(&TOOL, args, &options.packages, [&member]);
+        super::record(&TOOL, args, super::Effect::Other, &options.packages, [&member]);
     }
     for package in &packages {
         let change = match &options.service {

@@ -11,11 +11,13 @@ use dsau_base::diag::{Exit, Fail, Out, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_cluster::applied::Applied;
 use dsau_cluster::configuration::Configuration;
-use dsau_cluster::control::{ClusterNodes, ControlError, discovery, distribute};
+use dsau_cluster::control::configure::discovery;
+use dsau_cluster::control::{ControlError, probe};
 use dsau_cluster::files::{unfenced_nodes, write_cluster};
+use dsau_cluster::local_node::this_node;
 use dsau_cluster::model::{AddressFamily, ClusterConfig, FenceDevice, Inert, Node, QuorumServer, Spanned};
 use dsau_cluster::node::protocol::NodeInfo;
-use dsau_cluster::node::{connect, root_ssh, this_node};
+use dsau_cluster::node::{ClusterNodes, connect, root_ssh};
 
 pub static TOOL: Tool = Tool {
     name: "cmquerycl",
@@ -209,7 +211,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     super::progress_printer(&TOOL, options.verbose)("Querying the networks of the nodes.");
     let mut infos = Vec::new();
     let mut failed = None;
-    for (info, name) in distribute::probe(&nodes).into_iter().zip(&names) {
+    for (info, name) in probe::probe(&nodes).into_iter().zip(&names) {
         match info {
             Ok(info) if info.missing.is_empty() => infos.push(info),
             Ok(info) => {

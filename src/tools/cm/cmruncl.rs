@@ -75,7 +75,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     } else {
         exclude(&site, &others, &survey, options.force)?
     };
-    super::record(&TOOL, args, &chosen, &nodes.members);
+    super::record(&TOOL, args, super::Effect::Other, &chosen, &nodes.members);
     run_cluster(
         &nodes,
         &survey,

@@ -65,7 +65,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         protect_caller(&site.paths, || predict(&site, member).map(Prediction::into_steps))?;
     }
     let local = nodes.members.iter().find(|member| member.is_local());
-    super::record(&TOOL, args, &chosen, running.or(local));
+    super::record(&TOOL, args, super::Effect::StartsNode, &chosen, running.or(local));
     let say = super::progress_printer(&TOOL, options.verbose);
     for (at, name) in chosen.iter().enumerate() {
         if at > 0 {

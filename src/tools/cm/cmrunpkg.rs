@@ -6,7 +6,8 @@ use super::Site;
 use super::preview::{Prediction, Preview, errors, protect_caller};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_cluster::control::{ControlError, Packages, check_start, running_on};
+use dsau_cluster::control::{ControlError, Packages, check_start};
+use dsau_cluster::engine::running_on;
 use dsau_cluster::model::{PackageConfig, PackageType};
 use dsau_cluster::node::protocol::Request;
 use dsau_cluster::package::NodeRequest;
@@ -169,7 +170,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     }
     // A package with a higher priority can displace others.
     protect_caller(&site.paths, || predict().map(Prediction::into_steps))?;
-    super::record(&TOOL, args, &options.packages, [&member]);
+    super::record(&TOOL, args, super::Effect::Other, &options.packages, [&member]);
     let mut failed = false;
     for package in packages {
         let name = &package.name;

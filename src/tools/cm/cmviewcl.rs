@@ -10,8 +10,9 @@ use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, Out, stderr_line};
 use dsau_cluster::configuration::Configuration;
 use dsau_cluster::engine::{Engine, LocalRunner};
-use dsau_cluster::history::{self, Event, History, Recorder};
-use dsau_cluster::status::{self, Selection};
+use dsau_cluster::history::{Event, History, Recorder};
+use dsau_cluster::node::fetch_history;
+use dsau_cluster::status::{self, Selection, history};
 
 pub static TOOL: Tool = Tool {
     name: "cmviewcl",
@@ -130,8 +131,8 @@ fn events(site: &Site) -> Result<Vec<Event>, Fail> {
     let recorder = Recorder::new(&site.paths, &configuration, &site.here);
     match Engine::new(&LocalRunner).state() {
         Ok(_) => {
-            let unreadable = recorder.synchronize();
-            recorder.fetch(&unreadable.iter().map(String::as_str).collect::<Vec<_>>());
+            let unreadable = recorder.synchronize(fetch_history);
+            fetch_history(&recorder, &unreadable.iter().map(String::as_str).collect::<Vec<_>>());
             for node in unreadable {
                 super::warner(&TOOL)(&format!(
                     "cannot read the events that {node} publishes: causes may be unknown"
@@ -139,7 +140,7 @@ fn events(site: &Site) -> Result<Vec<Event>, Fail> {
                 stderr_line("  hint: check that all nodes have the same versions of dsau and Pacemaker");
             }
         }
-        Err(_) => recorder.fetch(&site.node_names()),
+        Err(_) => fetch_history(&recorder, &site.node_names()),
     }
     let events = History::new(&site.paths).read();
     let events = events.map(|events| events.into_iter().map(Event::restored).collect());

@@ -2,10 +2,10 @@
 
 use super::{Site, fail};
 use dsau_base::diag::Fail;
-use dsau_cluster::control::distribute::{self, Standing};
-use dsau_cluster::control::{ClusterNodes, ControlError, Survey, renew_node_list};
+use dsau_cluster::control::probe::{self, Standing};
+use dsau_cluster::control::{ControlError, Survey, distribution, renew_node_list};
 use dsau_cluster::node::protocol::NodeInfo;
-use dsau_cluster::node::{Member, MemberError};
+use dsau_cluster::node::{ClusterNodes, Member, MemberError};
 
 /// What the connections are for. It decides which nodes are needed: those must answer and store the newest configuration.
 #[derive(Clone, Copy)]
@@ -43,7 +43,7 @@ struct Listed {
 impl Listed {
     fn of(site: &Site) -> Listed {
         let (mut members, mut failed) = site.connect_any(&site.node_names());
-        let (probed, mut infos, mut others) = (distribute::probe(&members), Vec::new(), Vec::new());
+        let (probed, mut infos, mut others) = (probe::probe(&members), Vec::new(), Vec::new());
         for (member, info) in std::mem::take(&mut members.members).into_iter().zip(probed) {
             match info.map(|info| (Standing::of(&info, &site.paths), info)) {
                 Ok((Standing::Member, info)) => {
@@ -66,7 +66,7 @@ impl Listed {
     fn current(site: &mut Site, purpose: Purpose<'_>) -> Result<Listed, Fail> {
         loop {
             let listed = Listed::of(site);
-            distribute::catch_up(&listed.members, &listed.infos, &purpose.needed(site))?;
+            distribution::catch_up(&listed.members, &listed.infos, &purpose.needed(site))?;
             let old = std::mem::replace(site, Site::open(None)?);
             if old.node_names() == site.node_names() {
                 if listed.infos.iter().any(|info| info.pacemaker) {
@@ -111,10 +111,10 @@ pub(super) fn connect(site: &mut Site, purpose: Purpose<'_>) -> Result<(ClusterN
         blank.extend(is_needed.then_some(member));
     }
     if let Some(first) = blank.first() {
-        distribute::vouch_for(&Survey::of(&nodes)?, &first.name)?;
+        distribution::vouch_for(&Survey::of(&nodes)?, &first.name)?;
         nodes.members.extend(blank);
-        let infos: Result<Vec<_>, _> = distribute::probe(&nodes).into_iter().collect();
-        distribute::catch_up(&nodes, &infos.map_err(ControlError::from)?, &needed)?;
+        let infos: Result<Vec<_>, _> = probe::probe(&nodes).into_iter().collect();
+        distribution::catch_up(&nodes, &infos.map_err(ControlError::from)?, &needed)?;
     }
     let names = site.node_names();
     nodes

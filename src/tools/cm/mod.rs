@@ -42,16 +42,17 @@ use dsau_base::sys::{Paths, child};
 use dsau_base::text::{FileError, format_error, read_file, read_lines};
 use dsau_cluster::applied::Applied;
 use dsau_cluster::configuration::Configuration;
-use dsau_cluster::control::distribute::Standing;
-use dsau_cluster::control::{ClusterNodes, ControlError, Packages, Proposal, ProposalError};
+use dsau_cluster::control::probe::Standing;
+use dsau_cluster::control::{ControlError, Packages, Proposal, ProposalError};
 use dsau_cluster::engine::{Engine, EngineState, Runner};
 use dsau_cluster::files::unfenced_nodes;
+use dsau_cluster::local_node::this_node;
 use dsau_cluster::model::{ClusterConfig, Node, PackageConfig};
 use dsau_cluster::node::protocol::{Reply, Request};
-use dsau_cluster::node::{Member, MemberError, connect, missing, root_ssh, this_node};
+use dsau_cluster::node::{ClusterNodes, Member, MemberError, connect, missing, root_ssh};
 use dsau_cluster::readiness::{Readiness, Reports};
 pub(super) use recording::conclude;
-use recording::record;
+use recording::{Effect, record};
 
 pub static TOOLS: &[&Tool] = &[
     &cmapplyconf::TOOL,
@@ -177,10 +178,10 @@ impl Site {
         for (member, answer) in std::mem::take(&mut nodes.members).into_iter().zip(answers) {
             match answer {
                 Ok(false) => nodes.members.push(member),
-                Ok(true) => failed.push(MemberError::Refused {
-                    node: member.name.clone(),
-                    why: "it belongs to another cluster".into(),
-                }),
+                Ok(true) => failed.push(MemberError::refused(
+                    &member.name,
+                    "it belongs to another cluster".into(),
+                )),
                 Err(error) => failed.push(error),
             }
         }

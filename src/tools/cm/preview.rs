@@ -8,11 +8,13 @@ use crate::tools::Tool;
 use dsau_base::diag::{Exit, Fail};
 use dsau_base::sys::Paths;
 use dsau_cluster::control::{Caller, ControlError, Packages, Proposal, preview_start};
-use dsau_cluster::engine::{Detached, Engine, Simulation, Step, StepKind};
+use dsau_cluster::engine::{Engine, Simulation, Step, StepKind};
+use dsau_cluster::local_node::this_node;
 use dsau_cluster::model::PackageType;
-use dsau_cluster::node::{Member, this_node};
+use dsau_cluster::node::Member;
 use dsau_cluster::package;
-use dsau_cluster::status::Trouble;
+use dsau_cluster::plan::Detached;
+use dsau_cluster::troubles::Trouble;
 
 // A doc comment would replace the one of the tool.
 #[derive(clap::Args)]

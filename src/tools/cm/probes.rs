@@ -1,7 +1,8 @@
 //! Serviceguard's options for probes of disks and networks.
 
-use dsau_cluster::control::{ClusterNodes, ControlError, check_interfaces, check_reach};
+use dsau_cluster::control::{ControlError, check_interfaces, check_reach};
 use dsau_cluster::model::ClusterConfig;
+use dsau_cluster::node::ClusterNodes;
 use dsau_cluster::node::protocol::NodeInfo;
 
 // A doc comment on these would replace the one of the tool.

@@ -2,11 +2,11 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use super::{Args, Site, Tool, cmhaltcl, cmhaltnode, cmrunnode, command_line, login_name};
-use dsau_cluster::control::ClusterNodes;
+use super::{Args, Site, Tool, command_line, login_name};
 use dsau_cluster::history::Command;
+use dsau_cluster::local_node::this_node;
 use dsau_cluster::node::protocol::{Reply, Request};
-use dsau_cluster::node::{Member, this_node};
+use dsau_cluster::node::{ClusterNodes, Member};
 
 /// Set by the start script cmcluster to what the system is doing.
 const SYSTEM_EVENT: &str = "DSAU_SYSTEM_EVENT";
@@ -17,6 +17,15 @@ pub(super) fn is_system_event() -> bool {
 }
 /// How many events of each halting node the others get: more than its halt records.
 const LATEST_EVENTS: usize = 500;
+
+/// What a command does, as far as its record depends on that.
+#[derive(Clone, Copy)]
+pub(super) enum Effect {
+    StartsNode,
+    HaltsNode,
+    HaltsCluster,
+    Other,
+}
 
 /// A recorded command of this process.
 struct Recording {
@@ -69,11 +78,12 @@ fn online(nodes: &ClusterNodes) -> Vec<String> {
 static RECORDINGS: Mutex<Vec<Recording>> = Mutex::new(Vec::new());
 
 /// What the history shows in place of the command line if the system runs the command.
-fn system_cause(tool: &Tool, event: &str, node: &str) -> Option<String> {
-    let (starts, halts) = (tool.name == cmrunnode::TOOL.name, tool.name == cmhaltnode::TOOL.name);
-    match (event, starts, halts) {
-        ("boot", true, _) | ("reboot" | "shutdown", _, true) => Some(format!("{event} of {node}")),
-        ("start", true, _) | ("stop", _, true) => Some(format!("{event} of cmcluster.service on {node}")),
+fn system_cause(effect: Effect, event: &str, node: &str) -> Option<String> {
+    match (event, effect) {
+        ("boot", Effect::StartsNode) | ("reboot" | "shutdown", Effect::HaltsNode) => Some(format!("{event} of {node}")),
+        ("start", Effect::StartsNode) | ("stop", Effect::HaltsNode) => {
+            Some(format!("{event} of cmcluster.service on {node}"))
+        }
         _ => None,
     }
 }
@@ -83,6 +93,7 @@ fn system_cause(tool: &Tool, event: &str, node: &str) -> Option<String> {
 pub(super) fn record<'a>(
     tool: &Tool,
     args: &Args,
+    effect: Effect,
     targets: &[impl ToString],
     members: impl IntoIterator<Item = &'a Member>,
 ) {
@@ -90,7 +101,7 @@ pub(super) fn record<'a>(
     let names: Vec<&str> = members.into_iter().map(|member| member.name.as_str()).collect();
     let (nodes, _) = site.connect(&names);
     let here = this_node();
-    let (line, user) = match system_cause(tool, &std::env::var(SYSTEM_EVENT).unwrap_or_default(), &here) {
+    let (line, user) = match system_cause(effect, &std::env::var(SYSTEM_EVENT).unwrap_or_default(), &here) {
         Some(cause) => (cause, Command::NO_USER.to_string()),
         None => (
             command_line(tool, args).trim_end().to_string(),
@@ -98,7 +109,7 @@ pub(super) fn record<'a>(
         ),
     };
     let targets = targets.iter().map(ToString::to_string).collect();
-    let halts = [cmhaltnode::TOOL.name, cmhaltcl::TOOL.name].contains(&tool.name);
+    let halts = matches!(effect, Effect::HaltsNode | Effect::HaltsCluster);
     let others = if halts { online(&nodes) } else { Vec::new() };
     let (witnesses, _) = site.connect(&others.iter().map(String::as_str).collect::<Vec<_>>());
     let witnesses = witnesses.members;
@@ -126,11 +137,11 @@ mod tests {
 
     #[test]
     fn system_is_the_cause_only_of_its_own_commands() {
-        let cause = |tool, event| system_cause(tool, event, "n1");
-        assert_eq!(cause(&cmhaltnode::TOOL, "reboot").unwrap(), "reboot of n1");
-        assert_eq!(cause(&cmrunnode::TOOL, "boot").unwrap(), "boot of n1");
-        assert_eq!(cause(&cmhaltnode::TOOL, "boot"), None);
-        assert_eq!(cause(&cmhaltcl::TOOL, "shutdown"), None);
-        assert_eq!(cause(&cmrunnode::TOOL, ""), None);
+        let cause = |effect, event| system_cause(effect, event, "n1");
+        assert_eq!(cause(Effect::HaltsNode, "reboot").unwrap(), "reboot of n1");
+        assert_eq!(cause(Effect::StartsNode, "boot").unwrap(), "boot of n1");
+        assert_eq!(cause(Effect::HaltsNode, "boot"), None);
+        assert_eq!(cause(Effect::HaltsCluster, "shutdown"), None);
+        assert_eq!(cause(Effect::StartsNode, ""), None);
     }
 }

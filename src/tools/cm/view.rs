@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use super::Site;
 use dsau_base::diag::Fail;
-use dsau_cluster::control::{self, ClusterNodes, ControlError, Outcome, Running, distribute};
+use dsau_cluster::control::{self, ControlError, Outcome, Running, probe};
 use dsau_cluster::engine::{Engine, EngineNode, EngineState, Votes};
 use dsau_cluster::model::PackageConfig;
-use dsau_cluster::node::Member;
 use dsau_cluster::node::protocol::{Reply, Request};
+use dsau_cluster::node::{ClusterNodes, Member};
 use dsau_cluster::readiness::{self, Reports};
-use dsau_cluster::status::{self, ClusterStatus, Configured, Details, NodeReport, Trouble};
+use dsau_cluster::status::{self, ClusterStatus, Configured, Details, NodeReport};
+use dsau_cluster::troubles::{self, Trouble};
 
 /// What cmviewcl(8) shows.
 pub(super) struct View {
@@ -65,9 +66,9 @@ impl View {
             is_formed,
         } = &running;
         let packages: Vec<&str> = site.packages.iter().map(|package| package.name.as_str()).collect();
-        let mut troubles = status::troubles(state, &packages);
+        let mut troubles = troubles::troubles(state, &packages);
         troubles.extend(control::waiting(state).map(|(what, hint)| Trouble::new(what, hint)));
-        troubles.extend(status::unmanaged(state, flags, &packages));
+        troubles.extend(troubles::unmanaged(state, flags, &packages));
         let mut status = status::running(&configured(site), state, &flags.disabled);
         status.apply_modes(&flags.modes);
         let is_unasked = |node: &&EngineNode| node.standby || !node.pending;
@@ -141,7 +142,7 @@ impl View {
     fn halted(site: &Site, nodes: &ClusterNodes) -> View {
         let mut status = status::halted(&configured(site));
         let mut answered = Vec::new();
-        for (member, info) in nodes.members.iter().zip(distribute::probe(nodes)) {
+        for (member, info) in nodes.members.iter().zip(probe::probe(nodes)) {
             let Ok(info) = info else { continue };
             answered.push(member.name.clone());
             for package in control::detached_packages(&info) {

@@ -232,6 +232,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let name = if options.json { "json" } else { &options.output };
     let format = Format::NAMES.iter().find(|(known, _)| *known == name);
     let mut printer = Printer::new(
+        TOOL.name,
         Formatter::new(format.map_or(Format::Short, |(_, format)| *format), zone),
         exit,
     );

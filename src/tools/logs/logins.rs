@@ -9,7 +9,8 @@ use dsau_base::hosts::Host;
 use dsau_base::sys::{self, Paths};
 use dsau_fanout::ssh::user_config;
 use dsau_master::fleet::same_name;
-use dsau_setup::remote::{RemoteError, ScriptCall, ScriptOutput, ScriptRunner, SshRemote};
+use dsau_setup::process::ScriptOutput;
+use dsau_setup::remote::{RemoteError, ScriptCall, ScriptRunner, SshRemote};
 use dsau_wizard::remembered_logins;
 
 /// Has a line `USER@HOST` for each host that was reached as a named user.

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 
-use super::clog::TOOL;
 use super::failed;
 use dsau_base::diag::{Exit, Fail, Out};
 use dsau_logs::Error;
@@ -21,6 +20,7 @@ pub(super) struct Reach {
 }
 
 pub(super) struct Printer {
+    program: &'static str,
     formatter: Formatter,
     out: Out,
     buffer: Vec<u8>,
@@ -32,8 +32,9 @@ pub(super) struct Printer {
 }
 
 impl Printer {
-    pub fn new(formatter: Formatter, exit: Exit) -> Self {
+    pub fn new(program: &'static str, formatter: Formatter, exit: Exit) -> Self {
         Printer {
+            program,
             formatter,
             out: Out::stdout(),
             buffer: Vec::new(),
@@ -133,7 +134,7 @@ impl Printer {
     fn finish(&mut self, errors: Vec<Error>) -> Result<(), Fail> {
         self.flush();
         for error in errors {
-            failed(error).report(TOOL.name);
+            failed(error).report(self.program);
             self.exit = Exit::Failed;
         }
         let error = self.write_error.take();

@@ -24,11 +24,13 @@ use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
 use crate::configuration::Configuration;
-use crate::control::ClusterView;
-use crate::engine::{Engine, EngineError, EngineState, LocalRunner, attributes};
+use crate::engine::{Engine, EngineError, EngineState, LocalRunner};
 use crate::history::{Observation, Recorder};
 use crate::model::{DependencyLocation, PackageConfig};
+use crate::node::fetch_history;
+use crate::obstacle::ClusterView;
 use crate::package::{Parameters, Refusal, Status};
+use crate::plan::attributes;
 use dsau_base::sys::session::{self, ProcessId};
 use dsau_base::sys::{Paths, wait};
 
@@ -203,7 +205,7 @@ impl<'a> Start<'a> {
             let _lock = recorder.lock_package(&self.parameters.package);
             self.finish(&result);
             drop(done);
-            recorder.started(&self.parameters.package, &before, super::reason(&result));
+            recorder.started(&self.parameters.package, &before, super::reason(&result), fetch_history);
             result
         })
     }

@@ -1,12 +1,12 @@
-//! What surrounds each action of the package agent in a running cluster: a start that does not hold up other packages, and the
-//! entries in the [history](crate::history).
+//! What surrounds each action of the package agent in a running cluster: the checks with the other nodes, a start that does
+//! not hold up other packages, and the entries in the [history](crate::history).
 
 mod background;
 
 use crate::configuration::Configuration;
-use crate::engine::{Engine, LocalRunner, Mode};
+use crate::control;
 use crate::history::{Observation, Recorder};
-use crate::package::{Parameters, Refusal};
+use crate::package::{ClusterChecks, Parameters, Refusal};
 use background::Start;
 use dsau_base::sys::Paths;
 
@@ -52,19 +52,31 @@ fn reason(result: &Result<(), Refusal>) -> Option<&str> {
     result.as_ref().err().map(|refusal| refusal.why.as_str())
 }
 
-/// Whether the cluster leaves a package alone, as in maintenance mode. Its failures must not be reported then.
-pub fn is_unmanaged(package: &str) -> bool {
-    let state = Engine::new(&LocalRunner).state();
-    state.is_ok_and(|state| state.instances(package).any(|instance| !instance.managed))
+/// Records that a service of a package has been started again.
+pub fn record_restart(parameters: &Parameters, paths: &Paths, why: &str) {
+    if let Some(configuration) = Configuration::load(paths) {
+        Recorder::new(paths, &configuration, &parameters.node).restarted(&parameters.package, why);
+    }
 }
 
-/// Whether the services of a package are left to the administrator. Those of a detached package are still restarted.
-pub(crate) fn is_in_maintenance(package: &str) -> bool {
-    let is_detached = || {
-        let flags = Engine::new(&LocalRunner).flags();
-        flags.is_ok_and(|flags| matches!(flags.modes.get(package), Some(Mode::Detached(_))))
-    };
-    // An instance whose halt has failed is unmanaged, too.
-    let state = Engine::new(&LocalRunner).state();
-    state.is_ok_and(|state| state.instances(package).any(|one| !one.managed && !one.blocked)) && !is_detached()
+/// The checks for one package in the cluster of this node.
+pub struct Checks<'a> {
+    pub parameters: &'a Parameters,
+    pub paths: &'a Paths,
+}
+
+impl ClusterChecks for Checks<'_> {
+    fn ensure_current(&self) -> Result<(), String> {
+        control::ensure_current(self.paths, &self.parameters.package).map_err(|error| error.to_string())
+    }
+
+    fn ensure_accounted(&self) -> Result<(), String> {
+        control::ensure_accounted(self.paths, &self.parameters.package).map_err(|error| error.to_string())
+    }
+
+    fn ensure_disks_free(&self, warn: &dyn Fn(&str)) -> Result<(), String> {
+        let check = control::taken_elsewhere(self.paths, &self.parameters.package, &self.parameters.node);
+        check.warnings().for_each(|warning| warn(&warning));
+        check.conflict.map_or(Ok(()), |conflict| Err(conflict.to_string()))
+    }
 }

@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use super::start;
 use crate::engine::EngineError;
 use crate::files::Problem;
 use crate::node::MemberError;
@@ -304,7 +303,7 @@ impl ControlError {
             }
             ControlError::PackagesRun { .. } => Some("halt them first, or use -f".to_string()),
             ControlError::NotFormed { present, .. } if !present.is_empty() => {
-                Some(start::start_without_others(present))
+                Some(start_without_others(present))
             }
             ControlError::Engine(EngineError::NotRunning) => {
                 Some("start it with 'cmruncl', or start only this node with 'cmrunnode'".to_string())
@@ -312,4 +311,10 @@ impl ControlError {
             _ => None,
         }
     }
+}
+
+/// The advice where some nodes cannot come.
+pub(super) fn start_without_others(present: &[String]) -> String {
+    let named: String = present.iter().map(|node| format!(" -n {node}")).collect();
+    format!("if the others are unavailable, 'cmruncl{named}' starts the cluster without them")
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::{ControlError, Packages, preview_start, running_on};
-use crate::engine::{NodeEvent, Simulation, Votes};
+use super::{ControlError, Packages, preview_start};
+use crate::engine::{NodeEvent, Simulation, Votes, running_on};
 use crate::model::PackageConfig;
 use crate::plan::subnet_attributes;
 

@@ -3,41 +3,21 @@
 
 use std::collections::BTreeMap;
 
-use super::formation::{require_accounted, unrecorded};
-use super::{Absent, ClusterNodes, ControlError, Presence, distribute, presence};
-use crate::engine::{Detached, Engine, EngineError, EngineState, Mode, PackageFlags};
-use crate::model::Node;
-use crate::node::Member;
+use super::ControlError;
+use crate::engine::{EngineNode, EngineState, PackageFlags};
 use crate::node::protocol::NodeInfo;
-use dsau_base::sys::Paths;
+use crate::plan::{Detached, Mode, attributes};
 
 /// The cluster as Pacemaker sees it on one node.
 #[derive(Clone, Debug, Default)]
 pub struct Running {
     pub state: EngineState,
     pub flags: PackageFlags,
-    /// See [`Engine::is_formed`].
+    /// See [`crate::engine::Engine::is_formed`].
     pub is_formed: bool,
 }
 
 impl Running {
-    pub fn of(engine: &Engine<'_>) -> Result<Running, EngineError> {
-        Running::with_state(engine, engine.state()?)
-    }
-
-    pub fn with_state(engine: &Engine<'_>, state: EngineState) -> Result<Running, EngineError> {
-        let (flags, is_formed) = match engine.flags().and_then(|flags| Ok((flags, engine.is_formed()?))) {
-            // Without Corosync, pacemakerd goes on and crm_mon succeeds.
-            Err(_) if state.nodes.is_empty() => Default::default(),
-            settings => settings?,
-        };
-        Ok(Running {
-            state,
-            flags,
-            is_formed,
-        })
-    }
-
     /// The node of a package in maintenance mode, and whether it is only partly started. Fails for a detached package.
     pub fn maintenance_mode(&self, package: &str) -> Result<Option<(&str, bool)>, ControlError> {
         match self.flags.modes.get(package) {
@@ -63,55 +43,7 @@ pub struct Survey {
     pub(super) silent: BTreeMap<String, Presence>,
 }
 
-/// For an operation that needs nothing of the nodes themselves.
-impl From<Running> for Survey {
-    fn from(running: Running) -> Survey {
-        Survey {
-            running: Some(running),
-            ..Survey::default()
-        }
-    }
-}
-
 impl Survey {
-    pub fn of(nodes: &ClusterNodes) -> Result<Survey, ControlError> {
-        let found = nodes.running();
-        let source = found.as_ref().map(|(member, _)| member.name.clone());
-        let running = found.map(|(member, state)| Running::with_state(&Engine::new(member), state));
-        Ok(Survey {
-            running: running.transpose()?,
-            nodes: distribute::probe(nodes).into_iter().collect::<Result<_, _>>()?,
-            source,
-            silent: BTreeMap::new(),
-        })
-    }
-
-    /// As [`Survey::of`], after a cluster that is still forming has accounted for its missing nodes.
-    pub(super) fn accounted(nodes: &ClusterNodes, paths: &Paths) -> Result<Survey, ControlError> {
-        let survey = Survey::of(nodes)?;
-        match survey.member(nodes).zip(survey.running.as_ref()) {
-            Some((member, Running { state, is_formed, .. }))
-                if state.quorate && !is_formed && unrecorded(state).next().is_some() =>
-            {
-                require_accounted(&Engine::new(member), state, &Absent::Awaited, paths)?;
-                Survey::of(nodes)
-            }
-            _ => Ok(survey),
-        }
-    }
-
-    /// Asks the fence devices of silent nodes. This is slow, so it is done only for the nodes that a decision depends on.
-    pub(super) fn ask_about(&mut self, nodes: &[&Node], paths: &Paths) {
-        let answers = presence(nodes, paths).into_iter();
-        self.silent
-            .extend(answers.map(|(name, presence)| (name.to_string(), presence)));
-    }
-
-    /// The connection on which Pacemaker has answered.
-    pub fn member<'a>(&self, nodes: &'a ClusterNodes) -> Option<&'a Member> {
-        nodes.member(self.source.as_ref()?)
-    }
-
     pub fn state(&self) -> Option<&EngineState> {
         self.running.as_ref().map(|running| &running.state)
     }
@@ -136,4 +68,37 @@ impl Survey {
         }
         found
     }
+}
+
+/// What is known now about a node that is not in the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Presence {
+    /// It is powered off, or answers and runs nothing.
+    Down,
+    /// It may be running packages. With the reason, if its fence devices do not answer either.
+    Unknown(Option<String>),
+}
+
+/// A device is `sg-fence-NODE-LEVEL`; the lock device, which fences all nodes, has neither part.
+fn has_device(state: &EngineState, node: &str) -> bool {
+    let mut devices = state
+        .resources
+        .iter()
+        .filter_map(|one| one.id.strip_prefix("sg-fence-"));
+    devices.any(|device| device.rsplit_once('-').is_none_or(|(target, _)| target == node))
+}
+
+/// The nodes that are not in the cluster, and of which it has recorded neither a halt nor a fencing.
+pub fn unrecorded(state: &EngineState) -> impl Iterator<Item = &EngineNode> {
+    state.nodes.iter().filter(|node| {
+        // A watchdog resets neither a detached node nor one that has a quorum of its own, but Pacemaker records a fencing.
+        let was_cut_off = state.was_fenced(&node.name) && has_device(state, &node.name);
+        let is_off = !node.pending && (was_cut_off || state.was_confirmed_off(&node.name));
+        !node.online && !is_off && state.attribute(&node.name, attributes::LEFT).is_none()
+    })
+}
+
+/// The packages that run on a node although it is halted.
+pub fn detached_packages(info: &NodeInfo) -> &[String] {
+    if info.pacemaker { &[] } else { &info.packages }
 }

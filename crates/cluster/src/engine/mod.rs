@@ -3,7 +3,6 @@
 //! [`Engine`] translates operations on packages and nodes into resources, constraints and attributes. Depending on its [`Runner`], it
 //! works on this node, on another member ([`crate::node`]) or on recorded output.
 
-pub mod attributes;
 mod connections;
 mod modes;
 mod monitor;
@@ -14,8 +13,10 @@ mod simulation;
 mod votes;
 
 pub use connections::{Connections, ServerConnection};
-pub use modes::{Detached, MODE, Mode, PackageFlags};
-pub use monitor::{EngineNode, EngineState, Failure, Fencing, Resource, package_of, parse};
+pub use modes::PackageFlags;
+pub(crate) use monitor::halt_failed_on;
+pub use monitor::{EngineNode, EngineState, Failure, Fencing, Resource, package_of, parse, running_on};
+pub(crate) use private::{escape_non_ascii, has_value};
 pub use runner::{EngineError, EngineTool, LocalRunner, Runner, ToolOutput, run_program, tool_time_limit};
 pub use simulation::{NodeEvent, Simulation, Step, StepKind};
 pub use votes::Votes;
@@ -23,7 +24,7 @@ pub use votes::Votes;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::plan;
+use crate::plan::{self, attributes};
 
 /// crm_mon, cibadmin and their kin end with this status when no daemon answers (`CRM_EX_DISCONNECT`).
 pub(super) const DISCONNECTED: i32 = 102;

@@ -1,54 +1,10 @@
 //! What commands have set for packages in the running cluster: switching, maintenance mode and detachment.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use super::{Engine, EngineError, EngineTool, no_auto_packages};
 use crate::plan::xml::Element;
-
-/// The meta attribute that says why a package is unmanaged.
-pub const MODE: &str = "sg-mode";
-
-/// Packages, each with the nodes that run it outside of the cluster.
-pub type Detached = BTreeMap<String, Vec<String>>;
-
-/// Why the cluster neither monitors nor moves a package.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Mode {
-    /// `cmmodpkg -m on`: it may be run and halted on this node only.
-    Maintenance {
-        /// The node.
-        node: String,
-        /// Only some of its modules were started.
-        partial: bool,
-    },
-    /// `cmhaltnode -d`: it runs on these halted nodes.
-    Detached(Vec<String>),
-}
-
-impl Mode {
-    fn parse(text: &str) -> Option<Mode> {
-        let (kind, nodes) = text.split_once(':')?;
-        match kind {
-            "maintenance" | "partial" => Some(Mode::Maintenance {
-                node: nodes.to_string(),
-                partial: kind == "partial",
-            }),
-            "detached" => Some(Mode::Detached(nodes.split(' ').map(String::from).collect())),
-            _ => None,
-        }
-    }
-}
-
-impl fmt::Display for Mode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Mode::Maintenance { node, partial: false } => write!(f, "maintenance:{node}"),
-            Mode::Maintenance { node, partial: true } => write!(f, "partial:{node}"),
-            Mode::Detached(nodes) => write!(f, "detached:{}", nodes.join(" ")),
-        }
-    }
-}
+use crate::plan::{MODE, Mode};
 
 /// The settings of all packages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use quick_xml::Reader;
 use quick_xml::events::{BytesStart, Event};
 
-use super::attributes;
 use crate::model::Node;
-use crate::plan::XmlError;
+use crate::plan::{XmlError, attributes};
 
 /// The state of the cluster, as crm_mon(8) gives it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -399,4 +398,16 @@ pub fn parse(xml: &str) -> Result<EngineState, XmlError> {
     } else {
         Err(XmlError::new("missing element <pacemaker-result>"))
     }
+}
+
+/// Where a package runs.
+pub fn running_on(state: &EngineState, package: &str) -> Vec<String> {
+    let instances = state.instances(package);
+    instances.flat_map(|resource| resource.nodes.iter().cloned()).collect()
+}
+
+/// The node on which a package could not be halted.
+pub(crate) fn halt_failed_on(state: &EngineState, package: &str) -> Option<String> {
+    let mut instances = state.instances(package);
+    instances.find(|resource| resource.blocked)?.nodes.first().cloned()
 }

@@ -44,3 +44,20 @@ fn from_text(output: &str) -> BTreeMap<String, String> {
     };
     output.lines().filter_map(pair).collect()
 }
+
+/// Some versions of Pacemaker damage other characters than ASCII.
+pub(crate) fn escape_non_ascii(json: &str) -> String {
+    let mut escaped = String::new();
+    for unit in json.encode_utf16() {
+        match u8::try_from(unit) {
+            Ok(byte) if byte.is_ascii() => escaped.push(char::from(byte)),
+            _ => escaped.push_str(&format!("\\u{unit:04x}")),
+        }
+    }
+    escaped
+}
+
+/// attrd_updater(8) lists an attribute that was deleted, with an empty value or `(null)`.
+pub(crate) fn has_value(value: &str) -> bool {
+    !["", "(null)"].contains(&value)
+}

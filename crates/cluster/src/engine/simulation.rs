@@ -11,7 +11,8 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::runner::run_tool;
-use super::{Engine, EngineError, EngineTool, Runner, ToolOutput, attributes, package_of};
+use super::{Engine, EngineError, EngineTool, Runner, ToolOutput, package_of};
+use crate::plan::attributes;
 use crate::plan::xml::Element;
 use dsau_base::sys::Paths;
 

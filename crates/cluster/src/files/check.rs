@@ -9,7 +9,7 @@ use super::networks::heartbeat_links;
 use super::{Notes, Problem, modular};
 use crate::model::{
     AccessHost, AccessRole, AccessRule, ClusterConfig, DependencyLocation, FailbackPolicy, FailoverPolicy, Node,
-    PACKAGE_LIMIT, PackageConfig, PackageNodes, Pos, Spanned,
+    PACKAGE_LIMIT, PackageConfig, PackageNodes, Pos, Spanned, node_name_of,
 };
 
 /// The most nodes of a cluster.
@@ -85,7 +85,7 @@ fn without_effect(config: &ClusterConfig, notes: &mut Notes) {
             warn(&rule.users.pos, warning);
         }
         if let AccessHost::Named(host) = &rule.host
-            && config.node(host.split('.').next().unwrap_or_default()).is_none()
+            && config.node(node_name_of(host)).is_none()
         {
             let warning = format!("{host} is not a node of the cluster, so the role is not granted");
             warn(&rule.users.pos, warning);

@@ -126,7 +126,7 @@ pub(super) fn take(
             if unit.starts_with('-') || !unit.chars().all(valid) {
                 return Err(entry.wrong(format!("invalid unit name '{unit}'")));
             }
-            super::package::add_service(services, entry)?.command = Some(ServiceCommand::Unit);
+            add_service(services, entry)?.command = Some(ServiceCommand::Unit);
         }
         "SERVICE_CMD" | "SERVICE_HEALTH_CMD" => {
             let service = needs(services.last_mut(), entry, "SERVICE_NAME")?;
@@ -356,4 +356,16 @@ pub(super) fn check_together(cluster: &ClusterConfig, packages: &[&PackageConfig
             }
         }
     }
+}
+
+/// Begins the service that a line names.
+pub(super) fn add_service<'a>(services: &'a mut Vec<Service>, entry: &Entry) -> Result<&'a mut Service, Problem> {
+    let name = entry.spanned(entry.word()?.to_string());
+    if let Some(first) = services.iter().find(|service| service.name == name) {
+        let line = first.name.pos.line;
+        return Err(entry.wrong(format!("the service '{name}' is already specified on line {line}")));
+    }
+    let at = services.len();
+    services.push(Service::new(name));
+    Ok(&mut services[at])
 }

@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use super::access::AccessReader;
 use super::keywords::{Keyword, PACKAGE};
 use super::line::{Entry, entries, problem};
-use super::{Checked, Notes, Problem, check, is_blank, look_up, modular, modules, needs, start};
+use super::modular::{self, add_service};
+use super::{Checked, Notes, Problem, check, is_blank, look_up, modules, needs, start};
 use crate::model::{
     Dependency, DependencyLocation, FailbackPolicy, FailoverPolicy, Modules, PackageConfig, PackageNodes, PackageType,
-    Service, Spanned, Thousandths, Weight,
+    Spanned, Thousandths, Weight,
 };
 
 /// Reads a package file and checks what can be checked without the cluster. `file` is its name for messages.
@@ -136,18 +137,6 @@ fn refuse_modular(entries: &[Entry]) -> Option<Problem> {
     );
     let hint = "remove those two lines, or move this setting to the script".to_string();
     Some(problem(&first.pos, wrong).with_hint(Some(hint)))
-}
-
-/// Begins the service that a line names.
-pub(super) fn add_service<'a>(services: &'a mut Vec<Service>, entry: &Entry) -> Result<&'a mut Service, Problem> {
-    let name = entry.spanned(entry.word()?.to_string());
-    if let Some(first) = services.iter().find(|service| service.name == name) {
-        let line = first.name.pos.line;
-        return Err(entry.wrong(format!("the service '{name}' is already specified on line {line}")));
-    }
-    let at = services.len();
-    services.push(Service::new(name));
-    Ok(&mut services[at])
 }
 
 struct Reader {

@@ -2,18 +2,16 @@
 //! from the [claims](super::claim) of commands and from the events before. Without such evidence, the cause is unknown.
 
 use super::claim::{Action, Claim};
-use super::event::{Cause, Program};
+use super::event::{CLUSTER_HALTED, Cause, Program, STOPPED};
 use super::{Event, EventKind};
 use crate::configuration::Configuration;
-use crate::control::{ClusterView, running_on};
-use crate::engine::{EngineState, attributes};
+use crate::engine::{EngineState, running_on};
 use crate::model::{FailbackPolicy, PackageConfig, PackageType};
+use crate::obstacle::ClusterView;
+use crate::plan::attributes;
 
 /// A start that begins within this many milliseconds of an event is the next step of the same change.
 const IMMEDIATE: u64 = 15 * 1000;
-/// The causes of halts that keep a package down, if no command is known for them.
-const CLUSTER_HALTED: &str = "cluster halted";
-const STOPPED: &str = "stopped in Pacemaker";
 
 /// What is known when an action begins.
 pub(super) struct Facts<'a> {
@@ -154,10 +152,8 @@ impl Facts<'_> {
             EventKind::Lost => Some(Cause::of(last)),
             EventKind::StartFailed if previous != node => Some(Cause::automatic(format!("start failed on {previous}"))),
             EventKind::Halted => {
-                let stays_down = [CLUSTER_HALTED, STOPPED].contains(&last.cause.as_str())
-                    || matches!(last.program(), Some(Program::HaltPackage | Program::HaltCluster));
                 let failed = failure.is_some() && last.program().is_none() && previous != node;
-                (!stays_down && (failed || self.follows_at_once(package, last))).then(|| Cause::of(last))
+                (!last.cause.keeps_down && (failed || self.follows_at_once(package, last))).then(|| Cause::of(last))
             }
             _ => None,
         }

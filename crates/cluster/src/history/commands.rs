@@ -5,9 +5,9 @@
 
 use super::claim::{self, Claim, Plan};
 use super::event::{Cause, Program};
-use super::recorder::{escape_non_ascii, warn};
+use super::recorder::warn;
 use super::{Command, Event, EventKind, Recorder};
-use crate::engine::{Engine, EngineError, LocalRunner};
+use crate::engine::{Engine, EngineError, LocalRunner, escape_non_ascii, has_value};
 use dsau_base::sys::session;
 
 /// The private attribute with the claims of a node.
@@ -18,13 +18,13 @@ impl Recorder<'_> {
     pub fn command(&self, command: &Command) {
         match command {
             Command::Begin { line, user, targets } => self.begin(Event {
-                cause: line.clone(),
+                cause: line.clone().into(),
                 user: (user != Command::NO_USER).then(|| user.clone()),
                 targets: targets.clone(),
                 ..Event::default()
             }),
             Command::End { succeeded } => self.end(*succeeded),
-            Command::Copy { events } => drop(warn(self.history.merge(events.clone()))),
+            Command::Copy { events } => self.merge(events.clone()),
         }
     }
 
@@ -128,9 +128,4 @@ impl Recorder<'_> {
         }
         claims
     }
-}
-
-/// attrd_updater(8) lists an attribute that was deleted, with an empty value or `(null)`.
-pub(super) fn has_value(value: &str) -> bool {
-    !["", "(null)"].contains(&value)
 }

@@ -77,9 +77,65 @@ pub(super) enum Program {
 }
 
 impl Program {
+    fn decode(line: &str) -> Option<Program> {
+        let mut words = line.split(' ');
+        Some(match (words.next()?, words.next()) {
+            ("boot" | "start", Some("of")) | ("cmruncl" | "cmrunnode", _) => Program::RunNodes,
+            ("reboot" | "shutdown" | "stop", Some("of")) | ("cmhaltnode", _) => Program::HaltNode,
+            ("cmhaltcl", _) => Program::HaltCluster,
+            ("cmrunpkg", _) => Program::RunPackage,
+            ("cmhaltpkg", _) => Program::HaltPackage,
+            ("cmmodpkg", _) => Program::Modify,
+            ("cmdeploypkg", _) => Program::Deploy,
+            ("cmapplyconf", _) => Program::Configure,
+            _ => return None,
+        })
+    }
+
     /// Whether its targets are packages, not nodes.
     pub fn is_about_packages(self) -> bool {
         !matches!(self, Program::RunNodes | Program::HaltNode | Program::HaltCluster)
+    }
+}
+
+/// The causes of halts that keep a package down, if no command is known for them.
+pub(super) const CLUSTER_HALTED: &str = "cluster halted";
+pub(super) const STOPPED: &str = "stopped in Pacemaker";
+
+/// The text of a cause, and what it means. Only the text is stored and sent, so it is decoded when an event is made or loaded.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub struct Reason {
+    text: String,
+    program: Option<Program>,
+    /// A package that has halted for this reason does not start elsewhere.
+    pub(super) keeps_down: bool,
+}
+
+impl From<String> for Reason {
+    fn from(text: String) -> Reason {
+        let program = Program::decode(&text);
+        let keeps_down = [CLUSTER_HALTED, STOPPED].contains(&text.as_str())
+            || matches!(program, Some(Program::HaltPackage | Program::HaltCluster));
+        Reason {
+            text,
+            program,
+            keeps_down,
+        }
+    }
+}
+
+impl From<Reason> for String {
+    fn from(reason: Reason) -> String {
+        reason.text
+    }
+}
+
+impl std::ops::Deref for Reason {
+    type Target = String;
+
+    fn deref(&self) -> &String {
+        &self.text
     }
 }
 
@@ -104,7 +160,7 @@ impl Cause {
     /// A command as a cause, or the cause of an event.
     pub fn of(event: &Event) -> Cause {
         Cause {
-            text: event.cause.clone(),
+            text: event.cause.to_string(),
             user: event.user.clone(),
         }
     }
@@ -131,7 +187,7 @@ pub struct Event {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
     /// Why; a command line if a command is the cause.
-    pub cause: String,
+    pub cause: Reason,
     /// Who has run that command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
@@ -159,7 +215,7 @@ impl Event {
             package: package.map(String::from),
             from: from.map(String::from),
             to: to.map(String::from),
-            cause: cause.text,
+            cause: cause.text.into(),
             user: cause.user,
             ..Event::default()
         }
@@ -172,7 +228,7 @@ impl Event {
         }
         Event {
             kind: EventKind::Command,
-            cause: format!("{}: {}", self.kind.name(), self.cause),
+            cause: format!("{}: {}", self.kind.name(), self.cause.text).into(),
             targets: self.to.iter().chain(&self.package).cloned().collect(),
             package: None,
             to: None,
@@ -188,7 +244,7 @@ impl Event {
         let Some((kind, cause)) = notice else { return self };
         Event {
             kind,
-            cause: cause.to_string(),
+            cause: cause.to_string().into(),
             to: self.targets.first().cloned(),
             package: self.targets.get(1).cloned(),
             targets: Vec::new(),
@@ -198,18 +254,7 @@ impl Event {
 
     /// The program of a command, or of the command that has caused the event.
     pub(super) fn program(&self) -> Option<Program> {
-        let mut words = self.cause.split(' ');
-        Some(match (words.next()?, words.next()) {
-            ("boot" | "start", Some("of")) | ("cmruncl" | "cmrunnode", _) => Program::RunNodes,
-            ("reboot" | "shutdown" | "stop", Some("of")) | ("cmhaltnode", _) => Program::HaltNode,
-            ("cmhaltcl", _) => Program::HaltCluster,
-            ("cmrunpkg", _) => Program::RunPackage,
-            ("cmhaltpkg", _) => Program::HaltPackage,
-            ("cmmodpkg", _) => Program::Modify,
-            ("cmdeploypkg", _) => Program::Deploy,
-            ("cmapplyconf", _) => Program::Configure,
-            _ => return None,
-        })
+        self.cause.program
     }
 
     /// Whether a command is about this package or node.
@@ -220,7 +265,7 @@ impl Event {
     /// The entry that says how this command has ended instead of succeeding.
     pub(super) fn failure(&self, how: &str) -> Event {
         Event {
-            cause: format!("{how}: {}", self.cause),
+            cause: format!("{how}: {}", self.cause.text).into(),
             user: self.user.clone(),
             targets: self.targets.clone(),
             follows: Some(self.order),
@@ -267,7 +312,7 @@ impl fmt::Display for Event {
             EventKind::NotReady => write!(f, "node {to} is not ready"),
             EventKind::Ready => write!(f, "node {to} is ready"),
         }?;
-        write!(f, ": {}", self.cause)?;
+        write!(f, ": {}", self.cause.text)?;
         self.user.iter().try_for_each(|user| write!(f, " (by {user})"))
     }
 }

@@ -4,8 +4,7 @@ use super::cause::Facts;
 use super::claim::Claim;
 use super::event::{Cause, Program};
 use super::{Event, EventKind};
-use crate::control::running_on;
-use crate::engine::EngineNode;
+use crate::engine::{EngineNode, running_on};
 use crate::model::PackageType;
 use crate::readiness::Readiness;
 

@@ -12,7 +12,6 @@
 //! | `cause` | why a package started or halted; pure |
 //! | `membership` | why a node joined or left, and changes of its readiness; pure |
 //! | `trap` | SNMP notifications |
-//! | `view` | the table of `cmviewcl --history` |
 
 mod cause;
 mod claim;
@@ -24,11 +23,8 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod trap;
-mod view;
 
 pub use claim::Command;
-pub use event::{Event, EventKind};
-pub(crate) use recorder::escape_non_ascii;
-pub use recorder::{Observation, Recorder};
+pub use event::{Event, EventKind, Reason};
+pub use recorder::{Fetch, Observation, Recorder};
 pub use store::History;
-pub use view::{entries, table};

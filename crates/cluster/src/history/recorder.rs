@@ -7,15 +7,11 @@ use std::collections::BTreeMap;
 
 use super::cause::Facts;
 use super::claim::Claim;
-use super::commands::has_value;
 use super::event::Cause;
 use super::membership::readiness_changes;
 use super::{Event, EventKind, History, store, trap};
 use crate::configuration::Configuration;
-use crate::control::ClusterNodes;
-use crate::engine::{Engine, EngineState, LocalRunner};
-use crate::node::protocol::{Reply, Request};
-use crate::node::{connect, root_ssh};
+use crate::engine::{Engine, EngineState, LocalRunner, escape_non_ascii, has_value};
 use crate::readiness::Readiness;
 use dsau_base::sys::{Paths, clock};
 
@@ -23,6 +19,9 @@ use dsau_base::sys::{Paths, clock};
 const LATEST: &str = "sg-event";
 /// The longest cause in characters; an SNMP DisplayString holds 255 bytes.
 const MAX_CAUSE: usize = 240;
+
+/// Copies the history of these nodes to the recorder: [`crate::node::fetch_history`]. Only methods that take it can wait for ssh.
+pub type Fetch = fn(&Recorder<'_>, &[&str]);
 
 /// The cluster at the begin of an action. Its cause is no longer visible at the end.
 #[derive(Debug, Default)]
@@ -67,9 +66,9 @@ impl Published {
 
 /// The history of a node in a cluster. Its failures are logged and never fail a package.
 pub struct Recorder<'a> {
-    pub(super) paths: &'a Paths,
-    configuration: &'a Configuration,
-    pub(super) node: &'a str,
+    pub(crate) paths: &'a Paths,
+    pub(crate) configuration: &'a Configuration,
+    pub(crate) node: &'a str,
     pub(super) history: History,
 }
 
@@ -104,13 +103,13 @@ impl<'a> Recorder<'a> {
     }
 
     /// Records the start of a package on this node, or why it has failed. `before`: the cluster when the start began.
-    pub fn started(&self, package: &str, before: &Observation, failure: Option<&str>) {
+    pub fn started(&self, package: &str, before: &Observation, failure: Option<&str>, fetch: Fetch) {
         let stopping = |state: EngineState| state.is_stopping(package, self.node);
         // A start that a halt has cancelled has not failed.
         if failure.is_some() && Engine::new(&LocalRunner).state().is_ok_and(stopping) {
             return;
         }
-        self.synchronize();
+        self.synchronize(fetch);
         if let Some(event) = self.facts(before, &self.events()).start(package, self.node, failure) {
             self.record(event);
         }
@@ -129,9 +128,9 @@ impl<'a> Recorder<'a> {
     }
 
     /// The periodic work of each node. The DC also records what no agent can: changes of nodes, and packages lost with them.
-    pub fn maintain(&self, state: &EngineState) {
+    pub fn maintain(&self, state: &EngineState, fetch: Fetch) {
         self.expire_claims();
-        self.synchronize();
+        self.synchronize(fetch);
         if state.dc.as_deref() == Some(self.node) {
             // The state must be newer than the events, or a package that has just started would count as lost.
             let events = self.events();
@@ -160,7 +159,7 @@ impl<'a> Recorder<'a> {
 
     /// Brings the history of this node up to date with the running nodes. Returns those whose published event cannot be read; their
     /// history is fetched once for each new value.
-    pub fn synchronize(&self) -> Vec<String> {
+    pub fn synchronize(&self, fetch: Fetch) -> Vec<String> {
         // Of many packages that start together, the first one fetches for all.
         let _lock = self.history.lock("fetch");
         let Published { events, mut unreadable } = self.published();
@@ -179,22 +178,13 @@ impl<'a> Recorder<'a> {
                 nodes.push(node);
             }
         }
-        self.fetch(&nodes);
+        fetch(self, &nodes);
         unreadable.into_keys().collect()
     }
 
-    /// Copies the history of these nodes over ssh, as far as they answer.
-    pub fn fetch(&self, nodes: &[&str]) {
-        let cluster = &self.configuration.cluster;
-        let others = nodes.iter().filter(|node| **node != self.node);
-        let targets = others.filter_map(|node| Some((*node, cluster.node(node)?.ips())));
-        let (members, _) = connect(targets, self.node, &root_ssh(), self.paths);
-        let name = cluster.name.to_string();
-        for reply in (ClusterNodes { name, members }).ask_all(&Request::History) {
-            if let Ok(Reply::History { events }) = reply {
-                warn(self.history.merge(events));
-            }
-        }
+    /// Adds events of other nodes. Known ones are ignored.
+    pub(crate) fn merge(&self, events: Vec<Event>) {
+        warn(self.history.merge(events));
     }
 
     pub(super) fn published(&self) -> Published {
@@ -212,16 +202,17 @@ impl<'a> Recorder<'a> {
         let (next, gaps): (Vec<Event>, Vec<Event>) =
             new.partition(|event| event.previous.is_none_or(|previous| has(&event.origin, previous)));
         if !next.is_empty() {
-            warn(self.history.merge(next));
+            self.merge(next);
         }
         gaps
     }
 
     /// Returns the entry, unless it could not be written.
     pub(super) fn record(&self, event: Event) -> Option<Event> {
+        let cause: String = dsau_base::log::clean(&event.cause).chars().take(MAX_CAUSE).collect();
         let event = Event {
             origin: self.node.to_string(),
-            cause: dsau_base::log::clean(&event.cause).chars().take(MAX_CAUSE).collect(),
+            cause: cause.into(),
             ..event
         };
         let entry = warn(self.history.append(event.clone().stored()));
@@ -245,18 +236,6 @@ impl<'a> Recorder<'a> {
             let _ = Engine::new(&LocalRunner).set_private_attribute(LATEST, &escape_non_ascii(&json));
         }
     }
-}
-
-/// Some versions of Pacemaker damage other characters than ASCII.
-pub(crate) fn escape_non_ascii(json: &str) -> String {
-    let mut escaped = String::new();
-    for unit in json.encode_utf16() {
-        match u8::try_from(unit) {
-            Ok(byte) if byte.is_ascii() => escaped.push(char::from(byte)),
-            _ => escaped.push_str(&format!("\\u{unit:04x}")),
-        }
-    }
-    escaped
 }
 
 pub(super) fn log(text: &str) {

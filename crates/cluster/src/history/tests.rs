@@ -7,6 +7,7 @@ use crate::configuration::Configuration;
 use crate::engine::{EngineNode, EngineState, Failure, Fencing, Resource};
 use crate::files::{read_cluster, read_package};
 use crate::status::Selection;
+use crate::status::history::entries;
 use dsau_base::sys::Paths;
 use dsau_base::sys::session::ProcessId;
 
@@ -75,7 +76,7 @@ impl Cluster {
     /// Begins a command.
     fn command(&mut self, line: &str) -> &mut Claim {
         let command = Event {
-            cause: line.into(),
+            cause: line.to_string().into(),
             user: Some("ann@n2".into()),
             targets: line.split(' ').skip(1).map(String::from).collect(),
             ..Event::default()
@@ -299,7 +300,7 @@ fn dependent_halts_only_for_a_known_reason() {
         let mut cluster = Cluster::new(package);
         cluster.add_dependent();
         cluster.record(|facts| facts.halt("app", "n1", None));
-        cluster.events.pop().unwrap().cause
+        cluster.events.pop().unwrap().cause.to_string()
     };
     assert_eq!(cause(""), "unknown");
     assert_eq!(

@@ -38,7 +38,7 @@ fn notification(kind: EventKind) -> Option<u8> {
 /// The arguments of snmptrap after the destination: uptime, notification and variables.
 pub(super) fn arguments(cluster: &str, event: &Event) -> Option<Vec<String>> {
     let mut args = vec![String::new(), format!("{MIB}.0.{}", notification(event.kind)?)];
-    let cause = Some(event.cause.clone());
+    let cause = Some(event.cause.to_string());
     let fields = [&event.package, &event.from, &event.to, &cause, &event.user];
     let values = fields.into_iter().map(|field| field.as_deref().unwrap_or_default());
     for (index, value) in std::iter::once(cluster).chain(values).enumerate() {

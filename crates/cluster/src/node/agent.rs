@@ -9,21 +9,20 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, SystemTime};
 
-use nix::ifaddrs::getifaddrs;
-use nix::net::if_::InterfaceFlags;
-use nix::sys::socket::SockaddrStorage;
-
 use super::config::Change;
-use super::member::{Member, root_ssh, this_node};
-use super::protocol::{ConfigKind, InterfaceInfo, MAX_LINE, MemberEvent, NodeInfo, Reply, Request, VERSION};
-use super::{boot_units, certificate, daemons, fencing, lock_device, roles};
+use super::protocol::{HALTED_MEANWHILE, MAX_LINE, MemberEvent, NOT_UNDERSTOOD, NodeInfo, Reply, Request, VERSION};
+use super::readiness;
+use super::remote::{Remote, root_ssh};
+use super::{boot_units, certificate, daemons, fencing, lock_device, programs, roles};
 use crate::applied::Applied;
+use crate::config_files::ConfigKind;
 use crate::configuration::Configuration;
-use crate::engine::{DISCONNECTED, Detached, LocalRunner, Runner, ToolOutput, run_program};
+use crate::engine::{DISCONNECTED, LocalRunner, Runner, ToolOutput, run_program};
 use crate::history::{History, Recorder};
-use crate::node::protocol::HALTED_MEANWHILE;
+use crate::local_node::{interfaces, this_node};
+use crate::package;
+use crate::plan::{self, Detached};
 use crate::unit::guard;
-use crate::{package, plan, readiness};
 use dsau_base::sys::{Paths, clock, lock, replace};
 
 /// How long a command waits for another one that changes the configuration of this node.
@@ -74,9 +73,7 @@ impl NodeAgent {
             let reply = match serde_json::from_slice(&line) {
                 Ok(request) => self.answer(&request),
                 Err(error) => Reply::Failed {
-                    why: format!(
-                        "the request is not understood here ({error}); do all nodes have the same version of dsau?"
-                    ),
+                    why: format!("{NOT_UNDERSTOOD} here ({error}); do all nodes have the same version of dsau?"),
                 },
             };
             let mut reply = serde_json::to_vec(&reply).map_err(io::Error::other)?;
@@ -161,7 +158,7 @@ impl NodeAgent {
                     Err(error) => Err(format!("cannot run {}: {error}", program.display())),
                 }
             }
-            Request::FollowQuorumServer if self.configured() && daemons::runs("corosync") => {
+            Request::FollowQuorumServer if self.configured() && programs::runs("corosync") => {
                 super::follow_quorum_server(&self.paths)
             }
             Request::FollowQuorumServer => Ok(()),
@@ -209,7 +206,7 @@ impl NodeAgent {
     fn check_free(&self) -> Result<(), String> {
         let path = ConfigKind::Corosync.path(&self.paths);
         let text = fs::read_to_string(&path).unwrap_or_default();
-        if self.configured() || text.starts_with(plan::CONF_HEADER) || !daemons::runs("corosync") {
+        if self.configured() || text.starts_with(plan::CONF_HEADER) || !programs::runs("corosync") {
             return Ok(());
         }
         match crate::corosync::read(&path) {
@@ -355,10 +352,10 @@ impl NodeAgent {
                 .read(&self.paths)
                 .and_then(|text| String::from_utf8(text).ok()),
             auth_key: ConfigKind::AuthKey.read(&self.paths),
-            corosync: daemons::runs("corosync"),
-            pacemaker: daemons::runs("pacemakerd"),
+            corosync: programs::runs("corosync"),
+            pacemaker: programs::runs("pacemakerd"),
             packages: package::present(&self.paths),
-            has_longer_timeout: daemons::runs("corosync") && super::loaded_conf::has_longer_timeout(&self.paths),
+            has_longer_timeout: programs::runs("corosync") && super::loaded_conf::has_longer_timeout(&self.paths),
             stays_out: self.paths.at(STAY_OUT).exists(),
         }
     }
@@ -377,14 +374,15 @@ impl Drop for NodeAgent {
 fn check_reach(hosts: &[String], addresses: &BTreeMap<String, Vec<IpAddr>>) -> Result<(), String> {
     let here = this_node();
     let others = hosts.iter().filter(|host| **host != here);
-    let members: Vec<Member> = others
-        .map(|host| Member::remote(host, addresses.get(host).cloned().unwrap_or_default(), &root_ssh()))
+    let mut remotes: Vec<Remote> = others
+        .clone()
+        .map(|host| Remote::open(host, addresses.get(host).cloned().unwrap_or_default(), &root_ssh()))
         .collect::<Result<_, _>>()
         .map_err(|error| error.to_string())?;
     let probed = std::thread::scope(|scope| {
-        let asked: Vec<_> = members
-            .iter()
-            .map(|member| scope.spawn(|| member.ask(&Request::Probe)))
+        let asked: Vec<_> = others
+            .zip(&mut remotes)
+            .map(|(host, remote)| scope.spawn(|| remote.ask(host, &Request::Probe)))
             .collect();
         let joined = asked.into_iter().filter_map(|thread| thread.join().ok());
         joined.collect::<Vec<_>>()
@@ -431,46 +429,4 @@ fn check_quorum_server(host: &str) -> Result<(), String> {
     Err(format!(
         "the quorum server {host} is not responding on port {QUORUM_SERVER_PORT}: {last}"
     ))
-}
-
-/// All interfaces but the loopback, with their addresses.
-pub(super) fn interfaces() -> Vec<InterfaceInfo> {
-    let mut found: Vec<InterfaceInfo> = Vec::new();
-    for entry in getifaddrs().into_iter().flatten() {
-        if entry.flags.contains(InterfaceFlags::IFF_LOOPBACK) {
-            continue;
-        }
-        let at = found
-            .iter()
-            .position(|interface| interface.name == entry.interface_name);
-        let at = at.unwrap_or_else(|| {
-            found.push(InterfaceInfo {
-                name: entry.interface_name.clone(),
-                addresses: Vec::new(),
-                up: entry
-                    .flags
-                    .contains(InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING),
-            });
-            found.len() - 1
-        });
-        if let (Some(address), Some(mask)) = (entry.address.and_then(ip), entry.netmask.and_then(ip)) {
-            found[at].addresses.push((address, prefix(mask)));
-        }
-    }
-    found
-}
-
-fn ip(address: SockaddrStorage) -> Option<IpAddr> {
-    if let Some(v4) = address.as_sockaddr_in() {
-        return Some(IpAddr::from(v4.ip()));
-    }
-    address.as_sockaddr_in6().map(|v6| IpAddr::from(v6.ip()))
-}
-
-fn prefix(mask: IpAddr) -> u8 {
-    let ones = match mask {
-        IpAddr::V4(mask) => u32::from(mask).count_ones(),
-        IpAddr::V6(mask) => u128::from(mask).count_ones(),
-    };
-    ones as u8
 }

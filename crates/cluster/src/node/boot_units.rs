@@ -3,19 +3,18 @@
 //! the cluster, the units and the previous corosync.conf are restored.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::path::PathBuf;
+use std::{fs, io};
 
-use super::daemons::run;
-use super::protocol::ConfigKind;
-use super::{HaltedNodes, this_node};
+use super::HaltedNodes;
+use super::programs::run;
+use crate::config_files::ConfigKind;
 use crate::configuration::Configuration;
+use crate::local_node::this_node;
 use crate::package::guard_units;
 use crate::unit::guard::{self, Owner};
 use crate::unit::has_systemd as systemd;
-use dsau_base::sys::Paths;
-use dsau_base::sys::replace;
+use dsau_base::sys::{Paths, replace};
 
 const UNITS: [&str; 3] = ["corosync.service", "corosync-qdevice.service", "pacemaker.service"];
 

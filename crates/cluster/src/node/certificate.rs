@@ -1,14 +1,13 @@
 //! The certificate database of corosync-qdevice(8), which each node builds from the applied configuration.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use super::daemons::run;
+use super::programs::run;
 use crate::applied::Certificate;
 use dsau_base::sys::Paths;
 

@@ -4,37 +4,9 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::protocol::{ConfigFile, ConfigKind};
+use super::protocol::ConfigFile;
+use crate::config_files::{ConfigKind, beside};
 use dsau_base::sys::{Paths, replace};
-
-impl ConfigKind {
-    /// All of them.
-    pub const ALL: [ConfigKind; 3] = [ConfigKind::Applied, ConfigKind::Corosync, ConfigKind::AuthKey];
-
-    /// The file in force; while a command is changing it, the previous version.
-    pub(crate) fn read(self, paths: &Paths) -> Option<Vec<u8>> {
-        let path = self.path(paths);
-        fs::read(beside(&path, "previous")).or_else(|_| fs::read(&path)).ok()
-    }
-
-    /// Where it lies.
-    pub fn path(self, paths: &Paths) -> PathBuf {
-        paths.at(match self {
-            ConfigKind::Applied => "/etc/cmcluster/cmclconfig",
-            ConfigKind::Corosync => "/etc/corosync/corosync.conf",
-            ConfigKind::AuthKey => "/etc/corosync/authkey",
-        })
-    }
-
-    /// Only corosync.conf has no secret in it.
-    fn mode(self) -> u32 {
-        match self {
-            ConfigKind::Applied => 0o600,
-            ConfigKind::Corosync => 0o644,
-            ConfigKind::AuthKey => 0o400,
-        }
-    }
-}
 
 /// What an agent has staged and committed for the command it works for.
 #[derive(Debug, Default)]
@@ -43,12 +15,6 @@ pub(super) struct Change {
     committed: Vec<PathBuf>,
     /// The commit is rolled back if the command ends without [`Change::keep`].
     provisional: bool,
-}
-
-/// `cmclconfig` -> `.cmclconfig.staged`, in the same directory, so that a rename puts it in force.
-fn beside(path: &Path, what: &str) -> PathBuf {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    path.with_file_name(format!(".{name}.{what}"))
 }
 
 /// Waits until the names in a directory are on the disk.

@@ -1,23 +1,20 @@
 //! Starting and stopping Corosync and Pacemaker on this node: by systemd where it runs, else as their start scripts do it.
 
-use std::fs;
-use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use bstr::ByteSlice;
 
-use super::boot_units;
 use super::halted::HaltedNodes;
-use super::quorum_device;
-use crate::engine::{Engine, LocalRunner, attributes};
+use super::programs::{STOP, run, runs, wait_until};
+use super::{boot_units, quorum_device};
+use crate::engine::{Engine, LocalRunner};
 use crate::model::Node;
-use crate::unit::NODE_UNIT;
-pub(super) use crate::unit::has_systemd as systemd;
-use dsau_base::sys::{Paths, child, wait};
-use dsau_base::sys::{lock, replace};
+use crate::plan::attributes;
+use crate::unit::{NODE_UNIT, has_systemd as systemd};
+use dsau_base::sys::{Paths, child, lock, replace};
 
 /// How long the daemons of a node may take to answer after they were started. On a machine whose processors or disks are overloaded,
 /// those of Pacemaker wait for each other for minutes.
@@ -26,8 +23,6 @@ const START: Duration = Duration::from_secs(300);
 const APPEAR: Duration = Duration::from_secs(60);
 /// A daemon whose process is missing for so long after it was seen has terminated. It may start again by itself or by systemd.
 const GONE: Duration = Duration::from_secs(10);
-/// How long a daemon may take to end. Pacemaker has no packages left to halt then.
-pub(super) const STOP: Duration = Duration::from_secs(120);
 
 /// A program that a cluster needs, and the Debian package that has it.
 const NEEDED: &[(&str, &str)] = &[
@@ -73,25 +68,6 @@ pub(super) fn outdated_corosync(paths: &Paths) -> Option<String> {
     is_old.then(|| "corosync 3 or later (version 2 has no knet transport, which the heartbeat uses)".to_string())
 }
 
-/// Whether root runs a daemon of this name outside of containers.
-pub(super) fn runs(name: &str) -> bool {
-    let Ok(processes) = fs::read_dir("/proc") else {
-        return false;
-    };
-    let namespace = |process: &Path| fs::read_link(process.join("ns/pid")).ok();
-    let here = namespace(Path::new("/proc/self"));
-    processes.flatten().map(|process| process.path()).any(|process| {
-        let comm = fs::read_to_string(process.join("comm"));
-        comm.is_ok_and(|comm| comm.trim_end() == name)
-            && fs::metadata(&process).is_ok_and(|process| process.uid() == 0)
-            && namespace(&process) == here
-    })
-}
-
-pub(super) fn wait_until(timeout: Duration, done: impl Fn() -> bool) -> bool {
-    wait::until(timeout, Duration::from_millis(50), done)
-}
-
 /// Waits until a daemon that was started answers. False: it has ended, or takes too long.
 fn wait_for_answer(daemon: &str, deadline: Instant, answers: impl Fn() -> bool) -> bool {
     let mut gone = Instant::now() + APPEAR;
@@ -106,27 +82,6 @@ fn wait_for_answer(daemon: &str, deadline: Instant, answers: impl Fn() -> bool) 
         std::thread::sleep(Duration::from_millis(50));
     }
     true
-}
-
-/// Runs a program that starts or stops a daemon, and gives its messages if it fails.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "a stop lasts as long as the halt of all packages; each request has a limit"
-)]
-pub(super) fn run(program: &str, args: &[&str]) -> Result<(), String> {
-    let output = Command::new(program)
-        .args(args)
-        .stdin(Stdio::null())
-        .output()
-        .map_err(|error| format!("cannot run {program}: {error}"))?;
-    if output.status.success() {
-        return Ok(());
-    }
-    let said = [output.stderr, output.stdout].concat();
-    let said = String::from_utf8_lossy(&said);
-    let first = said.lines().map(str::trim).find(|line| !line.is_empty());
-    let reason = first.unwrap_or("no error message");
-    Err(format!("{program} {} failed: {reason}", args.join(" ")))
 }
 
 fn unit_state(unit: &str) -> String {

@@ -101,7 +101,7 @@ fn parameters_of(device: &FenceDevice) -> Vec<(String, String)> {
 }
 
 /// Asks all devices of a running node. The first failure is the result.
-pub(crate) fn check_devices(paths: &Paths, cluster: &ClusterConfig, node: &Node) -> Result<(), String> {
+pub(super) fn check_devices(paths: &Paths, cluster: &ClusterConfig, node: &Node) -> Result<(), String> {
     node.fencing
         .iter()
         .filter(|device| !is_watchdog(device))
@@ -127,7 +127,7 @@ pub(crate) fn check_devices(paths: &Paths, cluster: &ClusterConfig, node: &Node)
 }
 
 /// What this node lacks to fence the others, or to reset itself.
-pub(crate) fn check_fence_tools(paths: &Paths, cluster: &ClusterConfig, node: &str) -> Vec<String> {
+pub(super) fn check_fence_tools(paths: &Paths, cluster: &ClusterConfig, node: &str) -> Vec<String> {
     let devices = cluster.nodes.iter().flat_map(|node| &node.fencing);
     let agents = BTreeSet::from_iter(
         devices

@@ -2,14 +2,13 @@
 //! now: somebody may be repairing them.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
 use std::num::NonZeroU64;
 use std::path::PathBuf;
+use std::{fs, io};
 
-use crate::engine::{EngineState, attributes};
-use dsau_base::sys::replace;
-use dsau_base::sys::{Paths, clock};
+use crate::engine::EngineState;
+use crate::plan::attributes;
+use dsau_base::sys::{Paths, clock, replace};
 
 /// The names of nodes, and when that was known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

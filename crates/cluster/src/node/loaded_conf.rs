@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
 
-use super::protocol::ConfigKind;
+use crate::config_files::ConfigKind;
 use dsau_base::sys::{Paths, child};
 
 /// Votes are left out, because they change at run time.

@@ -12,9 +12,10 @@ use std::time::Duration;
 
 use nix::sys::stat::{major, minor};
 
-use super::daemons::{run, systemd};
+use super::programs::run;
 use crate::engine::run_program;
 use crate::plan::CONF_HEADER;
+use crate::unit::has_systemd as systemd;
 use dsau_base::sys::Paths;
 use dsau_base::sys::procfs::daemon_runs;
 use settings::Settings;

@@ -6,10 +6,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::engine::{Detached, EngineTool, ToolOutput, tool_time_limit};
+use crate::config_files::ConfigKind;
+use crate::engine::{EngineTool, ToolOutput, tool_time_limit};
 use crate::history::{Command, Event};
+use crate::local_node::InterfaceInfo;
 use crate::package::disks::{Source, Storage, Use};
 use crate::package::{NodeRequest, ServiceState};
+use crate::plan::Detached;
 use crate::readiness::Check;
 
 /// Grows when an older agent would misunderstand a request.
@@ -20,6 +23,29 @@ pub const MAX_LINE: u64 = 64 << 20;
 
 /// Why an agent refuses a [`Request::Start`].
 pub(super) const HALTED_MEANWHILE: &str = "another command has halted it during the start";
+/// How the refusal of an unknown request begins.
+pub(super) const NOT_UNDERSTOOD: &str = "the request is not understood";
+
+/// The refusals on which a command acts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RefusalKind {
+    /// The node has an older version.
+    UnknownRequest,
+    /// Another command has halted the node during its start.
+    HaltedMeanwhile,
+    Other,
+}
+
+impl RefusalKind {
+    /// A [`Reply::Failed`] has only a text, so these two texts are part of the protocol.
+    pub(super) fn decode(why: &str) -> RefusalKind {
+        match why {
+            HALTED_MEANWHILE => RefusalKind::HaltedMeanwhile,
+            _ if why.starts_with(NOT_UNDERSTOOD) => RefusalKind::UnknownRequest,
+            _ => RefusalKind::Other,
+        }
+    }
+}
 
 /// What an agent is asked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -201,18 +227,6 @@ pub struct ConfigFile {
     pub content: Vec<u8>,
 }
 
-/// The files of a cluster's configuration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum ConfigKind {
-    /// `/etc/cmcluster/cmclconfig`
-    Applied,
-    /// `/etc/corosync/corosync.conf`
-    Corosync,
-    /// `/etc/corosync/authkey`: the key with which members encrypt their messages.
-    AuthKey,
-}
-
 /// What an agent answers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "reply", rename_all = "snake_case")]
@@ -298,13 +312,21 @@ impl NodeInfo {
     }
 }
 
-/// A network interface.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct InterfaceInfo {
-    /// `eth0`
-    pub name: String,
-    /// Addresses and lengths of their prefixes.
-    pub addresses: Vec<(IpAddr, u8)>,
-    /// Has a carrier and is up.
-    pub up: bool,
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusals_of_released_agents_are_decoded() {
+        for (why, kind) in [
+            ("the request is not understood here (x)", RefusalKind::UnknownRequest),
+            (
+                "another command has halted it during the start",
+                RefusalKind::HaltedMeanwhile,
+            ),
+            ("another command is changing the configuration", RefusalKind::Other),
+        ] {
+            assert_eq!(RefusalKind::decode(why), kind);
+        }
+    }
 }

@@ -3,11 +3,12 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use super::daemons::{STOP, run, runs, systemd, wait_until};
-use super::protocol::ConfigKind;
+use super::programs::{STOP, run, runs, wait_until};
 use super::{certificate, loaded_conf};
 use crate::applied::Applied;
+use crate::config_files::ConfigKind;
 use crate::engine::{Engine, LocalRunner, ServerConnection, Votes};
+use crate::unit::has_systemd as systemd;
 use dsau_base::sys::{Paths, lock};
 
 /// The name of its process, of which the kernel keeps 15 characters.

@@ -17,7 +17,6 @@
 
 pub mod address;
 mod agent;
-pub mod deploy;
 pub mod disks;
 mod evidence;
 mod holdings;
@@ -26,6 +25,7 @@ pub mod keeper;
 mod layout;
 mod limits;
 mod log;
+mod maintenance;
 pub mod migrate;
 mod mounts;
 mod parameters;
@@ -37,7 +37,7 @@ pub mod resources;
 mod running;
 mod script;
 mod services;
-mod settings;
+pub(crate) mod settings;
 mod state;
 mod storage;
 pub mod supervisor;
@@ -51,7 +51,7 @@ mod watch;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub use agent::{Agent, Refusal, Status};
+pub use agent::{Agent, ClusterChecks, Refusal, Status};
 pub use holdings::{Holdings, holdings};
 pub use inspect::{Inspection, inspect};
 pub use layout::is_shared_mount;
@@ -148,7 +148,7 @@ pub fn running_services(paths: &Paths) -> BTreeMap<String, Vec<ServiceState>> {
 fn send(paths: &Paths, package: &str, request: &Request, timeout: Option<Duration>) -> Result<(), ServiceError> {
     parameters::check_name(package).map_err(|why| ServiceError::Name(package.to_string(), why))?;
     match ask(&StateDir::new(paths, package).socket(), request, timeout) {
-        Ok(Reply::Refused { why }) => Err(ServiceError::Refused(why)),
+        Ok(Reply::Refused { why, .. }) => Err(ServiceError::Refused(why)),
         Ok(_) => Ok(()),
         Err(error) => Err(ServiceError::NotUp(package.to_string(), error)),
     }

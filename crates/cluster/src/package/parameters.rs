@@ -8,6 +8,7 @@ use quick_xml::escape::escape;
 
 use super::log;
 use super::state::StateDir;
+use crate::local_node::this_node;
 use crate::model::{PackageConfig, PackageType};
 use dsau_base::sys::Paths;
 
@@ -209,7 +210,7 @@ impl Parameters {
         };
         let run_script = script("run_script")?.ok_or(ParameterError::Missing("run_script"))?;
         let default_log = || paths.at("/var/adm/cmcluster/log").join(format!("{package}.log"));
-        let node = given("CRM_meta_on_node").unwrap_or_else(host_name);
+        let node = given("CRM_meta_on_node").unwrap_or_else(this_node);
         Ok(Parameters {
             halt_script: script("halt_script")?.unwrap_or_else(|| run_script.clone()),
             run_script,
@@ -254,13 +255,6 @@ pub(super) fn check_name(name: &str) -> Result<(), &'static str> {
         _ if name.contains(wrong) => Err("a package name must not contain a blank, '/', '\\' or '*'"),
         _ => Ok(()),
     }
-}
-
-/// The unqualified name of this host: that of the node, as the cluster file demands.
-fn host_name() -> String {
-    let name = nix::unistd::gethostname().unwrap_or_default();
-    let name = name.to_string_lossy();
-    name.split('.').next().unwrap_or_default().to_string()
 }
 
 /// The agent's metadata, as the OCF resource agent API 1.1 wants it. Pacemaker 2.0 goes by `unique` and `reload` instead of

@@ -87,12 +87,25 @@ pub enum Reply {
     Refused {
         /// Why.
         why: String,
+        /// The supervisor has an older version. [`ask`] decodes this from the error of its parser.
+        #[serde(skip)]
+        is_unknown_request: bool,
     },
     /// The services, by name.
     Services {
         /// All that were started since the package began to start.
         services: Vec<ServiceState>,
     },
+}
+
+impl Reply {
+    pub fn refused(why: String) -> Reply {
+        let is_unknown_request = false;
+        Reply::Refused {
+            why,
+            is_unknown_request,
+        }
+    }
 }
 
 /// A service.
@@ -126,7 +139,15 @@ pub fn ask(socket: &Path, request: &Request, timeout: Option<Duration>) -> io::R
     stream.set_read_timeout(timeout)?;
     stream.set_write_timeout(timeout)?;
     write_line(&mut stream, request)?;
-    read_line(&stream)
+    let mut reply = read_line(&stream)?;
+    if let Reply::Refused {
+        why,
+        is_unknown_request,
+    } = &mut reply
+    {
+        *is_unknown_request = why.contains("unknown variant");
+    }
+    Ok(reply)
 }
 
 /// Sends a request or an answer.

@@ -7,8 +7,7 @@ use super::parameters::Parameters;
 use super::settings::Settings;
 use super::state::{FAILURE, StateDir};
 use super::tool;
-use crate::engine::attributes;
-use crate::plan;
+use crate::plan::{self, attributes};
 use dsau_base::sys::Paths;
 
 /// The cluster's tools answer within milliseconds, or their daemon is gone.
@@ -91,7 +90,7 @@ pub(super) fn failed(parameters: &Parameters, paths: &Paths, why: &str) {
     if let Ok(log) = PackageLog::open(&parameters.log, &parameters.node) {
         log.line(&format!("Package {} has failed: {why}", parameters.package));
     }
-    if crate::action::is_unmanaged(&parameters.package) {
+    if super::maintenance::is_unmanaged(&parameters.package) {
         return;
     }
     failure_reason(parameters, Some(why));

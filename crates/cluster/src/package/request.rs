@@ -12,8 +12,8 @@ use super::state::{SELECTION, StateDir};
 use super::validate::{self, ValidationError};
 use super::{ServiceError, inspect, send, settings, storage};
 use crate::files;
+use crate::local_node::this_node;
 use crate::model::PackageConfig;
-use crate::node::this_node;
 use dsau_base::sys::{Paths, wait};
 
 /// Less than the time limit of the request.

@@ -5,14 +5,10 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::state::StateDir;
+use super::state::{ENVIRONMENT, RUNNING, StateDir};
 use crate::files;
 use crate::model::{GenericResource, PackageConfig, Part, StorageSettings};
 use dsau_base::sys::replace;
-
-pub(super) const RUNNING: &str = "modules";
-/// The parameters as shell variables, for external scripts.
-pub(super) const ENVIRONMENT: &str = "environment";
 
 /// The modules to which a start in maintenance mode is limited.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -16,7 +16,7 @@ use signal_hook::consts::SIGTERM;
 
 use super::log::PackageLog;
 use super::parameters::Parameters;
-use super::running::ENVIRONMENT;
+use super::state::ENVIRONMENT;
 use dsau_base::sys::session::{self, ProcessId};
 use dsau_base::sys::{Paths, child, environment};
 

@@ -18,7 +18,7 @@ pub(super) struct Settings {
 }
 
 /// The package of this name in the configuration of this node.
-pub(super) fn package(paths: &Paths, name: &str) -> Option<PackageConfig> {
+pub(crate) fn package(paths: &Paths, name: &str) -> Option<PackageConfig> {
     Configuration::load(paths)?
         .packages
         .into_iter()

@@ -8,9 +8,12 @@ use std::path::PathBuf;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::running::{ENVIRONMENT, RUNNING};
 use dsau_base::sys::session::ProcessId;
 use dsau_base::sys::{Paths, lock, replace};
+
+pub(super) const RUNNING: &str = "modules";
+/// The parameters as shell variables, for external scripts.
+pub(super) const ENVIRONMENT: &str = "environment";
 
 /// The file that says why the package has failed.
 pub(super) const FAILURE: &str = "failure";

@@ -25,8 +25,6 @@ use super::services::{Package, Restart, ServiceCommand, Services, Verdict};
 use super::state::{Phase, StateDir};
 use super::watch::{Observed, WatchedService};
 use super::{report, storage, text_logs};
-use crate::configuration::Configuration;
-use crate::history::Recorder;
 use dsau_base::sys::Paths;
 use dsau_base::sys::session::{self, ProcessId};
 use dsau_base::text::error_text;
@@ -75,14 +73,18 @@ pub fn guard(parameters: &Parameters, paths: &Paths) -> io::Result<()> {
     Ok(())
 }
 
+/// Is told why a service has been started again. It runs in a thread of its own.
+pub type OnRestart = fn(&Parameters, &Paths, &str);
+
 /// The supervisor: serves until it is asked to end, or until the guard dies.
-pub fn supervise(parameters: &Parameters, paths: &Paths) -> io::Result<()> {
+pub fn supervise(parameters: &Parameters, paths: &Paths, on_restart: OnRestart) -> io::Result<()> {
     let listener = UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?);
     nix::unistd::dup2_stdin(File::open("/dev/null")?)?;
     let log = PackageLog::open(&parameters.log, &parameters.node)?;
     let package = Box::new(Supervised {
         parameters: parameters.clone(),
         paths: paths.clone(),
+        on_restart,
     });
     let services = Arc::new(Services::new(log, parameters.services.clone(), package));
     let (sender, ended) = mpsc::channel();
@@ -110,6 +112,7 @@ pub fn supervise(parameters: &Parameters, paths: &Paths) -> io::Result<()> {
 struct Supervised {
     parameters: Parameters,
     paths: Paths,
+    on_restart: OnRestart,
 }
 
 impl Package for Supervised {
@@ -119,7 +122,7 @@ impl Package for Supervised {
         let is_watcher = || WatchedService::find(&self.paths, Some(&self.parameters.package), service).is_ok();
         let restart = if was_killed && (observed.failure.is_none() || observed.in_maintenance) && is_watcher() {
             Restart::Uncounted
-        } else if crate::action::is_in_maintenance(&self.parameters.package) {
+        } else if super::maintenance::is_in_maintenance(&self.parameters.package) {
             Restart::Suspended
         } else if super::watch::is_shutting_down() {
             Restart::Pointless
@@ -134,12 +137,8 @@ impl Package for Supervised {
     }
 
     fn restarted(&self, why: String) {
-        let (paths, Parameters { package, node, .. }) = (self.paths.clone(), self.parameters.clone());
-        std::thread::spawn(move || {
-            if let Some(configuration) = Configuration::load(&paths) {
-                Recorder::new(&paths, &configuration, &node).restarted(&package, &why);
-            }
-        });
+        let (on_restart, parameters, paths) = (self.on_restart, self.parameters.clone(), self.paths.clone());
+        std::thread::spawn(move || on_restart(&parameters, &paths, &why));
     }
 
     fn fail(&self, why: &str) {
@@ -180,13 +179,11 @@ fn serve(services: &Arc<Services>, state: &StateDir, mut stream: UnixStream, end
         .and_then(|()| read_line(&stream));
     let done = |result: Result<(), String>| match result {
         Ok(()) => Reply::Done,
-        Err(why) => Reply::Refused { why },
+        Err(why) => Reply::refused(why),
     };
     let ends = matches!(request, Ok(Request::End));
     let reply = match request {
-        Err(error) => Reply::Refused {
-            why: format!("cannot read the request: {error}"),
-        },
+        Err(error) => Reply::refused(format!("cannot read the request: {error}")),
         Ok(Request::Run {
             name,
             command,

@@ -1,18 +1,17 @@
 //! Checks on this node what a modular package needs, before its file is applied.
 
-use std::fs;
-use std::io;
 use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fs, io};
 
 use super::address::{self, AddressError};
 use super::log::PackageLog;
 use super::parameters::Parameters;
-use super::running::{ENVIRONMENT, Running};
+use super::running::Running;
 use super::script::{self, ScriptEnd, Verb};
-use super::state::StateDir;
+use super::state::{ENVIRONMENT, StateDir};
 use super::units;
 use crate::configuration::Configuration;
 use crate::files;

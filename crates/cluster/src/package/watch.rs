@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
+use super::maintenance::is_in_maintenance;
 use super::running::Running;
 use super::state::{Phase, RECORDS, StateDir};
 use super::units::{self, UnitError};
 use super::{settings, tool};
-use crate::action::is_in_maintenance;
-use crate::engine::attributes;
 use crate::model::{HealthCheck, Part, ServiceCommand};
+use crate::plan::attributes;
 use crate::unit::{SystemctlError, Unit, systemctl};
 use dsau_base::sys::Paths;
 

@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 
 use super::dependency::Relations;
-use super::fencing;
-use super::ids;
+use super::mode::{Detached, MODE, Mode};
 use super::network::SubnetMonitors;
-use super::package;
+use super::package::{self, PACKAGES};
 use super::xml::Element;
+use super::{attributes, fencing, ids};
 use crate::applied::Applied;
-use crate::engine::{Detached, MODE, Mode, attributes};
 use crate::files::unfenced_nodes;
 use crate::model::{ClusterConfig, FailoverPolicy, Node, PACKAGE_LIMIT, PackageConfig};
 
@@ -19,8 +18,6 @@ const PACKAGES_MAX: u32 = 1_000_000_000;
 
 /// What a node has of a capacity that it does not limit: as much as can be written, in thousandths.
 const UNLIMITED: u32 = 1_000_000_000;
-/// The utilization attribute that counts packages.
-pub(super) const PACKAGES: &str = "packages";
 
 /// The configuration with which a cluster starts. Its epoch is the generation of what was applied, so that of several
 /// members that start together the one with the newest configuration prevails.

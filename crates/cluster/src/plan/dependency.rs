@@ -4,9 +4,9 @@
 //! that must not drag gets a negative score on all nodes but the one where that package runs: once it has failed there, it has no node
 //! left and no say. Unlike the `influence` of a colocation, this works with Pacemaker 2.0.
 
-use super::package::ban;
+use super::attributes;
+use super::ban::ban;
 use super::xml::Element;
-use crate::engine::attributes;
 use crate::model::{Dependency, DependencyLocation, FailbackPolicy, PackageConfig, PackageType};
 
 /// What a package loses on a node where it has to yield: more than the scores that a chain of packages has for a node. Its stickiness

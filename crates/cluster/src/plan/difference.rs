@@ -7,7 +7,7 @@ use crate::applied::Applied;
 use crate::model::{ClusterConfig, PackageConfig};
 
 /// What commands set on a package's resource while the cluster runs.
-const RUNTIME: &[&str] = &["target-role", "is-managed", "maintenance", crate::engine::MODE];
+const RUNTIME: &[&str] = &["target-role", "is-managed", "maintenance", super::mode::MODE];
 
 /// Compares what `cibadmin --query` prints with what the files want, and gives a patch. It touches only what belongs to
 /// packages or has an id that begins with `sg-`. Pacemaker refuses it (status 103) when its configuration has changed

@@ -7,6 +7,8 @@
 //! | `cib` | Pacemaker's configuration: options, nodes |
 //! | `fencing` | fence devices, the lock device, watchdogs |
 //! | `package` | the resource of a package and where it may run |
+//! | `ban` | constraints that keep a resource off nodes |
+//! | `attributes`, `mode` | the attributes of nodes and packages that commands and agents set |
 //! | `dependency` | constraints between packages, and which may move which |
 //! | `network` | resources that watch the subnets of packages |
 //! | `by_node` | parameters that are not the same on all nodes |
@@ -17,6 +19,8 @@
 //! All ids begin with `sg-`, except those of the packages' own resources, which have the name of the package. What has
 //! another id belongs to the administrator and is never touched.
 
+pub mod attributes;
+mod ban;
 mod by_node;
 mod cib;
 mod corosync;
@@ -24,6 +28,7 @@ mod dependency;
 mod difference;
 mod fencing;
 mod ids;
+mod mode;
 mod network;
 mod package;
 #[cfg(test)]
@@ -34,6 +39,7 @@ pub use cib::{cib, cib_with_detached};
 pub use corosync::{CONF_HEADER, corosync_conf, corosync_conf_adding};
 pub use difference::difference;
 pub use fencing::{LOCK_AGENT, WatchdogError, is_watchdog, names_plug, needs_unfencing, watchdog_timeouts};
+pub use mode::{Detached, MODE, Mode};
 pub use xml::XmlError;
 
 use crate::model::{ClusterConfig, Subnet};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::cib::PACKAGES;
+use super::ban::ban;
 use super::dependency::{LEAD, Relations, YIELD, rank};
 use super::network::SubnetMonitors;
 use super::xml::Element;
@@ -11,6 +11,9 @@ use crate::model::{
     ClusterConfig, Comparison, FailbackPolicy, FailoverPolicy, GenericResource, PACKAGE_LIMIT, PackageConfig,
     PackageType, Weight,
 };
+
+/// The utilization attribute that counts packages.
+pub(super) const PACKAGES: &str = "packages";
 
 /// How much longer than the script Pacemaker waits for the agent, which ends the script itself.
 const MARGIN: Duration = Duration::from_secs(30);
@@ -291,26 +294,4 @@ pub(super) fn no_auto(name: &str) -> Element {
         ("run", format!("sg-run-{name}"), None),
     ];
     ban(name, "noauto", NOT_CHOSEN, spared)
-}
-
-/// Forbids nodes on which all these attributes have a value, or are not defined where none is given.
-pub(super) fn ban<const N: usize>(
-    name: &str,
-    id: &str,
-    score: &str,
-    conditions: [(&str, String, Option<&str>); N],
-) -> Element {
-    let id = format!("sg-{name}-{id}");
-    let expression = |(part, attribute, value): (&str, String, Option<&str>)| {
-        let expression = Element::with_id("expression", format!("{id}-{part}")).set("attribute", attribute);
-        match value {
-            Some(value) => expression.set("operation", "eq").set("value", value),
-            None => expression.set("operation", "not_defined"),
-        }
-    };
-    let rule = Element::with_id("rule", format!("{id}-rule"))
-        .set("score", score)
-        .set("boolean-op", "and")
-        .with(conditions.into_iter().map(expression));
-    Element::with_id("rsc_location", id).set("rsc", name).with([rule])
 }

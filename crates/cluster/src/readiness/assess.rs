@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use super::report::neighbour;
 use super::{Check, Reports};
-use crate::control::{ClusterView, running_on};
-use crate::engine::EngineState;
+use crate::engine::{EngineState, running_on};
 use crate::files::heartbeat_links;
 use crate::model::{ClusterConfig, PackageConfig, PackageType};
-use crate::status::Trouble;
+use crate::obstacle::ClusterView;
+use crate::troubles::Trouble;
 
 const RECHECK: &str = "fix the cause; 'cmcheckconf' checks again at once";
 

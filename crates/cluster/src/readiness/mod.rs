@@ -1,22 +1,19 @@
 //! Whether the cluster could fail over. Each node checks itself and publishes a report; any node can compare the reports.
 //!
-//! The check runs in a process of its own. The report is a private node attribute of Pacemaker, so it causes no transition and ends with
+//! The [check](crate::node::readiness) runs in a process of its own. The report is a private node attribute of Pacemaker, so it causes no transition and ends with
 //! the membership of the node. The vote of a quorum server counts only while the node is connected to it. The summary of `cmviewcl` is `ok`
 //! only if there is no warning.
 //!
 //! | file | owns |
 //! |---|---|
 //! | `report` | what a node publishes, and what it has to check |
-//! | `check` | the check on this node, and when it is due |
 //! | `assess` | the warnings that follow from the reports; pure |
 
 mod assess;
-mod check;
 mod report;
 #[cfg(test)]
 mod tests;
 
 pub use assess::{Readiness, package_problems};
-pub(crate) use check::keep;
-pub use check::{CHECK, check, check_files};
+pub(crate) use report::{ATTRIBUTE, Scope};
 pub use report::{Check, Report, Reports, published};

@@ -9,7 +9,7 @@ use crate::engine::{Connections, Engine, EngineState};
 use crate::model::ClusterConfig;
 use crate::package::Inspection;
 
-pub(super) const ATTRIBUTE: &str = "sg-readiness";
+pub(crate) const ATTRIBUTE: &str = "sg-readiness";
 
 /// By node. Versions up to 0.4.0 publish none.
 pub type Reports = BTreeMap<String, Report>;
@@ -61,7 +61,7 @@ pub(super) fn neighbour(cluster: &ClusterConfig, state: &EngineState, node: &str
 }
 
 impl Scope {
-    pub(super) fn of(
+    pub(crate) fn of(
         cluster: &ClusterConfig,
         generation: u64,
         state: &EngineState,

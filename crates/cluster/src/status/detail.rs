@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::control::running_on;
-use crate::engine::{Connections, EngineState, Votes, attributes};
+use crate::engine::{Connections, EngineState, Votes, running_on};
+use crate::local_node::InterfaceInfo;
 use crate::model::{
     ClusterConfig, Dependency, DependencyLocation, FailbackPolicy, FailoverPolicy, GenericResource, Node,
     PackageConfig, PackageType, Subnet,
 };
-use crate::node::protocol::InterfaceInfo;
 use crate::package::{ServiceState, ServiceStatus};
-use crate::plan::subnet_attributes;
+use crate::plan::{attributes, subnet_attributes};
 
 /// What a node says of itself. One that does not answer has none of it.
 #[derive(Clone, Debug, Default)]

@@ -6,8 +6,9 @@ use std::fmt::{Display, Write};
 use serde_json::{Value, json};
 
 use super::summary::{Summary, word};
-use super::{ClusterStatus, Details, NodeStatus, PackageStatus, Selection, Trouble};
+use super::{ClusterStatus, Details, NodeStatus, PackageStatus, Selection};
 use crate::history::{Event, EventKind};
+use crate::troubles::Trouble;
 
 /// Events as `cmviewcl --json` lists them.
 pub fn events_json(events: &[&Event]) -> Value {

@@ -4,7 +4,8 @@ use std::fmt::{Display, Write};
 
 use super::detail::{Details, NodeDetail, PackageDetail};
 use super::summary::{Summary, word};
-use super::{ClusterStatus, NodeStatus, PackageStatus, Selection, Trouble};
+use super::{ClusterStatus, NodeStatus, PackageStatus, Selection};
+use crate::troubles::Trouble;
 
 /// Lines with a common prefix.
 struct Lines {

@@ -2,23 +2,23 @@
 
 mod detail;
 mod export;
+pub mod history;
 mod lines;
 mod scan;
 mod summary;
 mod table;
-mod troubles;
 
 pub use detail::{Details, NodeReport, Quorum, details};
 pub use export::{events_json, json, metrics};
 pub use lines::lines;
 pub use scan::scan;
 pub use table::{Selection, table};
-pub use troubles::{Trouble, troubles, unmanaged};
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::engine::{EngineNode, EngineState, Mode, Resource};
-use super::model::PackageType;
+use crate::engine::{EngineNode, EngineState, Resource};
+use crate::model::PackageType;
+use crate::plan::Mode;
 
 /// The whole picture.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 //! The summary of the cluster, a node and a package: whether all is as it should be, also for the next failure.
 
-use super::{ClusterStatus, Details, NodeStatus, PackageStatus, Trouble};
+use super::{ClusterStatus, Details, NodeStatus, PackageStatus};
+use crate::troubles::Trouble;
 
 #[derive(Clone, Copy)]
 pub(super) struct Summary<'a> {

@@ -1,4 +1,5 @@
 use super::*;
+use crate::troubles::troubles;
 
 fn package(name: &str, node: Option<&str>) -> PackageStatus {
     PackageStatus {
@@ -234,7 +235,7 @@ fn package_of_a_lost_node_is_not_called_up() {
 
 /// Two nodes of a cluster of three, and a package on the first one.
 fn detailed(state: &str) -> (ClusterStatus, Details) {
-    use crate::node::protocol::InterfaceInfo;
+    use crate::local_node::InterfaceInfo;
     use crate::package::{ServiceState, ServiceStatus};
 
     let cluster = "CLUSTER_NAME example\nNODE_NAME h1\nNETWORK_INTERFACE eth0\nHEARTBEAT_IP 10.0.0.1\nNETWORK_INTERFACE eth1\n\

@@ -4,11 +4,11 @@ pub(crate) mod guard;
 mod needs;
 mod stop;
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
 use crate::engine::run_program;
+use dsau_base::text::UnitProperties;
 pub(crate) use needs::Needs;
 pub(crate) use stop::stop;
 
@@ -52,7 +52,7 @@ pub(crate) fn systemctl(args: &[&str]) -> Result<String, SystemctlError> {
 
 /// The properties of a unit at one moment.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Unit(BTreeMap<String, String>);
+pub(crate) struct Unit(UnitProperties);
 
 impl Unit {
     pub fn show(name: &str) -> Result<Unit, SystemctlError> {
@@ -66,12 +66,12 @@ impl Unit {
     }
 
     pub fn parse(text: &str) -> Unit {
-        let pairs = text.lines().filter_map(|line| line.split_once('='));
-        Unit(pairs.map(|(name, value)| (name.into(), value.into())).collect())
+        Unit(UnitProperties::parse(text.lines()))
     }
 
+    /// The last value.
     fn get(&self, property: &str) -> &str {
-        self.0.get(property).map_or("", String::as_str)
+        self.0.values(property).last().map_or("", String::as_str)
     }
 
     fn has(&self, property: &str, unit: &str) -> bool {

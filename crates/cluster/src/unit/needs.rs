@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use super::{SystemctlError, systemctl};
+use dsau_base::text::UnitProperties;
 
 const PROPERTIES: &str = "--property=FragmentPath,DropInPaths,ExecStart,ExecStartPre,EnvironmentFiles,User,Group,DynamicUser,RootDirectory,\
     RootImage,WorkingDirectory,ReadWritePaths,ReadOnlyPaths,StateDirectory,CacheDirectory,LogsDirectory,ConfigurationDirectory,Requires,\
@@ -46,11 +47,13 @@ impl Needs {
 
     /// A property has a line for each of its commands or files.
     fn parse(text: &str) -> Needs {
+        let properties = UnitProperties::parse(text.lines());
         let values = |name: &'static str| {
-            let pairs = text.lines().filter_map(|line| line.split_once('='));
-            pairs
-                .filter(move |(key, value)| *key == name && !value.is_empty())
-                .map(|(_, value)| value)
+            properties
+                .values(name)
+                .iter()
+                .map(String::as_str)
+                .filter(|value| !value.is_empty())
         };
         let program = |command: &str| Some(command.strip_prefix("{ path=")?.split_once(" ; argv[]=")?.0.to_string());
         let preparations = values("ExecStartPre").filter(|command| command.contains(" ; ignore_errors=no ;"));

@@ -7,18 +7,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bstr::ByteSlice;
-use dsau_base::diag::plain;
-use dsau_base::log::clean;
-use dsau_fanout::ssh::{self, SshFailure};
 use jiff::Timestamp;
 use nix::poll::{PollFd, PollFlags, poll};
 
 use super::ingest::Ingest;
-use super::{Shared, sequence, sleep};
-use crate::Error;
+use super::{Shared, sleep};
 use crate::export::Parser;
 use crate::store::{HostEntry, State, Writer};
+use crate::{Error, cursor};
+use dsau_base::diag::plain;
+use dsau_base::log::clean;
 use dsau_base::sys::child;
+use dsau_fanout::ssh::{self, SshFailure};
 
 /// The user on each host whose only command is `clog_source`.
 const LOGIN: &str = "clog";
@@ -135,7 +135,7 @@ impl<'a> Connection<'a> {
     fn fetch(&mut self) -> Result<(), Interruption> {
         self.check_room()?;
         let mut writer = Writer::open(&self.shared.store.host_dir(&self.host.name))?;
-        writer.state.cursor.take_if(|cursor| !sequence::is_valid(cursor));
+        writer.state.cursor.take_if(|cursor| !cursor::is_valid(cursor));
         writer.state.endpoint = Some(self.host.endpoint());
         if std::mem::take(&mut writer.state.connected) && !self.is_renewal {
             writer.commit()?;

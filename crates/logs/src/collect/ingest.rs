@@ -4,22 +4,20 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::ControlFlow;
 
 use bstr::ByteSlice;
-use dsau_base::hosts::short_name;
 use jiff::{SignedDuration, Timestamp};
 
-use super::sequence::{self, Sequence, Verdict};
-use crate::Error;
+use crate::cursor::{self, Sequence, Verdict};
 use crate::export::{Entry, Field};
-use crate::record;
 use crate::report::{Report, printable};
 use crate::source::{MAX_NAMESPACES, is_valid_namespace};
-use crate::store::{Gap, HostEntry, OWN_LOG, Writer, day_of, is_valid_name};
+use crate::store::{DAY_SECONDS, Gap, HostEntry, OWN_LOG, Writer, day_of, is_valid_name};
+use crate::{Error, record};
+use dsau_base::hosts::HostName;
 
 /// Devices that get a directory below one relay. Further ones stay in the relay's log.
 const MAX_DEVICES: usize = 1000;
 /// Losses of text lines that the state keeps.
 const MAX_TEXT_LOSSES: usize = 5;
-pub const DAY_SECONDS: i64 = 86_400;
 
 pub struct Ingest<'a> {
     host: &'a HostEntry,
@@ -60,7 +58,7 @@ impl<'a> Ingest<'a> {
     ) -> Result<ControlFlow<()>, Error> {
         let state = &mut self.writer.state;
         let cursor = entry.get(Field::Cursor).to_str().ok();
-        let Some(cursor) = cursor.filter(|cursor| sequence::is_valid(cursor)) else {
+        let Some(cursor) = cursor.filter(|cursor| cursor::is_valid(cursor)) else {
             if let Some(clock) = entry.number::<i64>(Field::Clock) {
                 state.clock_offset = clock.saturating_sub(now.as_second());
                 (state.connected, state.error, state.report, self.login) = (true, None, None, clock);
@@ -174,7 +172,7 @@ impl<'a> Ingest<'a> {
         let logs = &self.writer.state.logs;
         // The device's directory is next to the relay's own files.
         let is_file = name == "state" || [".new", ".log", ".gz"].iter().any(|end| name.ends_with(end));
-        let is_free = is_valid_name(&name) && !is_file && !collected.contains(short_name(&name));
+        let is_free = is_valid_name(&name) && !is_file && !collected.contains(HostName::new(&name).short());
         (is_free && (logs.len() <= MAX_DEVICES || logs.contains_key(&name))).then_some(name)
     }
 }
@@ -182,7 +180,7 @@ impl<'a> Ingest<'a> {
 /// Beyond the limit, the namespace with the oldest last entry is forgotten.
 fn set_namespace_cursor(cursors: &mut BTreeMap<String, String>, namespace: &str, cursor: &str) {
     if cursors.len() >= MAX_NAMESPACES && !cursors.contains_key(namespace) {
-        let oldest = cursors.iter().min_by_key(|(_, cursor)| sequence::time(cursor));
+        let oldest = cursors.iter().min_by_key(|(_, cursor)| cursor::time(cursor));
         let oldest = oldest.map(|(name, _)| name.clone()).unwrap_or_default();
         cursors.remove(&oldest);
     }

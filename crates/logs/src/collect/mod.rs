@@ -6,7 +6,6 @@
 
 mod connection;
 mod ingest;
-pub(crate) mod sequence;
 
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
@@ -15,7 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use dsau_base::hosts::short_name;
+use dsau_base::hosts::HostName;
 use jiff::Timestamp;
 
 use crate::Error;
@@ -23,8 +22,6 @@ use crate::settings::Settings;
 use crate::store::{HostEntry, Store, expiry};
 use connection::Connection;
 use dsau_base::sys::wait;
-
-pub(crate) use ingest::DAY_SECONDS;
 
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 const COMPRESSION_INTERVAL: Duration = Duration::from_secs(600);
@@ -106,7 +103,7 @@ impl Collector {
                 let labels = self
                     .hosts
                     .iter()
-                    .map(|host| short_name(&host.name).to_ascii_lowercase());
+                    .map(|host| HostName::new(&host.name).short().to_ascii_lowercase());
                 *shared.control.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(Control {
                     collected: labels.collect(),
                     paused: paused.clone(),

@@ -3,8 +3,7 @@
 use jiff::Timestamp;
 
 use crate::Error;
-use crate::collect::DAY_SECONDS;
-use crate::store::{Gap, State, Store};
+use crate::store::{DAY_SECONDS, Gap, State, Store};
 
 /// Seconds of delay or clock difference that are reported.
 const TOLERANCE: i64 = 60;

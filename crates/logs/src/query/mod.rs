@@ -2,7 +2,6 @@
 //!
 //! A file is read only up to its committed size, so a query never shows what the collector would cut off after a crash.
 
-mod blocks;
 pub mod check;
 mod context;
 mod field;
@@ -14,16 +13,14 @@ use std::cmp::Ordering;
 use std::collections::binary_heap::PeekMut;
 use std::collections::{BinaryHeap, HashMap};
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use bstr::ByteSlice;
-use jiff::Timestamp;
 use jiff::civil::Date;
 
 use crate::Error;
 use crate::record::{self, Stamp};
+use crate::store::blocks::Blocks;
 use crate::store::{self, OWN_LOG, Position, State, Store};
-use blocks::Blocks;
 
 pub use context::{Context, Shown};
 pub use field::Field;
@@ -212,26 +209,11 @@ pub fn search<'a>(
     errors
 }
 
-/// The length of the whole lines of a day, and the time of the last one.
-pub(crate) fn end_of_day(dir: &Path, day: Date) -> Result<(u64, Option<Timestamp>), Error> {
-    let (mut length, mut newest, mut block) = (0, None, Vec::new());
-    if let Some(mut file) = Blocks::open(dir, day, 0..u64::MAX, false)? {
-        while file.next(&mut block)? {
-            let lines = &block[..block.rfind_byte(b'\n').map_or(0, |end| end + 1)];
-            length += lines.len() as u64;
-            newest = lines
-                .lines()
-                .rev()
-                .find_map(record::stamp_of)
-                .and_then(record::time_of)
-                .or(newest);
-        }
-    }
-    Ok((length, newest))
-}
-
 #[cfg(test)]
 mod tests {
+    use bstr::ByteSlice;
+    use jiff::Timestamp;
+
     use super::*;
     use crate::store::{Writer, expiry};
     use jiff::ToSpan;

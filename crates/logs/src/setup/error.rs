@@ -55,6 +55,9 @@ pub enum HostError {
     /// The last message of `clog_host`.
     #[error("{0}")]
     Script(String),
+    /// The usage message of a `clog_host` that does not have the command.
+    #[error("{0}")]
+    UnknownCommand(String),
     /// The message of `clog_host` about a key whose type sshd refuses.
     #[error("{0}")]
     KeyType(String),

@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::process::Command;
 
-use dsau_base::hosts::{Host, short_name};
+use dsau_base::hosts::{Host, HostName, kernel_host_name};
 use dsau_base::text::same_host;
 use dsau_fanout::ssh;
 use dsau_fanout::ssh::known_hosts::{HostConfig, PublicKey};
-use dsau_setup::process::run_with_input;
-use dsau_setup::remote::{RemoteError, ScriptCall, ScriptOutput};
+use dsau_setup::process::{ScriptOutput, run_with_input};
+use dsau_setup::remote::{RemoteError, ScriptCall};
 
 use super::{HostError, SetupError, Wizard};
 use crate::store::HostEntry;
@@ -22,14 +22,13 @@ const KEY_TYPE_REFUSED: i32 = 3;
 
 /// The name of this system, without its domain.
 pub(super) fn own_name() -> String {
-    let name = nix::unistd::gethostname().unwrap_or_default();
-    short_name(&name.to_string_lossy()).to_ascii_lowercase()
+    HostName::new(&kernel_host_name()).short().to_ascii_lowercase()
 }
 
 pub(super) fn is_own(name: &str) -> bool {
     let own = own_name();
     let is_full_name = || dsau_base::sys::names::canonical_name(&own).is_some_and(|full| same_host(&full, name));
-    same_host(name, &own) || (same_host(short_name(name), &own) && is_full_name())
+    same_host(name, &own) || (same_host(HostName::new(name).short(), &own) && is_full_name())
 }
 
 /// Runs a local program that must succeed.
@@ -92,11 +91,13 @@ pub(super) fn warnings_in(output: &str) -> impl Iterator<Item = String> {
 
 fn result(output: Result<ScriptOutput, RemoteError>) -> Result<String, HostError> {
     let output = output?;
+    let message = dsau_base::log::clean(&output.last_line());
     match output.status {
         0 => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
         NOT_FOUND => Err(HostError::NotInstalled),
-        KEY_TYPE_REFUSED => Err(HostError::KeyType(dsau_base::log::clean(&output.last_line()))),
-        _ => Err(HostError::Script(dsau_base::log::clean(&output.last_line()))),
+        KEY_TYPE_REFUSED => Err(HostError::KeyType(message)),
+        _ if message.starts_with("usage: clog_host") => Err(HostError::UnknownCommand(message)),
+        _ => Err(HostError::Script(message)),
     }
 }
 

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use dsau_base::diag::Exit;
-use dsau_base::hosts::{self, Host, short_name};
+use dsau_base::hosts::{self, Host, HostName};
 use dsau_base::rcconf;
 use dsau_base::sys::{Paths, wait};
 use dsau_base::text::same_host;
@@ -173,7 +173,8 @@ impl Wizard<'_> {
             // The same host with and without its domain keeps its first name.
             let is_same = |known: &&mut HostEntry| {
                 known.name == entry.name
-                    || (known.key == entry.key && short_name(&known.name) == short_name(&entry.name))
+                    || (known.key == entry.key
+                        && HostName::new(&known.name).short() == HostName::new(&entry.name).short())
             };
             match list.iter_mut().find(is_same) {
                 Some(known) => {
@@ -361,7 +362,7 @@ impl Wizard<'_> {
 
 /// The entry with this name, or else the only one that differs just in having or lacking a domain.
 fn find(list: &[HostEntry], name: &str) -> Option<usize> {
-    let is_similar = |known: &str| hosts::spelled_alike(known, name);
+    let is_similar = |known: &str| HostName::new(known).is_alike(name);
     let mut similar = (0..list.len()).filter(|index| is_similar(&list[*index].name));
     let exact = list.iter().position(|known| same_host(&known.name, name));
     exact.or_else(|| similar.next().filter(|_| similar.next().is_none()))

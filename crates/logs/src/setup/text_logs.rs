@@ -43,7 +43,7 @@ impl Wizard<'_> {
                     continue;
                 }
                 Ok(problems) => HostError::Script(format!("the setting is saved, but {}", problems.join("; "))),
-                Err(HostError::Script(message)) if message.starts_with("usage: clog_host") => {
+                Err(HostError::UnknownCommand(_)) => {
                     HostError::Script("dsau is too old to set up text logs from the server".to_string())
                 }
                 Err(error) => error,

@@ -17,15 +17,15 @@ use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
-use dsau_base::sys::Paths;
-use dsau_base::text::error_text;
 use jiff::Timestamp;
 use nix::poll::{PollFd, PollFlags, poll};
 
-use crate::collect::sequence::{is_valid, split};
+use crate::cursor::{is_valid, split};
 use crate::export::{Field, put};
 use crate::report::Report;
 use crate::spool::{self, Position};
+use dsau_base::sys::Paths;
+use dsau_base::text::error_text;
 use journal::Journal;
 use journald::Journals;
 

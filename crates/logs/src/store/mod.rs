@@ -7,6 +7,7 @@
 //! | `HOST/state` | clogd | how far the journal and the day files are committed |
 //! | `HOST/DEVICE/DAY.log` | clogd | syslog messages that a relay received from a device |
 
+pub(crate) mod blocks;
 pub mod expiry;
 mod hosts;
 mod state;
@@ -24,9 +25,11 @@ use nix::unistd::{Group, User};
 
 use crate::Error;
 use crate::error::optional;
+use crate::space::Space;
 use dsau_base::sys::lock;
 
 pub use hosts::{HostEntry, is_valid_name};
+pub(crate) use state::DAY_SECONDS;
 pub use state::{Gap, OWN_LOG, Position, State};
 pub use writer::Writer;
 
@@ -40,34 +43,6 @@ pub const KEY_TYPES: [&str; 3] = ["ed25519", "ecdsa", "rsa"];
 #[derive(Clone, Debug)]
 pub struct Store {
     dir: PathBuf,
-}
-
-/// Bytes of the file system.
-#[derive(Clone, Copy, Debug)]
-pub struct Space {
-    pub free: u64,
-    pub total: u64,
-}
-
-impl Space {
-    pub(crate) fn of(dir: &Path) -> std::io::Result<Space> {
-        let stat = nix::sys::statvfs::statvfs(dir)?;
-        #[allow(clippy::useless_conversion, reason = "the types are 32 bits wide on some systems")]
-        let bytes = |blocks| u64::from(blocks).saturating_mul(u64::from(stat.fragment_size()));
-        Ok(Space {
-            free: bytes(stat.blocks_available()),
-            total: bytes(stat.blocks()),
-        })
-    }
-
-    /// Collection stops while some room is left for state files and compression.
-    pub fn is_full(self) -> bool {
-        self.free < (self.total / 20).min(64 << 20)
-    }
-
-    pub fn is_low(self) -> bool {
-        self.free < (self.total / 10).min(1 << 30)
-    }
 }
 
 impl Store {

@@ -12,6 +12,8 @@ use crate::Error;
 use crate::error::optional;
 use crate::report::Report;
 
+pub const DAY_SECONDS: i64 = 86_400;
+
 /// The key of a host's own log in [`State::logs`]; other keys are devices.
 pub const OWN_LOG: &str = "";
 

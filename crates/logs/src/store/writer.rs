@@ -116,7 +116,7 @@ fn rebuild_state(dir: &Path) -> Result<State, Error> {
     for log in subdirectories(dir)?.into_iter().chain([OWN_LOG.to_string()]) {
         let dir = dir.join(&log);
         if let Some(&day) = days(&dir)?.last() {
-            let (offset, newest) = crate::query::end_of_day(&dir, day)?;
+            let (offset, newest) = super::blocks::end_of_day(&dir, day)?;
             state.newest = state.newest.max(newest.map(|time| time.as_microsecond()));
             state.logs.insert(log, Position { day, offset });
         }

@@ -11,8 +11,8 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use crate::tools::cm::{self, Site};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail};
+use dsau_cluster::control::configure::deploy::{DeployError, Deployment, Specification};
 use dsau_cluster::model::HealthCheck;
-use dsau_cluster::package::deploy::{DeployError, Deployment, Specification};
 
 pub static TOOL: Tool = Tool {
     name: "cmdeploypkg",
@@ -123,7 +123,13 @@ fn main(args: &cm::Args) -> Result<Exit, Fail> {
         return Ok(Exit::Done);
     }
     cm::audit(&TOOL, args);
-    cm::record(&TOOL, args, std::slice::from_ref(&specification.name), [&member]);
+    cm::record(
+        &TOOL,
+        args,
+        cm::Effect::Other,
+        std::slice::from_ref(&specification.name),
+        [&member],
+    );
     let interrupted = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM, SIGHUP] {
         let registered = signal_hook::flag::register(signal, Arc::clone(&interrupted));

@@ -10,10 +10,12 @@ use crate::tools::{InstallDir, Tool};
 use dsau_agent::cluster::{ANSWER_STANDBY, ASK_OWNER, AWAIT_HEALTH};
 use dsau_base::diag::{Exit, Fail, Out, stderr_line};
 use dsau_base::sys::Paths;
+use dsau_cluster::action::{Checks, record_restart};
+use dsau_cluster::control;
+use dsau_cluster::node::readiness;
 use dsau_cluster::package::{
     Agent, Parameters, Refusal, Status, WatchError, WatchedService, keeper, metadata, supervisor, text_logs,
 };
-use dsau_cluster::{control, readiness};
 
 pub static TOOL: Tool = Tool {
     name: "cmserviced",
@@ -154,18 +156,22 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             .map_err(fail);
     }
     if action == supervisor::SUPERVISOR {
-        return supervisor::supervise(&parameters, &paths)
+        return supervisor::supervise(&parameters, &paths, record_restart)
             .map(|()| Exit::Done)
             .map_err(fail);
     }
     // Pacemaker omits an interval of 0.
     let probe = std::env::var_os("OCF_RESKEY_CRM_meta_interval").is_none_or(|interval| interval == "0");
     let agent = Agent::new(parameters.clone(), &paths);
+    let cluster = Checks {
+        parameters: &parameters,
+        paths: &paths,
+    };
     let result = dsau_cluster::action::run(action, &parameters, &paths, || match action {
-        "start" => agent.start(),
+        "start" => agent.start(&cluster),
         "stop" => agent.stop(),
         "monitor" => agent.monitor(probe),
-        "reload" | "reload-agent" => agent.reload(),
+        "reload" | "reload-agent" => agent.reload(&cluster),
         _ => agent.validate(),
     });
     Ok(match result {

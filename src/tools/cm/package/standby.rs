@@ -6,9 +6,9 @@ use crate::tools::cm::Site;
 use dsau_agent::cluster::{Verdict, answer_standby};
 use dsau_base::diag::{Exit, Fail};
 use dsau_base::sys::Paths;
-use dsau_cluster::control::running_on;
+use dsau_cluster::engine::running_on;
+use dsau_cluster::local_node::this_node;
 use dsau_cluster::node::protocol::{Reply, Request};
-use dsau_cluster::node::this_node;
 
 /// In bytes.
 const MAX_QUESTION: u64 = 4 << 20;

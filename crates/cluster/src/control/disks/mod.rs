@@ -5,12 +5,13 @@ mod start;
 
 use std::collections::BTreeSet;
 
+use super::Progress;
 use super::change::Change;
-use super::{ClusterNodes, Progress, ProposalError};
 use crate::configuration::Configuration;
+use crate::local_node::this_node;
 use crate::model::{ClusterConfig, PackageConfig, PackageType};
 use crate::node::protocol::{Reply, Request};
-use crate::node::{Member, MemberError, connect, root_ssh, this_node};
+use crate::node::{ClusterNodes, Member, MemberError, connect, root_ssh};
 use crate::package::disks::{Name, Source, Storage, StorageNames, Use};
 use dsau_base::sys::Paths;
 use rules::{Claim, Owner, Survey};
@@ -178,14 +179,21 @@ fn exclusive_devices(answers: &[Answer<'_>], package: &str, is_applied: bool) ->
     own.flat_map(|answer| answer.storage.exclusive.clone()).collect()
 }
 
-/// Refuses the conflicts that a change brings about, and warns of those that exist already. Returns what nodes lack for the storage
-/// of the packages that the change concerns on them.
+/// What the nodes have said about the disks in a change.
+pub(super) enum ChangeCheck {
+    /// The conflicts that it would bring about.
+    Refused(Vec<DiskConflict>),
+    /// With what nodes lack for the storage of the packages that it concerns on them.
+    Passed { lacking: Vec<String> },
+}
+
+/// Refuses the conflicts that a change brings about, and warns of those that exist already.
 pub(super) fn check_change(
     nodes: &ClusterNodes,
     change: &Change,
     is_concerned: impl Fn(&PackageConfig, &str) -> bool,
     warn: Progress<'_>,
-) -> Result<Vec<String>, ProposalError> {
+) -> Result<ChangeCheck, MemberError> {
     let after = &change.after.1;
     let mut claimants = Claimant::all(after, false);
     claimants.extend(change.before.iter().flat_map(|(_, before)| Claimant::all(before, true)));
@@ -207,7 +215,7 @@ pub(super) fn check_change(
     }
     let (new, known): (Vec<_>, Vec<_>) = conflicts.into_iter().partition(|conflict| conflict.is_new);
     if !new.is_empty() {
-        return Err(ProposalError::Disks(new));
+        return Ok(ChangeCheck::Refused(new));
     }
     known
         .iter()
@@ -237,7 +245,7 @@ pub(super) fn check_change(
             ));
         }
     }
-    Ok(lacking)
+    Ok(ChangeCheck::Passed { lacking })
 }
 
 /// The nodes among these that answer.

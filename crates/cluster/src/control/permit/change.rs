@@ -5,10 +5,11 @@ use std::net::IpAddr;
 use super::{refuse_detached, require_connected};
 use crate::configuration::Configuration;
 use crate::control::change::{Change, is_vouched_for, may_miss_a_change};
-use crate::control::{ControlError, Presence, Running, Survey, running_on};
-use crate::engine::{EngineState, Mode};
+use crate::control::{ControlError, Presence, Running, Survey};
+use crate::engine::{EngineState, running_on};
 use crate::files::{exclusive, heartbeat_links};
 use crate::model::{ClusterConfig, PackageConfig};
+use crate::plan::Mode;
 
 pub(super) fn propose(survey: &Survey, change: &Change) -> Result<(), ControlError> {
     let (Some((_, before)), after) = (&change.before, &change.after.1) else {

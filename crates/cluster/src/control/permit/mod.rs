@@ -8,27 +8,16 @@ mod tests;
 
 use super::change::Change;
 use super::{ControlError, Running, Survey, detached_packages};
-use crate::engine::EngineError;
 use crate::model::{ClusterConfig, PackageConfig};
 
 pub(super) use nodes::refuse_unknown;
 
-/// What a command is about to do.
+/// What a command is about to do, if that depends on what the nodes say of themselves.
 #[derive(Clone, Copy)]
 pub enum Operation<'a> {
     /// Start the cluster on these nodes.
     StartCluster(&'a [&'a str]),
     StartNode(&'a str),
-    HaltNode {
-        node: &'a str,
-        force: bool,
-    },
-    DetachNode {
-        node: &'a str,
-        packages: &'a [PackageConfig],
-    },
-    /// Cut the power of a node that runs no packages.
-    ResetNode(&'a str),
     HaltCluster {
         name: &'a str,
         force: bool,
@@ -45,6 +34,21 @@ pub enum Operation<'a> {
         /// The nodes to be removed that are in another cluster by now.
         moved: &'a [String],
     },
+}
+
+/// What a command is about to do, if that depends only on the state of Pacemaker.
+#[derive(Clone, Copy)]
+pub enum RunningOperation<'a> {
+    HaltNode {
+        node: &'a str,
+        force: bool,
+    },
+    DetachNode {
+        node: &'a str,
+        packages: &'a [PackageConfig],
+    },
+    /// Cut the power of a node that runs no packages.
+    ResetNode(&'a str),
     Package {
         cluster: &'a ClusterConfig,
         packages: &'a [PackageConfig],
@@ -74,25 +78,26 @@ pub fn permit(operation: Operation<'_>, survey: &Survey) -> Result<(), ControlEr
     match operation {
         Operation::StartCluster(chosen) => nodes::start_cluster(survey, chosen),
         Operation::StartNode(node) => nodes::start_node(survey, node),
-        Operation::HaltNode { node, force } => nodes::halt(running(survey)?, Some(node), format!("node {node}"), force),
-        Operation::DetachNode { node, packages } => nodes::detach_node(running(survey)?, node, packages),
-        Operation::ResetNode(node) => nodes::require_empty(running(survey)?, Some(node), format!("node {node}")),
         Operation::HaltCluster { name, force } => nodes::halt_cluster(survey, name, force),
         Operation::DetachCluster => nodes::detach_cluster(survey),
         Operation::DeleteCluster(name) => nodes::delete_cluster(survey, name),
         Operation::Propose(proposed) => change::propose(survey, proposed),
         Operation::Apply { change, down, moved } => change::apply(survey, change, down, moved),
-        Operation::Package {
+    }
+}
+
+pub fn permit_running(operation: RunningOperation<'_>, running: &Running) -> Result<(), ControlError> {
+    match operation {
+        RunningOperation::HaltNode { node, force } => nodes::halt(running, Some(node), format!("node {node}"), force),
+        RunningOperation::DetachNode { node, packages } => nodes::detach_node(running, node, packages),
+        RunningOperation::ResetNode(node) => nodes::require_empty(running, Some(node), format!("node {node}")),
+        RunningOperation::Package {
             cluster,
             packages,
             package,
             action,
-        } => packages::permit(running(survey)?, (cluster, packages), package, action),
+        } => packages::permit(running, cluster, packages, package, action),
     }
-}
-
-fn running(survey: &Survey) -> Result<&Running, EngineError> {
-    survey.running.as_ref().ok_or(EngineError::NotRunning)
 }
 
 /// Fails if a node that `is_needed` runs in the cluster and is not connected.

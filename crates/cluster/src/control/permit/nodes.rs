@@ -1,10 +1,11 @@
 //! When nodes and the whole cluster may be started, halted, detached and deleted.
 
 use super::{refuse_detached, require_connected};
-use crate::control::{ControlError, Running, Survey, detached_packages, running_on};
-use crate::engine::{EngineState, Mode, attributes};
+use crate::control::{ControlError, Running, Survey, detached_packages};
+use crate::engine::{EngineState, running_on};
 use crate::model::PackageConfig;
 use crate::node::protocol::NodeInfo;
+use crate::plan::{Mode, attributes};
 
 pub(super) fn start_cluster(survey: &Survey, chosen: &[&str]) -> Result<(), ControlError> {
     // Nodes that wait for others after a power failure are no running cluster.

@@ -1,14 +1,16 @@
 //! When a package may be run, halted, switched and taken into maintenance mode.
 
 use super::PackageAction;
-use crate::control::packages::halt_failed_on;
-use crate::control::{ClusterView, ControlError, Running, running_on, unrecorded};
-use crate::engine::attributes;
+use crate::control::{ControlError, Running, unrecorded};
+use crate::engine::{halt_failed_on, running_on};
 use crate::model::{ClusterConfig, PackageConfig, PackageType};
+use crate::obstacle::ClusterView;
+use crate::plan::attributes;
 
 pub(super) fn permit(
     running: &Running,
-    (cluster, packages): (&ClusterConfig, &[PackageConfig]),
+    cluster: &ClusterConfig,
+    packages: &[PackageConfig],
     package: &PackageConfig,
     action: PackageAction<'_>,
 ) -> Result<(), ControlError> {

@@ -2,8 +2,9 @@ use super::*;
 use crate::applied::Applied;
 use crate::configuration::Configuration;
 use crate::control::Presence;
-use crate::engine::{EngineNode, EngineState, Mode, Resource, attributes};
+use crate::engine::{EngineNode, EngineState, Resource};
 use crate::node::protocol::NodeInfo;
+use crate::plan::{Mode, attributes};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 const WEB: &str = "package_name web\nnode_name n1\nnode_name n2\nip_subnet 192.0.2.0\nip_address 192.0.2.10\n";
@@ -70,11 +71,12 @@ fn healthy() -> Survey {
     };
     Survey {
         nodes: NODES.map(info).into(),
-        ..Survey::from(Running {
+        running: Some(Running {
             state,
             is_formed: true,
             ..Running::default()
-        })
+        }),
+        ..Survey::default()
     }
 }
 
@@ -97,15 +99,20 @@ fn refusal(operation: Operation<'_>, survey: &Survey) -> String {
         .unwrap_or_default()
 }
 
+fn while_running(operation: RunningOperation<'_>, survey: &Survey) -> String {
+    let error = permit_running(operation, survey.running.as_ref().unwrap()).err();
+    error.map(|error| error.to_string()).unwrap_or_default()
+}
+
 fn of_web(action: PackageAction<'_>, survey: &Survey) -> String {
     let (_, configuration) = configuration(&NODES, &[WEB, DB]);
-    let operation = Operation::Package {
+    let operation = RunningOperation::Package {
         cluster: &configuration.cluster,
         packages: &configuration.packages,
         package: configuration.package("web").unwrap(),
         action,
     };
-    refusal(operation, survey)
+    while_running(operation, survey)
 }
 
 fn of_apply(change: &Change, down: &[String], survey: &Survey) -> String {
@@ -116,37 +123,17 @@ fn of_apply(change: &Change, down: &[String], survey: &Survey) -> String {
 #[test]
 fn packages_are_halted_only_with_force() {
     let (name, survey) = ("c", healthy());
-    for (operation, expected) in [
-        (
-            Operation::HaltNode {
-                node: "n3",
-                force: false,
-            },
-            "",
-        ),
-        (
-            Operation::HaltNode {
-                node: "n1",
-                force: true,
-            },
-            "",
-        ),
-        (Operation::HaltCluster { name, force: true }, ""),
-        (
-            Operation::HaltNode {
-                node: "n1",
-                force: false,
-            },
-            "Package(s) still running on node n1: web",
-        ),
-        (Operation::ResetNode("n2"), "Package(s) still running on node n2: db"),
-        (
-            Operation::HaltCluster { name, force: false },
-            "Package(s) still running on cluster c: db, web",
-        ),
-    ] {
-        assert_eq!(refusal(operation, &survey), expected);
-    }
+    let halt_node = |node, force| while_running(RunningOperation::HaltNode { node, force }, &survey);
+    let halt_cluster = |force| refusal(Operation::HaltCluster { name, force }, &survey);
+    assert_eq!(halt_node("n3", false), "");
+    assert_eq!(halt_node("n1", true), "");
+    assert_eq!(halt_cluster(true), "");
+    assert_eq!(halt_node("n1", false), "Package(s) still running on node n1: web");
+    assert_eq!(
+        while_running(RunningOperation::ResetNode("n2"), &survey),
+        "Package(s) still running on node n2: db"
+    );
+    assert_eq!(halt_cluster(false), "Package(s) still running on cluster c: db, web");
 }
 
 #[test]

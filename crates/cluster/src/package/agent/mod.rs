@@ -70,6 +70,16 @@ impl From<io::Error> for Refusal {
     }
 }
 
+/// What the agent must ask the rest of the cluster before it takes anything. An error is the sentence for the administrator.
+pub trait ClusterChecks {
+    /// Fetches newer applied files. Fails if those of this node stay outdated.
+    fn ensure_current(&self) -> Result<(), String>;
+    /// Fails if the package may be running on a node that the cluster has not accounted for.
+    fn ensure_accounted(&self) -> Result<(), String>;
+    /// Fails if a disk of the package is in use elsewhere. `warn` gets a sentence for each node that does not answer.
+    fn ensure_disks_free(&self, warn: &dyn Fn(&str)) -> Result<(), String>;
+}
+
 /// The agent of one package on this node.
 pub struct Agent {
     parameters: Parameters,
@@ -122,7 +132,7 @@ impl Agent {
     }
 
     /// Runs the run script, unless the package is up already.
-    pub fn start(&self) -> Result<(), Refusal> {
+    pub fn start(&self, cluster: &dyn ClusterChecks) -> Result<(), Refusal> {
         let lock = self.state.lock()?;
         match self.state.read()? {
             Some(record) if record.phase == Phase::Up && self.check_services().is_ok() => return Ok(()),
@@ -131,11 +141,9 @@ impl Agent {
         }
         self.validate()?;
         let log = self.log()?;
-        let (paths, package) = (&self.paths, &self.parameters.package);
-        let current = crate::control::ensure_current(paths, package);
-        if let Err(error) = current.and_then(|()| crate::control::ensure_accounted(paths, package)) {
-            log.line(&format!("Package start failed: {error}"));
-            return refuse(Status::Generic, error.to_string());
+        if let Err(why) = cluster.ensure_current().and_then(|()| cluster.ensure_accounted()) {
+            log.line(&format!("Package start failed: {why}"));
+            return refuse(Status::Generic, why);
         }
         if self.parameters.modular {
             self.prepare_modules(&log)?;
@@ -146,7 +154,7 @@ impl Agent {
             supervisor: None,
         };
         self.state.write(&record)?;
-        if let Some(why) = self.storage_conflict(&log) {
+        if let Some(why) = self.storage_conflict(cluster, &log) {
             log.line(&format!("Package start failed: {why}"));
             self.state.clear()?;
             return refuse(Status::Generic, why);
@@ -372,7 +380,7 @@ impl Agent {
             .or_else(|why| refuse(Status::Generic, why));
         // Pacemaker suspends the monitor only when it has finished what it was doing.
         if let Err(refusal) = checked.and_then(|()| self.restore_addresses())
-            && !crate::action::is_in_maintenance(&self.parameters.package)
+            && !super::maintenance::is_in_maintenance(&self.parameters.package)
         {
             let _ = self.state.save(FAILURE, &refusal.why);
             return Err(refusal);
@@ -404,10 +412,10 @@ impl Agent {
     }
 
     /// Takes changed timeouts over, and the changed parts of a modular package.
-    pub fn reload(&self) -> Result<(), Refusal> {
+    pub fn reload(&self, cluster: &dyn ClusterChecks) -> Result<(), Refusal> {
         if self.parameters.modular {
-            if let Err(error) = crate::control::ensure_current(&self.paths, &self.parameters.package) {
-                report::change_failure(&self.parameters, Some(&error.to_string()));
+            if let Err(why) = cluster.ensure_current() {
+                report::change_failure(&self.parameters, Some(&why));
                 return Ok(());
             }
             // After a failed reload, Pacemaker would restart the package. The failure is in the log and in the record.
@@ -444,7 +452,7 @@ impl Agent {
 
     fn supervisor_does(&self, request: &Request) -> Result<(), String> {
         match self.supervisor_answer(request)? {
-            Reply::Refused { why } => Err(why),
+            Reply::Refused { why, .. } => Err(why),
             _ => Ok(()),
         }
     }

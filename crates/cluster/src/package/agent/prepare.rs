@@ -3,9 +3,8 @@
 use std::io;
 use std::time::Duration;
 
-use super::{Agent, Refusal, Status, refuse};
+use super::{Agent, ClusterChecks, Refusal, Status, refuse};
 use crate::configuration::Configuration;
-use crate::control::taken_elsewhere;
 use crate::model::{FileSystem, PackageConfig, Part};
 use crate::package::log::PackageLog;
 use crate::package::parameters::Parameters;
@@ -87,22 +86,14 @@ impl Agent {
     }
 
     /// Why the storage of the package must not be mounted now.
-    pub(super) fn storage_conflict(&self, log: &PackageLog) -> Option<String> {
+    pub(super) fn storage_conflict(&self, cluster: &dyn ClusterChecks, log: &PackageLog) -> Option<String> {
         let Parameters {
-            package,
-            node,
-            run_script,
-            ..
+            package, run_script, ..
         } = &self.parameters;
         if let Err(held) = disks::check_not_held(&self.paths, package, run_script) {
             return Some(held.to_string());
         }
-        layout::conflict(&self.paths, package, &self.file_systems()).or_else(|| {
-            let check = taken_elsewhere(&self.paths, package, node);
-            check
-                .warnings()
-                .for_each(|warning| log.line(&format!("WARNING: {warning}")));
-            check.conflict.map(|conflict| conflict.to_string())
-        })
+        let warn = |warning: &str| log.line(&format!("WARNING: {warning}"));
+        layout::conflict(&self.paths, package, &self.file_systems()).or_else(|| cluster.ensure_disks_free(&warn).err())
     }
 }

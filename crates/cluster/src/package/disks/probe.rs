@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use nix::sys::stat::{major, minor};
 
 use super::{Name, StorageNames, Volume};
-use crate::node::this_node;
+use crate::local_node::this_node;
 use crate::package::tool;
 use dsau_base::sys::Paths;
 

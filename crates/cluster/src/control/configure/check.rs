@@ -1,0 +1,221 @@
+//! What is checked on the nodes before a configuration is applied: what would otherwise be missed only when a node fails.
+
+use crate::configuration::Configuration;
+use crate::control::Progress;
+use crate::control::error::ControlError;
+use crate::model::{ClusterConfig, FenceDevice, Node, PackageConfig, Pos, Spanned};
+use crate::node::protocol::{NodeInfo, Reply, Request, VERSION};
+use crate::node::{ClusterNodes, Member, MemberError};
+use crate::plan;
+
+/// Clocks that differ by more than this make logs of several nodes hard to read, and certificates fail.
+const CLOCKS: u64 = 5;
+
+/// One sentence for each thing that does not fit between the nodes and the file.
+pub(super) fn check_nodes(
+    nodes: &ClusterNodes,
+    infos: &[NodeInfo],
+    cluster: &ClusterConfig,
+    auth_key: Option<&Vec<u8>>,
+    warn: Progress<'_>,
+) -> Vec<String> {
+    let mut wrong = Vec::new();
+    for (member, info) in nodes.members.iter().zip(infos) {
+        let name = &member.name;
+        let Some(node) = cluster.node(name) else {
+            continue;
+        };
+        if info.protocol != VERSION {
+            let own = env!("CARGO_PKG_VERSION");
+            wrong.push(format!(
+                "node {name} runs dsau {}, but this node runs {own}",
+                info.version
+            ));
+        }
+        if !info.missing.is_empty() {
+            wrong.push(format!("node {name} lacks packages: {}", info.missing.join(" ")));
+        }
+        if info.skew > CLOCKS {
+            warn(&format!("the clock on node {name} is off by {} s", info.skew));
+        }
+        if info.applied.is_some() && info.auth_key.as_ref() != auth_key {
+            wrong.push(format!(
+                "node {name} is configured in another cluster; delete that configuration by running 'cmdeleteconf' there"
+            ));
+        }
+        wrong.extend(check_addresses(node, info));
+    }
+    wrong
+}
+
+/// Checks that the connected nodes still have the interfaces and addresses of the cluster file.
+pub fn check_interfaces(nodes: &ClusterNodes, infos: &[NodeInfo], cluster: &ClusterConfig) -> Result<(), ControlError> {
+    for info in infos.iter().filter(|info| nodes.member(&info.hostname).is_some()) {
+        let wrong = cluster.node(&info.hostname).map(|node| check_addresses(node, info));
+        if let Some(first) = wrong.into_iter().flatten().next() {
+            return Err(ControlError::NetworkChanged(first));
+        }
+    }
+    Ok(())
+}
+
+fn check_addresses(node: &Node, info: &NodeInfo) -> Vec<String> {
+    let name = &node.name;
+    let wrong = node.addresses().filter_map(|(interface, address)| {
+        let here = info.interfaces.iter().find(|other| other.name == *interface.name);
+        match here {
+            None => Some(format!(
+                "{}: node {name} has no interface {}",
+                interface.name.pos, interface.name
+            )),
+            Some(here) if !here.addresses.iter().any(|(ip, _)| *ip == address.ip.value) => Some(format!(
+                "{}: {} is not an address of {} on node {name}",
+                address.ip.pos, address.ip, interface.name
+            )),
+            Some(_) => None,
+        }
+    });
+    wrong.collect()
+}
+
+/// The package that is the configuration master.
+pub(super) const CSYNC: &str = "csync";
+
+pub(super) fn is_csync(package: &PackageConfig) -> bool {
+    *package.name == *CSYNC
+}
+
+/// Checks that the scripts of packages exist and are executable on the nodes that may run them. On `added` nodes,
+/// csync_dispatcher(1) installs the script of csync later.
+pub fn check_scripts(nodes: &ClusterNodes, configuration: &Configuration, added: &[&str]) -> Vec<(Pos, MemberError)> {
+    let mut wrong = Vec::new();
+    for member in &nodes.members {
+        let own = |package: &&PackageConfig| package.nodes_in(&configuration.cluster).contains(&member.name.as_str());
+        let new = added.contains(&member.name.as_str());
+        let expected = |package: &&PackageConfig| own(package) && !package.is_modular() && !(new && is_csync(package));
+        let scripts = configuration.packages.iter().filter(expected).flat_map(|package| {
+            let halt = (package.halt_script != package.run_script).then_some(&package.halt_script);
+            [Some(&package.run_script), halt].into_iter().flatten()
+        });
+        let scripts = scripts.map(|script| (script.to_string_lossy().into_owned(), &script.pos));
+        wrong.extend(missing_programs(member, &scripts.collect::<Vec<_>>()));
+    }
+    wrong
+}
+
+/// Checks all programs on a node with one request. Only if that fails, each is checked alone, to find its position in the file.
+fn missing_programs(member: &Member, programs: &[(String, &Pos)]) -> Vec<(Pos, MemberError)> {
+    let ask = |paths: Vec<String>| member.ask(&Request::CheckScripts { paths }).err();
+    if programs.is_empty() || ask(programs.iter().map(|(path, _)| path.clone()).collect()).is_none() {
+        return Vec::new();
+    }
+    let missing = |(path, pos): &(String, &Pos)| Some(((*pos).clone(), ask(vec![path.clone()])?));
+    programs.iter().filter_map(missing).collect()
+}
+
+/// Where fence agents are installed.
+const FENCE_AGENTS: &str = "/usr/sbin";
+
+/// Checks that each node has the fence agents and its lock device, and reaches the quorum server: what is missed only when a node
+/// fails.
+pub fn check_needs(nodes: &ClusterNodes, cluster: &ClusterConfig) -> Vec<(Pos, MemberError)> {
+    let devices = cluster.nodes.iter().flat_map(|node| &node.fencing);
+    let devices = devices.filter(|device| !plan::is_watchdog(device));
+    let watchdog = match plan::watchdog_timeouts(cluster) {
+        Ok(timeouts) => timeouts,
+        Err(error) => {
+            let refusal = MemberError::refused(&error.node, error.to_string());
+            return vec![(error.pos, refusal)];
+        }
+    };
+    let locks = cluster.nodes.iter().filter_map(|node| node.lock_lun.as_ref());
+    let agents = devices.map(|device| (device.agent.as_str(), &device.agent.pos));
+    let agents = agents.chain(locks.map(|lun| (plan::LOCK_AGENT, &lun.pos)));
+    let mut agents: Vec<(String, &Pos)> = agents
+        .map(|(name, pos)| (format!("{FENCE_AGENTS}/{name}"), pos))
+        .collect();
+    agents.sort_by(|(one, _), (other, _)| one.cmp(other));
+    agents.dedup_by(|(one, _), (other, _)| one == other);
+    let mut wrong = Vec::new();
+    for member in nodes
+        .members
+        .iter()
+        .filter(|member| cluster.node(&member.name).is_some())
+    {
+        let lun = cluster.node(&member.name).and_then(|node| node.lock_lun.as_ref());
+        let server = cluster.quorum_server.as_ref().map(|server| &server.host);
+        let device = cluster.node(&member.name).and_then(|node| node.fencing.first());
+        let checks = [
+            (device.zip(watchdog.clone()))
+                .map(|(device, timeouts)| (&device.agent.pos, Request::CheckWatchdog { timeouts })),
+            lun.map(|lun| {
+                let device = lun.to_string_lossy().into_owned();
+                (&lun.pos, Request::CheckDevice { device })
+            }),
+            server.map(|host| {
+                let request = Request::CheckQuorumServer { host: host.to_string() };
+                (&host.pos, request)
+            }),
+        ];
+        for (pos, request) in checks.into_iter().flatten() {
+            wrong.extend(member.ask(&request).err().map(|error| (pos.clone(), error)));
+        }
+        wrong.extend(missing_programs(member, &agents));
+    }
+    wrong
+}
+
+/// Queries new and changed fence devices, each from another node than the one it fences. Others are not queried: a device may be
+/// down together with its machine.
+pub fn check_fencing(
+    nodes: &ClusterNodes,
+    cluster: &ClusterConfig,
+    before: Option<&ClusterConfig>,
+) -> Vec<(Pos, MemberError)> {
+    let known = |node: &Node, device: &FenceDevice| {
+        let old = before.and_then(|before| before.node(&node.name));
+        old.is_some_and(|old| old.fencing.contains(device))
+    };
+    let mut tries = Vec::new();
+    for (index, node) in cluster.nodes.iter().enumerate() {
+        let others = nodes.members.iter().cycle().skip(index + 1).take(nodes.members.len());
+        let Some(member) = others
+            .clone()
+            .find(|member| *member.name != *node.name)
+            .or(others.clone().next())
+        else {
+            continue;
+        };
+        let devices = node.fencing.iter().filter(|device| !plan::is_watchdog(device));
+        for device in devices.filter(|device| !known(node, device)) {
+            let pair = |(name, value): &(Spanned<String>, String)| (name.to_string(), value.clone());
+            let request = Request::CheckFencing {
+                agent: device.agent.to_string(),
+                parameters: device.parameters.iter().map(pair).collect(),
+                node: node.name.to_string(),
+                running: nodes.members.iter().any(|member| *member.name == *node.name),
+            };
+            tries.push((&device.agent.pos, member, request));
+        }
+    }
+    std::thread::scope(|scope| {
+        let asked: Vec<_> = tries
+            .iter()
+            .map(|(pos, member, request)| scope.spawn(move || Some(((*pos).clone(), member.ask(request).err()?))))
+            .collect();
+        let wrong = asked.into_iter().filter_map(|thread| thread.join().ok().flatten());
+        wrong.filter(|(_, error)| !error.is_unknown_request()).collect()
+    })
+}
+
+/// Checks that each connected node reaches the others over ssh, so that every cm command works on every node.
+pub fn check_reach(nodes: &ClusterNodes, cluster: &ClusterConfig) -> Vec<MemberError> {
+    let hosts: Vec<String> = nodes.members.iter().map(|member| member.name.clone()).collect();
+    let connected = cluster.nodes.iter().filter(|node| hosts.contains(&node.name));
+    let addresses = connected.map(|node| (node.name.to_string(), node.ips())).collect();
+    let replies = nodes.ask_all(&Request::CheckReach { hosts, addresses });
+    replies
+        .into_iter()
+        .filter_map(|reply: Result<Reply, MemberError>| reply.err())
+        .collect()
+}

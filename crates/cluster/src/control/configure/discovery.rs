@@ -1,0 +1,236 @@
+//! A cluster file made of what the nodes have: a new one, or that of a known cluster with nodes added and removed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use ipnetwork::IpNetwork;
+
+use crate::local_node::InterfaceInfo;
+use crate::model::{ClusterConfig, FenceDevice, Interface, InterfaceAddress, Node, Spanned};
+use crate::node::protocol::NodeInfo;
+
+fn network(ip: IpAddr, prefix: u8) -> Option<IpNetwork> {
+    let network = IpNetwork::new(ip, prefix).ok()?;
+    IpNetwork::new(network.network(), prefix).ok()
+}
+
+fn networks(info: &NodeInfo) -> Vec<IpNetwork> {
+    let addresses = info.interfaces.iter().flat_map(|interface| &interface.addresses);
+    let mut networks: Vec<IpNetwork> = addresses.filter_map(|(ip, prefix)| network(*ip, *prefix)).collect();
+    networks.sort();
+    networks.dedup();
+    networks
+}
+
+/// A node with its interfaces. Addresses in `heartbeats` carry the heartbeat.
+fn node(info: &NodeInfo, heartbeats: &[IpNetwork]) -> Node {
+    // A link-local address does not tell which network an interface is in.
+    let usable = |ip: &IpAddr| match ip {
+        IpAddr::V4(ip) => !ip.is_link_local(),
+        IpAddr::V6(ip) => !ip.is_unicast_link_local(),
+    };
+    let interface = |interface: &InterfaceInfo| {
+        // Serviceguard knows one address an interface.
+        let first = interface.addresses.iter().find(|(ip, _)| usable(ip));
+        let address = first.map(|(ip, prefix)| InterfaceAddress {
+            ip: Spanned::from(*ip),
+            heartbeat: network(*ip, *prefix).is_some_and(|network| heartbeats.contains(&network)),
+        });
+        (address.is_some() || interface.up).then(|| Interface {
+            name: interface.name.clone().into(),
+            addresses: address.into_iter().collect(),
+        })
+    };
+    let mut node = Node::new(info.hostname.clone());
+    node.interfaces = info.interfaces.iter().filter_map(interface).collect();
+    node
+}
+
+/// A new cluster of these nodes. The networks that all of them have carry the heartbeat.
+pub fn new_cluster(name: &str, infos: &[NodeInfo]) -> ClusterConfig {
+    let mut seen: BTreeMap<IpNetwork, usize> = BTreeMap::new();
+    for network in infos.iter().flat_map(networks) {
+        *seen.entry(network).or_default() += 1;
+    }
+    let common = seen.into_iter().filter(|(_, nodes)| *nodes == infos.len());
+    let common: Vec<IpNetwork> = common.map(|(network, _)| network).collect();
+    let mut cluster = ClusterConfig::new(name.to_string());
+    cluster.nodes = infos.iter().map(|info| node(info, &common)).collect();
+    cluster
+}
+
+/// A known cluster with these nodes: those that it has stay as they are configured, others are added.
+pub fn changed_cluster(known: &ClusterConfig, infos: &[NodeInfo]) -> ClusterConfig {
+    let heartbeats = known.nodes.iter().flat_map(Node::heartbeats).map(|ip| ip.value);
+    let heartbeats: Vec<IpAddr> = heartbeats.collect();
+    let carries = |network: &IpNetwork| heartbeats.iter().any(|ip| network.contains(*ip));
+    let added = |info: &NodeInfo| {
+        let own: Vec<IpNetwork> = networks(info).into_iter().filter(carries).collect();
+        let mut node = node(info, &own);
+        node.fencing = fencing_like(&known.nodes, &info.hostname);
+        if let Some(first) = known.nodes.first() {
+            let same = |test: fn(&Node, &Node) -> bool| known.nodes.iter().all(|other| test(first, other));
+            if same(|one, other| one.lock_lun == other.lock_lun) {
+                node.lock_lun.clone_from(&first.lock_lun);
+            }
+            if same(|one, other| one.capacities == other.capacities) {
+                node.capacities.clone_from(&first.capacities);
+            }
+        }
+        node
+    };
+    let nodes = infos.iter().map(|info| match known.node(&info.hostname) {
+        Some(node) => node.clone(),
+        None => added(info),
+    });
+    ClusterConfig {
+        nodes: nodes.collect(),
+        ..known.clone()
+    }
+}
+
+/// Optional lines for the end of a cluster file, as comments: monitoring of each subnet, and a role.
+pub fn suggestions(cluster: &ClusterConfig, infos: &[NodeInfo]) -> String {
+    let used = |network: &IpNetwork| cluster.nodes.iter().flat_map(Node::ips).any(|ip| network.contains(ip));
+    let listed = |network: &IpNetwork| {
+        cluster
+            .subnets
+            .iter()
+            .any(|listed| listed.subnet.address == network.network())
+    };
+    let found: BTreeSet<IpNetwork> = infos
+        .iter()
+        .flat_map(networks)
+        .filter(used)
+        .filter(|one| !listed(one))
+        .collect();
+    let mut text = String::new();
+    if !found.is_empty() {
+        text.push_str(
+            "\n# To monitor a subnet beyond the link, uncomment its lines and name a router as the target.\n",
+        );
+    }
+    for network in found {
+        text.push_str(&format!(
+            "#SUBNET {}\n#  IP_MONITOR ON\n#  POLLING_TARGET\n",
+            network.network()
+        ));
+    }
+    if cluster.access.is_empty() {
+        text.push_str("\n# To give other users than root a role: MONITOR, PACKAGE_ADMIN or FULL_ADMIN.\n");
+        text.push_str("#USER_NAME\n#USER_HOST CLUSTER_MEMBER_NODE\n#USER_ROLE MONITOR\n");
+    }
+    text
+}
+
+/// The fence devices of a new node, if those of the existing nodes differ only in the node's name. A wrong guess would fence
+/// another machine.
+fn fencing_like(nodes: &[Node], new: &str) -> Vec<FenceDevice> {
+    let [first, others @ ..] = nodes else {
+        return Vec::new();
+    };
+    if others.is_empty() {
+        return Vec::new();
+    }
+    let mut devices = first.fencing.clone();
+    for (index, device) in devices.iter_mut().enumerate() {
+        for (at, (name, value)) in device.parameters.iter_mut().enumerate() {
+            let own = value.clone();
+            let same = |pattern: &str, node: &Node| {
+                let twin = node
+                    .fencing
+                    .get(index)
+                    .filter(|twin| twin.agent == first.fencing[index].agent);
+                let twin = twin
+                    .and_then(|twin| twin.parameters.get(at))
+                    .filter(|(other, _)| other == name);
+                twin.is_some_and(|(_, other)| *other == pattern.replace('%', &node.name))
+            };
+            let named = own.replace(first.name.as_str(), "%");
+            let constant = !own.contains('%') && others.iter().all(|node| same(&own, node));
+            let follows = !own.contains('%') && others.iter().all(|node| same(&named, node));
+            match (constant, follows) {
+                (true, _) => {}
+                (false, true) => *value = named.replace('%', new),
+                (false, false) => return Vec::new(),
+            }
+        }
+    }
+    let alike = |node: &Node| {
+        let count = |node: &Node| {
+            node.fencing
+                .iter()
+                .map(|device| device.parameters.len())
+                .collect::<Vec<_>>()
+        };
+        count(node) == count(first)
+    };
+    if others.iter().all(alike) { devices } else { Vec::new() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn info(name: &str, last: u8) -> NodeInfo {
+        let interface = |name: &str, net: u8| InterfaceInfo {
+            name: name.to_string(),
+            addresses: vec![(IpAddr::from([10, 0, net, last]), 24)],
+            up: true,
+        };
+        NodeInfo {
+            hostname: name.to_string(),
+            interfaces: vec![interface("eth0", 0), interface("eth1", last)],
+            ..NodeInfo::default()
+        }
+    }
+
+    fn fenced(cluster: &mut ClusterConfig, parameters: &[(&str, &dyn Fn(&str) -> String)]) {
+        for node in &mut cluster.nodes {
+            let pair = |(name, value): &(&str, &dyn Fn(&str) -> String)| (name.to_string().into(), value(&node.name));
+            node.fencing = vec![FenceDevice {
+                agent: "fence_ipmilan".to_string().into(),
+                parameters: parameters.iter().map(pair).collect(),
+            }];
+        }
+    }
+
+    #[test]
+    fn known_cluster_keeps_what_was_applied() {
+        let mut known = new_cluster("prod", &[info("n1", 1), info("n2", 2)]);
+        assert!(known.nodes[0].interfaces[0].addresses[0].heartbeat);
+        assert!(!known.nodes[0].interfaces[1].addresses[0].heartbeat);
+        known.max_packages = 7;
+        fenced(
+            &mut known,
+            &[
+                ("ip", &|node| format!("{node}-ipmi")),
+                ("username", &|_| "admin1".to_string()),
+            ],
+        );
+        let changed = changed_cluster(&known, &[info("n2", 2), info("n4", 4)]);
+        assert_eq!((changed.max_packages, changed.nodes.len()), (7, 2));
+        assert_eq!(changed.nodes[0], known.nodes[1]);
+        let new = &changed.nodes[1];
+        assert!(new.interfaces[0].addresses[0].heartbeat && !new.interfaces[1].addresses[0].heartbeat);
+        let values: Vec<&str> = new.fencing[0]
+            .parameters
+            .iter()
+            .map(|(_, value)| value.as_str())
+            .collect();
+        assert_eq!(values, ["n4-ipmi", "admin1"]);
+    }
+
+    #[test]
+    fn fence_device_that_follows_no_rule_is_not_guessed() {
+        let mut known = new_cluster("prod", &[info("n1", 1), info("n2", 2)]);
+        fenced(
+            &mut known,
+            &[("ip", &|node| {
+                if node == "n1" { "10.9.0.1" } else { "10.9.0.2" }.to_string()
+            })],
+        );
+        assert_eq!(fencing_like(&known.nodes, "n4"), []);
+        assert_eq!(fencing_like(&known.nodes[..1], "n4"), []);
+    }
+}

@@ -1,0 +1,508 @@
+//! A change of the configuration, from the request to the point where it is in force: files read, nodes asked, everything
+//! checked, and applied to what the nodes have then.
+
+mod error;
+mod modular;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use super::check::{check_fencing, check_needs, check_nodes, check_reach, check_scripts};
+use super::{apply, quorum_server};
+use crate::applied::Applied;
+use crate::config_files::ConfigKind;
+use crate::configuration::{Configuration, FileNames};
+use crate::control::change::Change;
+use crate::control::error::ControlError;
+use crate::control::permit::{Operation, permit};
+use crate::control::survey::Survey;
+use crate::control::{Progress, disks, distribution, probe};
+use crate::files::{self, Checked, Problem};
+use crate::local_node::this_node;
+use crate::model::{ClusterConfig, PackageConfig};
+use crate::node::protocol::NodeInfo;
+use crate::node::{ClusterNodes, MemberError, connect, root_ssh};
+use dsau_base::sys::Paths;
+use dsau_base::text::format_error;
+
+pub use error::{ProposalError, Unfenced};
+
+/// The size of Corosync's key.
+const AUTH_KEY: usize = 256;
+/// How often a change is worked out anew because another command was faster.
+const TRIES: usize = 10;
+
+/// What the user wants changed. Nothing: what is applied is checked.
+#[derive(Clone, Debug, Default)]
+pub struct ChangeRequest {
+    /// A cluster file.
+    pub cluster: Option<PathBuf>,
+    /// Package files.
+    pub packages: Vec<PathBuf>,
+    /// Packages to delete.
+    pub deleted: Vec<String>,
+    /// Silent nodes that the administrator knows to be off.
+    pub down: Vec<String>,
+}
+
+/// The files of a request as they were when the command began: what is applied is what was checked.
+#[derive(Default)]
+struct Texts {
+    cluster: Option<(String, String)>,
+    /// File and text, by package.
+    packages: BTreeMap<String, (String, String)>,
+    deleted: Vec<String>,
+    down: Vec<String>,
+    /// They were in force until a change failed, so the nodes need not validate them.
+    is_undo: bool,
+}
+
+/// The text of a file that was read without errors. It is applied in UTF-8, whatever it was saved in.
+fn text(bytes: &[u8]) -> String {
+    let text = dsau_base::text::read(bytes).unwrap_or(bytes.into());
+    String::from_utf8_lossy(&text).into_owned()
+}
+
+impl Texts {
+    fn read(request: &ChangeRequest, warn: Progress<'_>) -> Result<Texts, ProposalError> {
+        let tell = |warnings: &[Problem]| {
+            for warning in warnings {
+                warn(&format_error(warning, true));
+            }
+        };
+        let mut texts = Texts {
+            deleted: request.deleted.clone(),
+            down: request.down.clone(),
+            ..Texts::default()
+        };
+        if let Some(path) = &request.cluster {
+            let name = path.to_string_lossy().into_owned();
+            let bytes = dsau_base::text::read_file(path)?;
+            let checked = files::read_cluster(&name, &bytes).and_then(Checked::without_mistakes);
+            let checked = checked.map_err(ProposalError::Files)?;
+            tell(&checked.warnings);
+            texts.cluster = Some((name, text(&bytes)));
+        }
+        for path in &request.packages {
+            let file = path.to_string_lossy().into_owned();
+            let bytes = dsau_base::text::read_file(path)?;
+            let checked = files::read_package(&file, &bytes).and_then(Checked::without_mistakes);
+            let checked = checked.map_err(ProposalError::Files)?;
+            tell(&checked.warnings);
+            texts
+                .packages
+                .insert(checked.config.name.to_string(), (file, text(&bytes)));
+        }
+        Ok(texts)
+    }
+
+    /// The configuration with these files in the place of what was applied.
+    fn merge(&self, before: Option<&Applied>) -> Result<(Applied, Configuration), ProposalError> {
+        let mut applied = before.cloned().unwrap_or_default();
+        applied.generation += 1;
+        let mut names = FileNames::default();
+        match &self.cluster {
+            Some((file, text)) => {
+                names.cluster = Some(file.clone());
+                applied.cluster.clone_from(text);
+            }
+            None if before.is_none() => return Err(ProposalError::NotConfigured),
+            None => {}
+        }
+        for name in &self.deleted {
+            if applied.packages.remove(name).is_none() {
+                return Err(ProposalError::UnknownPackage(name.clone()));
+            }
+        }
+        for (name, (file, text)) in &self.packages {
+            names.packages.insert(name.clone(), file.clone());
+            applied.packages.insert(name.clone(), text.clone());
+        }
+        let configuration = Configuration::read_named(&applied, &names).map_err(ProposalError::Files)?;
+        quorum_server::drop_foreign_certificate(&mut applied, &configuration);
+        applied.number_nodes(configuration.cluster.nodes.iter().map(|node| node.name.as_str()));
+        let packages: Vec<_> = configuration.packages.iter().collect();
+        let problems = files::check_packages(&configuration.cluster, &packages);
+        if problems.is_empty() {
+            Ok((applied, configuration))
+        } else {
+            Err(ProposalError::Files(problems))
+        }
+    }
+
+    /// Nothing is to be changed: what is applied is checked.
+    fn is_empty(&self) -> bool {
+        self.cluster.is_none() && self.packages.is_empty() && self.deleted.is_empty()
+    }
+
+    /// What both this request and another command have changed since `before`.
+    fn conflict(&self, before: Option<&Applied>, now: Option<&Applied>) -> Option<String> {
+        let cluster = |applied: Option<&Applied>| applied.map(|applied| applied.cluster.clone());
+        if self.cluster.is_some() && cluster(before) != cluster(now) {
+            return Some("the cluster file".to_string());
+        }
+        let package = |applied: Option<&Applied>, name: &str| applied?.packages.get(name).cloned();
+        let changed = |name: &&String| package(before, name) != package(now, name);
+        let name = self.packages.keys().chain(&self.deleted).find(changed)?;
+        Some(format!("the package {name}"))
+    }
+}
+
+/// A change that can be applied, and connections with the nodes that it concerns. They are not locked: somebody may take their
+/// time to answer a question.
+pub struct Proposal {
+    /// The nodes that can be reached.
+    pub nodes: ClusterNodes,
+    /// Their state when the change was checked.
+    pub survey: Survey,
+    /// The change.
+    pub change: Change,
+    /// Members that are down. They get the configuration when they start.
+    pub absent: Vec<String>,
+    /// Devices and programs of packages that nodes lack, a sentence for each.
+    pub lacking: Vec<String>,
+    /// Nodes to be removed that are in another cluster by now. They are left alone.
+    moved: Vec<String>,
+    texts: Texts,
+    paths: Paths,
+}
+
+impl Proposal {
+    /// Reads the files, connects with the nodes and checks everything. Nothing is changed yet.
+    pub fn make(request: &ChangeRequest, paths: &Paths, warn: Progress<'_>) -> Result<Proposal, ProposalError> {
+        Proposal::of(Texts::read(request, warn)?, paths, warn)
+    }
+
+    /// As [`Proposal::make`], for a package file that does not exist yet.
+    pub(crate) fn of_package(
+        name: &str,
+        text: &str,
+        paths: &Paths,
+        warn: Progress<'_>,
+    ) -> Result<Proposal, ProposalError> {
+        let texts = Texts {
+            packages: BTreeMap::from([(name.to_string(), (name.to_string(), text.to_string()))]),
+            ..Texts::default()
+        };
+        Proposal::of(texts, paths, warn)
+    }
+
+    fn of(texts: Texts, paths: &Paths, warn: Progress<'_>) -> Result<Proposal, ProposalError> {
+        let here = Applied::read(&ConfigKind::Applied.path(paths))?;
+        // Only for the names of the nodes; the newest configuration may be on another one.
+        let (_, first) = texts.merge(here.as_ref())?;
+        let known = here.as_ref().and_then(|applied| Configuration::read(applied).ok());
+        let mut named = first.cluster.nodes.clone();
+        add_nodes(&mut named, known.as_ref());
+        let (mut nodes, mut infos, failed, before, auth_key) = loop {
+            let (nodes, infos, failed) = reach(&first.cluster, &named, paths);
+            let (before, auth_key) = match newest(&infos, &first.cluster.name) {
+                Some((applied, key)) => (Some(read_applied(applied)?), key),
+                None => (None, None),
+            };
+            if !add_nodes(&mut named, before.as_ref().map(|(_, before)| before)) {
+                break (nodes, infos, failed, before, auth_key);
+            }
+        };
+        let after = texts.merge(before.as_ref().map(|(applied, _)| applied))?;
+        let absent = absent_members(failed, before.as_ref(), &after.1, warn)?;
+        let has_moved = |name: &str, info: &NodeInfo| {
+            after.1.cluster.node(name).is_none() && info.applied.is_some() && info.auth_key != auth_key
+        };
+        let mut moved = Vec::new();
+        for at in (0..infos.len()).rev() {
+            if has_moved(&nodes.members[at].name, &infos[at]) {
+                infos.remove(at);
+                moved.push(nodes.members.remove(at).name.clone());
+            }
+        }
+        let prefix = |name: &str, ip: std::net::IpAddr| {
+            let at = nodes.members.iter().position(|member| member.name == name)?;
+            let mut addresses = infos[at].interfaces.iter().flat_map(|interface| &interface.addresses);
+            addresses.find(|(own, _)| *own == ip).map(|(_, prefix)| *prefix)
+        };
+        let packages: Vec<_> = after.1.packages.iter().collect();
+        let problems = files::check_networks(&after.1.cluster, &packages, prefix);
+        if !problems.is_empty() {
+            return Err(ProposalError::Files(problems));
+        }
+        let wrong = check_nodes(&nodes, &infos, &after.1.cluster, auth_key.as_ref(), warn);
+        if !wrong.is_empty() {
+            return Err(ProposalError::Nodes(wrong));
+        }
+        let change = Change {
+            before,
+            after,
+            auth_key: match auth_key {
+                Some(key) => key,
+                None => new_auth_key()?,
+            },
+        };
+        let added = match change.before {
+            Some(_) => change.added(),
+            None => Vec::new(),
+        };
+        if let Some(error) = check_reach(&nodes, &change.after.1.cluster).into_iter().next() {
+            return Err(error.into());
+        }
+        modular::check_versions(&nodes, &change, &absent)?;
+        modular::warn_of_unguarded(&change, &absent, warn);
+        let mut wrong = Vec::new();
+        // A quorum server that is down for a while keeps nobody from changing a package.
+        if texts.cluster.is_some() || texts.is_empty() {
+            let cluster = &change.after.1.cluster;
+            let before = change.before.as_ref().map(|(_, before)| &before.cluster);
+            wrong.extend(check_needs(&nodes, cluster));
+            if wrong.is_empty() {
+                wrong.extend(check_fencing(&nodes, cluster, before.filter(|_| !texts.is_empty())));
+            }
+        }
+        wrong.extend(check_scripts(&nodes, &change.after.1, &added));
+        if let Some((pos, error)) = wrong.into_iter().next() {
+            return Err(ProposalError::Node { pos: Some(pos), error });
+        }
+        let survey = Survey::accounted(&nodes, paths)?;
+        permit(Operation::Propose(&change), &survey)?;
+        for node in change.outdated(&survey, &moved) {
+            warn(&format!(
+                "{node} keeps the old list of nodes, and could start a second cluster or fence a removed node: boot it only beside a running node that it knows"
+            ));
+        }
+        let is_concerned = |package: &PackageConfig, node: &str| {
+            texts.is_empty() || texts.packages.contains_key(&*package.name) || added.contains(&node)
+        };
+        let mut lacking = Vec::new();
+        if !texts.is_undo {
+            lacking = match disks::check_change(&nodes, &change, is_concerned, warn)? {
+                disks::ChangeCheck::Refused(conflicts) => return Err(ProposalError::Disks(conflicts)),
+                disks::ChangeCheck::Passed { lacking } => lacking,
+            };
+            lacking.extend(modular::validate(&nodes, &change, is_concerned)?);
+            for sentence in modular::check_readiness(&nodes, (&change, survey.state()), texts.is_empty(), is_concerned)?
+            {
+                if !lacking.contains(&sentence) {
+                    lacking.push(sentence);
+                }
+            }
+            lacking.iter().for_each(|sentence| warn(sentence));
+            if let Some(state) = survey.state() {
+                modular::check_online(&change, state, warn)?;
+            }
+        }
+        nodes.name = change.after.1.cluster.name.to_string();
+        Ok(Proposal {
+            nodes,
+            survey,
+            change,
+            absent,
+            lacking,
+            moved,
+            texts,
+            paths: paths.clone(),
+        })
+    }
+
+    /// The risk of running packages on nodes that cannot be fenced. None if there is no such node or no package, or
+    /// if the applied configuration has the same risk.
+    pub fn risk(&self) -> Option<Unfenced> {
+        let at_risk = |configuration: &Configuration| {
+            let unfenced = files::unfenced_nodes(&configuration.cluster);
+            (!unfenced.is_empty() && !configuration.packages.is_empty()).then(|| unfenced.join(", "))
+        };
+        let nodes = at_risk(&self.change.after.1)?;
+        let before = self.change.before.as_ref().and_then(|(_, before)| at_risk(before));
+        (before.as_ref() != Some(&nodes)).then_some(Unfenced(nodes))
+    }
+
+    /// Applies the change to all nodes, or to none. If another command was faster, the change is prepared again on top of the other
+    /// one. Returns the members that are down.
+    pub fn apply(mut self, say: Progress<'_>) -> Result<Vec<String>, ProposalError> {
+        for _ in 0..TRIES {
+            distribution::lock(&self.nodes)?;
+            let mut survey = Survey::of(&self.nodes)?;
+            let before = self.change.before.as_ref().map(|(applied, _)| applied);
+            let now = newest(&survey.nodes, &self.nodes.name).map(|(applied, _)| applied);
+            if now.as_ref() == before {
+                let (change, down, moved) = (&self.change, &self.texts.down[..], &self.moved[..]);
+                let in_doubt = change.in_doubt(&survey, &[down, moved].concat(), &self.paths);
+                survey.ask_about(&in_doubt, &self.paths);
+                permit(Operation::Apply { change, down, moved }, &survey)?;
+                if self.texts.cluster.is_some() {
+                    quorum_server::prepare(&self.nodes, &survey, &mut self.change)?;
+                }
+                apply::apply(&self.nodes, &survey, &self.change, say)?;
+                return self.finish(say);
+            }
+            if let Some(what) = self.texts.conflict(before, now.as_ref()) {
+                return Err(ProposalError::ChangedMeanwhile(what));
+            }
+            say("Another command has changed the configuration; checking again.");
+            let Proposal {
+                nodes, texts, paths, ..
+            } = self;
+            // Its connections hold the locks.
+            drop(nodes);
+            self = Proposal::of(texts, &paths, &|_| {})?;
+        }
+        Err(ProposalError::ChangedMeanwhile("the configuration".to_string()))
+    }
+
+    /// Waits for the changes of running packages. One that fails gets its previous file back: it could not start elsewhere either.
+    fn finish(self, say: Progress<'_>) -> Result<Vec<String>, ProposalError> {
+        let failed = modular::await_online(&self.nodes, &self.change, say);
+        let Some((applied, before)) = self.change.before.filter(|_| !self.texts.is_undo) else {
+            return Ok(self.absent);
+        };
+        let previous =
+            |(name, _): &(String, _)| Some((name.clone(), (name.clone(), applied.packages.get(name)?.clone())));
+        let texts = Texts {
+            packages: failed.iter().filter_map(previous).collect(),
+            is_undo: true,
+            ..Texts::default()
+        };
+        let Some((package, error)) = failed.into_iter().next() else {
+            return Ok(self.absent);
+        };
+        // Its connections hold the locks.
+        drop(self.nodes);
+        let undone = Proposal::of(texts, &self.paths, &|_| {}).and_then(|undo| undo.apply(say));
+        undone
+            .inspect_err(|_| log::warn!("cannot change package {package}: {error}; its new file remains in effect"))?;
+        let config = before.packages.iter().find(|config| *config.name == package);
+        let log = config.map(PackageConfig::log_file).unwrap_or_default();
+        Err(ProposalError::Online { package, log, error })
+    }
+}
+
+/// Whether the configuration has any node that was not named yet.
+fn add_nodes(named: &mut Vec<crate::model::Node>, configuration: Option<&Configuration>) -> bool {
+    let count = named.len();
+    for node in configuration.iter().flat_map(|known| &known.cluster.nodes) {
+        if !named.iter().any(|other| other.name == node.name) {
+            named.push(node.clone());
+        }
+    }
+    named.len() > count
+}
+
+fn read_applied(applied: Applied) -> Result<(Applied, Configuration), ProposalError> {
+    let configuration = Configuration::read(&applied).map_err(ControlError::Configuration)?;
+    Ok((applied, configuration))
+}
+
+/// Members that are down do not keep the others from being changed; other nodes must answer.
+fn absent_members(
+    failed: Vec<MemberError>,
+    before: Option<&(Applied, Configuration)>,
+    after: &Configuration,
+    warn: Progress<'_>,
+) -> Result<Vec<String>, ProposalError> {
+    let member = |name: &str| before.is_some_and(|(_, before)| before.cluster.node(name).is_some());
+    let mut absent = Vec::new();
+    for error in failed {
+        if error.is_out_of_reach() && member(error.node()) {
+            if after.cluster.node(error.node()).is_none() {
+                let node = error.node();
+                warn(&format!(
+                    "{error}; {node} keeps the cluster's keys and passwords until it is up and 'cmrunnode' is run there"
+                ));
+                continue;
+            }
+            warn(&format!("{error}; it will receive the configuration when it starts"));
+            absent.push(error.node().to_string());
+            continue;
+        }
+        let named = after.cluster.node(error.node()).map(|node| node.name.pos.clone());
+        let pos = named.filter(|pos| pos.line > 0);
+        return Err(ProposalError::Node { pos, error });
+    }
+    Ok(absent)
+}
+
+/// Connects to all nodes and collects what they have.
+fn reach(
+    cluster: &ClusterConfig,
+    named: &[crate::model::Node],
+    paths: &Paths,
+) -> (ClusterNodes, Vec<NodeInfo>, Vec<MemberError>) {
+    let targets = named.iter().map(|node| (node.name.as_str(), node.ips()));
+    let (members, mut failed) = connect(targets, &this_node(), &root_ssh(), paths);
+    let mut nodes = ClusterNodes {
+        name: cluster.name.to_string(),
+        members,
+    };
+    let mut infos = Vec::new();
+    let mut reached = Vec::new();
+    let probed = probe::probe(&nodes);
+    for (member, info) in nodes.members.drain(..).zip(probed) {
+        match info {
+            Ok(info) => {
+                reached.push(member);
+                infos.push(info);
+            }
+            Err(error) => failed.push(error),
+        }
+    }
+    nodes.members = reached;
+    (nodes, infos, failed)
+}
+
+/// The newest configuration of this node's cluster that any of the nodes has, and the key of the cluster. A node that is to be added
+/// may belong to another one. When this node is in none, the cluster is the one with this name.
+fn newest(infos: &[NodeInfo], name: &str) -> Option<(Applied, Option<Vec<u8>>)> {
+    let here = this_node();
+    let own = infos
+        .iter()
+        .find(|info| info.hostname == here && info.applied.is_some());
+    let same = |info: &&NodeInfo| match own {
+        Some(own) => info.auth_key == own.auth_key,
+        None => distribution::cluster_name(info).is_some_and(|other| other == name),
+    };
+    let (applied, info) = distribution::newest(infos.iter().filter(same))?;
+    Some((applied, info.auth_key.clone()))
+}
+
+/// As corosync-keygen(8) makes it.
+fn new_auth_key() -> Result<Vec<u8>, ProposalError> {
+    use ring::rand::SecureRandom;
+    let mut key = vec![0; AUTH_KEY];
+    let filled = ring::rand::SystemRandom::new().fill(&mut key);
+    filled.map_err(|_| ProposalError::Random)?;
+    Ok(key)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn applied(cluster: &str, packages: &[(&str, &str)]) -> Applied {
+        Applied {
+            cluster: cluster.to_string(),
+            packages: packages.iter().map(|(n, t)| (n.to_string(), t.to_string())).collect(),
+            ..Applied::default()
+        }
+    }
+
+    #[test]
+    fn only_the_same_thing_changed_twice_is_a_conflict() {
+        let texts = |cluster: bool, packages: &[&str]| Texts {
+            cluster: cluster.then(|| ("c".to_string(), "new".to_string())),
+            packages: packages.iter().map(|p| (p.to_string(), Default::default())).collect(),
+            deleted: vec!["old".to_string()],
+            ..Texts::default()
+        };
+        let before = applied("c1", &[("old", "1"), ("web", "1")]);
+        let now = applied("c1", &[("old", "1"), ("web", "2"), ("db", "1")]);
+        let conflict = |texts: Texts, now: &Applied| texts.conflict(Some(&before), Some(now));
+        assert_eq!(conflict(texts(true, &["new"]), &now), None);
+        assert_eq!(conflict(texts(false, &["web"]), &now).unwrap(), "the package web");
+        assert_eq!(conflict(texts(false, &["db"]), &now).unwrap(), "the package db");
+        assert_eq!(
+            conflict(texts(false, &[]), &applied("c1", &[])).unwrap(),
+            "the package old"
+        );
+        let other = applied("c2", &[("old", "1")]);
+        assert_eq!(conflict(texts(true, &[]), &other).unwrap(), "the cluster file");
+        assert_eq!(conflict(texts(false, &["new"]), &other), None);
+    }
+}

@@ -1,0 +1,336 @@
+//! What a change of the configuration has to check and wait for if it concerns modular packages.
+
+use std::collections::BTreeMap;
+
+use super::error::ProposalError;
+use crate::configuration::Configuration;
+use crate::control::Progress;
+use crate::control::change::Change;
+use crate::control::error::ControlError;
+use crate::engine::{EngineState, running_on};
+use crate::files;
+use crate::model::{PackageConfig, Part, ServiceCommand};
+use crate::node::protocol::{Reply, Request};
+use crate::node::{ClusterNodes, Member, MemberError};
+use crate::package::NodeRequest;
+use crate::readiness::{Check, package_problems};
+
+fn ask(member: &Member, action: NodeRequest) -> Result<(), MemberError> {
+    member.ask(&Request::Package { action }).map(drop)
+}
+
+/// Refuses a configuration that a node could not read: it would be unable to start the cluster. A member that is down has passed
+/// this check if the applied configuration needs the current version already.
+pub(super) fn check_versions(nodes: &ClusterNodes, change: &Change, absent: &[String]) -> Result<(), ProposalError> {
+    let modular = |it: &Configuration| files::newer_syntax(&it.cluster, &it.packages).map(|(what, _)| what);
+    let health_check = |it: &Configuration| {
+        let package = it.packages.iter().find(|package| package.has_health_check())?;
+        Some(format!("the health check of package {}", package.name))
+    };
+    check_feature(nodes, change, absent, &NodeRequest::Version, modular)?;
+    check_feature(nodes, change, absent, &NodeRequest::HealthChecks, health_check)?;
+    let validator = |it: &Configuration| {
+        let package = it.packages.iter().find(|package| package.validator().is_some())?;
+        Some(format!("the validate_cmd of package {}", package.name))
+    };
+    check_feature(nodes, change, absent, &NodeRequest::Features, validator)?;
+    let tls = |_: &Configuration| {
+        Some("TLS with the quorum server".to_string()).filter(|_| change.after.0.certificate.is_some())
+    };
+    check_feature(nodes, change, absent, &NodeRequest::Features, tls)
+}
+
+/// `usage`: what in a configuration needs the feature. `request`: one that only versions with the feature understand.
+fn check_feature(
+    nodes: &ClusterNodes,
+    change: &Change,
+    absent: &[String],
+    request: &NodeRequest,
+    usage: impl Fn(&Configuration) -> Option<String>,
+) -> Result<(), ProposalError> {
+    let after = &change.after.1;
+    let Some(what) = usage(after) else {
+        return Ok(());
+    };
+    let was_checked = change.before.iter().any(|(_, before)| usage(before).is_some());
+    if let Some(node) = absent.first().filter(|_| !was_checked) {
+        let node = node.clone();
+        return Err(ProposalError::UnknownVersion { what, node });
+    }
+    for member in &nodes.members {
+        match ask(member, request.clone()) {
+            _ if after.cluster.node(&member.name).is_none() => {}
+            Err(error) if error.is_unknown_request() => {
+                let node = member.name.clone();
+                return Err(ProposalError::OldVersion { what, node });
+            }
+            answer => answer?,
+        }
+    }
+    Ok(())
+}
+
+/// Has each node validate those of the modular packages that it may run. Returns the warnings.
+pub(super) fn validate(
+    nodes: &ClusterNodes,
+    change: &Change,
+    is_concerned: impl Fn(&PackageConfig, &str) -> bool + Sync,
+) -> Result<Vec<String>, ProposalError> {
+    let (applied, after) = &change.after;
+    let check = |member: &Member| {
+        let mut lacking = Vec::new();
+        for package in after.packages.iter().filter(|package| package.is_modular()) {
+            let node = member.name.clone();
+            if !package.nodes_in(&after.cluster).contains(&&*node) || !is_concerned(package, &node) {
+                continue;
+            }
+            let file = applied.packages.get(&*package.name).cloned().unwrap_or_default();
+            let request = NodeRequest::Validate { file, node };
+            let watchable = check_watchable(member, package, change, &mut lacking);
+            if let Err(error) = watchable.and_then(|()| ask(member, request)) {
+                let pos = Some(package.name.pos.clone());
+                return Ok(Err(ProposalError::Node { pos, error }));
+            }
+        }
+        Ok(Ok(lacking))
+    };
+    let mut lacking = Vec::new();
+    for checked in nodes.for_each(check) {
+        lacking.extend(checked??);
+    }
+    Ok(lacking)
+}
+
+/// Has each node check whether it could run the packages, and compares the answers. Returns what the nodes lack, but may get before a
+/// start. `is_applied`: nothing changes, so the nodes check and publish all that they do periodically.
+pub(super) fn check_readiness(
+    nodes: &ClusterNodes,
+    (change, state): (&Change, Option<&EngineState>),
+    is_applied: bool,
+    is_concerned: impl Fn(&PackageConfig, &str) -> bool + Sync,
+) -> Result<Vec<String>, MemberError> {
+    let (applied, after) = &change.after;
+    let file = |package: &PackageConfig| applied.packages.get(&*package.name).cloned().unwrap_or_default();
+    let check = |member: &Member| {
+        let node = member.name.clone();
+        let own = after
+            .packages
+            .iter()
+            .filter(|package| package.nodes_in(&after.cluster).contains(&&*node));
+        // A node is compared with the others, also if it alone is concerned.
+        let own = own.filter(|package| nodes.members.iter().any(|one| is_concerned(package, &one.name)));
+        let packages = (!is_applied).then(|| own.clone().map(file).collect());
+        match member.ask(&Request::Readiness { packages }) {
+            Ok(Reply::Readiness(check)) => Ok((node, *check)),
+            Err(error) if !error.is_unknown_request() => Err(error),
+            // Earlier versions know of one problem at most.
+            _ => {
+                let mut check = Check::default();
+                for package in own.filter(|package| package.is_modular()) {
+                    let (file, node) = (file(package), node.clone());
+                    if let Err(MemberError::Refused { why, .. }) = ask(member, NodeRequest::Inspect { file, node }) {
+                        let found = check.packages.entry(package.name.to_string()).or_default();
+                        found.problems.push(why);
+                    }
+                }
+                Ok((node, check))
+            }
+        }
+    };
+    let checks: BTreeMap<String, Check> = nodes.for_each(check).into_iter().collect::<Result<_, _>>()?;
+    let checks = BTreeMap::from_iter(checks.iter().map(|(node, check)| (node.as_str(), check)));
+    let mut lacking = Vec::new();
+    for package in &after.packages {
+        let owners = state.map(|state| running_on(state, &package.name)).unwrap_or_default();
+        let problems = package_problems(&after.cluster, package, &owners, &checks).into_iter();
+        let problems = problems.filter(|(node, _)| is_concerned(package, node));
+        lacking.extend(problems.map(|(node, why)| format!("package {}: node {node}: {why}", package.name)));
+    }
+    Ok(lacking)
+}
+
+fn units(package: &PackageConfig) -> Vec<String> {
+    let units = package
+        .services
+        .iter()
+        .filter(|service| service.command == Some(ServiceCommand::Unit));
+    units.map(|service| service.name.to_string()).collect()
+}
+
+/// A node that is down learns of a new unit only when it joins the cluster.
+pub(super) fn warn_of_unguarded(change: &Change, absent: &[String], warn: Progress<'_>) {
+    let applied: Vec<String> = change
+        .before
+        .iter()
+        .flat_map(|(_, before)| &before.packages)
+        .flat_map(units)
+        .collect();
+    let after = &change.after.1;
+    for package in &after.packages {
+        for unit in units(package).iter().filter(|unit| !applied.contains(unit)) {
+            for node in absent
+                .iter()
+                .filter(|node| package.nodes_in(&after.cluster).contains(&node.as_str()))
+            {
+                warn(&format!(
+                    "if the unit {unit} is enabled on {node}, it runs there from the next boot until {node} joins the cluster"
+                ));
+            }
+        }
+    }
+}
+
+/// Refuses a unit whose failure the package would not notice. One that is already applied like this only gets a warning.
+fn check_watchable(
+    member: &Member,
+    package: &PackageConfig,
+    change: &Change,
+    warnings: &mut Vec<String>,
+) -> Result<(), MemberError> {
+    let applied = change
+        .before
+        .iter()
+        .filter_map(|(_, before)| before.package(&package.name));
+    let applied = applied.filter(|applied| package.has_health_check() || !applied.has_health_check());
+    let applied: Vec<String> = applied.flat_map(units).collect();
+    let file = change.after.0.packages.get(&*package.name).cloned().unwrap_or_default();
+    for unit in units(package) {
+        let (is_applied, file) = (applied.contains(&unit), file.clone());
+        match ask(member, NodeRequest::Watchable { file, unit }) {
+            Err(error) if error.is_unknown_request() => {}
+            Err(error) if is_applied => warnings.push(format!("package {}: {error}", package.name)),
+            answer => answer?,
+        }
+    }
+    Ok(())
+}
+
+/// The running packages whose modules change, before and after.
+fn changed<'a>(change: &'a Change, state: &EngineState) -> Vec<(&'a PackageConfig, &'a PackageConfig)> {
+    let before = change.before.iter().flat_map(|(_, before)| &before.packages);
+    let pair = |old: &'a PackageConfig| Some((old, change.after.1.packages.iter().find(|new| new.name == old.name)?));
+    let pairs = before
+        .filter_map(pair)
+        .filter(|(old, new)| old.is_modular() && new.is_modular());
+    let pairs = pairs.filter(|(old, new)| files::module_environment(old) != files::module_environment(new));
+    pairs
+        .filter(|(old, _)| !running_on(state, &old.name).is_empty())
+        .collect()
+}
+
+/// What cannot be changed while a package runs.
+fn needs_halt(old: &PackageConfig, new: &PackageConfig) -> Option<String> {
+    let (before, after) = (old.modules.as_ref()?, new.modules.as_ref()?);
+    if before.storage.vgchange != after.storage.vgchange && !before.volume_groups.is_empty() {
+        return Some("vgchange_cmd".to_string());
+    }
+    let (before, after) = (old.parts(None), new.parts(None));
+    let only_in = |one: &[Part], other: &[Part]| -> Vec<Part> {
+        let missing = |part: &&Part| !other.iter().any(|other| other.continues_as(part));
+        one.iter().filter(missing).cloned().collect()
+    };
+    // A file system cannot come or go at or above the mount point of one that is needed before and after.
+    let directories = |parts: &[Part]| -> Vec<String> {
+        let directory = |part: &Part| match part {
+            Part::FileSystem(fs) => Some(fs.directory.clone()),
+            _ => None,
+        };
+        parts.iter().filter_map(directory).collect()
+    };
+    let mut needed = directories(&before);
+    needed.retain(|directory| directories(&after).contains(directory));
+    // Nor at or above the source of a bind mount that stays.
+    needed.extend(before.iter().filter_map(|part| match part {
+        Part::FileSystem(fs) if after.iter().any(|other| other.continues_as(part)) => {
+            fs.bind_source().map(String::from)
+        }
+        _ => None,
+    }));
+    let changing = directories(&[only_in(&before, &after), only_in(&after, &before)].concat());
+    let covers = |directory: &String| {
+        needed
+            .iter()
+            .any(|below| std::path::Path::new(below).starts_with(directory))
+    };
+    changing
+        .into_iter()
+        .find(covers)
+        .map(|directory| format!("the file system {directory}"))
+}
+
+/// Refuses the changes that need a halted package, and warns of what the others take away.
+pub(super) fn check_online(change: &Change, state: &EngineState, warn: Progress<'_>) -> Result<(), ControlError> {
+    for (old, new) in changed(change, state) {
+        let restarts = state.unreloadable.contains(old.name.as_str());
+        let reason = needs_halt(old, new).or_else(|| restarts.then(|| "the modules".to_string()));
+        if let Some(what) = reason {
+            return Err(ControlError::MustBeHalted {
+                what: format!("{what} of package {}", old.name),
+                halt: format!("cmhaltpkg {}", old.name),
+            });
+        }
+        let kept = new.parts(None);
+        for part in old.parts(None) {
+            if !kept.iter().any(|other| part.continues_as(other)) {
+                warn(&format!("package {} is running: its {part} will be halted", old.name));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Waits for the changes of running packages. Returns the packages whose change has failed, each with the reason.
+pub(super) fn await_online(nodes: &ClusterNodes, change: &Change, say: Progress<'_>) -> Vec<(String, MemberError)> {
+    let any_modular = change
+        .before
+        .iter()
+        .flat_map(|(_, before)| &before.packages)
+        .any(PackageConfig::is_modular);
+    let Some((_, state)) = any_modular.then(|| nodes.running()).flatten() else {
+        return Vec::new();
+    };
+    let mut failed = Vec::new();
+    for (config, _) in changed(change, &state) {
+        let name = || config.name.to_string();
+        if state.instances(&config.name).any(|resource| !resource.managed) {
+            log::warn!(
+                "package {} is unmanaged; the change will be applied when it is managed again",
+                name()
+            );
+            continue;
+        }
+        let owners = running_on(&state, &config.name);
+        for member in nodes.members.iter().filter(|member| owners.contains(&member.name)) {
+            say(&format!("Changing package {} on node {}.", name(), member.name));
+            if let Err(error) = ask(member, NodeRequest::AwaitChange { package: name() }) {
+                log::warn!("{error}");
+            } else if let Err(error) = ask(member, NodeRequest::ChangeResult { package: name() }) {
+                failed.push((name(), error));
+            }
+        }
+    }
+    failed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_system_in_use_is_not_replaced_online() {
+        let package = |lines: &str| {
+            let text = format!("package_name p\nnode_name *\n{lines}");
+            files::read_package("p", text.as_bytes()).unwrap().config
+        };
+        let fs = |device: &str, directory: &str| format!("fs_name /dev/{device}\nfs_directory {directory}\n");
+        let old = fs("a", "/srv/a");
+        let refused = |new: String| needs_halt(&package(&old), &package(&new));
+        assert_eq!(refused(format!("{old}fs_fsck_opt -f\n{}", fs("b", "/srv/a/b"))), None);
+        assert_eq!(refused(fs("b", "/srv/b")), None);
+        assert_eq!(refused(fs("b", "/srv/a")).unwrap(), "the file system /srv/a");
+        assert_eq!(
+            refused(format!("{old}{}", fs("b", "/srv"))).unwrap(),
+            "the file system /srv"
+        );
+    }
+}

@@ -1,0 +1,157 @@
+//! A new or changed quorum server: its certificate for the cluster, and the wait for its vote.
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::time::Duration;
+
+use crate::applied::{Applied, Certificate};
+use crate::configuration::Configuration;
+use crate::control::Progress;
+use crate::control::change::Change;
+use crate::control::error::ControlError;
+use crate::control::survey::Survey;
+use crate::engine::{Engine, EngineState, run_program};
+use crate::files::shell_quote;
+use crate::node::protocol::Request;
+use crate::node::{ClusterNodes, Member, root_ssh};
+use crate::package::NodeRequest;
+use dsau_base::hosts::Host;
+use dsau_base::sys::wait;
+
+/// How long the server may take to issue a certificate.
+const ISSUE: Duration = Duration::from_secs(60);
+/// How long the nodes may take to get its vote.
+const VOTE: Duration = Duration::from_secs(30);
+
+fn server_of(configuration: &Configuration) -> Option<&str> {
+    Some(&configuration.cluster.quorum_server.as_ref()?.host)
+}
+
+/// Drops a certificate that was issued by another server, or for another name.
+pub(super) fn drop_foreign_certificate(applied: &mut Applied, configuration: &Configuration) {
+    applied.certificate.take_if(|certificate| {
+        Some(&*certificate.server) != server_of(configuration) || certificate.cluster != *configuration.cluster.name
+    });
+}
+
+/// Whether the server does not know the cluster by this name yet.
+fn is_new(change: &Change) -> bool {
+    let after = &change.after.1;
+    let before = change.before.as_ref().map(|(_, before)| before);
+    before.is_none_or(|before| server_of(before) != server_of(after) || before.cluster.name != after.cluster.name)
+}
+
+/// Runs `issue.sh` on the server. Returns its output, and why it has failed.
+fn ask_server(server: &str, cluster: &str, authority: &str) -> (String, Option<String>) {
+    let (cluster, authority) = (shell_quote(cluster), shell_quote(authority));
+    let script = format!("cluster={cluster} authority={authority}\n{}", include_str!("issue.sh"));
+    let run = || {
+        let host = Host::named(server).map_err(|error| error.to_string())?;
+        let argv = root_ssh().launch(&host, &[OsString::from("/bin/sh")]).argv;
+        let words = Vec::from_iter(argv.iter().filter_map(|word| word.to_str()));
+        let (program, args) = words.split_first().ok_or("cannot run ssh")?;
+        let output = run_program(Path::new(program), args, &script, ISSUE).map_err(|error| error.to_string())?;
+        output.ok_or_else(|| "timed out".to_string())
+    };
+    match run() {
+        Ok(output) if output.status == 0 => (output.stdout, None),
+        Ok(output) => {
+            let last = output.stderr.lines().map(str::trim).rfind(|line| !line.is_empty());
+            let why = dsau_base::log::clean(last.unwrap_or("no error message"));
+            (output.stdout, Some(why.trim_end_matches('.').to_string()))
+        }
+        Err(why) => (String::new(), Some(why)),
+    }
+}
+
+/// Gets a certificate if the cluster has none, or the server has a new authority. That needs root's login on the server; without it,
+/// a new server is used without TLS.
+pub(super) fn prepare(nodes: &ClusterNodes, survey: &Survey, change: &mut Change) -> Result<(), ControlError> {
+    let is_new = is_new(change);
+    let (applied, after) = &mut change.after;
+    let Some(server) = server_of(after).map(String::from) else {
+        return Ok(());
+    };
+    let cluster = after.cluster.name.to_string();
+    let known = applied.certificate.as_ref().map_or("", |old| &old.authority);
+    let (output, failure) = ask_server(&server, &cluster, known);
+    if is_new && output.lines().any(|line| line == "taken") && survey.nodes.iter().all(|info| !info.corosync) {
+        return Err(ControlError::NameTaken { server, cluster });
+    }
+    let is_capable = |member: &Member| {
+        let action = NodeRequest::Features;
+        member.ask(&Request::Package { action }).is_ok()
+    };
+    let mut listed = after.cluster.nodes.iter();
+    let incapable =
+        listed.find(|node| applied.certificate.is_none() && !nodes.member(&node.name).is_some_and(is_capable));
+    let has_vote = |member: &Member| Engine::new(member).server_connection().is_some_and(|now| now.is_voting);
+    let value = |key: &str| Some(output.lines().find_map(|line| line.strip_prefix(key))?.to_string());
+    match (failure, incapable, value("authority ").zip(value("bundle "))) {
+        (Some(why), ..) if is_new => log::warn!(
+            "the quorum server {server} is used without TLS, because no certificate could be obtained over ssh: {why}; \
+             run 'csshsetup {server}', and apply the cluster file again"
+        ),
+        (Some(why), ..) if applied.certificate.is_some() && !nodes.members.iter().any(has_vote) => log::warn!(
+            "cannot check the certificate of the quorum server {server} over ssh: {why}; \
+             if it was reinstalled, run 'csshsetup --new-host-key {server}', and apply the cluster file again"
+        ),
+        (None, Some(node), _) => log::warn!(
+            "the quorum server {server} is used without TLS, because node {} is down or has an older version of dsau",
+            node.name
+        ),
+        (None, None, Some((authority, bundle))) => {
+            applied.certificate = Some(Certificate {
+                server,
+                cluster,
+                authority,
+                bundle,
+            });
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Whether the nodes have to connect anew.
+pub(super) fn is_changed(change: &Change) -> bool {
+    let (applied, after) = &change.after;
+    let is_other = |(old, before): &(Applied, Configuration)| {
+        server_of(before) != server_of(after) || old.certificate != applied.certificate
+    };
+    change.before.as_ref().is_some_and(is_other)
+}
+
+/// Has the nodes connect as their files say. Older versions do so by themselves within seconds, and so do the others after a failure.
+pub(super) fn reconnect(nodes: &ClusterNodes) {
+    let _ = nodes.ask_all(&Request::FollowQuorumServer);
+}
+
+/// Waits until the server votes on each connected node that is running.
+pub(super) fn await_vote(
+    nodes: &ClusterNodes,
+    state: &EngineState,
+    (applied, configuration): &(Applied, Configuration),
+    say: Progress<'_>,
+) -> Result<(), ControlError> {
+    reconnect(nodes);
+    let Some(server) = server_of(configuration) else {
+        return Ok(());
+    };
+    say(&format!("Waiting for the vote of the quorum server {server}."));
+    let lacks_vote = |member: &&Member| {
+        let connection = || Engine::new(*member).server_connection();
+        state.node(&member.name).is_some_and(|node| node.online)
+            && !connection().is_some_and(|now| {
+                now.is_voting && now.host == server && now.requires_tls == applied.certificate.is_some()
+            })
+    };
+    let without = || nodes.members.iter().find(lacks_vote);
+    match wait::poll(VOTE, Duration::from_millis(300), without, Option::is_none) {
+        None => Ok(()),
+        Some(member) => Err(ControlError::NoVote {
+            server: server.to_string(),
+            node: member.name.clone(),
+        }),
+    }
+}

@@ -1,0 +1,210 @@
+//! Keeps the applied files of the running nodes and the CIB at one generation. A node can join without a command, as after a
+//! network fault or a boot, and its files may be older or newer than those of the cluster.
+
+use std::fs;
+use std::time::Duration;
+
+use crate::applied::Applied;
+use crate::config_files::ConfigKind;
+use crate::configuration::Configuration;
+use crate::control::error::ControlError;
+use crate::control::{distribution, probe};
+use crate::engine::{Engine, EngineError, EngineState, LocalRunner};
+use crate::local_node::this_node;
+use crate::node::protocol::NodeInfo;
+use crate::node::{ClusterNodes, connect, loaded_conf, root_ssh};
+use crate::plan::{self, attributes};
+use dsau_base::sys::Paths;
+
+/// The corosync.conf that was last compared with the running Corosync.
+const CHECKED_CONF: &str = "/run/dsau/corosync.conf.checked";
+
+fn applied(paths: &Paths) -> Option<Applied> {
+    Applied::read(&ConfigKind::Applied.path(paths)).ok()?
+}
+
+pub(crate) fn own_generation(paths: &Paths) -> Option<u64> {
+    applied(paths).map(|applied| applied.generation)
+}
+
+/// The running nodes, with the generations that they have published.
+fn published(state: &EngineState) -> impl Iterator<Item = (&str, Option<u64>)> {
+    let generation = |node: &str| state.attribute(node, attributes::GENERATION)?.parse().ok();
+    let online = state.nodes.iter().filter(|node| node.online);
+    online.map(move |node| (node.name.as_str(), generation(&node.name)))
+}
+
+/// Fetches newer files and publishes the generation of this node. The DC also brings the CIB up to date.
+pub(crate) fn keep_current(paths: &Paths, state: &EngineState) -> Result<(), ControlError> {
+    let (engine, here) = (Engine::new(&LocalRunner), this_node());
+    let running = engine.generation();
+    let fetched = fetch_newer(paths, state, running);
+    let own = own_generation(paths);
+    let text = own.map(|own| own.to_string());
+    if state.attribute(&here, attributes::GENERATION) != text.as_deref() {
+        engine.node_attribute(attributes::GENERATION, &here, text.as_deref())?;
+    }
+    // First, because a longer list of nodes may end the quorum.
+    let loaded = load_corosync_conf(paths, &engine, &here);
+    let is_behind = running.is_some() && running < own && published(state).all(|(_, generation)| generation == own);
+    if is_behind && state.dc.as_ref() == Some(&here) {
+        update_cib(paths, &engine, &here)?;
+    }
+    fetched.and(loaded)
+}
+
+/// For a cluster that has just formed. A node with an old list makes it wait for the fencing of a removed one, and until then
+/// nothing runs [`keep_current`].
+pub(crate) fn forget_removed(paths: &Paths, state: &EngineState) -> Result<(), ControlError> {
+    let engine = Engine::new(&LocalRunner);
+    let Some(running) = state
+        .nodes
+        .iter()
+        .any(|node| node.unclean)
+        .then(|| engine.generation())
+        .flatten()
+    else {
+        return Ok(());
+    };
+    if Some(running) > own_generation(paths) {
+        keep_current(paths, state)?;
+    }
+    let Some(configuration) = Configuration::load(paths).filter(|_| Some(running) == own_generation(paths)) else {
+        return Ok(());
+    };
+    for node in state
+        .nodes
+        .iter()
+        .filter(|node| node.unclean && configuration.cluster.node(&node.name).is_none())
+    {
+        forget_node(&engine, &node.name)?;
+    }
+    Ok(())
+}
+
+/// With old timeouts a node could keep its packages after the others have taken them over. Each file is tried once, because a reload
+/// resets the votes.
+fn load_corosync_conf(paths: &Paths, engine: &Engine<'_>, here: &str) -> Result<(), ControlError> {
+    let (conf, checked) = (fs::read(ConfigKind::Corosync.path(paths)).ok(), paths.at(CHECKED_CONF));
+    if conf == fs::read(&checked).ok() {
+        return Ok(());
+    }
+    let mut reloaded = Ok(());
+    if loaded_conf::is_outdated(paths) {
+        let _lock = locked(paths, &[here])?;
+        if loaded_conf::is_outdated(paths) {
+            reloaded = engine.reload_corosync();
+        }
+    }
+    // Without the copy, the check is repeated.
+    let _ = fs::write(checked, conf.unwrap_or_default());
+    Ok(reloaded?)
+}
+
+/// Connects to those of these nodes that answer. With their locks, a change that was under way has been kept or rolled back.
+fn locked(paths: &Paths, names: &[&str]) -> Result<ClusterNodes, ControlError> {
+    let configuration = Configuration::load(paths);
+    let addresses = |name: &str| Some(configuration.as_ref()?.cluster.node(name)?.ips());
+    let targets = names.iter().map(|name| (*name, addresses(name).unwrap_or_default()));
+    let mut nodes = ClusterNodes {
+        name: String::new(),
+        members: connect(targets, &this_node(), &root_ssh(), paths).0,
+    };
+    let mut answers = probe::probe(&nodes).into_iter();
+    nodes
+        .members
+        .retain(|_| answers.next().is_some_and(|answer| answer.is_ok()));
+    distribution::lock(&nodes)?;
+    Ok(nodes)
+}
+
+fn update_cib(paths: &Paths, engine: &Engine<'_>, here: &str) -> Result<(), ControlError> {
+    let _lock = locked(paths, &[here])?;
+    let is_newer = |applied: &Applied| engine.generation().is_some_and(|running| running < applied.generation);
+    let Some(applied) = applied(paths).filter(is_newer) else {
+        return Ok(());
+    };
+    let configuration = Configuration::read(&applied).map_err(ControlError::Configuration)?;
+    let patch = plan::difference(
+        &engine.cib_to_patch()?,
+        &configuration.cluster,
+        &configuration.packages,
+        &applied,
+    );
+    Ok(engine.patch(&patch.map_err(ControlError::Cib)?)?)
+}
+
+/// `running`: the generation of the CIB.
+fn fetch_newer(paths: &Paths, state: &EngineState, running: Option<u64>) -> Result<(), ControlError> {
+    let (own, here) = (own_generation(paths), this_node());
+    let others = published(state).filter(|(node, generation)| *node != here && (*generation > own || running > own));
+    let sources: Vec<&str> = others.map(|(node, _)| node).collect();
+    if own.is_none() || sources.is_empty() && running <= own {
+        return Ok(());
+    }
+    let nodes = locked(paths, &[&[here.as_str()], &sources[..]].concat())?;
+    let infos: Vec<_> = probe::probe(&nodes).into_iter().collect::<Result<_, _>>()?;
+    distribution::catch_up(&nodes, &infos, &[&here])?;
+    if nodes.members.len() < 2 || running > own_generation(paths) {
+        return Err(ControlError::Outdated);
+    }
+    Ok(())
+}
+
+/// Fetches the files of a halted node if they are newer. Its vote may have given this node a quorum by an old list of nodes.
+pub(crate) fn fetch_from_halted(paths: &Paths, name: &str, info: &NodeInfo) -> Result<(), ControlError> {
+    let theirs = distribution::newest([info]).map(|(applied, _)| applied.generation);
+    if probe::Standing::of(info, paths) != probe::Standing::Member || theirs <= own_generation(paths) {
+        return Ok(());
+    }
+    let here = this_node();
+    let nodes = locked(paths, &[&here, name])?;
+    let infos: Vec<_> = probe::probe(&nodes).into_iter().collect::<Result<_, _>>()?;
+    distribution::catch_up(&nodes, &infos, &[&here])?;
+    if theirs > own_generation(paths) {
+        return Err(ControlError::Outdated);
+    }
+    Ok(())
+}
+
+/// For the start or reload of a package. Without an answer from Pacemaker, nothing is known against the files.
+pub(crate) fn ensure_current(paths: &Paths, package: &str) -> Result<(), ControlError> {
+    let engine = Engine::new(&LocalRunner);
+    let Ok(state) = engine.state() else { return Ok(()) };
+    let running = engine.generation();
+    fetch_newer(paths, &state, running)?;
+    // Corosync refuses the whole file if a link has another address.
+    if loaded_conf::has_longer_timeout(paths) {
+        let _ = load_corosync_conf(paths, &engine, &this_node());
+        if loaded_conf::has_longer_timeout(paths) {
+            return Err(ControlError::OutdatedCorosync(this_node()));
+        }
+    }
+    let is_deleted = |applied: Applied| {
+        running.is_some_and(|running| running < applied.generation) && !applied.packages.contains_key(package)
+    };
+    if applied(paths).is_some_and(is_deleted) {
+        return Err(ControlError::PackageDeleted(package.to_string()));
+    }
+    Ok(())
+}
+
+/// Has Pacemaker forget a node that was removed; false: it does not. When Corosync reports late that the node has left, Pacemaker
+/// lists it again, so the list must stay without it for two seconds.
+pub(crate) fn forget_node(engine: &Engine<'_>, node: &str) -> Result<bool, EngineError> {
+    engine.remove_node(node)?;
+    let mut absent = 0;
+    for _ in 0..20 {
+        std::thread::sleep(Duration::from_millis(500));
+        if engine.remembers_node(node)? {
+            engine.remove_node(node)?;
+            absent = 0;
+        } else {
+            absent += 1;
+        }
+        if absent == 4 {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

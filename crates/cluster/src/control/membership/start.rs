@@ -1,0 +1,402 @@
+//! Starting nodes and the whole cluster.
+//!
+//! With `wait_for_all`, Corosync gives no quorum until it has seen all nodes. Otherwise the first nodes to boot after a power failure
+//! would fence those that are still booting. [`super::absent`] decides when a start may go on without the others.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use super::absent::{Absent, decide};
+use super::{detach, formation};
+use crate::configuration::Configuration;
+use crate::control::Progress;
+use crate::control::distribution::{current, node_list};
+use crate::control::error::{ControlError, start_without_others};
+use crate::control::permit::{Operation, permit};
+use crate::control::probe::{presence, runs_another_cluster};
+use crate::control::survey::{Presence, Survey};
+use crate::engine::{Engine, EngineError, EngineState, NodeEvent, Simulation};
+use crate::model::Node;
+use crate::node::protocol::{Reply, Request};
+use crate::node::{ClusterNodes, Member, MemberError};
+use crate::plan::{Detached, attributes};
+use dsau_base::sys::Paths;
+
+/// How long a node may take to join a running cluster.
+const JOIN: Duration = Duration::from_secs(120);
+/// How long Pacemaker may take to answer after its start.
+const RESTART: Duration = Duration::from_secs(10);
+/// How often missing nodes and their fence devices are asked.
+const ASK_AGAIN: Duration = Duration::from_secs(10);
+/// How often the state is looked at.
+const POLL: Duration = Duration::from_millis(300);
+
+/// Lets the present nodes form the cluster without the others, if they may.
+fn begin(
+    nodes: &ClusterNodes,
+    first: &Member,
+    state: &EngineState,
+    absent: &Absent,
+    patience: &Patience,
+) -> Result<(), ControlError> {
+    let (engine, paths) = (Engine::new(first), Paths::from_env());
+    let Some(configuration) = Configuration::load(&paths) else {
+        return Ok(());
+    };
+    let is_down = |missing: &[&Node]| {
+        // Fence devices are slow, and some lock out a client that logs in too often.
+        if patience.asked.get().is_some_and(|asked| asked.elapsed() < ASK_AGAIN) {
+            return BTreeSet::new();
+        }
+        let answers = presence(missing, &paths).into_iter();
+        let down = answers.filter(|(_, presence)| *presence == Presence::Down);
+        let down: BTreeSet<String> = down.map(|(name, _)| name.to_string()).collect();
+        patience.asked.set((down.len() < missing.len()).then(Instant::now));
+        down
+    };
+    let waited = patience.begun.elapsed() >= patience.limit / 2;
+    let now = (state, &engine.votes()?, &engine.reachable_nodes()[..]);
+    let Some(down) = decide(&configuration, now, absent, waited, is_down) else {
+        return Ok(());
+    };
+    if !patience.is_aligned.get() {
+        let voting = engine.reachable_nodes();
+        let present = state
+            .nodes
+            .iter()
+            .filter(|node| node.online || voting.contains(&node.id));
+        let present = Vec::from_iter(present.filter_map(|node| configuration.cluster.node(&node.name)));
+        if node_list::align(&nodes.name, &present, &paths)? {
+            patience.is_aligned.set(true);
+            return Ok(());
+        }
+    }
+    let fenced = state
+        .nodes
+        .iter()
+        .filter(|node| !node.online && !down.contains(&node.name));
+    if let Some(node) = fenced
+        .filter_map(|node| configuration.cluster.node(&node.name))
+        .find(|node| runs_another_cluster(node, &paths))
+    {
+        return Err(ControlError::Foreign(node.name.to_string()));
+    }
+    // If a node is just starting, its Pacemaker would take the confirmation for a fencing, and stop.
+    let alive = engine.reachable_nodes();
+    for node in state.nodes.iter().filter(|node| !node.online) {
+        if down.contains(&node.name) && !alive.contains(&node.id) {
+            engine.confirm_off(&node.name)?;
+        }
+    }
+    // Pacemaker learns of a quorum later than Corosync, and a second attempt would undo the first.
+    if engine.votes()?.quorate {
+        return Ok(());
+    }
+    for member in &nodes.members {
+        // Where Corosync does not run there is nothing to do.
+        let _ = Engine::new(member).stop_waiting_for_all();
+    }
+    if *absent != Absent::Awaited {
+        engine.force_quorum()?;
+    }
+    Ok(())
+}
+
+/// The Corosync of a halted node keeps its quorum when it is cut off, and Pacemaker would then fence the running nodes. After a
+/// restart it waits for them.
+fn drop_old_quorum(member: &Member) -> Result<(), ControlError> {
+    let engine = Engine::new(member);
+    let size = Configuration::load(&Paths::from_env()).map_or(0, |configuration| configuration.cluster.nodes.len());
+    let is_partial = engine
+        .votes()
+        .is_ok_and(|votes| votes.quorate && votes.members.len() < size);
+    if is_partial && matches!(member.ask(&Request::Probe)?, Reply::Node(info) if !info.pacemaker) {
+        member.ask(&Request::StopCorosync)?;
+    }
+    Ok(())
+}
+
+/// How long a start waits for nodes.
+struct Patience {
+    begun: Instant,
+    limit: Duration,
+    /// When a missing node was last asked about in vain.
+    asked: Cell<Option<Instant>>,
+    /// The present nodes were given one configuration. It is not repeated: one of them may be unable to store it.
+    is_aligned: Cell<bool>,
+}
+
+impl Patience {
+    fn from_now(limit: Duration) -> Patience {
+        Patience {
+            begun: Instant::now(),
+            limit,
+            asked: Cell::default(),
+            is_aligned: Cell::default(),
+        }
+    }
+}
+
+/// Starts the daemons again on nodes where Pacemaker or Corosync has terminated. Pacemaker does not restart after a fatal error, such as
+/// being fenced without a reset, and no package starts on any node while a member of Corosync has no Pacemaker.
+fn restart_ended(nodes: &ClusterNodes, late: &[&str], start: &Request) -> Result<(), MemberError> {
+    for member in nodes
+        .members
+        .iter()
+        .filter(|member| late.contains(&member.name.as_str()))
+    {
+        let ended = match Engine::new(member).state() {
+            // Without Corosync, pacemakerd goes on and crm_mon succeeds.
+            Ok(state) => state.nodes.is_empty(),
+            Err(error) => matches!(error, EngineError::NotRunning),
+        };
+        if ended && let Err(error) = member.ask(start) {
+            if error.is_halted_meanwhile() {
+                return Err(error);
+            }
+            log::warn!("cannot restart {}: {error}", member.name);
+        }
+    }
+    Ok(())
+}
+
+/// Any of the nodes that start together may provide the first CIB, so each must know all detached packages.
+fn start_request(detached: &Detached) -> Request {
+    let detached = detached.clone();
+    Request::Start { detached }
+}
+
+fn names(state: &EngineState, online: bool) -> Vec<String> {
+    let nodes = state.nodes.iter().filter(|node| node.online == online);
+    nodes.map(|node| node.name.clone()).collect()
+}
+
+/// Waits until a quorate cluster has these nodes, and decides when it need not wait for others.
+fn form(
+    nodes: &ClusterNodes,
+    wanted: &[&str],
+    absent: &Absent,
+    mut detached: Detached,
+    patience: &Patience,
+    say: Progress<'_>,
+) -> Result<(), ControlError> {
+    let start = start_request(&detached);
+    let mut told = String::new();
+    let mut started = Instant::now();
+    loop {
+        let running = nodes.running();
+        let present = running.as_ref().map_or_else(Vec::new, |(_, state)| names(state, true));
+        let late: Vec<&str> = wanted
+            .iter()
+            .copied()
+            .filter(|node| !present.iter().any(|name| name == node))
+            .collect();
+        let why = match &running {
+            None => "Pacemaker is not responding".to_string(),
+            Some((_, state)) if state.dc.is_none() => "no DC has been elected".to_string(),
+            // A halted node that still votes keeps all packages from starting, and without it there is no quorum yet.
+            Some((member, state)) if !detached.is_empty() => {
+                match detach::restore(&Engine::new(*member), state, &detached) {
+                    Ok(()) => {
+                        detached.clear();
+                        continue;
+                    }
+                    Err(error) => error.to_string(),
+                }
+            }
+            Some(_) if !late.is_empty() => format!("waiting for {}", late.join(", ")),
+            Some((member, state)) if state.quorate => {
+                if let Err(error) = current::forget_removed(&Paths::from_env(), state) {
+                    log::warn!("cannot update the list of nodes: {error}");
+                }
+                match formation::require_accounted(&Engine::new(*member), state, absent, &Paths::from_env()) {
+                    Ok(()) => return Ok(()),
+                    Err(error @ ControlError::UnknownPackage { .. }) => return Err(error),
+                    Err(error) => error.to_string(),
+                }
+            }
+            Some((member, state)) => {
+                match (begin(nodes, member, state, absent, patience), names(state, false)) {
+                    // A daemon that is busy with a new membership answers the next time.
+                    (
+                        Err(ControlError::Engine(error @ (EngineError::Failed { .. } | EngineError::Silent { .. }))),
+                        _,
+                    ) => error.to_string(),
+                    (Err(error), _) => return Err(error),
+                    (Ok(()), missing) if missing.is_empty() => "there is no quorum".to_string(),
+                    (Ok(()), missing) => format!("waiting for {}", missing.join(", ")),
+                }
+            }
+        };
+        if patience.begun.elapsed() >= patience.limit {
+            let seconds = patience.limit.as_secs();
+            return Err(ControlError::NotFormed { seconds, why, present });
+        }
+        if !late.is_empty() && started.elapsed() >= RESTART {
+            restart_ended(nodes, &late, &start)?;
+            started = Instant::now();
+        }
+        if why != told {
+            say(&format!("The cluster has not formed yet: {why}."));
+            told = why;
+        }
+        std::thread::sleep(POLL);
+    }
+}
+
+/// Starts Corosync and Pacemaker on the connected nodes and waits until they are a cluster.
+pub fn run_cluster(
+    nodes: &ClusterNodes,
+    survey: &Survey,
+    absent: &Absent,
+    timeout: Duration,
+    say: Progress<'_>,
+) -> Result<(), ControlError> {
+    let wanted: Vec<&str> = nodes.members.iter().map(|member| member.name.as_str()).collect();
+    say(&format!("Starting the cluster on {}.", wanted.join(", ")));
+    nodes.members.iter().try_for_each(drop_old_quorum)?;
+    nodes.tell_all(&start_request(&survey.present_packages()))?;
+    form(
+        nodes,
+        &wanted,
+        absent,
+        Detached::new(),
+        &Patience::from_now(timeout),
+        say,
+    )?;
+    // A node that has booted before may have found detached packages.
+    let Some((member, _)) = nodes.running() else {
+        return Ok(());
+    };
+    wanted
+        .iter()
+        .try_for_each(|node| detach::reattach(&Engine::new(member), node))
+}
+
+/// Waits until a quorate cluster has these nodes.
+pub(crate) fn wait_for(nodes: &ClusterNodes, wanted: &[&str], timeout: Duration) -> Result<(), ControlError> {
+    form(
+        nodes,
+        wanted,
+        &Absent::Awaited,
+        Detached::new(),
+        &Patience::from_now(timeout),
+        &|_| {},
+    )
+}
+
+/// Starts a node, which joins the cluster, or waits for the others when none runs: for `timeout` since `begun`. In that case the nodes
+/// that are to start `next` do so now, because it may need them.
+pub fn run_node(
+    nodes: &ClusterNodes,
+    survey: &Survey,
+    member: &Member,
+    next: &[&str],
+    begun: Instant,
+    timeout: Duration,
+    say: Progress<'_>,
+) -> Result<(), ControlError> {
+    permit(Operation::StartNode(&member.name), survey)?;
+    let runs = survey.is_quorate();
+    let detached = if runs {
+        Detached::new()
+    } else {
+        survey.present_packages()
+    };
+    say(&format!("Starting node {}.", member.name));
+    let is_starting = |other: &Member| other.name == member.name || (!runs && next.contains(&other.name.as_str()));
+    let starting: Vec<&Member> = nodes.members.iter().filter(|other| is_starting(other)).collect();
+    if !runs {
+        starting.iter().copied().try_for_each(drop_old_quorum)?;
+    }
+    for member in starting {
+        member.ask(&start_request(&detached))?;
+    }
+    let patience = if runs {
+        Patience::from_now(JOIN)
+    } else {
+        Patience {
+            begun,
+            ..Patience::from_now(timeout)
+        }
+    };
+    form(nodes, &[&member.name], &Absent::Awaited, detached, &patience, say)?;
+    let engine = Engine::new(member);
+    let state = engine.state()?;
+    // An interrupted halt can leave a node in standby.
+    if state.node(&member.name).is_some_and(|node| node.standby) {
+        engine.set_standby(&member.name, false)?;
+    }
+    if state.attribute(&member.name, attributes::LEFT).is_some() {
+        engine.set_left(&member.name, false)?;
+    }
+    detach::reattach(&engine, &member.name)?;
+    detach::await_probes(member)?;
+    // Otherwise cmviewcl would show the node as failed when it is halted the next time.
+    let _ = engine.forget_fencing(&member.name);
+    if state.nodes.iter().all(|node| node.online) {
+        nodes
+            .members
+            .iter()
+            .for_each(|member| Engine::new(member).end_forced_quorum());
+    }
+    if let Err(error) = engine.adjust_votes(&state, None) {
+        log::warn!("cannot adjust the quorum votes: {error}");
+    }
+    Ok(())
+}
+
+/// Lets nodes join a simulated cluster; all others that are not online count as halted.
+pub fn preview_start(simulation: &Simulation, nodes: &[&str]) -> Result<(), ControlError> {
+    let engine = Engine::new(simulation);
+    let state = engine.state()?;
+    let mut events = Vec::new();
+    for node in &state.nodes {
+        let name = node.name.as_str();
+        match (nodes.contains(&name), node.online) {
+            (true, true) => engine.set_standby(name, false)?,
+            (true, false) => {
+                engine.set_left(name, false)?;
+                events.push((name, NodeEvent::Up));
+            }
+            (false, false) if state.dc.is_none() => events.push((name, NodeEvent::Down)),
+            (false, _) => {}
+        }
+    }
+    Ok(simulation.change_nodes(&events, true)?)
+}
+
+/// Nodes that are up and wait for others, and the command that starts the cluster without these.
+pub fn waiting(state: &EngineState) -> Option<(String, String)> {
+    let (present, missing) = (names(state, true), names(state, false));
+    if state.quorate || state.dc.is_none() || missing.is_empty() {
+        return None;
+    }
+    let what = format!(
+        "no quorum on {}: no package will start until {} joins",
+        present.join(", "),
+        missing.join(" or ")
+    );
+    Some((what, start_without_others(&present)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_that_wait_are_told_with_the_command_that_helps() {
+        let xml = "<pacemaker-result><nodes><node name='n1' online='true'/><node name='n2' online='true'/>\
+                   <node name='n3' online='false' unclean='true'/></nodes></pacemaker-result>";
+        let mut state = crate::engine::parse(xml).unwrap();
+        state.dc = Some("n1".into());
+        let (what, hint) = waiting(&state).unwrap();
+        assert!(
+            what.contains("until n3 joins") && hint.contains("'cmruncl -n n1 -n n2'"),
+            "{what}; {hint}"
+        );
+        state.quorate = true;
+        assert_eq!(waiting(&state), None);
+    }
+}

@@ -1,0 +1,55 @@
+//! Waiting for packages to halt.
+
+use std::time::{Duration, Instant};
+
+use crate::control::Progress;
+use crate::control::error::ControlError;
+use crate::engine::{Engine, EngineError, EngineState, halt_failed_on};
+
+/// How long Pacemaker may do nothing about a halt.
+const IDLE: Duration = Duration::from_secs(30);
+
+/// How often a message names what is being waited for.
+const REPORT: Duration = Duration::from_secs(10);
+
+/// Waits until the packages that `left` names have halted or cannot, and says which it waits for.
+pub(crate) fn await_halt(
+    engine: &Engine<'_>,
+    left: impl Fn(&EngineState) -> Vec<String>,
+    limit: Duration,
+    say: Progress<'_>,
+) -> Result<EngineState, EngineError> {
+    let begun = Instant::now();
+    let (mut told, mut busy) = (begun, begun);
+    loop {
+        let settled = engine.settle(REPORT)?;
+        let state = engine.state()?;
+        let left = left(&state);
+        let is_fencing_stuck = state
+            .nodes
+            .iter()
+            .any(|node| node.unclean && state.has_fencing_failed(&node.name));
+        let is_halting = state.resources.iter().any(|resource| resource.is_stopping());
+        if !settled && (is_halting || !is_fencing_stuck) {
+            busy = Instant::now();
+        }
+        // During an election, or a change of the membership, Pacemaker looks idle before it has planned the halt.
+        let has_failed = left.iter().any(|package| halt_failed_on(&state, package).is_some());
+        if left.is_empty() || (settled && has_failed) || busy.elapsed() >= IDLE || begun.elapsed() >= limit {
+            return Ok(state);
+        }
+        if told.elapsed() >= REPORT {
+            say(&format!("Waiting for {} to halt.", left.join(", ")));
+            told = Instant::now();
+        }
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
+/// The error for a package that is left on a node.
+pub(crate) fn not_halted(state: &EngineState, package: String, node: String) -> ControlError {
+    match halt_failed_on(state, &package) {
+        Some(_) => ControlError::HaltFailed { package, node },
+        None => ControlError::HaltPending { package, node },
+    }
+}

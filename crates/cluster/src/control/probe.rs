@@ -1,0 +1,189 @@
+//! Collects a [`Survey`]: asks the nodes, Pacemaker and fence devices for their state. Nothing is changed.
+
+use std::collections::BTreeMap;
+
+use super::change::Change;
+use super::error::ControlError;
+use super::survey::{Presence, Running, Survey};
+use crate::config_files::ConfigKind;
+use crate::engine::{Engine, EngineError, EngineState};
+use crate::local_node::this_node;
+use crate::model::Node;
+use crate::node::protocol::{NodeInfo, Reply, Request};
+use crate::node::{ClusterNodes, HaltedNodes, Member, MemberError, Power, connect, power_state, root_ssh};
+use dsau_base::sys::{Paths, clock};
+
+impl Running {
+    pub fn of(engine: &Engine<'_>) -> Result<Running, EngineError> {
+        Running::with_state(engine, engine.state()?)
+    }
+
+    pub fn with_state(engine: &Engine<'_>, state: EngineState) -> Result<Running, EngineError> {
+        let (flags, is_formed) = match engine.flags().and_then(|flags| Ok((flags, engine.is_formed()?))) {
+            // Without Corosync, pacemakerd goes on and crm_mon succeeds.
+            Err(_) if state.nodes.is_empty() => Default::default(),
+            settings => settings?,
+        };
+        Ok(Running {
+            state,
+            flags,
+            is_formed,
+        })
+    }
+}
+
+impl Survey {
+    pub fn of(nodes: &ClusterNodes) -> Result<Survey, ControlError> {
+        let found = nodes.running();
+        let source = found.as_ref().map(|(member, _)| member.name.clone());
+        let running = found.map(|(member, state)| Running::with_state(&Engine::new(member), state));
+        Ok(Survey {
+            running: running.transpose()?,
+            nodes: probe(nodes).into_iter().collect::<Result<_, _>>()?,
+            source,
+            silent: BTreeMap::new(),
+        })
+    }
+
+    /// Asks the fence devices of silent nodes. This is slow, so it is done only for the nodes that a decision depends on.
+    pub(super) fn ask_about(&mut self, nodes: &[&Node], paths: &Paths) {
+        let answers = presence(nodes, paths).into_iter();
+        self.silent
+            .extend(answers.map(|(name, presence)| (name.to_string(), presence)));
+    }
+
+    /// The connection on which Pacemaker has answered.
+    pub fn member<'a>(&self, nodes: &'a ClusterNodes) -> Option<&'a Member> {
+        nodes.member(self.source.as_ref()?)
+    }
+}
+
+impl Change {
+    /// The silent members that may be running the cluster while none of the connected nodes does, without those in `gone`. They
+    /// would get a change that nothing has checked against their packages, or run them beside a cluster that has removed them.
+    pub(super) fn in_doubt(&self, survey: &Survey, gone: &[String], paths: &Paths) -> Vec<&Node> {
+        // Without a DC, Pacemaker knows nothing of the others yet.
+        if survey.state().is_some_and(|state| state.dc.is_some()) {
+            return Vec::new();
+        }
+        let (halted, removed) = (HaltedNodes::read(paths), self.removed());
+        let listed = self.before.iter().flat_map(|(_, before)| &before.cluster.nodes);
+        let silent = listed.filter(|node| !gone.contains(&node.name) && survey.node(&node.name).is_none());
+        // A removal lets the others start without the node, so there the memory of a halt is never enough.
+        let is_in_doubt = |node: &&Node| {
+            removed.contains(&node.name.as_str())
+                || halted.was_running(&node.name)
+                || power_state(paths, node) == Power::On
+        };
+        silent.filter(is_in_doubt).collect()
+    }
+}
+
+/// What each connected node reports about itself, in the order of the nodes.
+pub fn probe(nodes: &ClusterNodes) -> Vec<Result<NodeInfo, MemberError>> {
+    let ask = |member: &Member| {
+        let begun = clock::seconds();
+        match member.ask(&Request::Probe)? {
+            Reply::Node(mut info) => {
+                // The node read its clock at some time between request and reply, which can be seconds apart on a busy machine.
+                info.skew = (begun - info.clock).max(info.clock - clock::seconds()).max(0) as u64;
+                Ok(*info)
+            }
+            _ => Err(MemberError::NoAgent {
+                node: member.name.clone(),
+                why: "it sent an unexpected reply".to_string(),
+            }),
+        }
+    };
+    nodes.for_each(ask)
+}
+
+/// What a listed node is to the cluster of this node. It may have been reinstalled, or removed while this one was down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    Member,
+    /// In no cluster. Its Pacemaker, if any, has the sample configuration.
+    Blank,
+    /// In another cluster, which may have the same name.
+    Foreign,
+}
+
+impl Standing {
+    pub fn of(info: &NodeInfo, paths: &Paths) -> Standing {
+        let own = ConfigKind::AuthKey.read(paths);
+        let has_other_key = own.is_some() && info.auth_key.is_some() && info.auth_key != own;
+        match info.applied {
+            None if info.pacemaker && own.is_some() && info.auth_key == own => Standing::Member,
+            None => Standing::Blank,
+            Some(_) if has_other_key => Standing::Foreign,
+            Some(_) => Standing::Member,
+        }
+    }
+}
+
+/// Asks the fence devices of these nodes, and then the nodes themselves.
+pub fn presence<'a>(nodes: &[&'a Node], paths: &Paths) -> BTreeMap<&'a str, Presence> {
+    let ask = |node: &Node| match power_state(paths, node) {
+        Power::Off => Presence::Down,
+        _ if is_idle(node, paths) => Presence::Down,
+        Power::Failed(why) => Presence::Unknown(Some(why)),
+        Power::On | Power::Unknown => Presence::Unknown(None),
+    };
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = nodes.iter().map(|node| scope.spawn(|| ask(node))).collect();
+        let answers = threads
+            .into_iter()
+            .map(|thread| thread.join().unwrap_or(Presence::Unknown(None)));
+        nodes.iter().map(|node| node.name.as_str()).zip(answers).collect()
+    })
+}
+
+/// Of two nodes that start at the same time, each asks only after its own Pacemaker has started, so at most one finds the other idle.
+fn is_idle(node: &Node, paths: &Paths) -> bool {
+    probe_node(node, paths).is_some_and(|info| !may_start_packages(&info, paths) && info.packages.is_empty())
+}
+
+pub(super) fn may_start_packages(info: &NodeInfo, paths: &Paths) -> bool {
+    info.pacemaker && Standing::of(info, paths) != Standing::Blank
+}
+
+/// Such a node must not be fenced.
+pub(super) fn runs_another_cluster(node: &Node, paths: &Paths) -> bool {
+    probe_node(node, paths).is_some_and(|info| Standing::of(&info, paths) == Standing::Foreign && info.is_active())
+}
+
+pub(super) fn probe_node(node: &Node, paths: &Paths) -> Option<Box<NodeInfo>> {
+    let (members, _) = connect([(node.name.as_str(), node.ips())], &this_node(), &root_ssh(), paths);
+    match members.first()?.ask(&Request::Probe) {
+        Ok(Reply::Node(info)) => Some(info),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_decides_who_is_a_member() {
+        let root = tempfile::tempdir().unwrap();
+        let paths = Paths::under(root.path());
+        let file = ConfigKind::AuthKey.path(&paths);
+        std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+        std::fs::write(file, "own").unwrap();
+        for (key, has_files, expected) in [
+            ("own", true, Standing::Member),
+            ("own", false, Standing::Member),
+            ("other", true, Standing::Foreign),
+            ("sample", false, Standing::Blank),
+        ] {
+            let info = NodeInfo {
+                applied: has_files.then(String::new),
+                auth_key: Some(key.into()),
+                pacemaker: true,
+                ..NodeInfo::default()
+            };
+            assert_eq!(Standing::of(&info, &paths), expected, "{key}");
+        }
+    }
+}

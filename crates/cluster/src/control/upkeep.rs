@@ -1,0 +1,93 @@
+//! What each running node does every few seconds, as Pacemaker's resource `sg-quorum`.
+
+use super::distribution::current;
+use super::error::ControlError;
+use super::membership::absent::Absent;
+use super::membership::{detach, formation};
+use crate::configuration::Configuration;
+use crate::engine::{Engine, EngineState, LocalRunner};
+use crate::history::Recorder;
+use crate::local_node::this_node;
+use crate::node::{HaltedNodes, fetch_history, follow_quorum_server, readiness};
+use crate::package::guard_units;
+use crate::plan::attributes;
+use crate::readiness::Readiness;
+use dsau_base::sys::Paths;
+
+/// Counts the votes of the nodes that may be running, remembers which are halted, and keeps the connection to the quorum server,
+/// the applied files, the guards of units, the report on readiness and the history up to date.
+pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
+    let engine = Engine::new(&LocalRunner);
+    let state = engine.state()?;
+    if !state.quorate {
+        return Ok(());
+    }
+    let whole = engine.stops_everything()?;
+    let maintained = maintain(paths, &engine, &state, whole);
+    // Whatever else fails, the last report must not go on saying that all is well.
+    let reported = if whole { Ok(()) } else { report_readiness(paths, &state) };
+    maintained.and(reported)
+}
+
+fn report_readiness(paths: &Paths, state: &EngineState) -> Result<(), ControlError> {
+    let (Some(configuration), here) = (Configuration::load(paths), this_node()) else {
+        return Ok(());
+    };
+    let generation = current::own_generation(paths).unwrap_or_default();
+    let Configuration { cluster, packages } = &configuration;
+    let reports = readiness::keep(paths, cluster, generation, state, &here).map_err(ControlError::Readiness)?;
+    Recorder::new(paths, &configuration, &here).note_readiness(&Readiness {
+        cluster,
+        packages,
+        generation,
+        state,
+        reports: &reports,
+    });
+    Ok(())
+}
+
+/// `whole`: the whole cluster is being halted.
+fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, whole: bool) -> Result<(), ControlError> {
+    let mut halted = HaltedNodes::now(state, whole);
+    if state.resources.iter().any(|resource| !resource.managed) {
+        // A node with detached packages must be fenced before the cluster starts without it.
+        engine
+            .flags()?
+            .detached_nodes()
+            .into_iter()
+            .for_each(|node| halted.remove(node));
+    }
+    let remembered = halted.write(paths).map_err(ControlError::Memory);
+    if whole {
+        return remembered;
+    }
+    engine.adjust_votes(state, None)?;
+    let connected = follow_quorum_server(paths);
+    let here = this_node();
+    if state.attribute(&here, attributes::FEATURES).is_none() {
+        let unknown = formation::account(engine, state, &Absent::Awaited, paths);
+        if let Err(ControlError::Unaccounted(_)) = unknown {
+            current::keep_current(paths, state)?;
+        }
+        if !unknown?.is_empty() {
+            return connected.map_err(ControlError::QuorumDevice);
+        }
+        detach::note_join(engine, &here)?;
+        engine.node_attribute(attributes::FEATURES, &here, Some("1"))?;
+    }
+    let reattached = detach::finish_join(engine, state, &here);
+    let current = current::keep_current(paths, state);
+    if let Some(configuration) = Configuration::load(paths) {
+        let guarded = guard_units(paths, Some(&configuration), &here, false);
+        let failure = guarded.err().map(|error| error.to_string());
+        if state.attribute(&here, attributes::UNGUARDED) != failure.as_deref() {
+            engine.node_attribute(attributes::UNGUARDED, &here, failure.as_deref())?;
+        }
+        Recorder::new(paths, &configuration, &here).maintain(state, fetch_history);
+    }
+    connected
+        .map_err(ControlError::QuorumDevice)
+        .and(current)
+        .and(reattached)
+        .and(remembered)
+}

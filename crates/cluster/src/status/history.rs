@@ -1,0 +1,49 @@
+//! The history as `cmviewcl --history` shows it.
+
+use std::collections::BTreeSet;
+
+use jiff::tz::TimeZone;
+
+use super::table::Selection;
+use crate::history::{Event, EventKind};
+use dsau_base::text::columns;
+
+/// The selected events. A halt and the start that follows from it are one move, and commands appear only as causes, unless `all`.
+pub fn entries<'a>(events: &'a [Event], selection: &Selection, all: bool) -> Vec<&'a Event> {
+    let completed: BTreeSet<_> = events
+        .iter()
+        .filter_map(|event| Some((event.package.as_ref()?, event.follows?)))
+        .collect();
+    let among = |names: &[String], event: &Event, fields: &[&Option<String>]| {
+        let mut named = fields.iter().copied().flatten().chain(&event.targets);
+        names.is_empty() || named.any(|name| names.contains(name))
+    };
+    let shown = |event: &&Event| {
+        let begins_move = |package| completed.contains(&(package, event.order));
+        let detail = event.kind == EventKind::Command || event.package.as_ref().is_some_and(begins_move);
+        (all || !detail)
+            && among(&selection.packages, event, &[&event.package])
+            && among(&selection.nodes, event, &[&event.from, &event.to])
+    };
+    events.iter().filter(shown).collect()
+}
+
+/// One line for each event, below a header.
+pub fn table(events: &[&Event], zone: &TimeZone) -> String {
+    let header = ["TIME", "EVENT", "PACKAGE", "FROM", "TO", "WHO", "CAUSE"].map(String::from);
+    let field = |text: Option<&str>| dsau_base::log::clean(text.unwrap_or("-"));
+    let row = |event: &&Event| {
+        let time = event.timestamp().to_zoned(zone.clone());
+        [
+            time.strftime("%Y-%m-%d %H:%M:%S").to_string(),
+            event.kind.name().to_string(),
+            field(event.package.as_deref()),
+            field(event.from.as_deref()),
+            field(event.to.as_deref()),
+            field(event.user.as_deref()),
+            field(Some(&event.cause)),
+        ]
+    };
+    let rows: Vec<[String; 7]> = std::iter::once(header).chain(events.iter().map(row)).collect();
+    columns(&rows, &[]).into_iter().map(|line| line + "\n").collect()
+}

@@ -1,0 +1,237 @@
+//! What an administrator must know beyond the table: why packages do not run, or would not after the next failure.
+
+use crate::engine::{EngineState, PackageFlags};
+use crate::plan::attributes;
+
+/// How the ids of fence devices in Pacemaker's configuration begin; the node follows, and the level.
+const DEVICE: &str = "sg-fence-";
+
+/// What is wrong, and what can be done about it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Trouble {
+    /// One sentence.
+    pub what: String,
+    /// The command that helps.
+    pub hint: String,
+    /// The node whose summary it degrades, beside that of the cluster.
+    pub node: Option<String>,
+    /// The same for a package.
+    pub package: Option<String>,
+}
+
+impl Trouble {
+    pub fn new(what: impl Into<String>, hint: impl Into<String>) -> Trouble {
+        Trouble {
+            what: what.into(),
+            hint: hint.into(),
+            node: None,
+            package: None,
+        }
+    }
+
+    pub fn of_node(self, node: &str) -> Trouble {
+        let node = Some(node.to_string());
+        Trouble { node, ..self }
+    }
+
+    pub fn of_package(self, package: &str) -> Trouble {
+        let package = Some(package.to_string());
+        Trouble { package, ..self }
+    }
+}
+
+/// All that is wrong now. `packages`: the configured ones.
+pub fn troubles(state: &EngineState, packages: &[&str]) -> Vec<Trouble> {
+    let mut troubles = whole_cluster(state);
+    troubles.extend(fencing(state));
+    let standby = state
+        .nodes
+        .iter()
+        .filter(|node| node.online && node.standby && !node.shutdown);
+    troubles.extend(standby.map(|node| {
+        let name = &node.name;
+        Trouble::new(
+            format!("node {name} is in standby: it runs no packages"),
+            format!("to let it run packages again: 'crm_standby --delete --node {name}'"),
+        )
+    }));
+    // A halted node that goes on voting is pending, too, and in standby.
+    let joining = state
+        .nodes
+        .iter()
+        .filter(|node| node.pending && !node.standby && !node.shutdown);
+    troubles.extend(joining.map(|node| {
+        let name = &node.name;
+        Trouble::new(
+            format!("node {name} has not joined yet: no package will start until it does"),
+            format!("if this persists: 'cmrunnode {name}'"),
+        )
+    }));
+    troubles.extend(state.nodes.iter().filter_map(|node| {
+        let why = state
+            .attribute(&node.name, attributes::UNGUARDED)
+            .filter(|why| !why.is_empty())?;
+        let what = format!("units can start outside of their packages on {}: {why}", node.name);
+        Some(Trouble::new(
+            what,
+            "fix the cause; the node tries again every few seconds",
+        ))
+    }));
+    for package in packages {
+        troubles.extend(
+            failures(state, package)
+                .into_iter()
+                .map(|trouble| trouble.of_package(package)),
+        );
+    }
+    troubles
+}
+
+fn whole_cluster(state: &EngineState) -> Vec<Trouble> {
+    let mut troubles = Vec::new();
+    if state.maintenance {
+        troubles.push(Trouble::new(
+            "the cluster is in maintenance mode: no package is started, moved or monitored",
+            "end it: 'crm_attribute --name maintenance-mode --delete'",
+        ));
+    }
+    if state.stops_everything {
+        troubles.push(Trouble::new(
+            "all packages are kept down: stop-all-resources is set in Pacemaker",
+            "unless cmhaltcl is running, end it: 'crm_attribute --name stop-all-resources --update false'",
+        ));
+    }
+    let nodes = state.nodes.iter().filter(|node| node.maintenance);
+    troubles.extend(nodes.map(|node| {
+        let name = &node.name;
+        Trouble::new(
+            format!("node {name} is in maintenance mode: its packages are neither moved nor monitored"),
+            format!("end it: 'crm_attribute --node {name} --name maintenance --delete'"),
+        )
+    }));
+    troubles
+}
+
+/// Where a package has failed, and why, and what its agent warns of.
+fn failures(state: &EngineState, package: &str) -> Vec<Trouble> {
+    let blocked = state.instances(package).any(|instance| instance.blocked);
+    let mut troubles = Vec::new();
+    for node in &state.nodes {
+        let node = &node.name;
+        let warning = state.attribute(node, &attributes::warning(package));
+        if let Some(warning) = warning.filter(|warning| !warning.is_empty()) {
+            troubles.push(Trouble::new(
+                format!("package {package} on {node}: {warning}"),
+                "see 'systemd_unit' in cmpkgmodules(5)",
+            ));
+        }
+        if let Some(reason) = state.attribute(node, &attributes::failed_modification(package)) {
+            troubles.push(Trouble::new(
+                format!("the change to the running package {package} failed on {node}: {reason}"),
+                format!("fix the cause, then halt and run the package: 'cmhaltpkg {package}'"),
+            ));
+        }
+        let (Some(failure), Some(reason)) = (state.failure(package, node), state.failure_reason(package, node)) else {
+            continue;
+        };
+        troubles.push(match failure.task.as_str() {
+            "stop" if blocked => Trouble::new(
+                format!("package {package} could not be halted on {node}, and cannot run elsewhere until this is fixed: {reason}"),
+                format!("once fixed, run 'cmmodpkg -e -n {node} {package}'"),
+            ),
+            _ => Trouble::new(
+                format!("package {package} failed on {node}: {reason}"),
+                format!("once fixed, run 'cmmodpkg -e -n {node} {package}'"),
+            ),
+        });
+    }
+    troubles
+}
+
+/// A start or halt on a running node. Pacemaker plans nothing new before it has ended.
+fn action_in_progress(state: &EngineState) -> Option<String> {
+    state.resources.iter().find_map(|resource| {
+        let online = |node: &&String| state.node(node).is_some_and(|node| node.online);
+        let node = resource.nodes.iter().find(online)?;
+        let action = (resource.is_starting().then_some("start")).or(resource.is_stopping().then_some("halt"))?;
+        Some(format!("package {} to {action} on {node}", resource.package()))
+    })
+}
+
+/// Packages that somebody has taken out of the control of the cluster with the tools of Pacemaker.
+pub fn unmanaged(state: &EngineState, flags: &PackageFlags, packages: &[&str]) -> Vec<Trouble> {
+    let explained = state.maintenance || state.nodes.iter().any(|node| node.maintenance);
+    let unmanaged = |package: &&&str| {
+        let mut instances = state.instances(package);
+        !explained && !flags.modes.contains_key(**package) && instances.any(|one| !one.managed && !one.blocked)
+    };
+    let warning = |package: &&str| {
+        Trouble::new(
+            format!("package {package} is not managed by Pacemaker: it will not fail over"),
+            format!(
+                "delete its is-managed or maintenance meta attribute: 'crm_resource --resource {package} --meta --delete-parameter NAME'"
+            ),
+        )
+        .of_package(package)
+    };
+    packages.iter().filter(unmanaged).map(warning).collect()
+}
+
+/// Nodes that should have been fenced and were not, and fence devices that do not work.
+fn fencing(state: &EngineState) -> Vec<Trouble> {
+    let lost = state.nodes.iter().filter(|node| node.unclean && !node.online);
+    let mut troubles: Vec<Trouble> = lost
+        .map(|node| {
+            let name = &node.name;
+            let last = state.fencing.iter().find(|fencing| fencing.node == *name);
+            let why = match last {
+                _ if !state.quorate => "no node is fenced without quorum".to_string(),
+                Some(last) if last.status == "pending" => "its fence device has not answered yet".to_string(),
+                Some(last) if last.status == "failed" && !last.reason.is_empty() => last.reason.clone(),
+                Some(last) if last.status == "failed" => "its fence device is failing".to_string(),
+                _ => match action_in_progress(state) {
+                    Some(action) => format!("Pacemaker is waiting for {action}"),
+                    None => "fencing has been requested".to_string(),
+                },
+            };
+            let fate = if node.expected_up || state.quorate { "failed" } else { "has not joined" };
+            Trouble::new(
+                format!(
+                    "node {name} {fate} and is not fenced: {why}; until it is, its packages cannot start elsewhere"
+                ),
+                format!(
+                    "if you are certain that {name} is powered off, confirm it from a running node: 'stonith_admin --confirm {name}'"
+                ),
+            )
+        })
+        .collect();
+    let mut devices: Vec<&str> = Vec::new();
+    for failure in &state.failures {
+        if failure.resource.starts_with(DEVICE) && !devices.contains(&failure.resource.as_str()) {
+            devices.push(&failure.resource);
+        }
+    }
+    devices.retain(|device| !has_recovered(state, device));
+    troubles.extend(devices.into_iter().map(|device| {
+        let hint = format!("the reason is in /var/log/pacemaker/pacemaker.log; once fixed, run 'crm_resource --cleanup --resource {device}'");
+        match device[DEVICE.len()..].rsplit_once('-') {
+            Some((node, level)) => {
+                Trouble::new(format!("the fence device of node {node} (FENCE_AGENT {level}) does not work"), hint).of_node(node)
+            }
+            None => Trouble::new("fencing through the lock device does not work", hint),
+        }
+    }));
+    troubles
+}
+
+/// Whether a fence device with a recorded failure has been started since, which tests it. On the node that it fences it is of no
+/// use, so that counts only if no other node has failed to start it.
+fn has_recovered(state: &EngineState, device: &str) -> bool {
+    let target = device[DEVICE.len()..].rsplit_once('-').map(|(node, _)| node);
+    let mut failures = state.failures.iter().filter(|failure| failure.resource == device);
+    let start_failed = failures.any(|failure| failure.task == "start");
+    state.resource(device).is_some_and(|resource| {
+        let elsewhere = resource.nodes.iter().any(|node| Some(node.as_str()) != target);
+        resource.role == "Started" && !resource.failed && !resource.is_starting() && (elsewhere || !start_failed)
+    })
+}
