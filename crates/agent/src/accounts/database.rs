@@ -13,7 +13,6 @@ use nix::errno::Errno;
 use nix::unistd::Gid;
 
 use super::UserError;
-use super::sshd_config::Identity;
 use crate::BytesPath;
 use dsau_base::digest::{self, Digest};
 use dsau_base::sys::Paths;
@@ -124,6 +123,12 @@ pub struct Group {
     pub gid: u32,
     pub members: Vec<BString>,
     pub is_local: bool,
+}
+
+/// The names that sshd's `Match`, `AllowUsers` and their like compare.
+pub struct Identity {
+    pub user: BString,
+    pub groups: Vec<BString>,
 }
 
 pub struct Database {

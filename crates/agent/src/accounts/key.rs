@@ -61,7 +61,7 @@ impl Key {
         {
             return Err(KeyError::Joined);
         }
-        if super::keygen::is_damaged(&key) {
+        if key.plain_ecdsa().is_some_and(super::keygen::is_damaged_ecdsa) {
             return Err(KeyError::Data);
         }
         Ok(key)

@@ -1,14 +1,14 @@
 //! Asks the host's ssh-keygen(1), which reads keys as its sshd does. Versions differ in the types that they know.
 
 use std::path::Path;
+use std::time::Duration;
 
 use bstr::{BString, ByteSlice};
 
-use super::key::Key;
-use super::sshd::TIMEOUT;
 use dsau_base::sys::process::{self, Argv, Command};
 
 const PROGRAM: &str = "/usr/bin/ssh-keygen";
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The fingerprint of each key in the file that can be read; for a certificate, that of its key. `None` without an answer.
 pub(super) fn fingerprints(file: &BString) -> Option<Vec<BString>> {
@@ -16,8 +16,7 @@ pub(super) fn fingerprints(file: &BString) -> Option<Vec<BString>> {
 }
 
 /// Whether the data of an ECDSA key is not a point on its curve. Damage to a key of another type gives another valid key.
-pub(super) fn is_damaged(key: &Key) -> bool {
-    let Some(line) = key.plain_ecdsa() else { return false };
+pub(super) fn is_damaged_ecdsa(line: BString) -> bool {
     let script = format!("printf '%s\\n' \"$1\" | {PROGRAM} -lEsha256 -f -");
     let words = vec!["/bin/sh".into(), "-c".into(), script.into(), "sh".into(), line];
     ask(words).is_some_and(|found| found.is_empty())

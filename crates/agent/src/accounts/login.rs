@@ -6,11 +6,10 @@ use std::path::Path;
 
 use bstr::{BString, ByteSlice};
 
-use super::database::{Account, Database, Login};
+use super::database::{Account, Database, Identity, Login};
 use super::key::Key;
 use super::keygen;
 use super::sshd::{self, Settings};
-use super::sshd_config::Identity;
 use crate::BytesPath;
 use dsau_base::text::wildcard;
 
@@ -262,7 +261,7 @@ pub(super) fn check_path(named: &Path, database: &Database, account: &Account, s
     };
     let home = fs::canonicalize(account.home.as_path()).ok();
     let gids = database.gids(account);
-    let mut is_strict = settings.is("strictmodes", "yes");
+    let mut has_strict_modes = settings.is("strictmodes", "yes");
     let meta_of = |path: &Path| fs::metadata(path).map_err(|error| format!("{}: {error}", path.display()));
     // The directories above a link count too.
     for path in file.ancestors().chain(named.ancestors()) {
@@ -275,16 +274,16 @@ pub(super) fn check_path(named: &Path, database: &Database, account: &Account, s
     }
     for path in file.ancestors() {
         let (shown, meta) = (path.display(), meta_of(path)?);
-        refuse_if(is_strict && meta.uid() != 0 && meta.uid() != account.uid, || {
+        refuse_if(has_strict_modes && meta.uid() != 0 && meta.uid() != account.uid, || {
             format!("{shown} belongs to another user, which sshd refuses (StrictModes); correct its owner")
         })?;
         // Debian's sshd accepts a group whose only member is the user.
         let is_private = || Path::new("/etc/debian_version").exists() && database.is_only_member(account, meta.gid());
         let is_open = meta.mode() & 0o002 != 0 || meta.mode() & 0o020 != 0 && !is_private();
-        refuse_if(is_strict && is_open, || {
+        refuse_if(has_strict_modes && is_open, || {
             format!("others can write to {shown}, which sshd refuses (StrictModes); run 'chmod go-w' on it")
         })?;
-        is_strict &= home.as_deref() != Some(path);
+        has_strict_modes &= home.as_deref() != Some(path);
     }
     Ok(())
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use bstr::{BString, ByteSlice};
 
 use super::Host;
-use super::database::{self, Account};
-use super::sshd_config::{self, Config, Identity, Line};
+use super::database::{self, Account, Identity};
+use super::sshd_config::{self, Config, Line};
 use super::sshd_daemon;
 use super::sshd_reload::{self, Loaded};
 use crate::BytesPath;

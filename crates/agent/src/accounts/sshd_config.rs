@@ -7,18 +7,12 @@ use std::path::{Path, PathBuf};
 use bstr::{BString, ByteSlice};
 use jiff::Timestamp;
 
-use super::database::below;
+use super::database::{Identity, below};
 use dsau_base::sys::Paths;
 use dsau_base::text::wildcard;
 
 /// The limit of sshd for nested `Include` lines.
 const MAX_DEPTH: usize = 16;
-
-/// The names that `Match`, `AllowUsers` and their like compare.
-pub struct Identity {
-    pub user: BString,
-    pub groups: Vec<BString>,
-}
 
 /// The criteria of a `Match` line.
 #[derive(Clone, Debug, Default)]

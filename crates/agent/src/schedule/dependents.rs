@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::promise::identity;
+use super::identity::identity;
 use super::{Schedule, changes_files, expand};
 use crate::action::Action;
 use crate::rules::promise::Job;

@@ -5,6 +5,7 @@
 //! has run in part stays open and is counted only once.
 
 mod dependents;
+mod identity;
 pub mod no_effect;
 mod promise;
 mod turn;
@@ -425,7 +426,7 @@ impl Schedule {
             .filter_map(|word| self.actions.find(word))
             .filter(|action| !action.once)
             .any(|action| !self.jobs(run, action).is_empty())
-            || run.query.is_strict() && self.has_early_rule(run)
+            || run.query.site_rules().runs_in_stages && self.has_early_rule(run)
     }
 
     /// Whether a rule under `before_packages` holds by now, although it has missed that stage.

@@ -7,11 +7,12 @@ use bstr::{BString, ByteSlice};
 
 use super::Schedule;
 use super::dependents::classes_of;
+use super::identity::{identity, lock_key};
 use super::turn::{self, Turn};
 use crate::action::{Action, Promises};
 use crate::commands::owed;
 use crate::method_call::is_return;
-use crate::reporting::event::{Event, ObjectCounts, Other, PromiseEvent, Promiser, program_of, seconds};
+use crate::reporting::event::{Event, ObjectCounts, PromiseEvent, program_of, seconds};
 use crate::reporting::outcome::{Outcome, PromiseOutcome, Tally};
 use crate::revisions::trial;
 use crate::rules::promise::Job;
@@ -293,14 +294,6 @@ fn durability_of(job: &Job, begun: &OpenPromise) -> Durability {
     }
 }
 
-fn lock_key(run: &Run<'_>, operator: &str, job: &Job) -> String {
-    let key = RunState::key(run.query.phase, operator, job);
-    match &run.effects.called {
-        Some(called) => format!("{}.{key}", called.lock()),
-        None => key,
-    }
-}
-
 /// What the run does from now on belongs to this promise.
 fn enter(run: &mut Run<'_>, action: &Action, job: &Job) {
     run.enter(job);
@@ -403,31 +396,4 @@ fn record_outcome(run: &mut Run<'_>, job: &Job, begun: OpenPromise, took: Durati
     };
     whole.fill(&mut told);
     run.effects.report.event(|| Event::Promise(Box::new(told)));
-}
-
-/// The event of a promise, without a result.
-pub(super) fn identity(run: &Run<'_>, action: &'static str, job: &Job) -> PromiseEvent {
-    let pos = &job.rule.pos;
-    PromiseEvent {
-        phase: if run.query.phase == Phase::Update {
-            "update"
-        } else {
-            "main"
-        },
-        action,
-        file: pos.file.to_string(),
-        line: pos.line,
-        column: pos.col,
-        promiser: Promiser::of(&job.object),
-        other: if job.other.is_empty() {
-            Other::default()
-        } else {
-            Other::of(&job.other)
-        },
-        class: job.rule.class.text().to_str_lossy().into_owned(),
-        key: lock_key(run, action, job),
-        written: job.rule.promiser.to_str_lossy().into_owned(),
-        dry: run.effects.dry,
-        ..PromiseEvent::default()
-    }
 }

@@ -98,7 +98,7 @@ pub(super) fn providers_follow(query: &Query<'_>, entry: &SequenceEntry, later: 
     };
     follows("packages", Section::Packages)
         || follows("users", Section::Users)
-        || query.is_strict() && !entry.is_of("copy") && follows("copy", Section::Copy)
+        || query.site_rules().runs_in_stages && !entry.is_of("copy") && follows("copy", Section::Copy)
 }
 
 fn before_packages(job: &Job) -> Turn {

@@ -12,16 +12,19 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::history::{History, monotonic_now};
-use super::manager::Manager;
-use super::rejection::{key_of_path, state_of};
-use super::watch::{Watch, Watches};
+use super::managers::history::{History, monotonic_now};
+use super::managers::manager::Manager;
+use super::managers::unit_files::permit_in;
+use super::state::rejection::{key_of_path, state_of};
+use super::state::watch::{Watch, Watches};
 use crate::changes::undo::Scope;
 use crate::quiet_command::{self, Failed};
 use dsau_base::sys::lock::{self, LockGuard};
 use dsau_base::sys::{PACKAGE_DROP_IN, PROVISIONAL, Paths, UNIT_DROP_INS, child, replace};
 use dsau_transfer::fsx::Revision;
 use dsau_transfer::state::{AgentLock, Store};
+
+pub use super::decisions::outcome::Verdict;
 
 /// The actions of cmserviced(8).
 pub const AWAIT_HEALTH: &str = "await-health";
@@ -37,15 +40,6 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(60);
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(3600);
 const PROGRAM: &str = "sbin/cmserviced";
 const MAX_ANSWER: usize = 64 << 10;
-
-/// The file whose existence lets the unit of a drop-in run on this node.
-pub(super) fn permit_in(drop_in: &Path) -> Option<PathBuf> {
-    let text = fs::read_to_string(drop_in).ok()?;
-    let path = text
-        .lines()
-        .find_map(|line| line.strip_prefix("ConditionPathExists="))?;
-    Some(path.replace("%%", "%").into())
-}
 
 /// The permits of the services that belong to packages.
 fn permits(paths: &Paths) -> impl Iterator<Item = PathBuf> {
@@ -95,15 +89,6 @@ pub struct Question {
     revision: Option<(u64, String)>,
     /// The time since the beginning of the first run that made these changes.
     waited: Duration,
-}
-
-/// What the owner has done with a change. The texts are for the user.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Verdict {
-    /// Also if no node runs the package, or if the owner has no agent that could say.
-    Accepted,
-    Rejected(String),
-    Untried(String),
 }
 
 /// The last complete run of a node with the current policy, since its boot.

@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
-use crate::changes::undo::{Pattern, expand, is_wildcard};
+use crate::changes::undo::{Pattern, Scope, expand, is_wildcard};
 
 /// As in Linux.
 const MAX_LINKS: usize = 40;
@@ -152,10 +152,18 @@ fn routes(patterns: &[PathBuf]) -> Vec<(Route, bool)> {
     routes
 }
 
+/// Whether a changed path concerns one of the patterns.
+pub(super) fn has_any(tops: impl IntoIterator<Item = Pattern>, changed: &BTreeSet<PathBuf>) -> bool {
+    let scope = Scope::below(tops);
+    // A directory above them may have been renamed.
+    changed
+        .iter()
+        .any(|path| scope.contains(path) || scope.is_inside(path) && !path.is_symlink())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::changes::undo::Scope;
     use std::os::unix::fs::symlink;
 
     #[test]

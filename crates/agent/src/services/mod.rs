@@ -7,76 +7,43 @@
 //! is systemd, a start script, the forecast of a dry run or the fake of the tests. `actions/services/settle` carries out the decisions for
 //! a run or a dry run, and `revisions/trial/restorer` does so for a withdrawal.
 //!
-//! | file | owns |
+//! | module | owns |
 //! |---|---|
-//! | `spec` | what the rules ask of one service: [`Spec`] |
-//! | `machine` | whether a change is accepted, postponed or reverted: [`machine::step`] |
-//! | `round`, `commit` | several services: the order of their turns; accepting shared files in one step |
-//! | `manager`, `systemd`, `script` | the state of a service, and the steps that change it |
-//! | `unit`, `family` | the kinds and states of systemd's units; the units behind one name |
-//! | `sources` | the files that systemd reads for a service |
-//! | `history` | what earlier runs since the boot have seen: restart counters, a refused restart |
-//! | `plan`, `activate`, `forecast`, `failure` | validate, then start, stop or reload: [`activate()`]; the same in a dry run |
-//! | `neighbours` | the other units that these steps change, for a withdrawal: [`Neighbours`] |
-//! | `verify` | whether it stays running and healthy: [`check_health`] |
-//! | `checks` | the checks that judge the old files after a revert: [`AcceptedChecks`] |
+//! | `decisions` | the spec, the steps to it, and whether a change is accepted: [`Spec`], [`machine::step`] |
+//! | `managers` | systemd and start scripts: [`manager_of`] |
+//! | `watched_paths`, `links` | the files of a service; those behind links |
+//! | `activation` | validate, start or reload, health check: [`activate()`] |
+//! | `state` | journals, owed reloads and rejected changes: [`Watches`] |
+//! | `neighbours` | the other units that a step changes, for a withdrawal: [`Neighbours`] |
 //! | `cluster` | the units of cluster packages: what the owner has tried, for its standbys |
-//! | `watch` | the journal of watched files, the owed reload, the rejection: [`Watches`] |
-//! | `all_states` | the states of all services: for `--dismiss`, `--undo`, methods, and their removal |
-//! | `other_rules` | the rules that a policy and its methods have for the same service: [`OtherRules`] |
-//! | `rejection`, `hold` | rejected changes, and how a later run recognizes them: [`Intent`] |
 
-mod activate;
-mod all_states;
-mod checks;
+mod activation;
 pub mod cluster;
-pub mod commit;
-mod failure;
-mod family;
-mod forecast;
-mod history;
-mod hold;
+mod decisions;
 pub mod links;
-pub mod machine;
-mod manager;
+mod managers;
 mod neighbours;
-mod other_rules;
-mod plan;
-mod rejection;
-mod round;
-mod script;
-mod sources;
-mod spec;
-mod systemd;
+mod state;
 #[cfg(test)]
 mod tests;
-mod unit;
-mod verify;
-mod watch;
+mod watched_paths;
 
-use dsau_base::sys::Paths;
-
-pub use activate::{Activated, activate};
-pub use all_states::{dismiss_rejections, forget_states, owe_reloads, state_dirs};
-pub use checks::AcceptedChecks;
-pub use failure::Failure;
-pub use forecast::forecast;
-pub use history::monotonic_now;
-pub use manager::{Manager, Status, Step};
+pub use activation::activate::activate;
+pub use activation::forecast::forecast;
+pub use activation::verify::{check_health, still_holds};
+pub use decisions::failure::Failure;
+pub use decisions::machine;
+pub use decisions::outcome::Activated;
+pub use decisions::plan::{Change, Files, plan};
+pub use decisions::round::{Member, PromiseId, run_round};
+pub use decisions::spec::{HEALTH_TIMEOUT, PathRules, Spec, TIMEOUT, key_of_name};
+pub use decisions::status::{Status, Step};
+pub use managers::history::monotonic_now;
+pub use managers::manager_of;
 pub use neighbours::{Neighbours, Restored, Survey};
-pub use other_rules::OtherRules;
-pub use plan::{Change, Files, plan};
-pub use rejection::{Intent, PromiseId};
-pub use round::{Member, run_round};
-pub use spec::{HEALTH_TIMEOUT, PathRules, Spec, TIMEOUT, key_of_name};
-pub use verify::{check_health, still_holds};
-pub use watch::{Inherited, Observed, Retiring, Watch, Watches};
-
-/// systemd where it runs; otherwise the start script.
-pub fn manager_of(spec: &Spec, paths: &Paths) -> Box<dyn Manager> {
-    if systemd::is_booted(paths) {
-        Box::new(systemd::Systemd::new(spec, paths))
-    } else {
-        Box::new(script::Script::new(spec, paths))
-    }
-}
+pub use state::all_states::{dismiss_rejections, forget_states, owe_reloads, state_dirs};
+pub use state::checks::AcceptedChecks;
+pub use state::commit;
+pub use state::other_rules::OtherRules;
+pub use state::rejection::Intent;
+pub use state::watch::{Inherited, Observed, Retiring, Watch, Watches};

@@ -8,12 +8,15 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::family::{self, Family};
-use super::manager::Step;
-use super::spec::{HEALTH_TIMEOUT, Spec, TIMEOUT, key_of_name};
-use super::systemd;
-use super::unit::{Kind, Unit};
-use super::{Failure, Files, activate, manager_of};
+use super::activation::activate::activate;
+use super::decisions::failure::Failure;
+use super::decisions::plan::Files;
+use super::decisions::spec::{HEALTH_TIMEOUT, Spec, TIMEOUT, key_of_name};
+use super::decisions::status::Step;
+use super::managers::family::{self, Family};
+use super::managers::manager_of;
+use super::managers::systemd;
+use super::managers::unit::{Kind, Unit};
 use crate::quiet_command::Failed;
 use crate::records::leftovers::Remnant;
 use dsau_base::sys::Paths;

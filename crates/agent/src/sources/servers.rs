@@ -7,6 +7,7 @@ use std::time::Duration;
 use bstr::{BStr, ByteSlice};
 
 use super::{OpenOptions, Sources, is_local};
+use dsau_base::hosts::kernel_host_name;
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Local, Source, SourceError};
 use dsau_transfer::state::{CurrentPolicy, Direction, Sighting, Store};
@@ -142,7 +143,7 @@ impl Sources for Servers {
             return Err(SourceError::Unreachable(why.clone()));
         }
         if !self.open.contains_key(name) {
-            let is_own_name = || nix::unistd::gethostname().is_ok_and(|own| own.eq_ignore_ascii_case(name));
+            let is_own_name = || kernel_host_name().eq_ignore_ascii_case(name);
             let addresses = match sync::addresses_of_server(name, self.port, &self.paths) {
                 Err(_) if is_own_name() => Vec::new(),
                 resolved => resolved?,

@@ -6,6 +6,7 @@
 mod database;
 mod demands;
 mod error;
+mod installer;
 mod lock;
 mod manager;
 mod marks;
@@ -28,6 +29,7 @@ use database::{Database, Installed};
 use demands::Demands;
 use dsau_policy::Section;
 use error::PackageError;
+use installer::Installer;
 use lock::LockWait;
 use manager::{Manager, Operation};
 use plan::Step;
@@ -271,7 +273,7 @@ impl Pending {
 
     /// Whether the exit status decides: a site's script was to install a package, in any version.
     fn relies_on_status(&self, run: &Run<'_>, database: &Database) -> bool {
-        let installer = database.manager.installer(&run.query, Operation::Install);
+        let installer = Installer::of(database.manager, &run.query, Operation::Install);
         self.rule.action == rule::PackageAction::Install
             && self.rule.target().is_none()
             && installer.is_ok_and(|installer| installer.is_site_script())

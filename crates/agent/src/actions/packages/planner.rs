@@ -5,8 +5,9 @@ use bstr::{BString, ByteSlice};
 use super::database::Database;
 use super::demands::Demands;
 use super::error::PackageError;
+use super::installer::{Installer, fill};
 use super::lock::LockWait;
-use super::manager::{Installer, Operation, fill};
+use super::manager::Operation;
 use super::plan::Step;
 use super::program;
 use super::rule::{Comparison, PackageRule};
@@ -51,7 +52,7 @@ impl Planner<'_, '_> {
             });
         }
         let manager = self.database.manager;
-        let installer = manager.installer(&self.run.query, self.operation)?;
+        let installer = Installer::of(manager, &self.run.query, self.operation)?;
         let demands = Demands::of(self.run, manager);
         let mut names = Vec::new();
         for rule in &rules {

@@ -6,8 +6,9 @@ use bstr::{BString, ByteSlice};
 
 use super::database::Database;
 use super::error::PackageError;
+use super::installer::Installer;
 use super::lock::LockWait;
-use super::manager::{Installer, Manager, Operation};
+use super::manager::{Manager, Operation};
 use super::plan::Step;
 use super::planner::{Forecast, Planner, Prepared};
 use super::program;
@@ -96,7 +97,7 @@ impl Transaction<'_, '_> {
     }
 
     fn installer(&self) -> Result<Installer, PackageError> {
-        self.database.manager.installer(&self.run.query, self.operation)
+        Installer::of(self.database.manager, &self.run.query, self.operation)
     }
 
     /// Returns false if there is none, or no package has changed since it last ran: a new package may add a repository. Its own

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::report;
 use super::settle::{self, Settled};
-use crate::services::machine::{Event, Report};
+use super::{other_rules, report, rules};
+use crate::services::machine::{Event, Report, Turn};
 use crate::services::{PromiseId, Spec, commit, monotonic_now, still_holds};
 use crate::{Outcome, Run};
 
@@ -72,4 +72,33 @@ pub fn unsettled(run: &mut Run<'_>) -> Vec<PromiseId> {
         }
     }
     promises
+}
+
+/// Carries out the rules that methods have left to this agent, if none of its own has applied. Returns the keys of their services.
+pub(super) fn settle_for_methods(run: &mut Run<'_>) -> BTreeSet<String> {
+    let mut settled = BTreeSet::new();
+    if !run.has_other_agents() || run.effects.stop.is_some() {
+        return settled;
+    }
+    run.effects.state.services.is_exhausted = false;
+    for (key, watched) in rules::candidates(&run.query) {
+        let Some(mut watch) = run.effects.state.services.by_key.remove(&key) else {
+            continue;
+        };
+        let is_left = watch.promises.is_empty() && !watch.belongs_to_caller() && watch.is_pending();
+        let specs = other_rules(run, &watch).of_methods(&run.effects.state.services.calls);
+        let merge = |mut all: Spec, later| {
+            all.merge(later);
+            all
+        };
+        if is_left
+            && let Some(spec) = specs.into_iter().reduce(merge)
+            && let Settled::Done(Some(outcome)) = settle::settle(run, &spec, &watched, &mut watch, Turn::Alone)
+        {
+            run.effects.count(outcome);
+            settled.insert(key.clone());
+        }
+        run.effects.state.services.by_key.insert(key, watch);
+    }
+    settled
 }

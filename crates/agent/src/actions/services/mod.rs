@@ -117,7 +117,7 @@ fn digest_of_causes(run: &Run<'_>, spec: &Spec, others: &OtherRules) -> String {
 
 /// Ends the watching.
 pub fn unwatch(run: &mut Run<'_>) {
-    let settled = sharing::settle_for_methods(run);
+    let settled = finish::settle_for_methods(run);
     finish::commit_all(run);
     finish::report_silent_holds(run, &settled);
     // The run has ended before the promises of these services.
@@ -125,22 +125,25 @@ pub fn unwatch(run: &mut Run<'_>) {
         report::steps(run, &key, &stop.steps);
     }
     publish_rules(run);
-    if !run.effects.dry
-        && run.effects.stop.is_none()
-        && let Err(error) = forget_unused(run)
-    {
+    if !run.effects.dry && run.effects.stop.is_none() {
+        record_end(run);
+    }
+    let undo = run.effects.state.undo();
+    run.effects.state.services.close(&undo);
+}
+
+/// Updates the state of services after a phase that has run to its end.
+fn record_end(run: &mut Run<'_>) {
+    if let Err(error) = forget_unused(run) {
         run.effects
             .report
             .error(format_args!("Cannot remove the state of unused services: {error}"));
     }
-    let (state, options) = (&run.effects.state, run.query.options);
-    let is_complete =
-        !run.effects.dry && run.effects.stop.is_none() && options.is_whole() && run.effects.called.is_none();
+    let state = &run.effects.state;
+    let is_complete = run.query.options.is_whole() && run.effects.called.is_none();
     if is_complete && run.query.phase == Phase::Main && state.has_current_policy {
         crate::cluster::note_run(run.query.paths, state.trial.revision(), &state.services);
     }
-    let undo = run.effects.state.undo();
-    run.effects.state.services.close(&undo);
 }
 
 /// Changes for a service whose class has turned out false are not owed. What earlier runs owe stays as long as a rule names

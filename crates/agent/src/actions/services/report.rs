@@ -44,6 +44,7 @@ pub(super) fn say(run: &mut Run<'_>, spec: &Spec, watch: &Watch, report: Report)
                 effects.failed(name, cause, failure.output());
             }
         }
+        Report::UnexpectedEvent => return Some(error(run, name, "internal error: unexpected event")),
         Report::OwedReload => effects.owes(name, "reload is pending"),
         Report::AwaitsOwner(why, puts_back) => {
             // After a push, cfrun calls this host again.

@@ -1,5 +1,5 @@
 //! A service for which a policy and its methods have rules. The outermost agent with a rule for it owns its changes: only that
-//! agent accepts or reverts them, at its end and by the checks of all. A method may load them earlier ([`Turn::ForCaller`]).
+//! agent accepts or reverts them, at its end and by the checks of all. A method may load them earlier (`Turn::ForCaller`).
 
 use std::collections::BTreeSet;
 use std::fs::Metadata;
@@ -9,17 +9,20 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use super::settle::{self, Settled};
 use super::{other_rules, rules, watch};
 use crate::changes::undo::{Scope, expand};
 use crate::method_call::AgentId;
-use crate::services::machine::Turn;
 use crate::services::{Change, Inherited, OtherRules, Spec, Watch, state_dirs};
 use crate::{Outcome, Run};
 
+/// Whether this agent keeps its rules in the state directory, for the others to read.
+fn records_rules(run: &Run<'_>) -> bool {
+    run.has_other_agents() && !run.effects.dry && run.effects.state.store().is_some()
+}
+
 /// Makes the rules that apply now known to the other agents.
 pub fn publish_rules(run: &mut Run<'_>) {
-    if !run.has_other_agents() || run.effects.dry || run.effects.state.store().is_none() {
+    if !records_rules(run) {
         return;
     }
     let (specs, own) = (rules::applying(run), run.agent_id());
@@ -41,7 +44,7 @@ pub fn note_call(run: &mut Run<'_>, call: AgentId) {
 
 /// Removes the rules of the calls that the policy no longer makes.
 pub fn forget_calls(run: &Run<'_>, is_obsolete: &dyn Fn(&AgentId) -> bool) -> io::Result<()> {
-    if !run.has_other_agents() || run.effects.dry || run.effects.state.store().is_none() {
+    if !records_rules(run) {
         return Ok(());
     }
     let (dirs, own) = (state_dirs(&run.query.paths.state(), [])?, run.agent_id());
@@ -82,34 +85,6 @@ pub(super) fn combine(run: &Run<'_>, own: &Spec, watch: &Watch) -> Spec {
 pub(super) fn is_contradicted(run: &Run<'_>, own: &Spec, watch: &Watch) -> bool {
     let differs = |other: &Spec| (other.running, other.enabled) != (own.running, own.enabled);
     run.has_other_agents() && other_rules(run, watch).all().iter().any(differs)
-}
-
-/// Carries out the rules that methods have left to this agent, if none of its own has applied. Returns the keys of their services.
-pub(super) fn settle_for_methods(run: &mut Run<'_>) -> BTreeSet<String> {
-    let mut settled = BTreeSet::new();
-    if !run.has_other_agents() || run.effects.stop.is_some() {
-        return settled;
-    }
-    run.effects.state.services.is_exhausted = false;
-    for (key, watched) in rules::candidates(&run.query) {
-        let Some(mut watch) = run.effects.state.services.by_key.remove(&key) else {
-            continue;
-        };
-        let is_left = watch.promises.is_empty() && !watch.belongs_to_caller() && watch.is_pending();
-        let specs = other_rules(run, &watch).of_methods(&run.effects.state.services.calls);
-        let merge = |mut all: Spec, later| {
-            all.merge(later);
-            all
-        };
-        if let Some(spec) = specs.into_iter().reduce(merge).filter(|_| is_left)
-            && let Settled::Done(Some(outcome)) = settle::settle(run, &spec, &watched, &mut watch, Turn::Alone)
-        {
-            run.effects.count(outcome);
-            settled.insert(key.clone());
-        }
-        run.effects.state.services.by_key.insert(key, watch);
-    }
-    settled
 }
 
 /// Has the services of methods load files again that they may have loaded before these were reverted.

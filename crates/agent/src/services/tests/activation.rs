@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use super::fake::{Fake, LIFETIME, spec};
-use crate::services::history::Restarts;
-use crate::services::manager::Obstacle;
+use crate::services::decisions::status::{Obstacle, Restarts};
 use crate::services::{Activated, Change, Failure, Files, Spec, Step, activate, forecast};
 
 fn files(change: Option<Change>) -> Files {

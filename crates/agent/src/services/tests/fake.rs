@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use crate::quiet_command::{Exit, Failed};
-use crate::services::manager::{Manager, Obstacle};
+use crate::services::decisions::status::Obstacle;
+use crate::services::managers::manager::Manager;
 use crate::services::{Spec, Status, Step};
 
 pub const LIFETIME: Duration = Duration::from_secs(3);

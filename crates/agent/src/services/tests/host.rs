@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::fake::{Fake, spec};
-use crate::services::machine::{
+use crate::services::decisions::machine::{
     self, Action, Assessment, Event, Facts, Rejected, Report, Reverted, State, Turn, Write,
 };
 use crate::services::{Change, Failure, Member, Spec, activate, run_round};

@@ -2,8 +2,8 @@
 
 use super::host::{Host, config};
 use crate::services::Change;
-use crate::services::machine::{Event, Load, Report, Turn};
-use crate::services::manager::Obstacle;
+use crate::services::decisions::machine::{Action, Event, Load, Report, State, Turn, step};
+use crate::services::decisions::status::Obstacle;
 
 const ALL_NEW: [(&str, &str); 4] = [("a", "2"), ("b", "2"), ("shared", "2"), ("c", "2")];
 
@@ -145,4 +145,10 @@ fn failed_reload_of_a_withdrawal_stays_owed() {
         );
         assert_eq!((calls(&host)[2].as_str(), host.services[2].owed), ("restart", owed));
     }
+}
+
+#[test]
+fn unexpected_answer_is_reported() {
+    let next = step(State::Idle, Event::Activated(Default::default()));
+    assert_eq!(next, (State::Idle, vec![Action::Report(Report::UnexpectedEvent)]));
 }

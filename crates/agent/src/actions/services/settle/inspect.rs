@@ -15,11 +15,14 @@ impl Promise<'_, '_> {
 
     pub(super) fn inspect(&mut self) -> io::Result<Facts> {
         let aborted_by = self.aborted_by();
-        let (spec, watch, is_dry) = (self.spec, &*self.watch, self.run.effects.dry);
-        let paths = if is_dry {
-            self.planned_paths()
+        let (spec, watch) = (self.spec, &*self.watch);
+        let (paths, is_for_caller) = if self.run.effects.dry {
+            (self.planned_paths(), false)
         } else {
-            watch.journal.changed()?
+            (
+                watch.journal.changed()?,
+                watch.belongs_to_caller() && watch.has_changes(),
+            )
         };
         let mut earlier = watch.journal.earlier_paths()?;
         let owes_restart = watch.record.owed.is_some() && !watch.record.is_reload_enough;
@@ -34,7 +37,7 @@ impl Promise<'_, '_> {
             owed: watch.record.owed,
             interrupted: self.change_of(&earlier),
             restart,
-            rejected: self.rejected(&paths),
+            rejected: self.rejected(&paths, is_for_caller),
             early_load: watch.journal.early_load(),
             is_shared: others.any(|other| paths.iter().any(|path| other.journal.scope().contains(path))),
             aborted_by,
@@ -47,9 +50,9 @@ impl Promise<'_, '_> {
         Ok(facts)
     }
 
-    fn rejected(&self, paths: &BTreeSet<PathBuf>) -> Option<Rejected> {
+    fn rejected(&self, paths: &BTreeSet<PathBuf>, is_for_caller: bool) -> Option<Rejected> {
         let (watch, effects) = (&*self.watch, &self.run.effects);
-        if watch.belongs_to_caller() && !effects.dry && watch.has_changes() {
+        if is_for_caller {
             return watch.is_rejected_by_caller(paths).then_some(Rejected {
                 is_repeated: true,
                 is_doubtful: false,

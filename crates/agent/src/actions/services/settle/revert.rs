@@ -32,7 +32,8 @@ fn list(paths: &BTreeSet<PathBuf>) -> String {
 /// Whether a service gives up its own changes if another one rejects this shared path. On a site that is not strict it tries them
 /// with the old version, unless there is none: they may refer to the file, and some daemons notice that only at their next start.
 fn aborts(query: &Query<'_>, sharer: &Watch, path: &Path) -> bool {
-    (query.is_strict() || !path.exists()) && sharer.journal.scope().awaited_below(path).is_none()
+    (query.site_rules().reverts_sharers_together || !path.exists())
+        && sharer.journal.scope().awaited_below(path).is_none()
 }
 
 impl Promise<'_, '_> {

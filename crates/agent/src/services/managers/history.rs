@@ -9,12 +9,11 @@ use nix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
 use super::unit::Unit;
+use crate::services::decisions::status::Restarts;
 use dsau_base::sys::Paths;
 use dsau_transfer::state::{Durability, Store};
 
 const DIR: &str = "/run/dsau-services";
-/// A process that lives longer may end by design, as a worker with a time limit does.
-pub const SHORT_LIFETIME: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct History {
@@ -48,16 +47,6 @@ pub struct Counter {
     at: Duration,
 }
 
-/// The automatic restarts of a running unit since its [`Counter`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Restarts {
-    pub count: u64,
-    /// The age of its present process.
-    pub uptime: Duration,
-    /// An upper bound of the mean time between them; `None` without a counter.
-    pub interval: Option<Duration>,
-}
-
 /// The clock of systemd's timestamps.
 pub fn monotonic_now() -> Duration {
     clock_gettime(ClockId::CLOCK_MONOTONIC).map_or(Duration::ZERO, Duration::from)
@@ -70,18 +59,6 @@ impl Counter {
             invocation: unit.invocation().into(),
             at: now,
         }
-    }
-}
-
-impl Restarts {
-    /// Whether the present process is younger than the short-lived ones before it became.
-    pub fn may_continue(&self) -> bool {
-        self.interval
-            .is_some_and(|interval| self.uptime < interval && interval <= SHORT_LIFETIME)
-    }
-
-    pub fn is_loop(&self) -> bool {
-        self.count > 1 && self.may_continue()
     }
 }
 
@@ -122,7 +99,7 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::services::unit::example;
+    use crate::services::managers::unit::example;
 
     #[test]
     fn only_recent_repeated_restarts_are_a_loop() {

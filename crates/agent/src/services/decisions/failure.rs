@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::manager::{Obstacle, Step};
+use super::status::{Obstacle, Step};
 use crate::quiet_command::{self, Failed};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,7 +109,7 @@ impl fmt::Display for Failure {
     }
 }
 
-pub(super) fn restarted(count: u64) -> String {
+pub fn restarted(count: u64) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{count} automatic restart{plural}")
 }

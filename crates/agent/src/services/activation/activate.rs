@@ -1,32 +1,19 @@
 //! Brings a service to its state and has it load its configuration: validate, start or reload, health check. Every effect and
 //! every wait goes through a [`Manager`], so a dry run and the tests execute the same code.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
-use super::failure::{Failure, restarted};
-use super::history::SHORT_LIFETIME;
-use super::manager::{Finding, Manager, Obstacle, Status, Step};
-use super::plan::{Change, Files, plan};
-use super::spec::Spec;
 use super::verify;
 use crate::quiet_command::{Exit, Failed};
+use crate::services::decisions::failure::{Failure, restarted};
+use crate::services::decisions::outcome::Activated;
+use crate::services::decisions::plan::{Change, Files, plan};
+use crate::services::decisions::spec::Spec;
+use crate::services::decisions::status::{Obstacle, SHORT_LIFETIME, Status, Step, outliving};
+use crate::services::managers::manager::{Finding, Manager};
 
 /// How long a daemon may need until it can be reloaded.
 const START_TIME: Duration = Duration::from_secs(60);
-
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Activated {
-    /// The steps that have succeeded, also those before a failure.
-    pub steps: Vec<Step>,
-    pub failure: Option<Failure>,
-    /// The health checks have run.
-    pub is_healthy: bool,
-    /// The service is running now, but has ended by itself since the last run.
-    pub warning: Option<String>,
-    /// It belongs to a cluster package that does not run on this node: the permit that it lacks.
-    pub standby: Option<PathBuf>,
-}
 
 /// `begin` is called with the status before the first step.
 pub fn activate(
@@ -252,7 +239,7 @@ impl Activation<'_> {
             match self.status() {
                 Ok(now) if !now.is_up && !now.is_clustered => {
                     let lifetime = now.changed_at.unwrap_or(begun).saturating_sub(begun);
-                    let probation = probation.max(verify::outliving(lifetime));
+                    let probation = probation.max(outliving(lifetime));
                     return (Step::Restart, self.perform(Step::Restart, now, probation));
                 }
                 Ok(now) if now.is_up && is_younger(self.spec.health_timeout) => {

@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::history::History;
-use super::manager::{Finding, Manager, Status, Step};
-use super::spec::Spec;
+use super::manager::{Finding, Manager};
 use crate::quiet_command::{self, Exit, Failed};
+use crate::services::decisions::spec::Spec;
+use crate::services::decisions::status::{Status, Step};
 use dsau_base::sys::Paths;
 
 pub struct Script {

@@ -228,7 +228,7 @@ impl Family {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::services::unit::example;
+    use crate::services::managers::unit::example;
 
     #[test]
     fn socket_that_its_service_starts_is_not_on_demand() {

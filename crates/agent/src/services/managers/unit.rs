@@ -1,9 +1,11 @@
 //! The kinds and states of systemd's units, from the output of `systemctl show`. The properties are described in
 //! org.freedesktop.systemd1(5).
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+use super::unit_files::permit_in;
+use dsau_base::text::UnitProperties;
 
 pub const PROPERTIES: &str = "--property=Id,Names,LoadState,ActiveState,SubState,UnitFileState,Job,InvocationID,\
     CanReload,ReloadResult,NeedDaemonReload,RefuseManualStart,RefuseManualStop,\
@@ -46,8 +48,7 @@ pub enum State {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unit {
-    /// A property that is printed several times has several values.
-    properties: BTreeMap<String, Vec<String>>,
+    properties: UnitProperties,
     /// Its start script says that the daemon is not running.
     pub is_dead_by_script: bool,
     /// It has been seen with a process.
@@ -56,12 +57,9 @@ pub struct Unit {
 
 /// An empty line separates two units.
 pub fn parse(lines: &[String]) -> Vec<Unit> {
-    let unit_of = |lines: &[String]| {
-        let mut unit = Unit::default();
-        for (name, value) in lines.iter().filter_map(|line| line.split_once('=')) {
-            unit.properties.entry(name.into()).or_default().push(value.into());
-        }
-        unit
+    let unit_of = |lines: &[String]| Unit {
+        properties: UnitProperties::parse(lines.iter().map(String::as_str)),
+        ..Unit::default()
     };
     let units = lines.split(String::is_empty).map(unit_of);
     units.filter(|unit| !unit.id().is_empty()).collect()
@@ -69,12 +67,12 @@ pub fn parse(lines: &[String]) -> Vec<Unit> {
 
 impl Unit {
     pub fn values(&self, property: &str) -> &[String] {
-        self.properties.get(property).map_or(&[], Vec::as_slice)
+        self.properties.values(property)
     }
 
     /// Empty if the unit lacks the property.
     pub fn text(&self, property: &str) -> &str {
-        self.values(property).first().map_or("", String::as_str)
+        self.properties.text(property)
     }
 
     pub fn flag(&self, property: &str) -> bool {
@@ -262,7 +260,7 @@ impl Unit {
     /// The file by which its cluster package lets it run on this node.
     pub fn permit(&self) -> Option<PathBuf> {
         let mut drop_ins = self.text("DropInPaths").split(' ');
-        super::cluster::permit_in(
+        permit_in(
             drop_ins
                 .find(|path| path.ends_with(dsau_base::sys::PACKAGE_DROP_IN))?
                 .as_ref(),

@@ -12,10 +12,11 @@ use std::path::{Path, PathBuf};
 use bstr::BStr;
 use serde::{Deserialize, Serialize};
 
-use super::failure::Failure;
-use super::links;
-use super::spec::Spec;
 use crate::changes::undo::{Perms, expand};
+use crate::services::decisions::failure::Failure;
+use crate::services::decisions::round::PromiseId;
+use crate::services::decisions::spec::Spec;
+use crate::services::links;
 use dsau_transfer::fsx;
 use dsau_transfer::state::key_of;
 
@@ -33,9 +34,6 @@ const VOLATILE: &[&str] = &[
 ];
 /// The state of a path without an object.
 const MISSING: &str = "none";
-
-/// `Job::id`
-pub type PromiseId = (usize, usize);
 
 /// What a promise is about to do to a path.
 #[derive(Clone, Copy, Debug)]
@@ -195,7 +193,7 @@ fn has_below<T>(by_path: &BTreeMap<String, T>, dir: &str) -> bool {
     next.is_some_and(|(path, _)| path.starts_with(&prefix))
 }
 
-pub(super) fn key_of_path(path: &Path) -> String {
+pub fn key_of_path(path: &Path) -> String {
     key_of(path.components().collect::<PathBuf>().as_os_str().as_bytes())
 }
 
@@ -205,7 +203,7 @@ fn file_state(perms: Perms, digest: &[u8; 32]) -> String {
 }
 
 /// Type, permissions and content of what has a path now.
-pub(super) fn state_of(path: &Path) -> String {
+pub fn state_of(path: &Path) -> String {
     let Ok(meta) = path.symlink_metadata() else {
         return MISSING.into();
     };
@@ -256,4 +254,16 @@ pub(super) fn baseline(spec: &Spec, environment: &[PathBuf], rules: &str) -> Str
         }
     }
     hasher.finalize().to_hex().to_string()
+}
+
+/// The effect of one service's rejection on this run.
+#[derive(Debug, Default)]
+pub(super) struct Hold {
+    /// Whether the rejection keeps its changes from being tried.
+    pub is_active: bool,
+    pub held: Held,
+    /// A digest of the rules of methods, as last seen.
+    pub methods: Option<String>,
+    /// The rejected paths that no promise asked for before the held ones were released.
+    pub missed: BTreeSet<String>,
 }

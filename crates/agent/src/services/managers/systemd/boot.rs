@@ -6,8 +6,8 @@ use std::path::PathBuf;
 
 use super::Systemd;
 use crate::quiet_command::{Exit, Failed};
-use crate::services::family;
-use crate::services::unit::Unit;
+use crate::services::managers::family;
+use crate::services::managers::unit::Unit;
 use dsau_base::sys::Paths;
 
 /// Where `systemctl enable` creates links.

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::checks::AcceptedChecks;
-use super::plan::Change;
-use super::spec::Spec;
 use super::watch::{DIR, METHOD_MARK, Watch};
 use crate::changes::undo::Scope;
+use crate::services::decisions::plan::Change;
+use crate::services::decisions::spec::Spec;
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{self, Dir};
 

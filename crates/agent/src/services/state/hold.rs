@@ -5,22 +5,11 @@ use std::path::{Path, PathBuf};
 
 use bstr::ByteVec;
 
-use super::failure::Failure;
-use super::rejection::{Held, Intent, PromiseId, Rejection, baseline, key_of_path};
-use super::spec::Spec;
+use super::rejection::{Intent, Rejection, baseline, key_of_path};
 use super::watch::{Watch, Watches};
-
-/// The effect of one service's rejection on this run.
-#[derive(Debug, Default)]
-pub(super) struct Hold {
-    /// Whether the rejection keeps its changes from being tried.
-    is_active: bool,
-    held: Held,
-    /// A digest of the rules of methods, as last seen.
-    methods: Option<String>,
-    /// The rejected paths that no promise asked for before the held ones were released.
-    pub missed: BTreeSet<String>,
-}
+use crate::services::decisions::failure::Failure;
+use crate::services::decisions::round::PromiseId;
+use crate::services::decisions::spec::Spec;
 
 impl Watch {
     /// Once the rules of methods have changed, a rejection no longer holds in this run.

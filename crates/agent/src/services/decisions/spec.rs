@@ -6,11 +6,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::links::{with_future_links, with_links};
-use super::sources::{Sources, unit_files};
-use crate::changes::undo::{Pattern, Scope};
-use dsau_base::sys::Paths;
-
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 pub const HEALTH_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -74,14 +69,6 @@ pub struct PathRules {
     pub restart: Vec<PathBuf>,
 }
 
-fn has_any(tops: impl IntoIterator<Item = Pattern>, changed: &BTreeSet<PathBuf>) -> bool {
-    let scope = Scope::below(tops);
-    // A directory above them may have been renamed.
-    changed
-        .iter()
-        .any(|path| scope.contains(path) || scope.is_inside(path) && !path.is_symlink())
-}
-
 /// The name under which the state of a service is kept; the same for all its names. `None` for an invalid name.
 pub fn key_of_name(name: &str) -> Option<&str> {
     let is_valid = name.len() <= 200
@@ -116,7 +103,7 @@ impl Spec {
     }
 
     /// The names to try, without `.service`; that of the rule first.
-    pub(super) fn names(&self) -> Vec<&str> {
+    pub fn names(&self) -> Vec<&str> {
         let stem = self.name.strip_suffix(".service").unwrap_or(&self.name);
         let aliases = ALIASES.iter().filter(|names| names.contains(&stem)).flatten().copied();
         std::iter::once(stem)
@@ -125,7 +112,7 @@ impl Spec {
     }
 
     /// The units that it may be: for each name the service and its socket.
-    pub(super) fn units(&self) -> Vec<String> {
+    pub fn units(&self) -> Vec<String> {
         if self
             .name
             .rsplit_once('.')
@@ -135,11 +122,6 @@ impl Spec {
         }
         let both = |name| [format!("{name}.service"), format!("{name}.socket")];
         self.names().into_iter().flat_map(both).collect()
-    }
-
-    /// Whether the change removes watched files.
-    pub fn has_removals(&self) -> bool {
-        self.is_being_removed || self.changed.iter().any(|path| !path.exists())
     }
 
     /// For a socket: the key of the service with its name.
@@ -156,58 +138,6 @@ impl Spec {
             ..self.clone()
         };
         self.names().into_iter().map(socket).collect()
-    }
-
-    /// Whether a changed file is one that systemd reads for it: a unit file, a drop-in or an environment file.
-    pub fn has_unit_file(&self, paths: &Paths, changed: &BTreeSet<PathBuf>) -> bool {
-        !changed.is_empty() && {
-            let Sources { units, environment } = Sources::of(self, paths);
-            has_any(units.into_iter().chain(environment), changed)
-        }
-    }
-
-    /// Whether a changed file is one that a daemon-reload reads.
-    pub fn needs_daemon_reload(&self, paths: &Paths, changed: &BTreeSet<PathBuf>) -> bool {
-        has_any(Sources::of(self, paths).units, changed)
-    }
-
-    /// Whether the change includes a file that defines this unit.
-    pub(super) fn changes_unit(&self, paths: &Paths, unit: &str) -> bool {
-        has_any(with_links(&unit_files(paths, [unit])), &self.changed)
-    }
-
-    /// Whether a unit file overrides one with the same name.
-    pub fn has_other_unit_file(&self, paths: &Paths, file: &Path) -> bool {
-        let files = unit_files(paths, file.file_name().and_then(|name| name.to_str()));
-        files.iter().any(|other| other != file && other.is_file())
-    }
-
-    /// Whether `onchange=restart` applies to one of the changed files.
-    pub fn restarts_for(&self, changed: &BTreeSet<PathBuf>) -> bool {
-        let [reload, restart] =
-            [&self.onchange.reload, &self.onchange.restart].map(|tops| Scope::below(with_future_links(tops)));
-        self.restart
-            && changed
-                .iter()
-                .any(|path| !reload.contains(path) || restart.contains(path))
-    }
-
-    pub fn environment_files(&self, paths: &Paths) -> Vec<PathBuf> {
-        self.environment(paths)
-            .iter()
-            .filter_map(Pattern::tree)
-            .map(Into::into)
-            .collect()
-    }
-
-    /// Its environment files, and the links that lead to them.
-    pub fn environment(&self, paths: &Paths) -> Vec<Pattern> {
-        Sources::of(self, paths).environment
-    }
-
-    pub fn scope(&self, paths: &Paths) -> Scope {
-        let Sources { units, environment } = Sources::of(self, paths);
-        Scope::below(with_future_links(&self.watch).chain(units).chain(environment))
     }
 
     /// Adds a later rule for the same service. Its state wins; paths and checks add up.

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::spec::{PathRules, Spec};
 use crate::method_call::AgentId;
+use crate::services::decisions::spec::{PathRules, Spec};
 use dsau_base::sys::Paths;
 use dsau_transfer::state::Store;
 

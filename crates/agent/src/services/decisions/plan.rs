@@ -1,13 +1,9 @@
 //! Chooses the steps that lead from the status of a service to what its rules ask for.
 
-use std::collections::BTreeSet;
-use std::path::PathBuf;
-
 use serde::{Deserialize, Serialize};
 
-use super::manager::{Status, Step};
 use super::spec::Spec;
-use dsau_base::sys::Paths;
+use super::status::{Status, Step};
 
 /// What has changed since the service loaded its configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -15,13 +11,6 @@ pub enum Change {
     Files,
     /// A file that systemd reads, which needs a daemon-reload and a restart.
     Unit,
-}
-
-impl Change {
-    pub fn of(spec: &Spec, paths: &Paths, changed: &BTreeSet<PathBuf>) -> Option<Change> {
-        let has_unit = || spec.has_unit_file(paths, changed);
-        (!changed.is_empty()).then(|| if has_unit() { Change::Unit } else { Change::Files })
-    }
 }
 
 /// Which version of its files a service finds on the disk.

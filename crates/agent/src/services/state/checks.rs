@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::spec::Spec;
+use crate::services::decisions::outcome::Passed;
+use crate::services::decisions::spec::Spec;
 use dsau_transfer::state::Store;
 
 /// In the directory of the service.
@@ -23,13 +24,6 @@ pub struct AcceptedChecks {
     timeout: Duration,
     health_timeout: Duration,
     settle: Option<Duration>,
-}
-
-/// The checks that a successful promise has run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Passed {
-    pub validate: bool,
-    pub health: bool,
 }
 
 impl AcceptedChecks {

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::Systemd;
 use crate::quiet_command::{Exit, Failed};
-use crate::services::family;
-use crate::services::history::History;
-use crate::services::spec::key_of_name;
-use crate::services::unit::Unit;
+use crate::services::decisions::spec::key_of_name;
+use crate::services::managers::family;
+use crate::services::managers::history::History;
+use crate::services::managers::unit::Unit;
 
 impl Systemd {
     pub(super) fn stop(&self) -> Result<(), Failed> {

@@ -9,16 +9,17 @@ use std::time::Duration;
 use bstr::BString;
 use serde::{Deserialize, Serialize};
 
-use super::activate::Activated;
-use super::failure::Failure;
-use super::history::monotonic_now;
-use super::hold::Hold;
-use super::machine::State;
-use super::plan::Change;
-use super::rejection::{PromiseId, Rejection, Stated, baseline, is_stable, key_of_path};
-use super::spec::Spec;
+use super::rejection::{Hold, Rejection, Stated, baseline, is_stable, key_of_path};
 use crate::changes::undo::{Journal, Scope, Undo};
 use crate::method_call::AgentId;
+use crate::services::decisions::failure::Failure;
+use crate::services::decisions::machine::State;
+use crate::services::decisions::outcome::Activated;
+use crate::services::decisions::plan::Change;
+use crate::services::decisions::round::PromiseId;
+use crate::services::decisions::spec::Spec;
+use crate::services::links::linked_files;
+use crate::services::managers::history::monotonic_now;
 use dsau_base::sys::Paths;
 use dsau_base::sys::lock::LockGuard;
 use dsau_transfer::state::Store;
@@ -265,7 +266,7 @@ impl Watch {
         // The revert may remove or repoint a link, and the fault is then corrected in its target.
         let scope = spec.scope(paths);
         let behind = changed.iter().flat_map(|link| scope.behind(link));
-        let linked = super::links::linked_files(&Vec::from_iter(changed.clone()));
+        let linked = linked_files(&Vec::from_iter(changed.clone()));
         // Likewise in a directory that the revert renames back.
         let moves = self.journal.moves();
         let staged = moves

@@ -5,7 +5,9 @@ use std::collections::VecDeque;
 
 use super::failure::Failure;
 use super::machine::Turn;
-use super::rejection::PromiseId;
+
+/// `Job::id`
+pub type PromiseId = (usize, usize);
 
 #[derive(Clone, Copy)]
 pub struct Member {

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use super::failure::Failure;
-use super::history::Restarts;
-use super::manager::{Manager, Status, Step};
-use super::manager_of;
-use super::plan::plan;
-use super::spec::Spec;
 use crate::quiet_command::Failed;
+use crate::services::decisions::failure::Failure;
+use crate::services::decisions::plan::plan;
+use crate::services::decisions::spec::Spec;
+use crate::services::decisions::status::{Restarts, Status, Step, outliving};
+use crate::services::managers::manager::Manager;
+use crate::services::managers::manager_of;
 use dsau_base::sys::Paths;
 
 /// The default waits before the checks. A reload is usually only a signal, and the old processes answer for a moment longer.
@@ -24,11 +24,6 @@ fn settle_time(spec: &Spec) -> Duration {
         SETTLE_BEFORE_HEALTH
     };
     spec.settle.unwrap_or(default)
-}
-
-/// How long a process must run to count as stable, if an earlier one has ended after this time.
-pub(super) fn outliving(lifetime: Duration) -> Duration {
-    lifetime * 3 / 2 + Duration::from_secs(1)
 }
 
 /// How long a service must stay up after its next start, because it has ended early before.

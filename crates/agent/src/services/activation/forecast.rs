@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use super::activate::{Activated, activate};
-use super::manager::{Manager, Obstacle, Status, Step};
-use super::plan::{Change, Files};
-use super::spec::Spec;
+use super::activate::activate;
 use crate::quiet_command::Failed;
+use crate::services::decisions::outcome::Activated;
+use crate::services::decisions::plan::{Change, Files};
+use crate::services::decisions::spec::Spec;
+use crate::services::decisions::status::{Obstacle, Status, Step};
+use crate::services::managers::manager::Manager;
 
 /// Assumes that every step and every check succeeds, unless the status rules that out.
 pub fn forecast(spec: &Spec, real: &mut dyn Manager, change: Option<Change>, files: Files) -> Activated {

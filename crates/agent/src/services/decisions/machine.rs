@@ -16,10 +16,8 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use super::activate::Activated;
-use super::checks::Passed;
-use super::cluster::Verdict;
 use super::failure::Failure;
+use super::outcome::{Activated, Passed, Verdict};
 use super::plan::{Change, Files};
 use crate::changes::undo::EarlyLoad;
 
@@ -205,6 +203,8 @@ pub enum Report {
     /// With the reason, and whether the files are put back meanwhile.
     AwaitsOwner(String, bool),
     LeftToCaller(Option<Failure>),
+    /// The caller has answered an action that the machine did not ask for.
+    UnexpectedEvent,
 }
 
 type Next = (State, Vec<Action>);
@@ -234,6 +234,8 @@ pub fn step(state: State, event: Event) -> Next {
             Verdict::Untried(why) => await_owner(&facts, result, why),
         },
         (State::Loaded(_, passed), Event::Commit) => (State::Idle, accept(passed)),
+        // It has no change that waits for other services.
+        (state, Event::Commit) => (state, Vec::new()),
         (State::Assessing(facts, failure), Event::Assessed(assessment)) => assessed(&facts, failure, assessment),
         (State::Reverting(recovery), Event::Reverted(reverted)) => (
             State::Recovering(recovery, reverted),
@@ -248,7 +250,8 @@ pub fn step(state: State, event: Event) -> Next {
             let actions = |failure| vec![Action::Report(Report::FailureWithPreviousFiles(failure)), owe(load)];
             (State::Idle, result.failure.map(actions).unwrap_or_default())
         }
-        (state, _) => (state, Vec::new()),
+        // Nothing is written, so the journal stays for the next turn.
+        (state, _) => (state, vec![Action::Report(Report::UnexpectedEvent)]),
     }
 }
 

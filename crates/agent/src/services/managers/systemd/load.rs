@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use super::Systemd;
 use crate::quiet_command::{Exit, Failed};
-use crate::services::family;
-use crate::services::history::monotonic_now;
-use crate::services::manager::{Manager, Step};
-use crate::services::unit::{Kind, State, Unit};
+use crate::services::decisions::status::Step;
+use crate::services::managers::family;
+use crate::services::managers::history::monotonic_now;
+use crate::services::managers::manager::Manager;
+use crate::services::managers::unit::{Kind, State, Unit};
 use dsau_base::sys::{clock, wait};
 
 /// The wait between two looks at the jobs of a group.

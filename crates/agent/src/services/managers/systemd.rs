@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::family::{self, Family};
-use super::history::{Counter, History, Restarts, monotonic_now};
-use super::manager::{Finding, Manager, Obstacle, Status, Step};
-use super::spec::Spec;
+use super::history::{Counter, History, monotonic_now};
+use super::manager::{Finding, Manager};
 use super::unit::{Kind, State, Unit};
-use super::verify;
 use crate::quiet_command::{self, Exit, Failed};
+use crate::services::decisions::spec::Spec;
+use crate::services::decisions::status::{Obstacle, Restarts, Status, Step, outliving};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Place, make_dir};
 
@@ -312,7 +312,7 @@ impl Manager for Systemd {
         })?;
         // This start must not hide that one of them ends soon after each.
         let Some(lifetime) = lifetime else { return Ok(()) };
-        std::thread::sleep(verify::outliving(lifetime));
+        std::thread::sleep(outliving(lifetime));
         let names: Vec<String> = units.iter().map(|unit| unit.id().into()).collect();
         match family::show(&names, self.timeout)?
             .iter()

@@ -1,0 +1,29 @@
+//! The programs that report the state of a service and change it.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `manager` | their interface: [`Manager`] |
+//! | `systemd`, `script` | its implementations |
+//! | `unit`, `family`, `unit_files` | the kinds and states of systemd's units; the units behind one name; their files |
+//! | `history` | what earlier runs since the boot have seen: restart counters, a refused restart |
+
+pub mod family;
+pub mod history;
+pub mod manager;
+mod script;
+pub mod systemd;
+pub mod unit;
+pub mod unit_files;
+
+use super::decisions::spec::Spec;
+use dsau_base::sys::Paths;
+use manager::Manager;
+
+/// systemd where it runs; otherwise the start script.
+pub fn manager_of(spec: &Spec, paths: &Paths) -> Box<dyn Manager> {
+    if systemd::is_booted(paths) {
+        Box::new(systemd::Systemd::new(spec, paths))
+    } else {
+        Box::new(script::Script::new(spec, paths))
+    }
+}

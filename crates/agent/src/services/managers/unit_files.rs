@@ -1,0 +1,78 @@
+//! The files that define a unit of systemd, and what a manager must know about the changed files.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::services::decisions::spec::Spec;
+use crate::services::links::{has_any, with_links};
+use dsau_base::sys::Paths;
+
+const UNIT_DIRS: [&str; 5] = ["/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"];
+
+impl Spec {
+    /// Whether the change removes watched files.
+    pub fn has_removals(&self) -> bool {
+        self.is_being_removed || self.changed.iter().any(|path| !path.exists())
+    }
+
+    /// Whether the change includes a file that defines this unit.
+    pub(super) fn changes_unit(&self, paths: &Paths, unit: &str) -> bool {
+        has_any(with_links(&unit_files(paths, [unit])), &self.changed)
+    }
+
+    /// Whether a unit file overrides one with the same name.
+    pub fn has_other_unit_file(&self, paths: &Paths, file: &Path) -> bool {
+        let files = unit_files(paths, file.file_name().and_then(|name| name.to_str()));
+        files.iter().any(|other| other != file && other.is_file())
+    }
+}
+
+/// The file whose existence lets the unit of a drop-in run on this node.
+pub fn permit_in(drop_in: &Path) -> Option<PathBuf> {
+    let text = fs::read_to_string(drop_in).ok()?;
+    let path = text
+        .lines()
+        .find_map(|line| line.strip_prefix("ConditionPathExists="))?;
+    Some(path.replace("%%", "%").into())
+}
+
+/// The unit files and drop-in directories that would define these units.
+pub fn unit_files<'a>(paths: &Paths, units: impl IntoIterator<Item = &'a str>) -> Vec<PathBuf> {
+    let entries: BTreeSet<String> = units.into_iter().flat_map(entries_of).collect();
+    let dirs = UNIT_DIRS.map(|dir| paths.at(&format!("{dir}/systemd/system")));
+    let in_dirs = dirs.iter().flat_map(|dir| entries.iter().map(|entry| dir.join(entry)));
+    in_dirs.collect()
+}
+
+/// The names in a directory of units that define this unit, by systemd.unit(5).
+fn entries_of(unit: &str) -> Vec<String> {
+    let Some((stem, suffix)) = unit.rsplit_once('.') else {
+        return Vec::new();
+    };
+    let mut entries = vec![unit.to_string(), format!("{unit}.d"), format!("{suffix}.d")];
+    let template = stem.split_once('@').map(|(prefix, _)| prefix);
+    if let Some(prefix) = template {
+        entries.extend([format!("{prefix}@.{suffix}"), format!("{prefix}@.{suffix}.d")]);
+    }
+    let prefix = template.unwrap_or(stem);
+    entries.extend(
+        prefix
+            .match_indices('-')
+            .map(|(at, _)| format!("{}.{suffix}.d", &prefix[..=at])),
+    );
+    entries
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn template_type_and_prefix_define_a_unit() {
+        assert_eq!(
+            entries_of("a-b@x-y.service").join(" "),
+            "a-b@x-y.service a-b@x-y.service.d service.d a-b@.service a-b@.service.d a-.service.d"
+        );
+    }
+}

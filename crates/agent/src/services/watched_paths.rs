@@ -1,0 +1,112 @@
+//! The paths that a service watches, and what a change of them requires.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use super::decisions::plan::Change;
+use super::decisions::spec::Spec;
+use super::links::{has_any, with_future_links, with_links};
+use super::managers::family::Family;
+use super::managers::systemd;
+use super::managers::unit::Unit;
+use super::managers::unit_files::unit_files;
+use crate::changes::undo::{Pattern, Scope};
+use dsau_base::sys::Paths;
+
+/// The files that systemd reads for a service. They are always watched, and a reload does not apply them.
+struct Sources {
+    /// Unit files and drop-in directories, whether they exist or not.
+    units: Vec<Pattern>,
+    environment: Vec<Pattern>,
+}
+
+impl Sources {
+    fn of(spec: &Spec, paths: &Paths) -> Sources {
+        // The promise reports it if systemd cannot be asked.
+        let family = systemd::is_booted(paths).then(|| Family::load(&spec.units(), spec.timeout).ok());
+        let family = family.flatten().unwrap_or_default();
+        let mut names: BTreeSet<String> = spec.units().into_iter().collect();
+        // systemd cannot tell yet what a new socket, timer or path starts. By default, it is the service of the same name.
+        let stem = [".socket", ".timer", ".path"]
+            .iter()
+            .find_map(|kind| spec.name.strip_suffix(kind));
+        names.extend(
+            stem.filter(|_| !family.main.exists())
+                .map(|stem| format!("{stem}.service")),
+        );
+        for unit in family.all() {
+            names.extend(unit.names(&["Id", "Names"]));
+            if unit.flag("Accept") {
+                names.extend(unit.id().strip_suffix(".socket").map(|stem| format!("{stem}@.service")));
+            } else {
+                names.extend(unit.names(&["Triggers"]));
+            }
+        }
+        let mut units = unit_files(paths, names.iter().map(String::as_str));
+        // A linked unit has its file elsewhere.
+        let linked = family.all().filter(|unit| unit.exists() && !unit.is_masked());
+        let linked = linked.map(|unit| PathBuf::from(unit.text("FragmentPath")));
+        // systemd generates a unit from a start script.
+        let is_generated = systemd::is_booted(paths) && (!family.main.exists() || family.main.script().is_some());
+        let scripts = spec.names().into_iter().filter(|_| is_generated);
+        let scripts = scripts.map(|name| paths.at("/etc/init.d").join(name));
+        units.extend(scripts);
+        let environment: Vec<PathBuf> = family.all().flat_map(Unit::environment_files).collect();
+        Sources {
+            units: with_links(&units)
+                .chain(linked.filter(|path| path.is_absolute()).map(Pattern::Tree))
+                .collect(),
+            environment: with_future_links(&environment).collect(),
+        }
+    }
+}
+
+impl Spec {
+    /// Whether a changed file is one that systemd reads for it: a unit file, a drop-in or an environment file.
+    pub fn has_unit_file(&self, paths: &Paths, changed: &BTreeSet<PathBuf>) -> bool {
+        !changed.is_empty() && {
+            let Sources { units, environment } = Sources::of(self, paths);
+            has_any(units.into_iter().chain(environment), changed)
+        }
+    }
+
+    /// Whether a changed file is one that a daemon-reload reads.
+    pub fn needs_daemon_reload(&self, paths: &Paths, changed: &BTreeSet<PathBuf>) -> bool {
+        has_any(Sources::of(self, paths).units, changed)
+    }
+
+    /// Whether `onchange=restart` applies to one of the changed files.
+    pub fn restarts_for(&self, changed: &BTreeSet<PathBuf>) -> bool {
+        let [reload, restart] =
+            [&self.onchange.reload, &self.onchange.restart].map(|tops| Scope::below(with_future_links(tops)));
+        self.restart
+            && changed
+                .iter()
+                .any(|path| !reload.contains(path) || restart.contains(path))
+    }
+
+    pub fn environment_files(&self, paths: &Paths) -> Vec<PathBuf> {
+        self.environment(paths)
+            .iter()
+            .filter_map(Pattern::tree)
+            .map(Into::into)
+            .collect()
+    }
+
+    /// Its environment files, and the links that lead to them.
+    pub fn environment(&self, paths: &Paths) -> Vec<Pattern> {
+        Sources::of(self, paths).environment
+    }
+
+    pub fn scope(&self, paths: &Paths) -> Scope {
+        let Sources { units, environment } = Sources::of(self, paths);
+        Scope::below(with_future_links(&self.watch).chain(units).chain(environment))
+    }
+}
+
+impl Change {
+    pub fn of(spec: &Spec, paths: &Paths, changed: &BTreeSet<PathBuf>) -> Option<Change> {
+        let has_unit = || spec.has_unit_file(paths, changed);
+        (!changed.is_empty()).then(|| if has_unit() { Change::Unit } else { Change::Files })
+    }
+}
