@@ -5,9 +5,9 @@ use std::collections::{BTreeSet, HashSet};
 
 use bstr::{BStr, ByteSlice};
 
-use crate::findings::possible_error;
 use crate::golden_files::golden_file;
 use crate::host::in_site;
+use crate::problem::possible_error;
 use crate::tree::{GOLDEN, Tree};
 use crate::{Former, Purpose, Site};
 use dsau_agent::BytesPath;

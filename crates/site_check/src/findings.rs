@@ -1,12 +1,11 @@
 //! The findings of a site as one list. On a strict site, this is where warnings become errors.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
-
-use bstr::BString;
 
 use crate::allow::Allowance;
 use crate::host::Host;
+use crate::problem::{Problem, possible_error, site_error};
+use crate::purpose::Purpose;
 use crate::{Site, unusable};
 use dsau_policy::data::{TEMPLATE_SUFFIX, ValueNames};
 use dsau_policy::{Finding, PolicyError, Pos, Program, STRICT_SITE, Severity};
@@ -26,50 +25,6 @@ const OVERLAPPING: &[&str] = &[
     "edited-copy",
     "made-and-removed",
 ];
-
-/// Why a site is checked.
-#[derive(Clone, Copy)]
-pub enum Purpose<'a> {
-    /// The site may be a clone, and its hosts may lack the master.
-    Check,
-    Push(Former<'a>),
-    /// It has been pushed before, so a likely mistake must not block the way back.
-    Rollback,
-}
-
-pub type Visitor<'a> = dyn FnMut(Option<&Path>) + 'a;
-
-/// The revisions that a push replaces.
-#[derive(Clone, Copy)]
-pub struct Former<'a> {
-    pub values: &'a ValueNames,
-    /// The paths on the hosts of their golden files that the site no longer has.
-    pub removed: &'a BTreeSet<BString>,
-    /// Passes the directory of each, or `None` if it cannot be had. It passes none unless the site is new, so a promotion
-    /// introduces nothing.
-    pub visit: &'a dyn Fn(&mut Visitor<'_>),
-}
-
-/// A finding, and the hosts that it concerns. None: the site as a whole.
-pub struct Problem {
-    pub finding: Finding,
-    pub hosts: Vec<String>,
-}
-
-impl Problem {
-    /// False for an error that an agent or the master would report too.
-    pub fn can_be_allowed(&self) -> bool {
-        self.finding.check != "site-error"
-    }
-}
-
-pub(super) fn site_error(error: PolicyError) -> Finding {
-    Finding::new("site-error", Severity::Error, error)
-}
-
-pub(super) fn possible_error(error: PolicyError) -> Finding {
-    Finding::new("possible-error", Severity::Warning, error)
-}
 
 /// Equal findings of several hosts are one.
 #[derive(Default)]
@@ -118,11 +73,12 @@ impl Site {
         let mut all = Vec::from_iter(all.0.into_values());
         all.retain(|one| !(one.can_be_allowed() && self.allows(one.finding.check, &one.finding.what.pos)));
         let mut all = without_repeats(all);
-        let is_strict = self.outline.is_strict() && !matches!(purpose, Purpose::Rollback);
+        let refuses_warnings =
+            self.outline.site_rules().refuses_likely_mistakes && !matches!(purpose, Purpose::Rollback);
         for Problem { finding, hosts } in &mut all {
             // A site is often written before all its hosts exist.
             let is_exempt = finding.check == "empty-group" || unusable::CHECKS.contains(&finding.check);
-            if is_strict && finding.severity == Severity::Warning && !is_exempt {
+            if refuses_warnings && finding.severity == Severity::Warning && !is_exempt {
                 finding.severity = Severity::Error;
             }
             hosts.sort();

@@ -15,8 +15,9 @@ use std::rc::Rc;
 use bstr::{BStr, BString, ByteSlice};
 
 use crate::Site;
-use crate::policy::{Loaded, PolicyKey, UNKNOWN};
+use crate::policy::{Loaded, PolicyKey, UNKNOWN, host_variable};
 use crate::tree::ClassNames;
+use dsau_base::hosts::HostName;
 use dsau_base::template::GoldenTemplate;
 use dsau_policy::data::{self, Layer, Member, Precedence, Rank, Subgroups, Values};
 use dsau_policy::facts::VALUES_CLASS;
@@ -47,8 +48,7 @@ const FACTS: &[&str] = &[
 
 /// The classes that a host has by its name.
 pub(super) fn own_classes(name: &str) -> [BString; 2] {
-    let short = name.split('.').next().filter(|_| name.parse::<IpAddr>().is_err());
-    [name, short.unwrap_or(name)].map(|name| canonify(name.to_ascii_lowercase()))
+    HostName::new(name).own_classes().map(BString::from)
 }
 
 fn has_read(program: &Program, pos: &Pos) -> bool {
@@ -218,7 +218,7 @@ impl<'s> Host<'s> {
     }
 
     fn precedence(&self) -> Precedence<'_> {
-        Precedence::new(self.site.outline.is_strict(), self.classes.subgroups())
+        Precedence::in_site(self.site.outline.site_rules(), self.classes.subgroups())
     }
 
     /// The names in a directory that may be classes of this host, in order.
@@ -314,7 +314,7 @@ impl<'s> Host<'s> {
             for class in own_classes(self.name).iter().filter(|class| is_host(class)) {
                 context.define(class);
             }
-            context.set("host", self.name.split('.').next().unwrap_or_default());
+            context.set("host", host_variable(self.name));
             context.set("fqhost", self.name);
         }
     }

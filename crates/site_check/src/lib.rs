@@ -11,7 +11,8 @@
 //! | `tree` | the files of the site |
 //! | `policy` | the policy of a host, with placeholders for what it asks of the machine |
 //! | `host` | the values, rules and golden files of a host |
-//! | `survey` | the policy with the files of all classes |
+//! | `survey`, `names` | the policy with the files of all classes; what the site says about a name |
+//! | `purpose`, `problem` | why a site is checked; one finding with its hosts |
 //! | `common` | the findings that concern no single host |
 //! | `unusable`, `dead_links` | the files that cannot work on a host, or expose a key |
 //! | `findings`, `allow` | the one list of findings and their severities; the comments that allow one |
@@ -28,8 +29,11 @@ mod encrypted;
 mod findings;
 mod golden_files;
 mod host;
+mod names;
 mod output;
 mod policy;
+mod problem;
+mod purpose;
 mod survey;
 mod tree;
 mod unusable;
@@ -43,14 +47,14 @@ use std::rc::Rc;
 
 use bstr::{BString, ByteSlice};
 
-use dsau_base::hosts::{CfrunHost, CfrunHosts, short_name};
-use dsau_base::text::same_host;
+use dsau_base::hosts::{CfrunHost, CfrunHosts, HostName};
 use dsau_policy::{HostClasses, Outline, PolicyError, Pos, Rule, STRICT_SITE};
 use dsau_transfer::fsx::Kind;
-pub use findings::{Former, Problem, Purpose, Visitor};
 pub use golden_files::{check_golden_files, check_uncopied_golden_files};
 use host::Host;
 use policy::Policies;
+pub use problem::Problem;
+pub use purpose::{Former, Purpose, Visitor};
 use tree::Tree;
 
 pub struct Site {
@@ -103,18 +107,19 @@ impl Site {
             HashSet::new(),
         );
         let known_names = Vec::from_iter(known_names.filter(|name| seen.insert(name.clone())));
-        let declared = listed.into_iter().filter(|_| outline.is_strict());
-        let aliases = HashMap::from_iter(declared.map(|host| (host.name, host.aliases)));
-        let names = hosts.iter().chain(aliases.values().flatten());
-        let is_unlisted = |master: &String| {
-            master.parse::<IpAddr>().is_err()
-                && !names
-                    .clone()
-                    .any(|name| same_host(short_name(name), short_name(master)))
-        };
-        let unlisted_master = outline.constant("policyhost").filter(is_unlisted);
-        let names = names.chain(unlisted_master.iter().filter(|_| outline.is_strict()));
-        let (groups, host_classes) = (outline.groups(), names.flat_map(|name| host::own_classes(name)));
+        let mut aliases = HashMap::new();
+        let names_from_master = outline.site_rules().names_from_master;
+        if names_from_master {
+            aliases.extend(listed.into_iter().map(|host| (host.name, host.aliases)));
+        }
+        let mut names = Vec::from_iter(hosts.iter().chain(aliases.values().flatten()).map(String::as_str));
+        let unlisted_master = outline
+            .constant("policyhost")
+            .filter(|master| is_unlisted(master, &names));
+        if names_from_master {
+            names.extend(unlisted_master.as_deref());
+        }
+        let (groups, host_classes) = (outline.groups(), names.into_iter().flat_map(host::own_classes));
         let mut site = Site {
             host_classes: host_classes
                 .filter(|class| class != "all" && !groups.contains(&*class.to_str_lossy()))
@@ -137,7 +142,7 @@ impl Site {
             hosts,
         };
         site.add_members();
-        if site.outline.is_strict() {
+        if site.outline.site_rules().is_strict() {
             site.tree
                 .needs_staging
                 .get_or_insert((STRICT_SITE.into(), "strict sites"));
@@ -221,5 +226,24 @@ impl Site {
             (rule.pos, text)
         };
         BTreeMap::from_iter(rules.map(line)).into_values().collect()
+    }
+}
+
+/// An address may be that of any listed host.
+fn is_unlisted(master: &str, names: &[&str]) -> bool {
+    master.parse::<IpAddr>().is_err() && !names.iter().any(|name| HostName::new(master).is_alike(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn namesake_is_not_the_master() {
+        assert!(is_unlisted("admin.dc1", &["admin.dc2", "web.dc1"]));
+        assert!(!is_unlisted("admin.dc1", &["admin.dc2", "ADMIN.dc1."]));
+        assert!(!is_unlisted("admin.dc1", &["admin"]));
+        assert!(!is_unlisted("admin", &["admin.dc1"]));
+        assert!(!is_unlisted("192.0.2.1", &["web"]));
     }
 }

@@ -1,21 +1,17 @@
-//! The policy with the files of all classes, and what the site as a whole says about a name.
+//! The policy with the files of all classes.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use bstr::{BStr, BString, ByteSlice};
+use bstr::BString;
 
-use crate::Site;
-use crate::host::Host;
-use crate::tree::{GOLDEN, Tree};
-use dsau_policy::{ClassExpr, GoldenFile, Membership, Program, SiteNames, canonify};
-use dsau_transfer::fsx::Kind;
+use dsau_policy::{ClassExpr, Program};
 
 #[derive(Default)]
 pub(super) struct Survey {
     /// Several only if the name of an import depends on the host.
     pub policies: Vec<[Program; 3]>,
-    files: HashSet<PathBuf>,
+    pub files: HashSet<PathBuf>,
     pub classes: BTreeSet<BString>,
     /// By the class that they define during a run.
     pub triggers: HashMap<BString, Vec<Trigger>>,
@@ -36,8 +32,7 @@ impl Survey {
         self.policies.iter().map(|[_, main, _]| main)
     }
 
-    fn add(&mut self, host: &Host<'_>) {
-        let policies = host.survey_policies();
+    pub fn add(&mut self, policies: [Program; 3]) {
         self.files
             .extend(policies.iter().flat_map(|program| program.files.clone()));
         self.classes.extend(policies[1].defined_classes());
@@ -50,100 +45,5 @@ impl Survey {
             }
         }
         self.policies.push(policies);
-    }
-}
-
-impl Site {
-    pub(super) fn survey(&self) -> &Survey {
-        self.survey.get_or_init(|| {
-            let mut survey = Survey::default();
-            survey.add(&Host::new(
-                self,
-                self.known_names.first().map_or("localhost", String::as_str),
-                true,
-            ));
-            for host in self
-                .representatives()
-                .take_while(|_| self.outline.has_variable_imports())
-            {
-                let is_new = |file: &PathBuf| !survey.files.contains(file) && self.tree.dir.join(file).exists();
-                if host.policy().iter().any(|program| program.files.iter().any(is_new)) {
-                    survey.add(&host);
-                }
-            }
-            survey.rule_classes.extend(self.tree.layers.keys().map(canonify));
-            for (name, ..) in Tree::below(&self.tree.entries, GOLDEN.as_bytes()) {
-                let file = GoldenFile {
-                    path: name.into(),
-                    ..GoldenFile::default()
-                };
-                if self.outline.asks_for(file.changed_class().as_bstr()) {
-                    survey.rule_classes.insert(canonify(file.parts().0));
-                    survey
-                        .triggers
-                        .entry(file.changed_class())
-                        .or_default()
-                        .push(Trigger::File(file.parts().0.into()));
-                }
-            }
-            survey
-        })
-    }
-
-    /// Whether the findings cover a file of the policy, which is named by its path below the site.
-    pub fn has_policy_file(&self, file: &Path) -> bool {
-        self.survey().files.contains(file)
-    }
-}
-
-impl SiteNames for Site {
-    fn has_value(&self, name: &str) -> bool {
-        self.tree.value_names.contains(name)
-    }
-
-    fn sets_variable(&self, name: &str) -> bool {
-        self.outline.assigns(name)
-    }
-
-    fn defines_class(&self, name: &BStr) -> bool {
-        self.survey().classes.contains(name) || self.host_classes.contains(name)
-    }
-
-    fn is_in_template(&self, name: &str) -> bool {
-        self.tree
-            .templates()
-            .any(|template| template.names().any(|known| known == name))
-    }
-
-    fn needs_members(&self, group: &str) -> bool {
-        self.tree.layers.contains_key(group) || self.tree.member_groups.contains_key(group)
-    }
-
-    fn has_golden_files(&self, group: &str) -> bool {
-        let mut entries = Tree::below(&self.tree.entries, format!("{GOLDEN}/{group}").as_bytes());
-        entries.any(|(.., entry)| entry.kind != Kind::Dir)
-    }
-
-    fn is_source(&self, name: &BStr) -> bool {
-        let is_below = |path: &BString| path.split_str("/").take(2).eq([GOLDEN.as_bytes(), name.as_bytes()]);
-        let start = bstr::concat([GOLDEN.as_bytes(), b"/", name]);
-        let copied = self.copied.borrow();
-        let following = copied.sources.range(BString::from(start.as_slice())..);
-        following.take_while(|path| path.starts_with(&start)).any(is_below)
-    }
-
-    fn overlaps(&self, directory: &BStr, classes: &ClassExpr) -> bool {
-        let has_both = |host: Host<'_>| host.rank(directory).is_some() && host.holds(classes) != Membership::No;
-        let master = self.unlisted_master.iter().map(|name| Host::new(self, name, false));
-        self.hosts.is_empty() || self.representatives().chain(master).any(has_both)
-    }
-
-    fn is_complete(&self) -> bool {
-        self.has_all_names
-            && self
-                .outline
-                .unread_imports()
-                .iter()
-                .all(|import| import.name.contains(&b'$'))
     }
 }

@@ -13,7 +13,7 @@ use bstr::{BStr, BString, ByteSlice};
 use crate::allow::{Allowance, allowances};
 use crate::encrypted;
 use dsau_agent::BytesPath;
-use dsau_base::template::{self, GoldenTemplate, TemplateError};
+use dsau_base::template::{self, Cause, GoldenTemplate, TemplateError};
 use dsau_base::text::{did_you_mean, error_text, is_typo, read_to_limit};
 use dsau_policy::data::{Layer, MAX_VALUE_FILE, TEMPLATE_SUFFIX, ValueFile, ValueNames, member_groups};
 use dsau_policy::{Finding, PolicyError, PolicyFiles, Pos, canonify, has_private_key};
@@ -359,8 +359,8 @@ impl Tree {
                 };
                 let hint =
                     r"write a condition as (eq a b) and a literal {{ as \{{, and close each block; see cfvalues(5)";
-                let hint = what.starts_with("invalid handlebars syntax").then(|| hint.into());
-                PolicyError::new(&pos, what).with_hint(hint)
+                let hint = matches!(what, Cause::Syntax(_)).then(|| hint.into());
+                PolicyError::new(&pos, what.to_string()).with_hint(hint)
             }
             other => self.error(path, other.to_string()),
         }

@@ -9,9 +9,9 @@ use bstr::{BStr, BString, ByteSlice};
 
 use crate::Site;
 use crate::dead_links::{Links, target_on_host};
-use crate::findings::Former;
 use crate::host::{Host, Source};
 use crate::output::{Installed, Templates};
+use crate::purpose::Former;
 use crate::tree::{ENCRYPTED, Tree};
 use dsau_agent::{BytesPath, FileRules, ModeChange};
 use dsau_policy::{ClassExpr, Finding, Flaw, Membership, Rule, Section, Severity, has_private_key};
@@ -33,7 +33,10 @@ impl Site {
         let mut found = self.find_unusable(former.map_or(&none, |former| former.removed));
         let is_open = |(finding, _): &(Finding, _)| !self.allows(finding.check, &finding.what.pos);
         found.retain(is_open);
-        if let Some(former) = former.filter(|_| self.outline.is_strict() && !found.is_empty()) {
+        if let Some(former) = former
+            && self.outline.site_rules().refuses_likely_mistakes
+            && !found.is_empty()
+        {
             let key = |finding: &Finding| (finding.check, finding.what.pos.file.clone());
             (former.visit)(&mut |dir| {
                 let site = dir.and_then(|dir| Site::read(dir, self.hosts.clone()).ok());

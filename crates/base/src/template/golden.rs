@@ -101,7 +101,7 @@ impl GoldenTemplate {
             file,
             line,
             column,
-            what,
+            what: what.into(),
         }
     }
 
@@ -154,7 +154,7 @@ pub(super) fn text_error(file: &str, error: &TextError) -> TemplateError {
         file: file.to_string(),
         line: error.line(),
         column: 1,
-        what: error.to_string(),
+        what: error.to_string().into(),
     }
 }
 

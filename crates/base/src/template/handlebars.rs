@@ -1,9 +1,9 @@
 //! Renders handlebars.
 
-use handlebars::{Context, Handlebars, RenderErrorReason};
+use handlebars::{Context, Handlebars, RenderErrorReason, TemplateErrorReason};
 
 use super::blocks::{MAX_DEPTH, Split, split};
-use super::{TemplateError, Values, partials};
+use super::{Cause, TemplateError, Values, partials};
 
 /// Of the thread that renders: enough for [`MAX_DEPTH`] in an unoptimized program too.
 pub(super) const STACK_BYTES: usize = 256 << 20;
@@ -36,7 +36,7 @@ pub(super) fn parts_of<'t>(file: &str, template: &'t [u8]) -> Result<(&'t str, V
             file: file.to_string(),
             line: above.iter().filter(|b| **b == b'\n').count() + 1,
             column: at - line_start + 1,
-            what,
+            what: what.into(),
         }
     };
     let text = std::str::from_utf8(template).map_err(|e| {
@@ -68,7 +68,7 @@ pub(super) fn on_large_stack<T: Send>(
     file: &str,
     work: impl FnOnce() -> Result<T, TemplateError> + Send,
 ) -> Result<T, TemplateError> {
-    let bad = |what: String| error_at(file, 0, (None, None), what);
+    let bad = |what: String| error_at(file, 0, (None, None), what.into());
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new()
             .stack_size(STACK_BYTES)
@@ -92,7 +92,7 @@ pub(super) fn engine() -> Handlebars<'static> {
 }
 
 /// `lines` are those above the part that has the error.
-fn error_at(file: &str, lines: usize, (line, column): (Option<usize>, Option<usize>), what: String) -> TemplateError {
+fn error_at(file: &str, lines: usize, (line, column): (Option<usize>, Option<usize>), what: Cause) -> TemplateError {
     TemplateError::Bad {
         file: file.to_string(),
         line: lines + line.unwrap_or(1),
@@ -102,13 +102,17 @@ fn error_at(file: &str, lines: usize, (line, column): (Option<usize>, Option<usi
 }
 
 pub(super) fn syntax_error(file: &str, lines: usize, error: &handlebars::TemplateError) -> TemplateError {
-    error_at(file, lines, error.pos().unzip(), error.reason().to_string())
+    let what = match error.reason() {
+        reason @ TemplateErrorReason::InvalidSyntax(_) => Cause::Syntax(reason.to_string()),
+        reason => Cause::Other(reason.to_string()),
+    };
+    error_at(file, lines, error.pos().unzip(), what)
 }
 
 pub(super) fn render_error(file: &str, lines: usize, error: &handlebars::RenderError) -> TemplateError {
     let what = match error.reason() {
-        RenderErrorReason::MissingVariable(Some(name)) => format!("no value for {{{{{name}}}}}"),
-        reason => reason.to_string(),
+        RenderErrorReason::MissingVariable(Some(name)) => Cause::NoValue(name.clone()),
+        reason => Cause::Other(reason.to_string()),
     };
     error_at(file, lines, (error.line_no, error.column_no), what)
 }

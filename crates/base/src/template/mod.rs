@@ -77,8 +77,28 @@ pub enum TemplateError {
         /// In bytes, counted from 1.
         column: usize,
         /// One clause.
-        what: String,
+        what: Cause,
     },
+}
+
+/// What is wrong at one place of a template.
+#[derive(Debug, thiserror::Error)]
+pub enum Cause {
+    /// A name in a handlebars template has no value.
+    #[error("no value for {{{{{0}}}}}")]
+    NoValue(String),
+    /// The text does not fit the grammar of handlebars.
+    #[error("{0}")]
+    Syntax(String),
+    /// Anything else.
+    #[error("{0}")]
+    Other(String),
+}
+
+impl From<String> for Cause {
+    fn from(text: String) -> Cause {
+        Cause::Other(text)
+    }
 }
 
 fn list(file: &str, missing: &[Missing]) -> String {
@@ -129,7 +149,8 @@ fn render_tokens(file: &str, template: &[u8], values: &Values) -> Result<Vec<u8>
                         file: file.to_string(),
                         line,
                         column,
-                        what: format!("the value of <%{name}%> is {kind}; expected a string or a list of strings"),
+                        what: format!("the value of <%{name}%> is {kind}; expected a string or a list of strings")
+                            .into(),
                     });
                 }
                 None => missing.push(Missing {

@@ -35,7 +35,7 @@ pub(super) fn pieces<'a>(file: &str, template: &'a [u8]) -> Result<Vec<Part<'a>>
             file: file.to_string(),
             line,
             column,
-            what: format!("{what}; write '<%%' for a plain '<%'"),
+            what: format!("{what}; write '<%%' for a plain '<%'").into(),
         };
         let inner = open + 2;
         if template.get(inner) == Some(&b'%') {

@@ -12,6 +12,7 @@ use handlebars::{
 };
 use serde_json::{Map, Number, Value};
 
+use super::Cause;
 use crate::text::versions;
 
 /// Helpers that the compiler inserts. The names in a template have no blanks.
@@ -146,16 +147,16 @@ impl Budget {
         self.bytes.store(0, Relaxed);
     }
 
-    fn charge(&self, result: Value) -> Result<Value, String> {
+    fn charge(&self, result: Value) -> Result<Value, Cause> {
         let bytes = result.as_str().map_or(0, str::len);
         if self.bytes.fetch_add(bytes, Relaxed) + bytes > MAX_RESULTS {
-            return Err(format!("the results of the helpers exceed {} MiB", MAX_RESULTS >> 20));
+            return Err(format!("the results of the helpers exceed {} MiB", MAX_RESULTS >> 20).into());
         }
         Ok(result)
     }
 }
 
-type Work = fn(&Call<'_, '_>) -> Result<Value, String>;
+type Work = fn(&Call<'_, '_>) -> Result<Value, Cause>;
 
 struct Typed(Work, Budget);
 
@@ -182,13 +183,14 @@ pub(super) fn register(engine: &mut Handlebars<'_>) -> Budget {
         ("default", |call| call.optional(0)?.map_or_else(|| call.required(1), Ok)),
         ("first", |call| {
             let first = call.list()?.into_iter().next();
-            first.ok_or_else(|| format!("{} is empty", call.name(0)))
+            first.ok_or_else(|| format!("{} is empty", call.name(0)).into())
         }),
         ("indent", indent),
         ("join", join),
         ("json", |call| {
             let mut out = String::new();
-            write_json(&call.required(0)?, &mut out).map(|()| out.into())
+            write_json(&call.required(0)?, &mut out)?;
+            Ok(out.into())
         }),
         ("version_eq", |call| compare_versions(call, Ordering::is_eq)),
         ("version_gt", |call| compare_versions(call, Ordering::is_gt)),
@@ -219,7 +221,11 @@ impl HelperDef for Typed {
         let value = self.0(&Call { helper, root, budget }).and_then(|value| budget.charge(value));
         // The result of a block is printed as it is.
         let value = if helper.is_block() { value.map(unmarked) } else { value };
-        Ok(ScopedJson::Derived(value.map_err(RenderErrorReason::Other)?))
+        match value {
+            Ok(value) => Ok(ScopedJson::Derived(value)),
+            Err(Cause::NoValue(name)) => Err(RenderErrorReason::MissingVariable(Some(name)).into()),
+            Err(other) => Err(RenderErrorReason::Other(other.to_string()).into()),
+        }
     }
 }
 
@@ -256,32 +262,36 @@ impl Call<'_, '_> {
     }
 
     /// Within a loop, a name of the host that the element lacks is a mistake, not an absent value.
-    fn optional(&self, index: usize) -> Result<Option<Value>, String> {
+    fn optional(&self, index: usize) -> Result<Option<Value>, Cause> {
         let (value, path) = (self.get(index), self.path(index).unwrap_or_default());
         let outer = path.split('.').try_fold(self.root, |value, name| value.get(name));
         if value.is_none() && outer.is_some_and(is_true) {
             return Err(format!(
                 "no value for {{{{{path}}}}} in this element; write @root.{path} for that of the host, or this.{path}"
-            ));
+            )
+            .into());
         }
         Ok(value)
     }
 
-    fn required(&self, index: usize) -> Result<Value, String> {
-        self.optional(index)?.ok_or_else(|| match self.helper.param(index) {
-            Some(_) => format!("no value for {}", self.name(index)),
-            None => format!("{} needs another argument", self.helper.name()),
-        })
+    fn required(&self, index: usize) -> Result<Value, Cause> {
+        self.optional(index)?
+            .ok_or_else(|| match (self.helper.param(index), self.path(index)) {
+                (_, Some(path)) => Cause::NoValue(path.into()),
+                (Some(_), None) => Cause::Other("no value for the result".into()),
+                (None, None) => format!("{} needs another argument", self.helper.name()).into(),
+            })
     }
 
-    fn text(&self, value: Value) -> Result<String, String> {
+    fn text(&self, value: Value) -> Result<String, Cause> {
         let value = unmarked(value);
         match value.get(KEY).unwrap_or(&value) {
             Value::Array(_) | Value::Object(_) => Err(format!(
                 "{} is {}, not a single value; use #each, join or json",
                 self.name(0),
                 kind(&value)
-            )),
+            )
+            .into()),
             value => Ok(value.render()),
         }
     }
@@ -294,15 +304,15 @@ impl Call<'_, '_> {
         }
     }
 
-    fn collection(&self) -> Result<Value, String> {
+    fn collection(&self) -> Result<Value, Cause> {
         match self.variable().cloned().map_or_else(|| self.required(0), Ok)? {
             value @ (Value::Array(_) | Value::Object(_)) => Ok(without_hidden(value)),
-            other => Err(format!("{} is {}, not a list", self.name(0), kind(&other))),
+            other => Err(format!("{} is {}, not a list", self.name(0), kind(&other)).into()),
         }
     }
 
     /// A table is the list of its keys.
-    fn list(&self) -> Result<Vec<Value>, String> {
+    fn list(&self) -> Result<Vec<Value>, Cause> {
         Ok(match self.collection()? {
             Value::Array(list) => list,
             table => table
@@ -347,19 +357,17 @@ fn operand(value: Value) -> Value {
     }
 }
 
-fn elements(call: &Call<'_, '_>) -> Result<Value, String> {
+fn elements(call: &Call<'_, '_>) -> Result<Value, Cause> {
     let collection = call.collection()?;
     let count = collection.as_array().map(Vec::len);
     let count = count.or(collection.as_object().map(Map::len)).unwrap_or_default();
     if call.budget.steps.fetch_add(count, Relaxed) + count > MAX_STEPS {
-        return Err(format!(
-            "the loops of this template visit more than {MAX_STEPS} elements"
-        ));
+        return Err(format!("the loops of this template visit more than {MAX_STEPS} elements").into());
     }
     Ok(collection)
 }
 
-fn join(call: &Call<'_, '_>) -> Result<Value, String> {
+fn join(call: &Call<'_, '_>) -> Result<Value, Cause> {
     let separator = match call.helper.param(1) {
         Some(_) => call.text(call.required(1)?)?,
         None => " ".into(),
@@ -372,7 +380,7 @@ fn join(call: &Call<'_, '_>) -> Result<Value, String> {
 }
 
 /// Indents each line but the first, which begins where the tag is.
-fn indent(call: &Call<'_, '_>) -> Result<Value, String> {
+fn indent(call: &Call<'_, '_>) -> Result<Value, Cause> {
     let width = call.required(1)?.as_u64().filter(|width| *width <= MAX_INDENT);
     let width = width.ok_or(format!("indent needs a text and a width of at most {MAX_INDENT}"))?;
     let mut out = String::new();
@@ -417,16 +425,13 @@ fn write_json(value: &Value, out: &mut String) -> Result<(), String> {
     check_size(out.len())
 }
 
-fn compare_versions(call: &Call<'_, '_>, holds: fn(Ordering) -> bool) -> Result<Value, String> {
+fn compare_versions(call: &Call<'_, '_>, holds: fn(Ordering) -> bool) -> Result<Value, Cause> {
     let [version, other] = [call.text(call.required(0)?)?, call.text(call.required(1)?)?];
     let has_unknown = call.root.get(UNKNOWN).is_some_and(is_true);
     match versions::compare(&version, &other) {
         Some(order) => Ok(holds(order).into()),
         // See `Data::set_unknown`.
         None if has_unknown && (version.starts_with('<') || other.starts_with('<')) => Ok(false.into()),
-        None => Err(format!(
-            "{} needs two versions, which begin with a number",
-            call.helper.name()
-        )),
+        None => Err(format!("{} needs two versions, which begin with a number", call.helper.name()).into()),
     }
 }

@@ -125,7 +125,8 @@ impl Host<'_> {
         let is_mistake = |unknown: &UnknownReference<'_>| {
             let name = unknown.name.as_str();
             let is_open = self.may_know(name, prepared) || unknown.written.contains_str(UNKNOWN);
-            let is_foreign = may_be_in_environment(name, context) || unknown.looks_foreign && !context.is_strict();
+            let is_foreign = may_be_in_environment(name, context)
+                || unknown.looks_foreign && !context.site_rules().refuses_unknown_names;
             !is_open && (!is_foreign || self.site.has_value(name))
         };
         let unknown = unknown_references(rule, context).into_iter().find(is_mistake)?;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use bstr::{BStr, BString};
 
-use dsau_base::template::{Data, GoldenTemplate};
+use dsau_base::template::{Cause, Data, GoldenTemplate, TemplateError};
 use dsau_policy::data::{Origin, Rendering, TemplateInput};
 use dsau_policy::{PolicyError, Rule, SiteNames};
 
@@ -70,11 +70,13 @@ impl<'s> Host<'s> {
             .entry(data)
             .or_insert_with_key(|data| {
                 let error = template.render(data).err()?;
-                let error = tree.template_error(path, error);
-                let name = error
-                    .message
-                    .strip_prefix("no value for {{")
-                    .and_then(|rest| rest.strip_suffix("}}"));
+                let name = match &error {
+                    TemplateError::Bad {
+                        what: Cause::NoValue(name),
+                        ..
+                    } => Some(name.as_str()),
+                    _ => None,
+                };
                 // What only the host knows may decide which branch is taken, or which key is looked up.
                 let is_nowhere = |name: &str| {
                     let top = name.split('.').next().unwrap_or(name);
@@ -84,7 +86,7 @@ impl<'s> Host<'s> {
                     return None;
                 }
                 let hint = name.and_then(|name| self.hint_for(name));
-                Some(error.with_hint(hint))
+                Some(tree.template_error(path, error).with_hint(hint))
             });
         error.clone()
     }

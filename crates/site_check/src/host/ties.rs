@@ -66,7 +66,7 @@ impl Host<'_> {
                 errors.push(PolicyError {
                     pos: self.site.tree.pos(&winner.entry.path, 1),
                     message: format!("{} differs between {one} and {other}, and neither takes precedence", path.display()),
-                    hint: Some(if precedence.is_strict() {
+                    hint: Some(if self.site.outline.site_rules().subgroups_win {
                         "make one group a member of the other, remove one file, or give the host its own".into()
                     } else {
                         format!("{other} wins by the alphabet; after 'csync_wizard --enable strict' a subgroup wins over its parent")

@@ -2,8 +2,8 @@
 
 use bstr::{BString, ByteSlice};
 
-use crate::findings::{possible_error, site_error};
 use crate::policy::UNKNOWN;
+use crate::problem::{possible_error, site_error};
 use crate::tree::{ENCRYPTED, Tree};
 use dsau_base::template::GoldenTemplate;
 use dsau_base::text::did_you_mean;
@@ -73,7 +73,7 @@ impl Host<'_> {
         let mut examined = self.examine(&prepared);
         // The agent of a strict site refuses a tie.
         let tie = |what| {
-            if self.site.outline.is_strict() {
+            if self.site.outline.site_rules().subgroups_win {
                 site_error(what)
             } else {
                 Finding::new("ambiguous-file", Severity::Warning, what)

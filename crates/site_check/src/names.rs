@@ -1,0 +1,105 @@
+//! What the site as a whole says about a name, from a survey of its hosts.
+
+use std::path::{Path, PathBuf};
+
+use bstr::{BStr, BString, ByteSlice};
+
+use crate::Site;
+use crate::host::Host;
+use crate::survey::{Survey, Trigger};
+use crate::tree::{GOLDEN, Tree};
+use dsau_policy::{ClassExpr, GoldenFile, Membership, SiteNames, canonify};
+use dsau_transfer::fsx::Kind;
+
+impl Site {
+    pub(super) fn survey(&self) -> &Survey {
+        self.survey.get_or_init(|| {
+            let mut survey = Survey::default();
+            survey.add(
+                Host::new(self, self.known_names.first().map_or("localhost", String::as_str), true).survey_policies(),
+            );
+            for host in self
+                .representatives()
+                .take_while(|_| self.outline.has_variable_imports())
+            {
+                let is_new = |file: &PathBuf| !survey.files.contains(file) && self.tree.dir.join(file).exists();
+                if host.policy().iter().any(|program| program.files.iter().any(is_new)) {
+                    survey.add(host.survey_policies());
+                }
+            }
+            survey.rule_classes.extend(self.tree.layers.keys().map(canonify));
+            for (name, ..) in Tree::below(&self.tree.entries, GOLDEN.as_bytes()) {
+                let file = GoldenFile {
+                    path: name.into(),
+                    ..GoldenFile::default()
+                };
+                if self.outline.asks_for(file.changed_class().as_bstr()) {
+                    survey.rule_classes.insert(canonify(file.parts().0));
+                    survey
+                        .triggers
+                        .entry(file.changed_class())
+                        .or_default()
+                        .push(Trigger::File(file.parts().0.into()));
+                }
+            }
+            survey
+        })
+    }
+
+    /// Whether the findings cover a file of the policy, which is named by its path below the site.
+    pub fn has_policy_file(&self, file: &Path) -> bool {
+        self.survey().files.contains(file)
+    }
+}
+
+impl SiteNames for Site {
+    fn has_value(&self, name: &str) -> bool {
+        self.tree.value_names.contains(name)
+    }
+
+    fn sets_variable(&self, name: &str) -> bool {
+        self.outline.assigns(name)
+    }
+
+    fn defines_class(&self, name: &BStr) -> bool {
+        self.survey().classes.contains(name) || self.host_classes.contains(name)
+    }
+
+    fn is_in_template(&self, name: &str) -> bool {
+        self.tree
+            .templates()
+            .any(|template| template.names().any(|known| known == name))
+    }
+
+    fn needs_members(&self, group: &str) -> bool {
+        self.tree.layers.contains_key(group) || self.tree.member_groups.contains_key(group)
+    }
+
+    fn has_golden_files(&self, group: &str) -> bool {
+        let mut entries = Tree::below(&self.tree.entries, format!("{GOLDEN}/{group}").as_bytes());
+        entries.any(|(.., entry)| entry.kind != Kind::Dir)
+    }
+
+    fn is_source(&self, name: &BStr) -> bool {
+        let is_below = |path: &BString| path.split_str("/").take(2).eq([GOLDEN.as_bytes(), name.as_bytes()]);
+        let start = bstr::concat([GOLDEN.as_bytes(), b"/", name]);
+        let copied = self.copied.borrow();
+        let following = copied.sources.range(BString::from(start.as_slice())..);
+        following.take_while(|path| path.starts_with(&start)).any(is_below)
+    }
+
+    fn overlaps(&self, directory: &BStr, classes: &ClassExpr) -> bool {
+        let has_both = |host: Host<'_>| host.rank(directory).is_some() && host.holds(classes) != Membership::No;
+        let master = self.unlisted_master.iter().map(|name| Host::new(self, name, false));
+        self.hosts.is_empty() || self.representatives().chain(master).any(has_both)
+    }
+
+    fn is_complete(&self) -> bool {
+        self.has_all_names
+            && self
+                .outline
+                .unread_imports()
+                .iter()
+                .all(|import| import.name.contains(&b'$'))
+    }
+}

@@ -1,0 +1,31 @@
+//! Why a site is checked, and what it is compared with.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use bstr::BString;
+
+use dsau_policy::data::ValueNames;
+
+/// Why a site is checked.
+#[derive(Clone, Copy)]
+pub enum Purpose<'a> {
+    /// The site may be a clone, and its hosts may lack the master.
+    Check,
+    Push(Former<'a>),
+    /// It has been pushed before, so a likely mistake must not block the way back.
+    Rollback,
+}
+
+pub type Visitor<'a> = dyn FnMut(Option<&Path>) + 'a;
+
+/// The revisions that a push replaces.
+#[derive(Clone, Copy)]
+pub struct Former<'a> {
+    pub values: &'a ValueNames,
+    /// The paths on the hosts of their golden files that the site no longer has.
+    pub removed: &'a BTreeSet<BString>,
+    /// Passes the directory of each, or `None` if it cannot be had. It passes none unless the site is new, so a promotion
+    /// introduces nothing.
+    pub visit: &'a dyn Fn(&mut Visitor<'_>),
+}
