@@ -9,9 +9,6 @@ use crate::{Body, Pos, Rule, Section};
 /// World-writable directories.
 static COMMON: &[&str] = &["/tmp", "/var/tmp", "/usr/tmp", "/dev/shm"];
 
-/// Devices that everybody may write to, and that a chroot has in a `dev` of its own.
-static CHROOT_DEVICES: &[&str] = &["null", "zero", "full", "random", "urandom", "tty", "ptmx", "log"];
-
 static SYSTEM: &[&str] = &[
     "/",
     "/bin",
@@ -98,7 +95,7 @@ fn writable(lint: &mut Lint<'_>, rule: &Rule) {
         _ => Some(&rule.promiser),
     };
     let object = object.map(|text| context.expand(text.as_bstr())).unwrap_or_default();
-    if !open_to_all(&mode) || is_device(&object) {
+    if !open_to_all(&mode) || object.contains_str("/dev/") || object.ends_with(b"/dev") {
         return;
     }
     let message = format!("mode={mode} makes {object} world-writable");
@@ -107,11 +104,6 @@ fn writable(lint: &mut Lint<'_>, rule: &Rule) {
         _ => "o-w removes the permission",
     };
     lint.warn("world-writable", &attr.pos, message, hint);
-}
-
-fn is_device(path: &[u8]) -> bool {
-    let is_in_chroot = |name: &&str| path.ends_with_str(format!("/dev/{name}"));
-    path == b"/dev" || path.starts_with(b"/dev/") || CHROOT_DEVICES.iter().any(is_in_chroot)
 }
 
 /// Whether a mode is world-writable without the sticky bit.

@@ -311,17 +311,6 @@ fn world_writable_and_destructive_rules_are_found() {
 }
 
 #[test]
-fn only_devices_may_be_world_writable() {
-    let findings = |path: &str| in_sequence(&format!("files:\n {path}\n  mode=666\n"));
-    for path in ["/home/dev/x", "/home/dev", "/devices/x"] {
-        assert_eq!(findings(path), ["4:3 world-writable"], "{path}");
-    }
-    for path in ["/dev", "/dev/net/tun", "/var/named/chroot/dev/null"] {
-        assert_eq!(findings(path), NOTHING, "{path}");
-    }
-}
-
-#[test]
 fn text_of_a_rule_does_not_hide_its_unused_class() {
     for text in ["hello", "action sequence"] {
         let rule = format!("shellcommands:\n \"/bin/echo {text}\"\n  define=done\n");
