@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::applied::Applied;
 use crate::config_files::ConfigKind;
 use crate::files::read_cluster;
-use crate::model::node_name_of;
+use dsau_base::hosts::HostName;
 use dsau_base::hosts::kernel_host_name;
 use dsau_base::sys::Paths;
 
@@ -29,7 +29,7 @@ pub struct InterfaceInfo {
 /// heartbeat addresses, as Corosync does it.
 pub fn this_node() -> String {
     let name = kernel_host_name();
-    let hostname = node_name_of(&name);
+    let hostname = HostName::new(&name).short();
     let applied = Applied::read(&ConfigKind::Applied.path(&Paths::from_env()))
         .ok()
         .flatten();

@@ -572,9 +572,3 @@ pub enum DependencyLocation {
     /// ALL_NODES
     AllNodes,
 }
-
-/// The node that a host name stands for. A NODE_NAME has no dot, so unlike `HostName::short` this also cuts a name whose last label
-/// is a number.
-pub fn node_name_of(host: &str) -> &str {
-    host.split_once('.').map_or(host, |(label, _)| label)
-}

@@ -61,7 +61,7 @@ impl Matcher {
             return name_matches;
         }
         let name = normalized_host_name(name);
-        let spellings = [&*name, HostName::new(&name).short()];
+        let spellings = [&*name, HostName::new(&name).short_in_list()];
         match self {
             Matcher::Regex(regex) => removes && spellings.iter().any(|name| regex.is_match(name)),
             Matcher::Globs(globs) => globs.iter().any(|glob| {

@@ -34,7 +34,7 @@ impl<'a> HostName<'a> {
         HostName(name)
     }
 
-    /// The name may contain ranges.
+    /// Host lists take every name that ends in a number or a range of numbers for an address, so that `n1` never selects `n1.[1-4]`.
     pub(super) fn kind(self) -> NameKind {
         let is_numeric = |label: &str| label.bytes().all(|b| b.is_ascii_digit() || b"[],-/".contains(&b));
         match self.0.trim_end_matches('.').rsplit_once('.') {
@@ -45,20 +45,31 @@ impl<'a> HostName<'a> {
         }
     }
 
+    /// The shortest spelling that selects it in a host list.
+    pub(super) fn short_in_list(self) -> &'a str {
+        if self.kind() == NameKind::Address {
+            self.0
+        } else {
+            self.short()
+        }
+    }
+
+    /// The first label and the rest. An address has no parts.
+    fn parts(self) -> Option<(&'a str, &'a str)> {
+        let is_address = self.0.contains(':') || self.0.bytes().all(|b| b.is_ascii_digit() || b == b'.');
+        if is_address { None } else { self.0.split_once('.') }
+    }
+
     /// The name without its domain. An address stays whole.
     pub fn short(self) -> &'a str {
-        match self.0.split_once('.') {
-            Some((label, _)) if self.kind() != NameKind::Address => label,
-            _ => self.0,
-        }
+        self.parts().map_or(self.0, |(label, _)| label)
     }
 
     /// The part after the first dot. A short name and an address have none.
     pub fn domain(self) -> Option<&'a str> {
-        match self.0.split_once('.') {
-            Some((_, domain)) if self.kind() == NameKind::Full => Some(domain),
-            _ => None,
-        }
+        self.parts()
+            .map(|(_, domain)| domain)
+            .filter(|domain| !domain.is_empty())
     }
 
     /// Whether two names are equal apart from case and a final dot, or one is the other without its domain. Names in two domains are
@@ -78,7 +89,7 @@ impl<'a> HostName<'a> {
     /// All classes that the name gives: `db-1.example.org` has `db_1_example_org`, `db_1`, `example_org` and `org`. DNS ignores case
     /// and policies do not, so a name with capitals gives each class in lower case too.
     pub fn classes(self) -> Vec<String> {
-        let domains = std::iter::successors(self.domain(), |domain| HostName(domain).domain());
+        let domains = std::iter::successors(self.domain(), |domain| Some(domain.split_once('.')?.1));
         let mut classes = Vec::new();
         for name in [self.0, self.short()].into_iter().chain(domains) {
             let written = class_of(name);
@@ -160,6 +171,9 @@ mod tests {
             ),
             ("Web.ORG", "Web", Some("ORG"), "Web_ORG web_org Web web ORG org"),
             ("web", "web", None, "web"),
+            ("web.", "web", None, "web_ web"),
+            ("web.org.", "web", Some("org."), "web_org_ web org_"),
+            ("node.2.01", "node", Some("2.01"), "node_2_01 node 2_01 01"),
             ("192.0.2.1", "192.0.2.1", None, "192_0_2_1"),
             ("::ffff:192.0.2.1", "::ffff:192.0.2.1", None, "__ffff_192_0_2_1"),
             ("", "", None, ""),

@@ -9,8 +9,9 @@ use super::networks::heartbeat_links;
 use super::{Notes, Problem, modular};
 use crate::model::{
     AccessHost, AccessRole, AccessRule, ClusterConfig, DependencyLocation, FailbackPolicy, FailoverPolicy, Node,
-    PACKAGE_LIMIT, PackageConfig, PackageNodes, Pos, Spanned, node_name_of,
+    PACKAGE_LIMIT, PackageConfig, PackageNodes, Pos, Spanned,
 };
+use dsau_base::hosts::HostName;
 
 /// The most nodes of a cluster.
 const NODES_MAX: usize = 16;
@@ -85,7 +86,7 @@ fn without_effect(config: &ClusterConfig, notes: &mut Notes) {
             warn(&rule.users.pos, warning);
         }
         if let AccessHost::Named(host) = &rule.host
-            && config.node(node_name_of(host)).is_none()
+            && config.node(HostName::new(host).short()).is_none()
         {
             let warning = format!("{host} is not a node of the cluster, so the role is not granted");
             warn(&rule.users.pos, warning);

@@ -7,7 +7,8 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::configuration::Configuration;
-use crate::model::{AccessHost, AccessRole, AccessRule, node_name_of};
+use crate::model::{AccessHost, AccessRole, AccessRule};
+use dsau_base::hosts::HostName;
 use dsau_base::sys::{Paths, child, replace};
 
 /// Where sudo reads more rules. It passes over names with a dot.
@@ -35,7 +36,7 @@ fn rules(configuration: &Configuration, here: &str) -> String {
     let mut rule = |rule: &AccessRule, commands: Vec<String>| {
         let logged_in = match &rule.host {
             AccessHost::Any | AccessHost::Member => true,
-            AccessHost::Named(host) => node_name_of(host) == here,
+            AccessHost::Named(host) => HostName::new(host).short() == here,
         };
         if let Some(users) = users(rule).filter(|_| logged_in) {
             text.push_str(&format!("{users} ALL = (root) NOPASSWD: {}\n", commands.join(", ")));

@@ -4,12 +4,10 @@
 //! |---|---|
 //! | `expression` | class expressions, and `canonify` |
 //! | `hard_classes` | the names of the classes of systems, times and addresses |
-//! | `host_names` | the parts and classes of a host name |
 //! | `ranges` | ranges of addresses and of host names |
 //! | `satisfy` | whether predicates can be true together |
 
 pub(crate) mod expression;
 pub(crate) mod hard_classes;
-pub(crate) mod host_names;
 pub(crate) mod ranges;
 pub(crate) mod satisfy;

@@ -7,11 +7,11 @@ use bstr::{BStr, BString, ByteSlice};
 use super::functions::{self, FunctionKind};
 use super::statements::Evaluation;
 use crate::classes::hard_classes;
-use crate::classes::host_names::member_name;
 use crate::facts::Identity;
 use crate::keywords::function_names;
 use crate::syntax::ast::{Call, Expression, Value};
 use crate::{ClassExpr, ClassExprError, Pos};
+use dsau_base::hosts::HostName;
 use dsau_base::text::same_host;
 
 /// What a member does with its class.
@@ -168,7 +168,7 @@ impl Evaluation<'_> {
         };
         let is_told = |name: &str| {
             word.to_str()
-                .is_ok_and(|word| same_host(name, word) || same_host(member_name(name), word))
+                .is_ok_and(|word| same_host(name, word) || same_host(HostName::new(name).short(), word))
         };
         let facts = self.world.host_facts();
         if is_host("host") || is_host("fqhost") || facts.identity.iter().flat_map(Identity::names).any(is_told) {

@@ -10,7 +10,6 @@ use nix::sys::utsname::uname;
 
 use super::{Identity, LANGUAGE_VERSION, distribution};
 use crate::canonify;
-use crate::classes::host_names::{self, first_label};
 use dsau_base::hosts::{HostName, ThisMachine};
 use dsau_base::sys::time_limit::DetachedCall;
 use dsau_base::sys::{Paths, names, replace};
@@ -65,7 +64,7 @@ impl HostFacts {
         {
             host.full = known;
         }
-        host.short = first_label(&host.full).to_string();
+        host.short = HostName::new(&host.full).short().to_string();
         host.interfaces = interfaces();
         host
     }
@@ -89,7 +88,7 @@ impl HostFacts {
     /// The short and the full name that the policy sees.
     pub fn policy_names(&self) -> [&str; 2] {
         match self.identity.as_ref().map(|identity| identity.full_name(&self.full)) {
-            Some(full) => [first_label(full), full],
+            Some(full) => [HostName::new(full).short(), full],
             None => [&self.short, &self.full],
         }
     }
@@ -127,7 +126,9 @@ impl HostFacts {
 
     /// The domain, or `undefined.domain`, as in cfengine 2.
     pub fn domain(&self) -> &str {
-        host_names::domain(self.policy_names()[1]).unwrap_or("undefined.domain")
+        HostName::new(self.policy_names()[1])
+            .domain()
+            .unwrap_or("undefined.domain")
     }
 
     /// The name of the system in lower case: `linux`.
@@ -159,7 +160,7 @@ impl HostFacts {
         out.extend(self.distribution.iter().cloned());
         let [short, full] = self.policy_names();
         out.extend(HostName::new(short).classes());
-        out.extend(host_names::classes(full));
+        out.extend(HostName::new(full).classes());
         if let Some(identity) = &self.identity {
             out.push(canonify(&identity.name).to_string());
             out.extend(identity.classes.iter().cloned());
@@ -242,22 +243,25 @@ fn full_name(node: &str) -> String {
     let asked = node.to_string();
     let answer = DetachedCall::start("resolver", move || names::canonical_name(&asked));
     match answer.and_then(|answer| answer.wait(RESOLVER_TIMEOUT)).flatten() {
-        Some(name) if first_label(&name).eq_ignore_ascii_case(node) => name.trim_end_matches('.').to_string(),
+        Some(name) if HostName::new(&name).short().eq_ignore_ascii_case(node) => name.trim_end_matches('.').to_string(),
         _ => node.to_string(),
     }
 }
 
 /// Installers write `localdomain` where they know no domain.
 fn has_domain(name: &str) -> bool {
-    host_names::domain(name).is_some_and(|domain| domain != "localdomain")
+    HostName::new(name)
+        .domain()
+        .is_some_and(|domain| domain != "localdomain")
 }
 
 /// The full name that the wizard or an earlier run has recorded, unless the host has been renamed since.
 fn known_name(paths: &Paths, name: &str) -> Option<String> {
     let text = std::fs::read_to_string(paths.host_name()).ok()?;
-    let (short, known) = (first_label(name), text.trim());
-    let domain = host_names::domain(known)?;
-    first_label(known)
+    let (short, known) = (HostName::new(name).short(), text.trim());
+    let domain = HostName::new(known).domain()?;
+    HostName::new(known)
+        .short()
         .eq_ignore_ascii_case(short)
         .then(|| format!("{short}.{domain}"))
 }

@@ -6,8 +6,8 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use crate::classes::host_names::first_label;
 use crate::values::directory::values_beside;
+use dsau_base::hosts::HostName;
 
 /// Its name in the directory `values`.
 pub const IDENTITY_FILE: &str = ".host";
@@ -60,14 +60,21 @@ impl Identity {
     pub(super) fn full_name<'a>(&'a self, own: &'a str) -> &'a str {
         let names = || {
             self.names()
-                .filter(|name| name.parse::<IpAddr>().is_err() && first_label(name) != "localhost")
+                .filter(|name| name.parse::<IpAddr>().is_err() && HostName::new(name).short() != "localhost")
         };
         let listed = names().next().filter(|name| *name == self.name);
-        let like_own = || names().find(|name| first_label(name).eq_ignore_ascii_case(first_label(own)));
+        let like_own = || {
+            names().find(|name| {
+                HostName::new(name)
+                    .short()
+                    .eq_ignore_ascii_case(HostName::new(own).short())
+            })
+        };
         let Some(chosen) = listed.or_else(like_own).or_else(|| names().next()) else {
             return own;
         };
-        let in_domain = || names().find(|name| name.contains('.') && first_label(name) == first_label(chosen));
+        let in_domain =
+            || names().find(|name| name.contains('.') && HostName::new(name).short() == HostName::new(chosen).short());
         let full = if chosen.contains('.') {
             chosen
         } else {

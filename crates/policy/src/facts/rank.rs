@@ -4,8 +4,8 @@ use bstr::{BStr, ByteSlice};
 
 use super::{HostFacts, initial_context, now};
 use crate::canonify;
-use crate::classes::host_names::first_label;
 use crate::values::precedence::Rank;
+use dsau_base::hosts::HostName;
 
 impl Rank {
     /// `None` where the class does not hold.
@@ -18,7 +18,7 @@ impl Rank {
             return None;
         }
         let is_name = |name: &str| class.eq_ignore_ascii_case(&canonify(name));
-        let is_alias = |alias: &String| is_name(alias) || is_name(first_label(alias));
+        let is_alias = |alias: &String| is_name(alias) || is_name(HostName::new(alias).short());
         let identity = host.identity.as_ref();
         Some(
             if host.policy_names().into_iter().any(is_name) || identity.is_some_and(|told| is_name(&told.name)) {

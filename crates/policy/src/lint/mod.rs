@@ -53,9 +53,9 @@ pub use golden_files::{
 };
 pub use references::stray_text;
 
-use crate::classes::host_names;
 use crate::program::definers::Definers;
 use crate::{ClassExpr, Context, Finding, Pos, Program, Rule, Severity};
+use dsau_base::hosts::HostName;
 
 struct Lint<'a> {
     program: &'a Program,
@@ -124,7 +124,7 @@ impl SiteNames for NoSite {}
 
 /// The classes that hosts have by their names: `db-1.example.org` has `db_1`, `db_1_example_org`, `example_org` and `org`.
 fn host_classes(hosts: &[String]) -> BTreeSet<BString> {
-    let classes = hosts.iter().flat_map(|host| host_names::classes(host));
+    let classes = hosts.iter().flat_map(|host| HostName::new(host).classes());
     classes.map(BString::from).collect()
 }
 

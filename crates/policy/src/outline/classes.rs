@@ -8,12 +8,12 @@ use bstr::{BStr, BString, ByteSlice};
 use super::imports::{Guard, matches_import};
 use super::members::first_class;
 use super::{Group, Membership, Memberships, Outline};
-use crate::classes::host_names::{self, first_label};
 use crate::classes::ranges;
 use crate::facts::VALUES_CLASS;
 use crate::syntax::ast::{Call, Value};
 use crate::values::precedence::Subgroups;
 use crate::{ClassExpr, Context};
+use dsau_base::hosts::HostName;
 use dsau_base::text::same_host;
 
 /// What a master knows about a host.
@@ -62,7 +62,7 @@ pub struct HostClasses<'a> {
 }
 
 fn classes_of_name(name: &str) -> impl Iterator<Item = BString> {
-    host_names::classes(name).into_iter().map(BString::from)
+    HostName::new(name).classes().into_iter().map(BString::from)
 }
 
 /// Whether `other` has no opinion on a name that nothing has.
@@ -240,14 +240,12 @@ impl<'a> HostClasses<'a> {
         };
         let imports_as = |name: &str| {
             let mut variables = Context::default();
-            if let Some(domain) = host_names::domain(name) {
+            // Only the host knows the domain of a short name.
+            if name.contains('.') || name.is_empty() {
                 variables.set("fqhost", name);
-                variables.set("domain", domain);
-            } else if name.is_empty() {
-                variables.set("fqhost", "");
-                variables.set("domain", "");
+                variables.set("domain", HostName::new(name).domain().unwrap_or_default());
             }
-            variables.set("host", first_label(name));
+            variables.set("host", HostName::new(name).short());
             // The master has names in lower case; the host may not.
             let expanded = variables.expand(pattern).to_ascii_lowercase();
             match matches_import(expanded.as_bstr(), file.to_ascii_lowercase().as_bstr()) {
@@ -290,12 +288,15 @@ impl<'a> HostClasses<'a> {
             return Membership::Unknown;
         }
         let is_name = |name: &str| !name.is_empty() && same_host(name, &word.to_str_lossy());
-        if self.names().any(|name| is_name(name) || is_name(first_label(name))) {
+        if self
+            .names()
+            .any(|name| is_name(name) || is_name(HostName::new(name).short()))
+        {
             return Membership::Yes;
         }
         if self.is_offline
             && !self.host.name.contains('.')
-            && same_host(self.host.name, first_label(&word.to_str_lossy()))
+            && same_host(self.host.name, HostName::new(&word.to_str_lossy()).short())
         {
             return Membership::Yes;
         }
@@ -310,7 +311,7 @@ impl<'a> HostClasses<'a> {
                 .ok()
                 .map(|range| self.host.addresses.iter().any(|address| range.contains(address))),
             (b"hostrange", [base, range]) => {
-                let in_range = |name| ranges::host_in_range(first_label(name).as_bytes(), base, range).ok();
+                let in_range = |name| ranges::host_in_range(HostName::new(name).short().as_bytes(), base, range).ok();
                 self.names().map(in_range).max().flatten()
             }
             _ => None,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bstr::ByteSlice;
 use serde_json::Value;
 
-use crate::classes::host_names::member_name;
+use dsau_base::hosts::HostName;
 
 /// A host as the master knows it.
 pub struct Member {
@@ -40,7 +40,7 @@ pub fn members_file(groups: &BTreeMap<String, Vec<Member>>) -> String {
     for (group, members) in groups {
         toml += &format!("{group} = [\n");
         for Member { name, address } in members {
-            let [short, name, address] = [member_name(name), name, address].map(Value::from);
+            let [short, name, address] = [HostName::new(name).short(), name, address].map(Value::from);
             toml += &format!("  {{ host = {short}, fqhost = {name}, address = {address} }},\n");
         }
         toml += "]\n";

@@ -98,7 +98,7 @@ impl HostFilter {
                 .filter(|host| self.matchers.iter().any(|matcher| matches(matcher, host)));
             removed.add(&matching.cloned().collect());
         }
-        let label = |host: &Host| normalized_host_name(HostName::new(&host.name).short()).into_owned();
+        let label = |host: &Host| normalized_host_name(HostName::new(&host.name).short_in_list()).into_owned();
         let labels = |set: &HostSet| set.iter().map(label).collect::<HashSet<String>>();
         // With one word the hosts of a large range need not be listed.
         let alone = self.words.len() == 1 && self.matchers.is_empty();
@@ -136,7 +136,7 @@ impl HostFilter {
                 continue;
             }
             let mut found = spelling::named_otherwise(set, hosts, sources);
-            found.keep(|host| HostName::new(&host.name).short() != host.name);
+            found.keep(|host| HostName::new(&host.name).short_in_list() != host.name);
             if !found.is_empty() {
                 set.minus(&found);
                 sources.note(ListNote::OtherSpelling(word.clone(), found.into_iter().collect()));

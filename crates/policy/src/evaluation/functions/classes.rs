@@ -4,12 +4,12 @@
 use bstr::{BString, ByteSlice};
 
 use super::Env;
-use crate::classes::host_names::first_label;
 use crate::classes::ranges;
 use crate::context::expand::split_list;
 use crate::facts::world::FileFacts;
 use crate::syntax::ast::Call;
 use crate::{Ere, FileKind};
+use dsau_base::hosts::HostName;
 
 /// An expression that must match the whole text.
 fn regex(pattern: &BString) -> Result<Ere, String> {
@@ -83,7 +83,7 @@ pub(super) fn host_range(call: &Call, env: &mut Env) -> Result<bool, String> {
         .identity
         .iter()
         .flat_map(|identity| &identity.aliases)
-        .map(|alias| first_label(alias));
+        .map(|alias| HostName::new(alias).short());
     Ok(in_range(&host)? || labels.any(|label| in_range(label.as_bytes()) == Ok(true)))
 }
 
