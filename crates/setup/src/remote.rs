@@ -11,16 +11,16 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
+pub use crate::process::ScriptOutput;
 use crate::process::run_with_input;
 use calls::{SshCall, fan_out};
 use dsau_base::hosts::{Host, HostName};
+use dsau_base::sys::names::{addresses_of, canonical_name};
+use dsau_base::text::same_host;
 use dsau_fanout::ssh::known_hosts::{HostConfig, Pinned, alias_option};
 use dsau_fanout::ssh::{self, Cause, MultiplexOptions, SshFailure};
 pub use sudo::PasswordPrompt;
 use sudo::Sudo;
-
-// SHIM: dsau_setup::remote::ScriptOutput -> dsau_setup::process::ScriptOutput
-pub use crate::process::ScriptOutput;
 
 /// The wrapper of a script on this host.
 pub const LOCAL_WRAPPER: &str = include_str!("remote/locked.sh");
@@ -140,6 +140,8 @@ pub struct SshRemote {
     pinned: OnceCell<Pinned>,
     /// Hosts whose key is pinned under their short name.
     short: RefCell<HashSet<String>>,
+    /// For each host that was looked up, whether its short name means another machine.
+    namesakes: RefCell<HashMap<String, bool>>,
     ports: RefCell<HashMap<String, u16>>,
     users: RefCell<HashMap<String, String>>,
     addresses: RefCell<HashMap<String, IpAddr>>,
@@ -210,7 +212,21 @@ impl SshRemote {
         let home = || nix::unistd::User::from_uid(nix::unistd::geteuid()).ok().flatten();
         let look = || home().map_or_else(Pinned::default, |user| Pinned::look(&user.dir));
         let pinned = self.pinned.get_or_init(look);
-        self.short.borrow().contains(host) || (pinned.has(short) && !pinned.has(host))
+        self.short.borrow().contains(host) || (pinned.has(short) && !pinned.has(host) && !self.has_namesake(host))
+    }
+
+    /// Whether the resolver takes the short name for a machine in another domain. The key under that name is not this host's.
+    fn has_namesake(&self, host: &str) -> bool {
+        let look_up = || {
+            let Some(name) = canonical_name(HostName::new(host).short()) else {
+                return false;
+            };
+            let addresses = addresses_of(&name);
+            HostName::new(&name).domain().is_some()
+                && !same_host(&name, host)
+                && !addresses_of(host).iter().any(|address| addresses.contains(address))
+        };
+        *self.namesakes.borrow_mut().entry(host.into()).or_insert_with(look_up)
     }
 
     /// Runs one batch; `before` of `total` hosts are done already. Hosts whose sudo wants a password are tried once more.

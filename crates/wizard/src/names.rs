@@ -1,7 +1,7 @@
 //! Names and addresses of the master and its clients.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::IpAddr;
 
 use dsau_base::hosts::{HostName, kernel_host_name};
 use dsau_base::sys::names::{is_reachable_by_others, source_address};
@@ -120,10 +120,7 @@ impl NameService for SystemNameService {
     }
 
     fn addresses(&self, name: &str) -> Vec<IpAddr> {
-        (name, 0u16)
-            .to_socket_addrs()
-            .map(|found| found.map(|a| a.ip().to_canonical()).collect())
-            .unwrap_or_default()
+        dsau_base::sys::names::addresses_of(name)
     }
 
     fn name_of(&self, address: IpAddr) -> Option<String> {

@@ -1,7 +1,8 @@
 //! The name of a host: its parts, its classes, and whether it means this machine.
 
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::IpAddr;
 
+use crate::sys::names::addresses_of;
 use crate::text::same_host;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,10 +114,7 @@ impl<'a> HostName<'a> {
     /// Its short name in another domain may be a second name of this machine, or a namesake in another data centre. Only then is the
     /// resolver asked, so a long list of hosts causes few look-ups.
     pub fn is_this_machine(self, machine: &ThisMachine) -> bool {
-        self.is_machine(machine, &|name| {
-            let found = (name, 0).to_socket_addrs().into_iter().flatten();
-            found.map(|address| address.ip().to_canonical()).collect()
-        })
+        self.is_machine(machine, &addresses_of)
     }
 
     /// As [`HostName::is_this_machine`], for any machine and resolver.

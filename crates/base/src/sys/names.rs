@@ -3,7 +3,7 @@
 
 use std::ffi::{CStr, CString};
 use std::mem::MaybeUninit;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::ptr;
 
 use nix::libc;
@@ -35,6 +35,12 @@ pub fn canonical_name(host: &str) -> Option<String> {
     // SAFETY: list came from getaddrinfo and is freed once.
     unsafe { libc::freeaddrinfo(list) };
     name
+}
+
+/// The addresses of a host; none if its name does not resolve. Blocks as long as the resolver does.
+pub fn addresses_of(host: &str) -> Vec<IpAddr> {
+    let found = (host, 0).to_socket_addrs().into_iter().flatten();
+    found.map(|address| address.ip().to_canonical()).collect()
 }
 
 /// False for loopback and link-local addresses, which mean nothing on another machine or network.
