@@ -13,7 +13,7 @@ pub use dsau_base::{diag, diff, digest, hosts, sys, template, text};
 pub use dsau_cluster as cluster;
 pub use dsau_fanout::{fan, ssh};
 pub use dsau_logs as logs;
-pub use dsau_master::{self as master, fleet, pushes};
+pub use dsau_master::{self as master, fleet};
 pub use dsau_policy as policy;
 pub use dsau_policy::facts;
 pub use dsau_server as serve;

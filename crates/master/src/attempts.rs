@@ -6,7 +6,6 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::calls::{CallResult, FailureKind};
 use dsau_base::hosts::CfrunHost;
 use dsau_transfer::state::Store;
 
@@ -43,27 +42,6 @@ pub struct Attempt {
 }
 
 impl Attempt {
-    /// The attempt that has just ended with this result.
-    pub fn of(result: &CallResult, push: u64) -> Attempt {
-        let now = jiff::Timestamp::now();
-        Attempt {
-            at: now.as_second(),
-            at_millis: u16::try_from(now.subsec_millisecond()).unwrap_or_default(),
-            result: match &result.failure {
-                Some((FailureKind::Unreachable, _)) => AttemptResult::Unreachable,
-                None if result.run().failed == 0 => AttemptResult::Done,
-                _ => AttemptResult::Failed,
-            },
-            reason: result
-                .failure
-                .as_ref()
-                .map(|(_, text)| text.clone())
-                .unwrap_or_default(),
-            push,
-            sequence: 0,
-        }
-    }
-
     /// The end of the call, in milliseconds since the epoch.
     pub fn ended(&self) -> i64 {
         self.at.saturating_mul(1000).saturating_add(self.at_millis.into())

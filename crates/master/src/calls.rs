@@ -13,7 +13,9 @@ use std::time::{Duration, Instant};
 
 use bstr::BString;
 
+use crate::attempts::{Attempt, AttemptResult};
 use crate::fleet::RunReport;
+pub use connector::Connector;
 use dsau_base::hosts::{CfrunHost, CfrunHosts, OutputLevel};
 use dsau_base::sys::Paths;
 use dsau_base::text::normalized_host_name;
@@ -22,8 +24,6 @@ use dsau_transfer::keys::Location;
 use dsau_transfer::state::Pause;
 use dsau_transfer::sync::{self, Compress, Options, Remote};
 use dsau_transfer::wire::{RESUME, RUN_ID, RunCounts};
-
-pub use connector::Connector;
 
 /// Time without data after which a host is given up. cfservd sends a keep-alive every two seconds while the agent runs.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -92,6 +92,23 @@ pub struct CallResult {
 }
 
 impl CallResult {
+    /// The attempt that has just ended with this result.
+    pub fn attempt(&self, push: u64) -> Attempt {
+        let now = jiff::Timestamp::now();
+        Attempt {
+            at: now.as_second(),
+            at_millis: u16::try_from(now.subsec_millisecond()).unwrap_or_default(),
+            result: match &self.failure {
+                Some((FailureKind::Unreachable, _)) => AttemptResult::Unreachable,
+                None if self.run().failed == 0 => AttemptResult::Done,
+                _ => AttemptResult::Failed,
+            },
+            reason: self.failure.as_ref().map(|(_, text)| text.clone()).unwrap_or_default(),
+            push,
+            sequence: 0,
+        }
+    }
+
     /// What the run did. Of a host that sends no report, only the counts are known.
     pub fn run(&self) -> Cow<'_, RunReport> {
         let counts = || {

@@ -1,23 +1,23 @@
-//! The groups of a policy, as the master reads them.
-
-mod inputs;
-mod outline_cache;
+//! The groups of a policy, as the master reads them. Commands choose their hosts by the rules with which the server chooses their files.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
 use crate::Master;
+use crate::history::outline_in;
+use crate::names::addresses_of;
+use crate::registry::Registry;
+use crate::registry::access::Site;
+use crate::registry::names::is_address;
 use crate::staging::Targets;
 use dsau_base::sys::Paths;
-use dsau_policy::Outline;
-use dsau_transfer::sync;
-pub(crate) use inputs::Inputs;
+use dsau_base::text::normalized_host_name;
+use dsau_policy::{Membership, Outline};
 
 /// The classes that `classes:` and `groups:` define in a policy.
 #[derive(Debug)]
-pub struct Groups(pub(crate) Arc<Outline>);
+pub struct Groups(Arc<Outline>);
 
 impl Groups {
     /// Reads the policy in a directory. Nothing in it is executed.
@@ -47,7 +47,7 @@ impl Groups {
 
     // SHIM: is_strict() -> site_rules().FIELD
     pub fn is_strict(&self) -> bool {
-        self.0.is_strict()
+        self.site_rules().is_strict()
     }
 
     pub fn names(&self) -> BTreeSet<String> {
@@ -55,12 +55,65 @@ impl Groups {
     }
 }
 
-pub(crate) fn outline_in(inputs: &Path, entry: &str) -> Arc<Outline> {
-    Inputs::directory(inputs).outline(entry)
+/// A class that depends on something that only the hosts know.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the master cannot determine whether {host} has the class {class}")]
+pub struct Undecidable {
+    pub class: String,
+    pub host: String,
 }
 
-/// Empty if the name does not resolve.
-pub(crate) fn addresses_of(host: &str) -> Vec<IpAddr> {
-    let addresses = sync::resolve(host, 0).unwrap_or_default();
-    addresses.iter().map(std::net::SocketAddr::ip).collect()
+/// Those of `hosts` that have a class. The names and addresses that a master with staging has recorded count too, if this user can
+/// read them.
+pub fn group_members(
+    paths: &Paths,
+    groups: &Groups,
+    class: &str,
+    hosts: &[impl AsRef<str>],
+) -> Result<Vec<String>, Undecidable> {
+    let hosts = Vec::from_iter(hosts.iter().map(AsRef::as_ref));
+    let stored = Master::find(paths).ok().and_then(|master| {
+        let registry = Targets::read_stored(&master).ok()??.registry;
+        Some((registry.listed_hosts(&master).ok()?, registry))
+    });
+    let is_staged = stored.is_some();
+    let (mut listed, mut registry) = stored.unwrap_or_default();
+    // New hosts get their names as in a push. Without staging, only a host that is listed by an address needs any.
+    let named = hosts.iter().copied().filter(|host| is_staged || is_address(host));
+    named.for_each(|host| _ = listed.entry(normalized_host_name(host).into_owned()).or_default());
+    let called = if groups.0.uses_addresses() && is_staged {
+        &hosts[..]
+    } else {
+        &[]
+    };
+    registry.register(paths, &listed, called);
+    let (names, none) = (groups.names(), Registry::default());
+    let site = Site::new(&groups.0, &names, if is_staged { &registry } else { &none });
+    let mut members = Vec::new();
+    for host in hosts {
+        let name = normalized_host_name(host);
+        let mut known = registry.known_host(&name);
+        let mut current = Vec::new();
+        if site.outline.uses_addresses() && !is_staged {
+            current = addresses_of(host);
+        }
+        if !current.is_empty() {
+            known.addresses = &current;
+        }
+        if site.outline.uses_addresses() && known.addresses.is_empty() {
+            ::log::warn!("{host} does not resolve, so it is in no group of addresses");
+        }
+        if !is_staged {
+            known.name = host;
+        }
+        match site.has_class(known, class.into()) {
+            Membership::Yes => members.push(host.to_string()),
+            Membership::No => {}
+            Membership::Unknown => {
+                let (class, host) = (class.to_string(), host.to_string());
+                return Err(Undecidable { class, host });
+            }
+        }
+    }
+    Ok(members)
 }

@@ -1,4 +1,16 @@
 //! What a master records and decides: its pushes, the revision of each host, and the reports of its clients.
+//!
+//! | module | owns |
+//! |---|---|
+//! | `push`, `rollout`, `calls` | one push, its batches, and the calls of the hosts |
+//! | `fleet`, `attempts` | the reports of the hosts, and how the last call of each has ended |
+//! | `groups` | the hosts of `@GROUP` |
+//! | `staging` | assembling a revision, and serving each host its own |
+//! | `registry`, `names` | who each host is, and what it may read; matching names |
+//! | `checkout`, `secrets` | git and age |
+//! | `records`, `lock`, `relocation` | where the records are, who may change them, and moving them |
+//! | `history` | the earlier pushes, with their trees |
+//! | `shared` | copy-on-write for large tables |
 
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
@@ -8,10 +20,13 @@ pub mod calls;
 pub mod checkout;
 pub mod fleet;
 pub mod groups;
+pub mod history;
 mod lock;
+pub mod names;
 pub mod push;
-pub mod pushes;
 mod records;
+mod registry;
+mod relocation;
 pub mod rollout;
 pub mod secrets;
 mod shared;

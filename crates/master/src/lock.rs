@@ -6,7 +6,7 @@ use std::io::{self, Read, Write};
 use bstr::ByteSlice;
 
 use crate::Master;
-use crate::pushes::Push;
+use crate::history::Push;
 use dsau_base::sys::accounts::caller;
 use dsau_base::sys::lock;
 use dsau_transfer::fsx::Dir;

@@ -5,13 +5,11 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
-use crate::pushes::{PushLog, RecentTrees, Retention};
-use crate::{PushLock, attempts};
+use crate::attempts;
+use crate::history::{Contents, PushLog, RecentTrees};
 use dsau_base::sys::Paths;
-use dsau_transfer::fsx::Dir;
 use dsau_transfer::state::Store;
 
 /// The control script of the package `csync`, which every member has.
@@ -110,6 +108,15 @@ impl Master {
         &self.records
     }
 
+    pub(crate) fn history_dir(&self) -> PathBuf {
+        self.records.join("pushes")
+    }
+
+    /// The contents of the files in the history. Reading them needs no lock.
+    pub(crate) fn contents(&self) -> Contents {
+        Contents::of(&self.history_dir())
+    }
+
     /// The sign of staging outside the records. It is kept with the keys, without which no client is served either.
     pub(crate) fn staging_mark(&self) -> PathBuf {
         if self.is_package {
@@ -127,84 +134,12 @@ impl Master {
         attempts::import(&self.paths.state(), &self.records)?;
         Ok(log)
     }
-
-    /// For a node that starts to run the package. Earlier versions kept no trees on a package, so the tree that clients have
-    /// now is recorded: the next push can be rolled back.
-    pub fn take_over(&self) -> io::Result<()> {
-        if !self.paths.state().join("pushes").exists() {
-            return Ok(());
-        }
-        let lock = PushLock::acquire(self, "upgrade of the history", &mut |_| true)?;
-        let log = self.push_log()?;
-        let is_staged = self.records.join(TARGETS).exists();
-        if !is_staged && log.pushes()?.last().is_some_and(|last| last.tree == 0) {
-            let frozen = log.freeze(Retention::History)?;
-            let number = log.record(lock.entry(), &frozen)?;
-            log.conclude(number, "recorded at the upgrade", false)?;
-        }
-        Ok(())
-    }
-
-    /// Copies the records to another place of the master, for a conversion to a package or back. Records that are there already
-    /// are kept as `records.old`.
-    pub fn copy_records_to(&self, to: &Master) -> io::Result<()> {
-        let _lock = PushLock::acquire(self, "conversion of the master", &mut |_| true)?;
-        let _log = self.push_log()?;
-        let partial = to.records.with_extension("new");
-        remove_all(&partial)?;
-        let parent = to.records.parent().unwrap_or(Path::new("/"));
-        fs::create_dir_all(parent)?;
-        let parent = Dir::open(parent)?;
-        if let Err(error) = copy_tree(&self.records, &partial).and_then(|()| parent.sync_file_system()) {
-            let _ = remove_all(&partial);
-            return Err(error);
-        }
-        to.retire_records()?;
-        fs::rename(&partial, &to.records)?;
-        parent.sync()
-    }
-
-    /// Renames the records to `records.old`, in place of an earlier directory of that name.
-    pub fn retire_records(&self) -> io::Result<()> {
-        crate::staging::unmark(self)?;
-        if !self.records.exists() {
-            return Ok(());
-        }
-        let old = self.records.with_extension("old");
-        remove_all(&old)?;
-        fs::rename(&self.records, old)
-    }
-}
-
-pub(crate) fn remove_all(dir: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(dir) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
-}
-
-/// Copies directories and plain files with their modes and owners.
-fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
-    let meta = fs::symlink_metadata(from)?;
-    if meta.is_dir() {
-        fs::create_dir(to)?;
-        fs::set_permissions(to, meta.permissions())?;
-        for entry in fs::read_dir(from)? {
-            let name = entry?.file_name();
-            copy_tree(&from.join(&name), &to.join(&name))?;
-        }
-    } else if meta.is_file() {
-        fs::copy(from, to)?;
-    } else {
-        return Ok(());
-    }
-    lchown(to, Some(meta.uid()), Some(meta.gid()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{Site, write};
+    use crate::testing::write;
 
     #[test]
     fn role_follows_the_package() {
@@ -221,21 +156,5 @@ mod tests {
         assert_eq!(Master::find(&paths).unwrap().records(), mount.join("dsau/records"));
         fs::remove_file(paths.at(PACKAGE_SCRIPT)).unwrap();
         assert_eq!(Master::find(&paths), Ok(Master::single(&paths)));
-    }
-
-    #[test]
-    fn records_survive_a_conversion_and_back() {
-        let site = Site::new();
-        site.record();
-        let package = Master::on_package(site.master.paths(), &site.master.paths().at("/csync"));
-        site.master.copy_records_to(&package).unwrap();
-        site.master.retire_records().unwrap();
-        assert_eq!(package.push_log().unwrap().pushes().unwrap().len(), 1);
-        package.copy_records_to(&site.master).unwrap();
-        site.write("master_files/motd", "two");
-        site.record();
-        let log = site.master.push_log().unwrap();
-        assert_eq!(log.before_last().unwrap(), Some(1));
-        assert_eq!(crate::testing::restore(&log, 1).unwrap(), ["master_files/motd"]);
     }
 }

@@ -8,13 +8,11 @@ use std::process::{Command, Stdio};
 use bstr::{BString, ByteSlice};
 
 use crate::Master;
-use crate::pushes::{RECIPIENTS, TreeState, path_of};
+use crate::history::{RECIPIENTS, SECRET_SUFFIX, TreeState, path_of};
 use dsau_base::sys::replace;
 use dsau_base::text::{error_text, read_to_limit};
 use dsau_transfer::state::Store;
 
-/// The end of the name of an encrypted file.
-pub const SUFFIX: &str = ".age";
 /// The largest secret in bytes. A server keeps those of its revisions in memory.
 const MAX_SECRET: u64 = 16 << 20;
 /// In the records, which move with a package.
@@ -34,8 +32,9 @@ pub fn first_in_tree(master: &Master) -> io::Result<Option<BString>> {
         return Ok(None);
     }
     let tree = TreeState::read(master.tree(), &TreeState::default())?;
-    let is_secret =
-        |key: &&String| key.ends_with(SUFFIX) && (key.starts_with("values/") || key.starts_with("master_files/"));
+    let is_secret = |key: &&String| {
+        key.ends_with(SECRET_SUFFIX) && (key.starts_with("values/") || key.starts_with("master_files/"))
+    };
     Ok(tree.objects.keys().find(is_secret).map(|key| path_of(key)))
 }
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::Master;
-use crate::pushes::{Push, PushLog, Retention};
+use crate::history::{Push, PushLog, Retention};
 use dsau_base::sys::Paths;
 
 pub struct Site {

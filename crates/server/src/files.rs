@@ -21,7 +21,7 @@ use super::config::Config;
 use super::rules::{AccessRules, Decision, Peer, ResolvedPaths, covers};
 use super::session::{Refusal, denied};
 use super::trees::{self, TreeCache, TreeSnapshot};
-use dsau_master::pushes::is_work_file;
+use dsau_master::history::is_work_file;
 use dsau_master::staging::RevisionView;
 use dsau_transfer::fsx::WORK_FILES;
 use dsau_transfer::fsx::{Digests, Dir, EntryRef, Manifest, PERSON, Select};
@@ -131,7 +131,7 @@ impl<'a> AccessView<'a> {
             {
                 Err(refused(asked, format!("{asked}: excluded by ExcludeWorkFiles")))
             }
-            Decision::Granted { base, root } => Ok((base, root || self.is_strict(path))),
+            Decision::Granted { base, root } => Ok((base, root || self.has_owners_by_name(path))),
             other => {
                 let log = if path == asked {
                     format!("{asked}: {other}")
@@ -254,7 +254,7 @@ impl<'a> AccessView<'a> {
                     && tree
                         .private_owners
                         .iter()
-                        .all(|uid| self.readable(map_root || self.is_strict(root.real()), 0, *uid)) =>
+                        .all(|uid| self.readable(map_root || self.has_owners_by_name(root.real()), 0, *uid)) =>
             {
                 None
             }

@@ -4,6 +4,7 @@ mod call;
 mod check;
 mod history;
 mod interrupt;
+mod mode;
 mod operator;
 mod outcome;
 mod output;
@@ -34,8 +35,6 @@ use dsau_server::changes_task;
 use dsau_transfer::keys::KeyStore;
 use dsau_transfer::sync;
 use history::HistoryOptions;
-
-pub(super) use select::folded;
 
 pub static TOOL: Tool = Tool {
     name: "cfrun",
@@ -169,14 +168,21 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         return answered;
     }
     let master = role::find_master(&paths)?;
-    let is_dry = given.preview || options.iter().any(history::is_dry_run);
-    let (source, lock) = source::take_turn(master.as_ref(), &given, is_dry)?;
+    let (kind, pace) = (mode::kind(&given), mode::pace(&given, &options));
+    let source::Turn {
+        source,
+        lock,
+        is_unrecorded,
+    } = source::take_turn(master.as_ref(), &given, kind, pace)?;
+    let locked = master.as_ref().zip(lock.as_ref());
     let call = call::Call {
         records: master.as_ref().map_or(paths.state(), |master| master.records().into()),
-        master: master.as_ref().zip(lock.as_ref()),
+        master: locked,
+        action: mode::Action::of(kind, locked.map(|(master, _)| master)),
+        pace,
         given,
         paths,
-        is_dry,
+        is_unrecorded: is_unrecorded.into(),
     };
     // Any other error, such as an unknown group, may follow from what the checkout lacks.
     let refusal = source.as_ref().and_then(Source::refusal).cloned();

@@ -6,6 +6,7 @@ pub mod cfkey;
 pub mod cfrun;
 pub mod cfservd;
 pub mod cfshow;
+mod host_list;
 mod lint;
 mod lock_out;
 pub mod policy_check;

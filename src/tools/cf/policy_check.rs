@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use bstr::ByteSlice;
 
-use super::cfrun::folded;
+use super::host_list::folded;
 use super::policy_reader::{PolicyReader, policy_host};
 use super::{lock_out, site};
 use dsau_base::diag::{Exit, Fail, stderr_line};
@@ -56,7 +56,7 @@ pub fn check(
     );
     // With only some hosts, what the others use would seem to be a mistake.
     let hosts = match purpose {
-        Purpose::Check if Groups::read(&inputs).is_strict() => site::listed_hosts(&tree)?,
+        Purpose::Check if Groups::read(&inputs).site_rules().refuses_likely_mistakes => site::listed_hosts(&tree)?,
         _ => hosts.iter().map(ToString::to_string).collect(),
     };
     let site = site::read(&tree, hosts)?;
@@ -110,7 +110,7 @@ pub fn check_access(paths: &Paths, tree: &Path, name: &Path) -> Result<(), Fail>
 /// Warns of the hosts whose dsau is too old for the site in `tree`.
 pub fn warn_of_old_hosts(tree: &Path, hosts: &[(String, Lacks)]) {
     let mut names = Vec::from_iter(hosts.iter().map(|(name, _)| name.as_str()));
-    if Groups::read(&tree.join("inputs")).is_strict() {
+    if Groups::read(&tree.join("inputs")).site_rules().is_strict() {
         names.sort_unstable();
         names.dedup();
         stderr_line(&format!(

@@ -10,7 +10,7 @@ use bstr::{BString, ByteSlice};
 
 use super::{lint, site};
 use dsau_base::diag::{Exit, Fail, Out, harmless};
-use dsau_base::hosts::CfrunHosts;
+use dsau_base::hosts::{CfrunHosts, HostName};
 use dsau_base::sys::Paths;
 use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_policy::{self as policy, Explained, Mention, Program};
@@ -136,8 +136,7 @@ fn managed_hosts(paths: &Paths) -> Vec<String> {
 
 /// Whether a host has the class because of its name, short or whole.
 fn gives_class(host: &str, class: &BString) -> bool {
-    let short = host.split('.').next().unwrap_or_default();
-    [short, host]
+    [HostName::new(host).short(), host]
         .iter()
         .any(|name| policy::canonify(name.as_bytes()) == *class)
 }

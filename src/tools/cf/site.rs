@@ -3,7 +3,7 @@
 use std::io::IsTerminal;
 use std::path::Path;
 
-use super::cfrun::folded;
+use super::host_list::folded;
 use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
 use dsau_base::hosts::CfrunHosts;
 use dsau_base::text::counted;

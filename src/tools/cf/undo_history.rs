@@ -14,6 +14,7 @@ use dsau_agent::undo::describe::{changed_properties, counts, described, json_of,
 use dsau_agent::undo::{ObjectChange, Progress, Refusal, UndoError, UndoStore, undo_run};
 use dsau_base::diag::{Exit, Fail, Out, harmless, plain, stderr_line};
 use dsau_base::sys::Paths;
+use dsau_base::text::iso_time;
 use dsau_transfer::state::{CurrentPolicy, Store};
 
 #[derive(clap::Args)]
@@ -149,7 +150,7 @@ impl UndoHistory {
                     text
                 },
                 || {
-                    json!({"run": run, "at": iso(header.at), "policy": header.policy, "undo_of": header.undo_of,
+                    json!({"run": run, "at": iso_time(header.at), "policy": header.policy, "undo_of": header.undo_of,
                         "undone_by": undone, "changes": counts})
                 },
             )?;
@@ -262,7 +263,7 @@ impl UndoHistory {
                 lines.join("\n")
             },
             || {
-                json!({"generation": standing.id, "since": iso(standing.since), "version": version,
+                json!({"generation": standing.id, "since": iso_time(standing.since), "version": version,
                     "files": files, "changed": changed})
             },
         )?;
@@ -295,8 +296,4 @@ fn refusal(path: &str, why: &Refusal) -> String {
         Refusal::Lost(why) => format!("{path} cannot be restored: {why}"),
         Refusal::Io(error) => format!("{path} cannot be restored: {error}"),
     })
-}
-
-fn iso(at: i64) -> String {
-    Timestamp::from_second(at).unwrap_or_default().to_string()
 }

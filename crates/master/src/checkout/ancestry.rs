@@ -6,7 +6,7 @@
 use bstr::{BString, ByteSlice};
 
 use super::git::{GitError, Repository};
-use crate::pushes::Push;
+use crate::history::Push;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ancestry {

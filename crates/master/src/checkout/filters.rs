@@ -7,9 +7,10 @@ use std::path::Path;
 
 use bstr::ByteSlice;
 
+use super::config::Config;
 use super::gap::{Gap, GapKind};
 use super::git::{GitError, Repository, printable};
-use super::work_tree::{Config, IndexEntry};
+use super::index::IndexEntry;
 use dsau_base::sys::at::open_plain;
 use dsau_policy::{GIT_CRYPT, is_lfs_pointer};
 

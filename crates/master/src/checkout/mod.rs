@@ -5,15 +5,18 @@
 //! | file | owns |
 //! |---|---|
 //! | `git` | running git as the owner of a repository |
+//! | `config`, `index` | its settings, and the files that it tracks |
 //! | `work_tree` | the part of the site that one repository has |
 //! | `filters` | the files that a filter such as Git LFS should have produced |
 //! | `gap` | the ways in which a checkout is incomplete, each with its remedy |
 //! | `ancestry` | whether a checkout has an earlier commit |
 
 mod ancestry;
+mod config;
 mod filters;
 mod gap;
 mod git;
+mod index;
 mod work_tree;
 
 use std::collections::BTreeSet;
@@ -22,7 +25,7 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BString, ByteSlice};
 
-use crate::pushes::is_work_file;
+use crate::history::is_work_file;
 pub(crate) use ancestry::{Ancestry, hash_of, recorded_ancestry};
 pub use gap::{Gap, GapKind};
 pub use git::GitError;

@@ -1,15 +1,16 @@
 //! Compares one directory with the index of its repository.
 
-use std::collections::HashMap;
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use bstr::{BString, ByteSlice};
 
+use super::config::Config;
 use super::filters;
 use super::gap::{Gap, GapKind};
 use super::git::{GitError, Repository, is_repository, records};
+use super::index::{IndexEntry, Mode};
 
 /// How git says that it could not read a directory or a file of patterns. It goes on, and exits with 0.
 const UNREAD: [&str; 2] = ["could not open directory", "unable to access"];
@@ -23,65 +24,6 @@ pub(super) struct WorkTree {
     pub ignored: Vec<BString>,
     pub unread: Option<GitError>,
     pub gaps: Vec<Gap>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mode {
-    File { is_executable: bool },
-    Link,
-    Submodule,
-}
-
-pub(super) struct IndexEntry<'a> {
-    /// Below the top of the repository.
-    pub path: &'a [u8],
-    pub object: &'a [u8],
-    pub mode: Mode,
-    /// `git status` does not look at it: it has the flag skip-worktree or assume-unchanged.
-    is_hidden: bool,
-}
-
-impl<'a> IndexEntry<'a> {
-    /// From `git ls-files -v --stage`: `TAG MODE OBJECT STAGE<tab>PATH`.
-    fn parse(record: &'a [u8]) -> Option<Self> {
-        let (fields, path) = record.split_once_str("\t")?;
-        let [tag, mode, object, _] = Vec::from_iter(fields.fields())[..] else {
-            return None;
-        };
-        let mode = match mode {
-            b"160000" => Mode::Submodule,
-            b"120000" => Mode::Link,
-            _ => Mode::File {
-                is_executable: mode == b"100755",
-            },
-        };
-        Some(IndexEntry {
-            path,
-            object,
-            mode,
-            is_hidden: tag == b"S" || tag.iter().all(u8::is_ascii_lowercase),
-        })
-    }
-}
-
-/// The configuration of a repository. Sections and names are in lower case.
-pub(super) struct Config(HashMap<BString, BString>);
-
-impl Config {
-    fn read(repository: &Repository) -> Result<Config, GitError> {
-        let list = repository.ask(&["config", "-z", "--list"], b"")?;
-        let pairs = records(&list).map(|record| record.split_once_str("\n").unwrap_or((record, b"true")));
-        Ok(Config(pairs.map(|(name, value)| (name.into(), value.into())).collect()))
-    }
-
-    pub fn has(&self, name: &str) -> bool {
-        self.0.contains_key(name.as_bytes().as_bstr())
-    }
-
-    fn is_false(&self, name: &str) -> bool {
-        let value = self.0.get(name.to_ascii_lowercase().as_bytes().as_bstr());
-        value.is_some_and(|value| matches!(&value.to_ascii_lowercase()[..], b"false" | b"no" | b"off" | b"0" | b""))
-    }
 }
 
 impl Repository {

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::names::Fold;
+use super::overview::Fold;
 use super::{HostState, HostView, Overview, PromiseNote, problems};
 use dsau_base::text::counted;
 use dsau_transfer::state::{Pause, Store};

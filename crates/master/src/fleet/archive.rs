@@ -17,9 +17,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::history::{self, PastRun};
-use super::names::{same_name, short};
 use super::{PromiseNote, RunReport, sequence};
-use crate::Master;
+use crate::names::Namesakes;
+use crate::{Master, attempts};
+use dsau_base::hosts::HostName;
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::is_temporary;
 use dsau_transfer::state::{Pause, RunningAverage, Store};
@@ -184,7 +185,7 @@ impl Archive {
     }
 
     fn sequence_at(&self, now: i64) -> i64 {
-        let number = sequence::next(&self.dir, self.other.as_deref(), now);
+        let number = sequence::next(&self.dir, self.other.as_deref(), now, highest);
         let warn = |error: &io::Error| ::log::info!("cannot update the counter in {}: {error}", self.dir.display());
         number.inspect_err(warn).unwrap_or_default()
     }
@@ -192,7 +193,11 @@ impl Archive {
     /// Files the report of the host with this key, a SubjectPublicKeyInfo. `name` is empty if the address has none.
     pub fn file(&self, key: &[u8], address: &str, name: &str, report: RunReport, now: i64) -> io::Result<()> {
         let store = Store::open(&self.dir)?;
-        let host = if name.is_empty() { address } else { short(name) };
+        let host = if name.is_empty() {
+            address
+        } else {
+            HostName::new(name).short()
+        };
         let file = file_of(&[key, b" ", host.to_ascii_lowercase().as_bytes()]);
         let mut stored = match read(&store, &file) {
             Some(known) => known,
@@ -229,9 +234,9 @@ impl Archive {
     /// `node` is the name of this machine.
     pub fn publish(&self, records: &Path, node: &str) -> io::Result<()> {
         let (own, shared) = (Store::reading(&self.dir), Store::open(records)?);
-        sequence::publish(&self.dir, records, jiff::Timestamp::now().as_millisecond())?;
+        sequence::publish(&self.dir, records, jiff::Timestamp::now().as_millisecond(), highest)?;
         for file in self.files()? {
-            let copy = format!("{file}.{}", short(node));
+            let copy = format!("{file}.{}", HostName::new(node).short());
             let Some(written) = modified(&self.dir.join(&file)) else {
                 continue;
             };
@@ -295,9 +300,11 @@ impl Archive {
             .map(|stored: StoredReport| stored.report)
     }
 
-    /// Removes the reports of the host with this name or address; gives how many.
+    /// Removes the reports of the host with this name or address; gives how many. A short name does not stand for several hosts.
     pub fn retire(&self, host: &str) -> io::Result<usize> {
-        self.remove(|stored| same_name(&stored.name, host) || (!host.is_empty() && stored.address == host))
+        let names = Vec::from_iter(self.all()?.into_iter().map(|stored| stored.name));
+        let namesakes = Namesakes::among(names.iter().filter(|name| HostName::new(name).domain().is_some()));
+        self.remove(|stored| namesakes.means(&stored.name, host) || (!host.is_empty() && stored.address == host))
     }
 
     /// Removes reports that arrived before `oldest`; gives how many.
@@ -353,7 +360,9 @@ impl Archive {
 /// Removes the record that version 0.2 kept for this host, and returns it or an empty one.
 fn take_old(store: &Store, key: &[u8], address: &str, name: &str) -> io::Result<StoredReport> {
     let file = old_file_of(key);
-    match read::<StoredReport>(store, &file).filter(|old| old.address == address || same_name(&old.name, name)) {
+    match read::<StoredReport>(store, &file)
+        .filter(|old| old.address == address || HostName::new(&old.name).is_alike(name))
+    {
         Some(stored) => store.remove(&file).map(|()| stored),
         None => Ok(StoredReport::default()),
     }
@@ -371,6 +380,15 @@ fn read<T: DeserializeOwned>(store: &Store, file: &str) -> Option<T> {
 fn write(store: &Store, file: &str, stored: &StoredReport) -> io::Result<()> {
     Store::open(&store.dir().join(FOLDER))?;
     store.cache(file, &serde_json::to_vec(stored).map_err(io::Error::other)?)
+}
+
+/// The highest number or time in a directory, where a new or damaged counter starts.
+pub(super) fn highest(dir: &Path) -> i64 {
+    let reports = Archive::below(dir).all().unwrap_or_default();
+    let reports = reports.iter().map(|stored| stored.sequence.max(stored.arrival()));
+    let calls = attempts::read(dir).unwrap_or_default();
+    let calls = calls.values().map(|attempt| attempt.sequence.max(attempt.ended()));
+    reports.chain(calls).max().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -418,6 +436,19 @@ mod tests {
         archive.file(b"key", "10.0.0.1", "", report(1, 0), 100).unwrap();
         let all = archive.all().unwrap();
         assert_eq!((all.len(), &*all[0].name, all[0].failing_since), (1, "c1", 40));
+    }
+
+    #[test]
+    fn namesakes_are_retired_singly() {
+        let dir = tempfile::tempdir().unwrap();
+        let archive = Archive::below(dir.path());
+        for name in ["web.dc1", "web.dc2"] {
+            archive.file_pushed(name, report(0, 0)).unwrap();
+        }
+        assert_eq!(
+            ["web", "web.dc1", "web"].map(|name| archive.retire(name).unwrap()),
+            [0, 1, 1]
+        );
     }
 
     #[test]

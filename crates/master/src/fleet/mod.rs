@@ -20,17 +20,14 @@
 //! | `state` | the definition of "in sync" |
 //! | `overview` | all hosts with their state: [`Sources::overview`] |
 //! | `page`, `metrics`, `alerts` | the overview as HTML and as OpenMetrics text; messages about its changes |
-//! | `names` | host names with and without domain |
 
 mod alerts;
 mod archive;
 mod facts;
 mod generations;
 mod history;
-mod leftovers;
 mod master_tree;
 mod metrics;
-mod names;
 mod newest;
 mod note;
 mod overview;
@@ -47,16 +44,18 @@ pub use archive::{Archive, LastChange, StoredReport};
 pub use facts::{Facts, Updates};
 pub use generations::{GenerationsReport, Withdrawn};
 pub use history::{PastRun, RunOutcome};
-pub use leftovers::Leftover;
 pub use master_tree::MasterTree;
 pub use metrics::openmetrics;
-pub use names::same_name;
 pub use newest::NewestReports;
 pub use note::PromiseNote;
-pub use overview::{ExpectedHost, HostView, Overview, Problem, Sources, problems};
+pub use overview::{ExpectedHost, HostRole, HostView, Overview, Problem, Sources, problems};
 pub use page::{PageError, page};
-pub use policy_files::PolicyCopy;
-pub use report::{MAX_NOTES, MAX_REPORT, ReportedRevision, RunReport, file_digest};
+pub use report::{Leftover, MAX_NOTES, MAX_REPORT, PolicyCopy, ReportedRevision, RunReport, file_digest};
 pub use revisions::Revisions;
 pub use source::SourceDigest;
 pub use state::HostState;
+
+// SHIM: fleet::same_name(one, other) -> HostName::new(one).is_alike(other)
+pub fn same_name(one: &str, other: &str) -> bool {
+    dsau_base::hosts::HostName::new(one).is_alike(other)
+}

@@ -5,15 +5,17 @@ use std::io;
 
 use serde::Deserialize;
 
-use super::names::{same_name, short};
 use super::{Archive, RunReport, StoredReport};
 use crate::Master;
+use crate::names::{Namesakes, index_key};
+use crate::registry::Registry;
 
 /// Finds the report of the last run of a host: by its name, with or without domain, or by its address. Only the names of the files
 /// are kept in memory.
 #[derive(Debug, Default)]
 pub struct NewestReports {
     archives: Vec<Archive>,
+    namesakes: Namesakes,
     /// By short name in lower case, and by address: the number of an archive, and a file in it.
     by_host: HashMap<String, Vec<(usize, String)>>,
 }
@@ -35,22 +37,27 @@ impl NewestReports {
             for file in archive.files()? {
                 let Sender { name, address } = archive.read(&file).unwrap_or_default();
                 for name in [name, address].into_iter().filter(|name| !name.is_empty()) {
-                    let files = by_host.entry(short(&name).to_ascii_lowercase()).or_default();
+                    let files = by_host.entry(index_key(&name)).or_default();
                     files.reserve_exact(1);
                     files.push((number, file.clone()));
                 }
             }
         }
-        Ok(NewestReports { archives, by_host })
+        let listed = Registry::default().listed_hosts(master).unwrap_or_default();
+        Ok(NewestReports {
+            archives,
+            namesakes: Namesakes::among(listed.keys()),
+            by_host,
+        })
     }
 
     /// `host` is a name or address as `cfrun.hosts` has it.
     pub fn of(&self, host: &str) -> Option<RunReport> {
-        let files = self.by_host.get(&short(host).to_ascii_lowercase())?;
+        let files = self.by_host.get(&index_key(host))?;
         let records = files
             .iter()
             .filter_map(|(archive, file)| self.archives[*archive].read(file));
-        let is_its = |stored: &StoredReport| same_name(&stored.name, host) || stored.address == host;
+        let is_its = |stored: &StoredReport| self.namesakes.means(&stored.name, host) || stored.address == host;
         let records = Vec::from_iter(records.filter(is_its));
         let newest = last_run(&Vec::from_iter(&records), jiff::Timestamp::now().as_millisecond());
         newest.map(|stored| stored.report.clone())
@@ -96,6 +103,17 @@ mod tests {
         own.file(b"reinstalled", "10.0.0.1", "c1.x", run(700), 5).unwrap();
         assert_eq!(["C1", "c1.x", "10.0.0.1"].map(last), [Some(700); 3]);
         assert_eq!(last("c2"), None);
+    }
+
+    #[test]
+    fn run_of_a_namesake_does_not_count() {
+        let site = Site::new();
+        site.write("inputs/cfrun.hosts", "web\nweb.dc2\n");
+        Archive::of_master(&site.master)
+            .file_pushed("web.dc2", run(20))
+            .unwrap();
+        let newest = NewestReports::read(&site.master).unwrap();
+        assert_eq!(["web", "web.dc2"].map(|host| newest.of(host)), [None, Some(run(20))]);
     }
 
     #[test]

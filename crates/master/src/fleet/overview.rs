@@ -1,19 +1,43 @@
 //! All hosts of a site with their state, from the list of hosts, their reports, the calls of cfrun and the master's content.
 
 use std::collections::{BTreeMap, HashMap};
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use super::history::{self, PastRun, RunOutcome};
-use super::names::{same_name, short};
 use super::newest::last_run;
 use super::sequence::position;
 use super::state::{Evidence, Wanted};
 use super::{Facts, HostState, LastChange, MasterTree, PromiseNote, ReportedRevision, Revisions, StoredReport};
 use crate::attempts::{Attempt, Attempts};
-use crate::pushes::Push;
+use crate::history::Push;
+use crate::names::{Namesakes, index_key};
 use crate::staging::{RolloutState, UnfinishedRollout};
 use dsau_transfer::state::{Contact, Pause};
+
+/// Writes a list of hosts in short: `web[1-9]`.
+pub type Fold = fn(&[&str]) -> String;
+
+/// What a host is besides a client.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HostRole {
+    #[default]
+    #[serde(rename = "")]
+    Client,
+    #[serde(rename = "master")]
+    Master,
+    #[serde(rename = "cluster member")]
+    ClusterMember,
+    #[serde(rename = "not in cfrun.hosts")]
+    Unlisted,
+}
+
+impl fmt::Display for HostRole {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
 
 /// A host that the master should know.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,8 +46,7 @@ pub struct ExpectedHost {
     pub name: String,
     /// Its addresses, as far as they are known.
     pub addresses: Vec<String>,
-    /// What it is besides a client: `master`, `cluster member`. Empty for most.
-    pub role: &'static str,
+    pub role: HostRole,
     /// With staging: the revision that it should have.
     pub target: Option<ReportedRevision>,
 }
@@ -37,8 +60,7 @@ pub struct HostView {
     pub own_name: String,
     /// Its address, if known.
     pub address: String,
-    /// See [`ExpectedHost::role`].
-    pub role: String,
+    pub role: HostRole,
     pub state: HostState,
     /// Why it is not in sync, in one clause; failures are in `failures`.
     pub why: String,
@@ -187,15 +209,12 @@ pub struct Sources {
 
 /// Finds reports and attempts by host.
 struct Index<'a> {
+    namesakes: Namesakes,
     by_name: HashMap<String, Vec<usize>>,
     by_address: HashMap<&'a str, Vec<usize>>,
     expected: HashMap<String, Vec<&'a str>>,
     attempts: HashMap<String, Vec<(&'a str, &'a Attempt)>>,
     now: i64,
-}
-
-fn key(name: &str) -> String {
-    short(name).to_ascii_lowercase()
 }
 
 impl Sources {
@@ -221,7 +240,7 @@ impl Sources {
             let host = ExpectedHost {
                 name: name.clone(),
                 addresses: vec![stored.address.clone()],
-                role: "not in cfrun.hosts",
+                role: HostRole::Unlisted,
                 target: self.default_target.clone(),
             };
             let mut found = self.reports_of(&host, &index);
@@ -239,6 +258,7 @@ impl Sources {
 
     fn index(&self) -> Index<'_> {
         let mut index = Index {
+            namesakes: Namesakes::among(self.expected.iter().map(|host| &host.name)),
             by_name: HashMap::new(),
             expected: HashMap::new(),
             by_address: HashMap::new(),
@@ -246,32 +266,36 @@ impl Sources {
             now: self.now,
         };
         for host in &self.expected {
-            index.expected.entry(key(&host.name)).or_default().push(&host.name);
+            index
+                .expected
+                .entry(index_key(&host.name))
+                .or_default()
+                .push(&host.name);
         }
         for (at, stored) in self.reports.iter().enumerate() {
-            index.by_name.entry(key(&stored.name)).or_default().push(at);
+            index.by_name.entry(index_key(&stored.name)).or_default().push(at);
             if !stored.address.is_empty() {
                 index.by_address.entry(&stored.address).or_default().push(at);
             }
         }
         for (host, attempt) in &self.attempts {
             let name = host.split(' ').next().unwrap_or(host);
-            index.attempts.entry(key(name)).or_default().push((name, attempt));
+            index.attempts.entry(index_key(name)).or_default().push((name, attempt));
         }
         index
     }
 
     /// The reports with the host's name, and those from its addresses that do not have the name of another expected host.
     fn reports_of(&self, host: &ExpectedHost, index: &Index<'_>) -> Vec<usize> {
-        let named = index.by_name.get(&key(&host.name)).into_iter().flatten().copied();
+        let named = index.by_name.get(&index_key(&host.name)).into_iter().flatten().copied();
         let mut found: Vec<usize> = named
-            .filter(|at| same_name(&self.reports[*at].name, &host.name))
+            .filter(|at| index.namesakes.means(&self.reports[*at].name, &host.name))
             .collect();
         for address in &host.addresses {
             for at in index.by_address.get(address.as_str()).into_iter().flatten() {
                 let name = &self.reports[*at].name;
-                let mut similar = index.expected.get(&key(name)).into_iter().flatten();
-                let mut is_other = || !name.is_empty() && similar.any(|other| same_name(other, name));
+                let mut similar = index.expected.get(&index_key(name)).into_iter().flatten();
+                let mut is_other = || !name.is_empty() && similar.any(|other| index.namesakes.means(name, other));
                 if !found.contains(at) && !is_other() {
                     found.push(*at);
                 }
@@ -304,14 +328,17 @@ impl Sources {
         };
         let (state, mut why) = evidence.state();
         // Where a site was set up by hand, a push does not reach the master.
-        if host.role == "master" && evidence.attempt.is_none() && (state == HostState::Behind || stored.is_none()) {
+        if host.role == HostRole::Master
+            && evidence.attempt.is_none()
+            && (state == HostState::Behind || stored.is_none())
+        {
             why += "; run 'cfagent' on it";
         }
         let (runs, last_change) = merged_runs(&records, self.now);
         let mut view = HostView {
             name: host.name.clone(),
             address,
-            role: host.role.into(),
+            role: host.role,
             state,
             why,
             seen: contact.map_or(0, |contact| contact.at),
@@ -356,8 +383,8 @@ impl Sources {
 
 impl Index<'_> {
     fn attempt(&self, name: &str) -> Option<&Attempt> {
-        let known = self.attempts.get(&key(name))?.iter();
-        let own = known.filter(|(known, _)| same_name(known, name));
+        let known = self.attempts.get(&index_key(name))?.iter();
+        let own = known.filter(|(known, _)| self.namesakes.means(known, name));
         own.map(|(_, attempt)| *attempt)
             .max_by_key(|attempt| position(attempt.sequence, attempt.ended(), self.now))
     }

@@ -4,9 +4,10 @@
 use handlebars::Handlebars;
 use serde_json::{Value, json};
 
-use super::names::{Fold, short};
+use super::overview::Fold;
 use super::{Facts, HostState, HostView, Overview, PastRun, PromiseNote, RunOutcome, problems};
-use crate::pushes::Push;
+use crate::history::Push;
+use dsau_base::hosts::HostName;
 use dsau_base::text::duration_text;
 
 const TEMPLATE: &str = include_str!("page.html");
@@ -51,7 +52,7 @@ pub fn page(overview: &Overview, fold: Fold) -> Result<String, PageError> {
     let (open, more) = problems.split_at(problems.len().min(OPEN_PROBLEMS));
     let domain = overview
         .master
-        .strip_prefix(short(&overview.master))
+        .strip_prefix(HostName::new(&overview.master).short())
         .unwrap_or_default();
     let revision = |(number, hosts): &(u64, Vec<&str>)| json!({"number": number, "hosts": fold(hosts)});
     let values = json!({
@@ -189,7 +190,7 @@ fn push(push: &Push) -> Value {
         "restores": push.restores,
         "path": push.changes.first().map(|(_, path)| path),
         "more": (push.changes.len() + push.left_out).saturating_sub(1),
-        "outcome": push.outcome.replace(", 0 failed", "").replace(", 0 unreachable", ""),
+        "outcome": push.outcome.to_string().replace(", 0 failed", "").replace(", 0 unreachable", ""),
     })
 }
 
@@ -208,7 +209,7 @@ mod tests {
         let host = HostView {
             name: text.into(),
             address: text.into(),
-            role: text.into(),
+            role: crate::fleet::HostRole::Master,
             state: HostState::Failing,
             why: text.into(),
             failures: vec![note.clone()],
@@ -220,7 +221,7 @@ mod tests {
         let push = Push {
             user: text.into(),
             changes: vec![('M', text.into())],
-            outcome: text.into(),
+            outcome: text.to_string().into(),
             ..Push::default()
         };
         let overview = Overview {

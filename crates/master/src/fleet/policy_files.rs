@@ -2,20 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use serde::{Deserialize, Serialize};
-
-use super::RunReport;
 use super::source::HOST_LIST;
-
-/// A rule of a host that writes into its inputs directory.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct PolicyCopy {
-    /// The path that it copies. Empty for an edit or a link.
-    pub source: String,
-    /// Below the inputs directory; empty for the directory itself.
-    pub dest: String,
-}
+use super::{PolicyCopy, RunReport};
 
 /// A tree of the master. Paths are below its top, and digests are those of [`super::report::file_digest`].
 pub(super) trait PolicyTree {

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::note::{PromiseNote, shorten};
-use super::policy_files::PolicyCopy;
 use super::source::SourceDigest;
 use dsau_transfer::state::Pause;
 
@@ -16,6 +15,8 @@ pub const MAX_REPORT: usize = 24 * 1024;
 pub const MAX_NOTES: usize = 40;
 /// Changes that a report keeps before it gives up its sources to fit.
 const MIN_CHANGES: usize = 10;
+/// Bytes of all leftovers in one report.
+const MAX_LEFTOVER_BYTES: usize = 4 * 1024;
 /// Policy files that are named with their digests.
 const MAX_FILES: usize = 250;
 /// Hexadecimal digits in the digest of a policy file.
@@ -89,7 +90,7 @@ pub struct RunReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub generations: Option<super::GenerationsReport>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub leftovers: Vec<super::Leftover>,
+    pub leftovers: Vec<Leftover>,
     /// Their number, with those that did not fit.
     pub leftover_count: u64,
     /// The host is paused, or was just resumed. Unless the run is dry, it has not evaluated the policy.
@@ -98,6 +99,30 @@ pub struct RunReport {
     /// None from older versions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub facts: Option<super::Facts>,
+}
+
+/// Something that a host lists as left behind or not undone.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Leftover {
+    /// One line, which begins with `left behind` or `not undone`.
+    pub text: String,
+    /// It makes its host fail: a file that a rollback on a strict site could not revert.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_failure: bool,
+    /// The run has found it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_new: bool,
+}
+
+/// A rule of a host that writes into its inputs directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PolicyCopy {
+    /// The path that it copies. Empty for an edit or a link.
+    pub source: String,
+    /// Below the inputs directory; empty for the directory itself.
+    pub dest: String,
 }
 
 /// A revision as a report names it.
@@ -135,6 +160,27 @@ impl RunReport {
         } else {
             self.left_out += 1
         }
+    }
+
+    /// Those that do not fit are only counted; failures and new ones fit first.
+    pub fn set_leftovers(&mut self, all: impl IntoIterator<Item = Leftover>) {
+        let (mut all, mut room) = (Vec::from_iter(all), MAX_LEFTOVER_BYTES);
+        self.leftover_count = self.leftover_count.max(all.len() as u64);
+        all.sort_by_key(|leftover| (!leftover.is_failure, !leftover.is_new));
+        all.iter_mut().for_each(|leftover| shorten(&mut leftover.text));
+        // An empty text still has its brackets.
+        let fits = |leftover: &Leftover| {
+            room.checked_sub(leftover.text.len() + 40)
+                .map(|left| room = left)
+                .is_some()
+        };
+        self.leftovers = all.into_iter().take_while(fits).collect();
+    }
+
+    /// A last line about the leftovers that are only counted.
+    pub fn further_leftovers(&self) -> Option<String> {
+        let more = self.leftover_count.saturating_sub(self.leftovers.len() as u64);
+        (more > 0).then(|| format!("left behind: {more} more; 'cfagent --leftovers' on the host lists all"))
     }
 
     /// Names a file of the policy; one without content is missing.

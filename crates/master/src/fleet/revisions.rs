@@ -11,7 +11,7 @@ use super::policy_files::{PolicyTree, stale_file};
 use super::report::DIGEST_LENGTH;
 use super::{ReportedRevision, RunReport};
 use crate::Master;
-use crate::pushes::{ObjectKind, TreeState, file_of, path_of};
+use crate::history::{ObjectKind, TreeState, file_of, path_of};
 
 /// Links that are followed for one file.
 const MAX_LINKS: usize = 8;
@@ -88,7 +88,7 @@ impl Revisions {
         if let Some(known) = self.trees.borrow().get(&number) {
             return Ok(known.clone());
         }
-        let file = self.master.records().join("pushes").join(file_of(number));
+        let file = self.master.history_dir().join(file_of(number));
         let gone = || io::Error::new(io::ErrorKind::NotFound, "its files are no longer kept");
         let tree = self.master.recent_trees.read(&file)?.ok_or_else(gone)?;
         self.trees.borrow_mut().insert(number, tree.clone());

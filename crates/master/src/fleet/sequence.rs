@@ -11,8 +11,7 @@ use std::path::Path;
 
 use bstr::ByteSlice;
 
-use super::Archive;
-use crate::attempts;
+use dsau_base::hosts::kernel_host_name;
 use dsau_base::sys::lock;
 use dsau_transfer::fsx::Dir;
 use dsau_transfer::state::Store;
@@ -38,8 +37,9 @@ pub(super) fn position(sequence: i64, time: i64, now: i64) -> i64 {
     }
 }
 
-/// Takes the next number from the counter in `own`. `other` is the directory of the other archive.
-pub(super) fn next(own: &Path, other: Option<&Path>, now: i64) -> io::Result<i64> {
+/// Takes the next number from the counter in `own`. `other` is the directory of the other archive. A new or damaged counter starts
+/// above the `highest` record in these directories.
+pub(super) fn next(own: &Path, other: Option<&Path>, now: i64, highest: fn(&Path) -> i64) -> io::Result<i64> {
     // Read before the own lock is taken: the other writer locks the two files in the opposite order.
     let floor = other.and_then(last_in).unwrap_or_default();
     Store::open(own)?;
@@ -51,16 +51,16 @@ pub(super) fn next(own: &Path, other: Option<&Path>, now: i64) -> io::Result<i64
     );
     let number = now.max(last.unwrap_or_default().max(floor).saturating_add(1));
     // Not synced: after a power cut the clock has passed the numbers that were lost.
-    file.write_all_at(format!("{number} {}\n", this_node()).as_bytes(), 0)?;
+    file.write_all_at(format!("{number} {}\n", kernel_host_name()).as_bytes(), 0)?;
     Ok(number)
 }
 
 /// Keeps the counter in the records of a cluster within [`TAKEOVER_STEP`] of the numbers that this node uses.
-pub(super) fn publish(state: &Path, records: &Path, now: i64) -> io::Result<()> {
+pub(super) fn publish(state: &Path, records: &Path, now: i64, highest: fn(&Path) -> i64) -> io::Result<()> {
     let current = now.max(last_in(state).unwrap_or_default());
     match Counter::of(records) {
         Some(shared) if shared.is_own && current.saturating_sub(shared.number) < TAKEOVER_STEP / 2 => Ok(()),
-        _ => next(records, Some(state), now).map(drop),
+        _ => next(records, Some(state), now, highest).map(drop),
     }
 }
 
@@ -93,22 +93,8 @@ fn read(mut file: &File) -> Option<Counter> {
     let (number, node) = text.split_once('\n')?.0.split_once(' ')?;
     Some(Counter {
         number: number.parse().ok()?,
-        is_own: node == this_node(),
+        is_own: node == kernel_host_name(),
     })
-}
-
-fn this_node() -> String {
-    let name = nix::unistd::gethostname().unwrap_or_default();
-    name.to_string_lossy().into_owned()
-}
-
-/// The highest number or time in a directory, where a new or damaged counter starts.
-fn highest(dir: &Path) -> i64 {
-    let reports = Archive::below(dir).all().unwrap_or_default();
-    let reports = reports.iter().map(|stored| stored.sequence.max(stored.arrival()));
-    let calls = attempts::read(dir).unwrap_or_default();
-    let calls = calls.values().map(|attempt| attempt.sequence.max(attempt.ended()));
-    reports.chain(calls).max().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -117,6 +103,7 @@ mod tests {
 
     use super::*;
     use crate::fleet::RunReport;
+    use crate::fleet::archive::{Archive, highest};
 
     #[test]
     fn numbers_grow_whatever_the_clock_says() {
@@ -128,7 +115,7 @@ mod tests {
             (&state, &records, 600),
             (&records, &state, 1),
         ];
-        let numbers = steps.map(|(own, other, now)| next(own, Some(other), now).unwrap());
+        let numbers = steps.map(|(own, other, now)| next(own, Some(other), now, highest).unwrap());
         assert_eq!(numbers, [500, 9000, 9001, 9002]);
     }
 
@@ -140,18 +127,18 @@ mod tests {
             .file(b"key", "10.0.0.1", "c1", RunReport::default(), 9000)
             .unwrap();
         fs::write(dir.path().join(FILE), "\0\0\0").unwrap();
-        assert!(next(dir.path(), None, 1).unwrap() > archive.all().unwrap()[0].sequence);
+        assert!(next(dir.path(), None, 1, highest).unwrap() > archive.all().unwrap()[0].sequence);
     }
 
     #[test]
     fn next_owner_skips_unpublished_numbers() {
         let top = tempfile::tempdir().unwrap();
         let [fast, slow, records] = ["fast", "slow", "records"].map(|name| top.path().join(name));
-        publish(&fast, &records, 100_000).unwrap();
-        publish(&fast, &records, 900_000).unwrap();
-        let unpublished = next(&fast, Some(&records), 905_000).unwrap();
+        publish(&fast, &records, 100_000, highest).unwrap();
+        publish(&fast, &records, 900_000, highest).unwrap();
+        let unpublished = next(&fast, Some(&records), 905_000, highest).unwrap();
         let shared = fs::read_to_string(records.join(FILE)).unwrap();
         fs::write(records.join(FILE), shared.replace(' ', " other-")).unwrap();
-        assert!(next(&slow, Some(&records), 1000).unwrap() > unpublished);
+        assert!(next(&slow, Some(&records), 1000, highest).unwrap() > unpublished);
     }
 }

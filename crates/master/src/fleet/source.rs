@@ -6,7 +6,7 @@ use std::path::Path;
 use bstr::BString;
 use serde::{Deserialize, Serialize};
 
-use crate::pushes::is_work_file;
+use crate::history::is_work_file;
 use dsau_transfer::fsx::{EntryRef, Kind, Select};
 
 /// The list of hosts is copied with the policy, but means nothing to a client.

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::passed_check::CheckInput;
-use super::{ClosedByRules, Kind, Operator, Prepared, PushError, Replaced, Request, Source};
-use crate::pushes::{Retention, TreeState};
+use super::{ClosedByRules, Kind, Operator, Pace, Prepared, PushError, Replaced, Request, Source};
+use crate::history::{Retention, TreeState};
 use crate::staging::{Staging, StagingError};
 
 impl Prepared<'_> {
@@ -60,7 +60,7 @@ impl Prepared<'_> {
         if is_edited("inputs") || passed.is_none() && is_edited("values") {
             return Err(PushError::PolicyChanged);
         }
-        if request.is_dry {
+        if request.pace == Pace::Preview {
             return Ok((frozen, None));
         }
         let is_known = passed.is_some();

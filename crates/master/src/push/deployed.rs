@@ -6,7 +6,7 @@ use bstr::BString;
 
 use super::{Doubt, Notice, Operator, Origin, PushError, Request, Source};
 use crate::checkout::{Ancestry, hash_of, recorded_ancestry};
-use crate::pushes::{Push, TreeState, path_of};
+use crate::history::{Push, TreeState, path_of};
 use crate::staging::Staging;
 
 pub(super) struct Deployed<'a> {

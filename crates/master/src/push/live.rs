@@ -2,8 +2,8 @@
 
 use std::io;
 
-use super::{Kind, Notice, Operator, Prepared, PushError, Replaced, Request, Source};
-use crate::pushes::{Push, Retention};
+use super::{Kind, Notice, Operator, Pace, Prepared, PushError, Replaced, Request, Source};
+use crate::history::{Push, Retention};
 use crate::staging::{PrivateFiles, Review};
 
 impl Prepared<'_> {
@@ -18,10 +18,12 @@ impl Prepared<'_> {
             Kind::Push | Kind::Rerun => 0,
         };
         let replaced = Replaced::by_live_push(self.master, request);
-        if !(request.is_dry && restores > 0 || operator.check_policy(source.dir(), &source.name(), replaced.as_ref())) {
+        if !(request.pace == Pace::Preview && restores > 0
+            || operator.check_policy(source.dir(), &source.name(), replaced.as_ref()))
+        {
             return Err(PushError::Policy);
         }
-        if !request.is_dry
+        if request.pace != Pace::Preview
             && let Err(error) = self.record_live(
                 Push {
                     restores,

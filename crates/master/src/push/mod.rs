@@ -37,13 +37,13 @@ use bstr::BString;
 
 use crate::calls::{CallResult, Connector, Run};
 use crate::checkout::{Gap, GitError};
-use crate::pushes::{Push, TreeState};
+use crate::history::{Push, TreeState};
 use crate::rollout::{Batches, Event, Rollout, RolloutError, Stopped};
 use crate::staging::{Departures, NewHosts, Plan, Review, RollbackError, Staging, StagingError, StoppedChange};
 use crate::{Master, PushLock};
 use dsau_base::sys::memory::release_free_heap;
+use dsau_policy::SiteRules;
 use dsau_transfer::fsx::Revision;
-
 pub use replaced::Replaced;
 pub use source::{Origin, Source, SourceError};
 
@@ -57,6 +57,15 @@ pub enum Kind {
     Rollback(Option<u64>),
 }
 
+/// How the hosts get it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pace {
+    /// Nothing may change, neither on the hosts nor here.
+    Preview,
+    AtOnce,
+    Batches,
+}
+
 /// What the administrator asks for.
 pub struct Request<'a> {
     pub kind: Kind,
@@ -65,9 +74,7 @@ pub struct Request<'a> {
     pub managed: &'a [&'a str],
     /// Also the hosts that are not known yet.
     pub is_for_all: bool,
-    /// Nothing may change, neither on the hosts nor here.
-    pub is_dry: bool,
-    pub is_rollout: bool,
+    pub pace: Pace,
     /// Some client is not among the hosts.
     pub is_partial: bool,
 }
@@ -223,8 +230,8 @@ pub struct Prepared<'a> {
     number: Option<u64>,
     /// In a dry run: the contents that were stored before.
     contents: Option<HashSet<String>>,
-    /// That of the pushed tree, or for a rollback that of the newest revision.
-    is_strict: bool,
+    /// Those of the pushed tree, or for a rollback those of the newest revision.
+    rules: SiteRules,
     /// If this rollback fails, the next one completes it.
     is_repeatable: bool,
 }
@@ -240,7 +247,7 @@ impl Drop for Prepared<'_> {
 }
 
 impl<'a> Prepared<'a> {
-    /// Does all that comes before the first call. After an error no host has another revision.
+    /// Does all that comes before the first call. After an error other than [`StagingError::Unsynced`], no host has another revision.
     pub fn new(
         (master, lock): (&'a Master, &'a PushLock),
         staging: Option<Staging<'a>>,
@@ -255,7 +262,7 @@ impl<'a> Prepared<'a> {
             plan: None,
             number: None,
             contents: None,
-            is_strict: false,
+            rules: SiteRules::default(),
             is_repeatable: false,
         };
         if request.kind == Kind::Push && *source.origin() == Origin::WorkingTree && !source.gaps().is_empty() {
@@ -265,11 +272,12 @@ impl<'a> Prepared<'a> {
             push.prepare_live(source, request, operator)?;
             return Ok(push);
         };
-        if request.is_dry {
+        if request.pace == Pace::Preview {
             push.contents = Some(master.push_log().map_err(PushError::History)?.contents());
         }
         let prepared = push.prepare_staged(&mut staging, source, request, operator);
-        if prepared.is_err() && request.kind == Kind::Push && !request.is_dry {
+        let is_refused = !matches!(prepared, Ok(()) | Err(PushError::Staging(StagingError::Unsynced(_))));
+        if is_refused && request.kind == Kind::Push && request.pace != Pace::Preview {
             // The cause of the refusal, such as a full disk, is the error to report.
             let _ = staging.note_refusal(request.named());
         }
@@ -349,12 +357,12 @@ impl<'a> Prepared<'a> {
         observe: &mut dyn FnMut(Event<'_>),
     ) -> Result<Option<Stopped>, RolloutError> {
         if let (Some(batches), Some(plan), Some(staging)) = (batches, &self.plan, &mut self.staging) {
-            let (is_strict, mut withheld) = (self.is_strict, HashSet::<usize>::new());
+            let (rules, mut withheld) = (self.rules, HashSet::<usize>::new());
             let ended = Rollout {
                 run,
                 plan,
                 batches,
-                is_strict,
+                rules,
             }
             .run(staging, &mut |event| {
                 if let Event::Unproved {
@@ -413,7 +421,7 @@ impl<'a> Prepared<'a> {
     fn entry(&self, source: &Source, request: &Request<'_>, operator: &mut dyn Operator) -> Push {
         let mut entry = Push {
             // Until it has succeeded.
-            stopped: request.is_rollout,
+            stopped: request.pace == Pace::Batches,
             partial: request.is_partial && crate::staging::is_enabled(self.master),
             ..self.lock.entry()
         };

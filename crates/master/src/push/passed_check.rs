@@ -12,8 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ClosedByRules;
 use crate::Master;
-use crate::pushes::{Contents, MEMBERS, ObjectKind, TreeState, path_of, stamp_of};
-use crate::secrets::SUFFIX;
+use crate::history::{MEMBERS, ObjectKind, SECRET_SUFFIX, TreeState, path_of, stamp_of};
 use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_policy::facts::HostFacts;
 use dsau_policy::{LINTED_BYTES, may_have_finding};
@@ -40,7 +39,7 @@ pub(super) struct CheckInput<'a> {
 
 fn is_plain(key: &str) -> bool {
     let is_read = key.starts_with("inputs/") || key.starts_with("values/");
-    !is_read && !key.as_bytes().ends_with(TEMPLATE_SUFFIX) && !key.ends_with(SUFFIX) && key != MEMBERS
+    !is_read && !key.as_bytes().ends_with(TEMPLATE_SUFFIX) && !key.ends_with(SECRET_SUFFIX) && key != MEMBERS
 }
 
 fn digest_of(parts: impl FnOnce(&mut dyn FnMut(&[u8]))) -> String {
@@ -90,7 +89,7 @@ impl<'a> CheckInput<'a> {
         if passed.input != self.digest || passed.contents != plain_contents(newest) {
             return None;
         }
-        let contents = Contents::of(&master.records().join("pushes"));
+        let contents = master.contents();
         for (key, object) in &self.tree.objects {
             let is_new = || newest.objects.get(key).is_none_or(|old| old.digest != object.digest);
             if object.kind == ObjectKind::File && is_plain(key) && is_new() {

@@ -8,7 +8,7 @@ use bstr::BString;
 
 use super::{Kind, Origin, Request, Source};
 use crate::Master;
-use crate::pushes::{Change, Contents, DRAFT, Snapshot, TreeState, place_of};
+use crate::history::{Change, Outcome, Snapshot, TreeState, place_of};
 use crate::staging::Staging;
 use dsau_policy::data::ValueNames;
 
@@ -26,7 +26,7 @@ impl<'a> Replaced<'a> {
     /// Without staging.
     pub(super) fn by_live_push(master: &'a Master, request: &Request<'_>) -> Option<Self> {
         let pushes = master.push_log().and_then(|log| log.pushes()).unwrap_or_default();
-        let last = pushes.iter().rfind(|push| push.outcome != DRAFT);
+        let last = pushes.iter().rfind(|push| push.outcome != Outcome::Draft);
         let mut replaced = Replaced::read(master, request, last.map(|push| push.tree))?;
         replaced.trees.clear();
         Some(replaced)
@@ -55,7 +55,7 @@ impl<'a> Replaced<'a> {
     fn read(master: &'a Master, request: &Request<'_>, revisions: impl IntoIterator<Item = u64>) -> Option<Self> {
         let log = master.push_log().ok();
         let pushes = log.as_ref().and_then(|log| log.pushes().ok()).unwrap_or_default();
-        let mut drafts = pushes.iter().filter(|push| push.outcome == DRAFT);
+        let mut drafts = pushes.iter().filter(|push| push.outcome == Outcome::Draft);
         if matches!(request.kind, Kind::Rollback(to) if drafts.all(|draft| Some(draft.number) != to)) {
             return None;
         }
@@ -65,7 +65,7 @@ impl<'a> Replaced<'a> {
             ValueNames::new(),
         );
         for tree in &trees {
-            tree.add_value_names(&contents(master), &mut values);
+            tree.add_value_names(&master.contents(), &mut values);
         }
         Some(Replaced {
             master,
@@ -80,14 +80,10 @@ impl<'a> Replaced<'a> {
         for tree in &self.trees {
             let export = || -> io::Result<Snapshot> {
                 let mut snapshot = Snapshot::empty(self.master.records())?;
-                snapshot.update(tree.clone(), Some(&contents(self.master)))?;
+                snapshot.update(tree.clone(), Some(&self.master.contents()))?;
                 Ok(snapshot)
             };
             look(export().ok().as_ref().map(Snapshot::dir));
         }
     }
-}
-
-fn contents(master: &Master) -> Contents {
-    Contents::of(&master.records().join("pushes"))
 }

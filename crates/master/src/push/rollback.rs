@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use super::{Move, Notice, Operator, Prepared, PushError, Request, Source};
+use super::{Move, Notice, Operator, Pace, Prepared, PushError, Request, Source};
 use crate::checkout::git_repository;
-use crate::pushes::{AMENDED, DRAFT, Push, Retention, TreeState};
+use crate::history::{Outcome, Push, Retention, TreeState};
 use crate::staging::{Plan, Rollback, RollbackError, Staging, StagingError};
 
 fn moves<'a>(plan: &Plan, hosts: &[&'a str]) -> Vec<Move<'a>> {
@@ -27,33 +27,33 @@ impl Prepared<'_> {
         request: &Request<'_>,
         operator: &mut dyn Operator,
     ) -> Result<(), PushError> {
-        self.is_strict = staging.is_strict();
-        if self.is_strict || !staging.targets().of_checkouts(request.hosts).is_empty() {
+        self.rules = staging.site_rules();
+        if self.rules.rollback_spares_others || !staging.targets().of_checkouts(request.hosts).is_empty() {
             staging.ignore_others(request.named());
         }
         let is_repeated = to.is_none() && staging.has_unfinished_rollback();
-        if to.is_none() && staging.was_refused() && !self.is_strict {
+        if to.is_none() && staging.was_refused() && !self.rules.rollback_undoes_last_attempt {
             operator.tell(Notice::AfterRefusal);
         }
         let rollback = match to {
-            Some(to) => staging.plan_return(request.named(), to, request.is_dry)?,
-            None => staging.plan_rollback(request.named(), request.is_dry)?,
+            Some(to) => staging.plan_return(request.named(), to, request.pace == Pace::Preview)?,
+            None => staging.plan_rollback(request.named(), request.pace == Pace::Preview)?,
         };
         let is_in_git = self
             .is_in_git(staging, &rollback, request)
             .map_err(PushError::History)?;
         let moves = moves(&rollback.plan, request.hosts);
         if moves.is_empty() && to.is_none() && !is_repeated && is_in_git {
-            if !request.is_dry {
+            if request.pace != Pace::Preview {
                 staging.commit(&rollback.plan)?;
                 staging.end_rollback()?;
             }
             return Err(RollbackError::NotPushed.into());
         }
         if rollback.is_new {
-            request.check_stopped(staging, &rollback.tree, self.is_strict, operator)?;
+            request.check_stopped(staging, &rollback.tree, self.rules, operator)?;
         }
-        self.is_repeatable = self.is_strict && (is_repeated || !moves.is_empty());
+        self.is_repeatable = self.rules.rollback_undoes_last_attempt && (is_repeated || !moves.is_empty());
         if moves.is_empty() && is_repeated {
             operator.tell(Notice::Repeated(rollback.further(request.hosts)));
         } else if !(moves.is_empty() && is_in_git) {
@@ -74,13 +74,17 @@ impl Prepared<'_> {
             }
         }
         // On a strict site the next push must not take a change from the hosts that keep it.
-        let in_use = rollback.still_in_use().filter(|_| self.is_strict);
+        let in_use = if self.rules.rollback_spares_others {
+            rollback.still_in_use()
+        } else {
+            None
+        };
         match in_use {
             _ if is_in_git => operator.tell(Notice::GitUnchanged),
             Some(revision) => self.restore(revision, &staging.tree_of(revision)?, request, operator)?,
             None => self.restore(rollback.restores, &rollback.tree, request, operator)?,
         }
-        if !request.is_dry {
+        if request.pace != Pace::Preview {
             self.record_rollback(staging, &rollback, !is_in_git && in_use.is_none(), request, operator)?;
         }
         Ok(self.start(staging, rollback.plan, request)?)
@@ -89,11 +93,11 @@ impl Prepared<'_> {
     /// Whether the site is kept in git, which a rollback leaves alone: in checkouts, or on a strict site in the working tree.
     fn is_in_git(&self, staging: &Staging<'_>, rollback: &Rollback, request: &Request<'_>) -> io::Result<bool> {
         let pushes = self.master.push_log()?.pushes()?;
-        let last = pushes.iter().rfind(|push| !push.outcome.starts_with(AMENDED));
+        let last = pushes.iter().rfind(|push| !push.outcome.is_amendment());
         let restored = pushes.iter().find(|push| push.number == rollback.restores);
         Ok(last.into_iter().chain(restored).any(|push| !push.from.is_empty())
             || !staging.targets().of_checkouts(request.hosts).is_empty()
-            || self.is_strict && git_repository(self.master.tree()).is_some())
+            || self.rules.rollback_spares_git && git_repository(self.master.tree()).is_some())
     }
 
     /// Records the working tree if it `is_restored`, and else the revision that the hosts return to. What hosts have had needs no second
@@ -151,7 +155,7 @@ impl Prepared<'_> {
                 .ok_or(RollbackError::NoEarlier)?,
         };
         let mut tree = log.tree_at(to).map_err(|error| RollbackError::Lost(to, error))?;
-        let before = request.is_dry.then(|| log.contents());
+        let before = (request.pace == Pace::Preview).then(|| log.contents());
         let kept = log.with_site(&mut tree, None);
         before.inspect(|before| log.drop_contents_since(before));
         kept.map_err(|error| RollbackError::Lost(to, error))?;
@@ -171,13 +175,13 @@ impl Prepared<'_> {
         let mut restore = || -> io::Result<()> {
             let log = self.master.push_log()?;
             let changed = log.would_restore(tree)?;
-            if request.is_dry || changed.is_empty() {
+            if request.pace == Pace::Preview || changed.is_empty() {
                 operator.tell(Notice::Restored(number, &changed));
                 return Ok(());
             }
             if log.has_unpushed_edits()? {
                 let draft = Push {
-                    outcome: DRAFT.into(),
+                    outcome: Outcome::Draft,
                     ..self.lock.entry()
                 };
                 let is_staged = crate::staging::is_enabled(self.master);

@@ -10,9 +10,8 @@ use bstr::{BString, ByteSlice};
 use crate::Master;
 use crate::checkout::{Ancestry, Checkout, Commit, Gap, GitError, Refusal};
 use crate::groups::Groups;
-use crate::pushes::{CLIENTS, MAX_PATHS, ObjectKind, Push, PushLog, RECIPIENTS, Snapshot, TreeState, is_work_file};
-use dsau_base::hosts::CfrunHosts;
-use dsau_transfer::fsx::PERSON;
+use crate::history::{MAX_PATHS, Push, PushLog, Snapshot, TreeState, is_work_file};
+use crate::staging::assembly::{self, CopyOf};
 use dsau_transfer::state::key_of;
 
 #[derive(Debug, thiserror::Error)]
@@ -247,20 +246,18 @@ impl Source {
         };
         snapshot.store(&log.contents)?;
         let mut tree = snapshot.tree.clone();
-        if !matches!(self.origin, Origin::Revision(_)) {
-            add_host_list(&mut tree, &self.working_tree, log)?;
-        }
-        if matches!(self.origin, Origin::Checkout(_)) {
-            if !tree.objects.contains_key(RECIPIENTS) {
-                add_file(&mut tree, &self.working_tree, Path::new(RECIPIENTS), log)?;
+        let copy = match self.origin {
+            Origin::WorkingTree => CopyOf::WorkingTree,
+            Origin::Revision(_) => CopyOf::Revision,
+            Origin::Checkout(_) => {
+                let checkout = self.checkout.get().and_then(|checkout| checkout.as_ref().ok());
+                CopyOf::Checkout {
+                    git_mode: checkout.and_then(|checkout| checkout.repository.as_ref()?.file_mode().ok()),
+                    rules: Groups::read(&snapshot.dir().join("inputs")).site_rules(),
+                }
             }
-            let checkout = self.checkout.get().and_then(|checkout| checkout.as_ref().ok());
-            let git_mode = checkout.and_then(|checkout| checkout.repository.as_ref()?.file_mode().ok());
-            let is_strict = Groups::read(&snapshot.dir().join("inputs")).is_strict();
-            disown(&mut tree, git_mode, is_strict);
-            set_times(&mut tree, &log.newest()?);
-        }
-        log.with_site(&mut tree, None)?;
+        };
+        assembly::adopt(&mut tree, copy, &self.working_tree, log)?;
         snapshot.update(tree.clone(), Some(&log.contents))?;
         Ok(Some(tree))
     }
@@ -279,72 +276,4 @@ fn snapshot(
         return Err(failed(io::Error::other("it changed while being read")));
     }
     Ok(snapshot)
-}
-
-/// Adds `cfrun.hosts` of the working tree, and the files there from which it includes hosts.
-fn add_host_list(tree: &mut TreeState, working_tree: &Path, log: &PushLog) -> io::Result<()> {
-    let list = working_tree.join(CLIENTS);
-    let hosts = CfrunHosts::read(&list).unwrap_or_default().hosts;
-    let files = BTreeSet::from_iter(hosts.into_iter().map(|host| host.file).chain([list]));
-    let mut inside = files.iter().filter_map(|file| file.strip_prefix(working_tree).ok());
-    inside.try_for_each(|path| add_file(tree, working_tree, path, log))
-}
-
-/// Adds a file of the working tree, if it exists and `tree` has its directory.
-fn add_file(tree: &mut TreeState, working_tree: &Path, path: &Path, log: &PushLog) -> io::Result<()> {
-    let key = |path: &Path| key_of(path.as_os_str().as_encoded_bytes());
-    let is_dir = |dir: &Path| {
-        tree.objects
-            .get(&key(dir))
-            .is_some_and(|dir| dir.kind == ObjectKind::Dir)
-    };
-    let fits = path
-        .parent()
-        .is_none_or(|dir| dir.as_os_str().is_empty() || is_dir(dir))
-        && !is_dir(path);
-    if fits && working_tree.join(path).is_file() {
-        let object = TreeState::freeze_file(&working_tree.join(path), &log.contents)?;
-        if tree
-            .objects
-            .get(&key(path))
-            .is_none_or(|old| !old.has_content_of(&object))
-        {
-            tree.objects.insert(key(path), object);
-        }
-    }
-    Ok(())
-}
-
-/// Removes what comes from the account that has made a checkout, so that one commit gives the same tree from every clone. `git_mode`
-/// is the mode with which git creates files there.
-fn disown(tree: &mut TreeState, git_mode: Option<u32>, is_strict: bool) {
-    let own = (nix::unistd::geteuid().as_raw(), nix::unistd::getegid().as_raw());
-    for (key, object) in tree.objects.iter_mut() {
-        let is_executable = object.kind == ObjectKind::Dir || object.mode & 0o100 != 0;
-        // No host gets these modes.
-        let is_ordinary = key.split('/').next() == Some("inputs")
-            || key == "master_files"
-            || git_mode.is_some_and(|mode| mode & 0o044 == object.mode & 0o044);
-        object.mode = match (is_ordinary, is_executable) {
-            (true, true) => 0o755,
-            (true, false) => 0o644,
-            (false, _) => object.mode & 0o755,
-        };
-        // Each host of a strict site chooses the owner of a person's file.
-        (object.uid, object.gid) = if is_strict { (PERSON, PERSON) } else { own };
-    }
-}
-
-/// The times of a checkout are those of its clone. For rules that compare times, a file is as old as its content in the history.
-fn set_times(tree: &mut TreeState, before: &TreeState) {
-    for (key, object) in tree
-        .objects
-        .iter_mut()
-        .filter(|(_, object)| object.kind == ObjectKind::File)
-    {
-        *object = object.with_content((object.digest.clone(), object.size));
-        if let Some(old) = before.objects.get(key).filter(|old| old.has_content_of(object)) {
-            (object.mtime, object.ctime) = (old.mtime, old.ctime);
-        }
-    }
 }

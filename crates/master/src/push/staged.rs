@@ -1,10 +1,13 @@
 //! A push with staging: the tree of its source becomes the revision of its hosts.
 
 use super::deployed::Deployed;
-use super::{ClosedByRules, Doubt, Kind, Notice, Operator, Origin, Prepared, PushError, Request, Source, SourceError};
-use crate::pushes::{HostMove, MEMBERS, Push, TreeState};
+use super::{
+    ClosedByRules, Doubt, Kind, Notice, Operator, Origin, Pace, Prepared, PushError, Request, Source, SourceError,
+};
+use crate::history::{HostMove, MEMBERS, Push, TreeState};
 use crate::staging::{Plan, PrivateFiles, Staging, StagingError, StopCause};
 use dsau_base::text::same_host;
+use dsau_policy::SiteRules;
 use dsau_transfer::fsx::Revision;
 
 impl Request<'_> {
@@ -18,15 +21,15 @@ impl Request<'_> {
         &self,
         staging: &Staging<'_>,
         tree: &TreeState,
-        is_strict: bool,
+        rules: SiteRules,
         operator: &mut dyn Operator,
     ) -> Result<(), PushError> {
         let mut causes = vec![StopCause::Rollback];
-        if !self.is_rollout {
+        if self.pace != Pace::Batches {
             causes.extend([StopCause::Failure, StopCause::Interruption]);
         }
         match staging.stopped_change(tree, self.hosts, &causes)? {
-            Some(found) if found.is_whole && (is_strict || found.cause == StopCause::Failure) => {
+            Some(found) if found.is_whole && (rules.confirms_repeated_changes || found.cause == StopCause::Failure) => {
                 self.settle(Doubt::Stopped(found), operator)?
             }
             Some(found) => operator.tell(Notice::Doubt(&Doubt::Stopped(found))),
@@ -37,7 +40,7 @@ impl Request<'_> {
 
     /// A dry run only reports a doubt.
     pub(super) fn settle(&self, doubt: Doubt, operator: &mut dyn Operator) -> Result<(), PushError> {
-        if self.is_dry {
+        if self.pace == Pace::Preview {
             operator.tell(Notice::Doubt(&doubt));
         } else if !operator.agrees(&doubt) {
             return Err(PushError::Refused(doubt));
@@ -61,7 +64,7 @@ impl Prepared<'_> {
         let newest = self.master.push_log().and_then(|log| log.newest());
         let has_members = request.kind == Kind::Push && newest.is_ok_and(|tree| tree.get(MEMBERS.as_bytes()).is_some());
         let called = if has_members { request.managed } else { request.hosts };
-        for new in staging.register(request.managed, called, request.is_dry)? {
+        for new in staging.register(request.managed, called, request.pace == Pace::Preview)? {
             if request.kind != Kind::Push
                 || new
                     .names
@@ -73,7 +76,7 @@ impl Prepared<'_> {
         }
         if request.kind == Kind::Rerun || request.hosts.is_empty() {
             // With a full disk, hosts can still run the revisions that they have.
-            if !request.is_dry
+            if request.pace != Pace::Preview
                 && let Err(error) = staging.save()
             {
                 operator.tell(Notice::Trouble(&error));
@@ -88,7 +91,7 @@ impl Prepared<'_> {
             operator.tell(Notice::Ignored(&ignored));
         }
         let (frozen, closed) = self.freeze(staging, source, request, operator)?;
-        self.is_strict = staging.outline(&frozen).is_strict();
+        self.rules = staging.outline(&frozen).site_rules();
         let mut uncommitted = source.uncommitted();
         if !uncommitted.is_empty() {
             let is_delivered = frozen.delivered(&self.master.push_log().map_err(PushError::History)?.contents);
@@ -98,10 +101,9 @@ impl Prepared<'_> {
         // A stale tree is the cause of what the review would find, so it is named first.
         let comparison = Deployed::new(staging, request, &frozen)?.compare(source, operator)?;
         self.review(staging, &frozen, closed, request, operator)?;
-        request.check_stopped(staging, &frozen, self.is_strict, operator)?;
-        if let Some((revision, hosts)) = staging
-            .spread_rollback(&frozen, request.hosts)?
-            .filter(|_| !self.is_strict)
+        request.check_stopped(staging, &frozen, self.rules, operator)?;
+        if let Some((revision, hosts)) = staging.spread_rollback(&frozen, request.hosts)?
+            && !self.rules.rollback_spares_others
         {
             operator.tell(Notice::RollbackSpreads(revision, &hosts));
         }
@@ -126,7 +128,7 @@ impl Prepared<'_> {
             Origin::WorkingTree => String::new(),
             _ => entry.commit.clone(),
         };
-        let revision = if request.is_dry {
+        let revision = if request.pace == Pace::Preview {
             self.candidate(source, &frozen).map_err(PushError::History)?
         } else {
             self.record(entry, &frozen).map_err(StagingError::from)?
@@ -141,7 +143,7 @@ impl Prepared<'_> {
         }
         plan.candidate = Some(frozen).filter(|_| revision.number == 0);
         self.start(staging, plan, request)?;
-        if !request.is_dry {
+        if request.pace != Pace::Preview {
             operator.tell(Notice::Pushing(revision.number, &commit));
         }
         Ok(())
@@ -190,7 +192,7 @@ impl Prepared<'_> {
         if review.ends_strict && request.kind == Kind::Push {
             request.settle(Doubt::EndsStrict, operator)?;
         }
-        if !request.is_dry {
+        if request.pace != Pace::Preview {
             PrivateFiles::remember(self.master, frozen, &review, closed).map_err(StagingError::from)?;
         }
         Ok(())
@@ -225,12 +227,10 @@ impl Prepared<'_> {
         request: &Request<'_>,
     ) -> Result<(), StagingError> {
         staging.note_hosts(request.named());
-        if request.is_dry {
-            staging.offer(&plan)?;
-        } else if request.is_rollout {
-            staging.begin_rollout(&plan)?;
-        } else {
-            staging.commit(&plan)?;
+        match request.pace {
+            Pace::Preview => staging.offer(&plan)?,
+            Pace::AtOnce => staging.commit(&plan)?,
+            Pace::Batches => staging.begin_rollout(&plan)?,
         }
         self.plan = Some(plan);
         Ok(())

@@ -22,14 +22,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::calls::{CallResult, FailureKind, Progress, Run};
-use crate::fleet::NewestReports;
+use crate::fleet::{MAX_NOTES, NewestReports};
 use crate::staging::changes::Changes;
 use crate::staging::{Plan, Staging, StagingError};
 use canaries::{Canaries, batch_size};
 use dsau_base::hosts::BatchSizes;
 use dsau_base::sys::memory::release_free_heap;
+use dsau_policy::SiteRules;
 use proof::Proofs;
-
 pub use stop::Stopped;
 
 /// What happens during a push. Hosts are indices into [`Run::hosts`].
@@ -79,8 +79,8 @@ pub(crate) struct Rollout<'a> {
     pub run: &'a Run<'a>,
     pub plan: &'a Plan,
     pub batches: &'a Batches<'a>,
-    /// The revision is that of a strict site.
-    pub is_strict: bool,
+    /// Those of the revision.
+    pub rules: SiteRules,
 }
 
 /// Why a rollout could not go on.
@@ -102,8 +102,12 @@ impl Rollout<'_> {
         let (mut rest, mut master) = self.probe(observe)?;
         let (own, sizes, clients) = (staging.master().clone(), &self.batches.sizes, rest.len());
         let all = Vec::from_iter(0..self.run.hosts.len());
-        let limit = if self.is_strict { 1 } else { sizes.size(0, clients) };
-        let mut canaries = Canaries::new(Changes::new(&own, self.plan), self.names(&all), limit);
+        let limit = if self.rules.single_canary {
+            1
+        } else {
+            sizes.size(0, clients)
+        };
+        let mut canaries = Canaries::new(Changes::new(&own, self.plan, MAX_NOTES), self.names(&all), limit);
         let (mut proofs, mut standbys) = (Proofs::new(self, &own), BTreeSet::new());
         // Without the reports no failure is excused.
         let newest = NewestReports::read(&own).unwrap_or_default();
@@ -169,13 +173,17 @@ impl Rollout<'_> {
                 .filter(|host| !touched.contains(host) && self.plan.is_push()),
         );
         let untested = canaries.untested(&skipped, &|host| self.plan.revision_before(self.name(host)).number);
-        let withheld = Vec::from_iter(untested.values().flatten().copied().filter(|_| self.is_strict));
+        let withheld = if self.rules.withholds_untested {
+            untested.values().flatten().copied().collect()
+        } else {
+            Vec::new()
+        };
         staging.commit(&self.plan.without(&self.names(&withheld)))?;
         for (change, hosts) in &untested {
             observe(Event::Unproved {
                 hosts,
                 change,
-                is_withheld: self.is_strict,
+                is_withheld: self.rules.withholds_untested,
             });
         }
         Ok(None)

@@ -1,41 +1,24 @@
 //! Finds the revision of a client. A server keeps one [`Catalog`]: an unchanged client costs a few calls of stat(2).
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
-use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::assignment::{Assignment, Client, MAX_TREES, Snapshot};
 use super::frozen::FrozenTree;
-use super::registry::Record;
-use super::registry::access::Site;
-use super::stack::Target;
 use super::targets::{Targets, is_active};
-use super::value_index::ValueIndex;
 use super::{PREVIEW, RevisionView, StagingError, mark};
 use crate::Master;
-use crate::pushes::{FileStamp, stamp_of};
+use crate::history::stamp_of;
 use crate::records::TARGETS;
 use dsau_base::sys::Paths;
 use dsau_base::sys::memory::release_free_heap;
-use dsau_policy::facts::HostFacts;
 use dsau_transfer::fsx::Revision;
 use dsau_transfer::state::Store;
 
 /// Entries of all cached revisions, beyond the two that were used last.
 const MAX_ENTRIES: usize = 250_000;
-const MAX_TREES: usize = 16;
-
-/// Who asks.
-#[derive(Clone, Copy, Debug)]
-pub enum Client<'a> {
-    /// Root on another host: the address in the name of the key file that matched, and the fingerprint of that key.
-    Remote(IpAddr, &'a str),
-    /// The agent of the master.
-    Local(&'a HostFacts),
-    /// Anybody else gets the default revision and nothing private.
-    Unknown,
-}
 
 /// The revisions of this machine, if it is a master with staging.
 pub struct Catalog {
@@ -45,149 +28,6 @@ pub struct Catalog {
     preview: Mutex<Option<Arc<Snapshot>>>,
     /// By number and ID; the one that was used last comes first.
     trees: Mutex<VecDeque<(u64, String, Arc<FrozenTree>)>>,
-}
-
-/// One version of the file of targets.
-pub(super) struct Snapshot {
-    pub stamp: FileStamp,
-    pub master: Master,
-    /// The working tree and the records, with links resolved.
-    pub real: [PathBuf; 2],
-    pub targets: Targets,
-    by_address: Index<IpAddr>,
-    by_key: Index<String>,
-    /// By the ID of the revision.
-    value_indexes: Mutex<HashMap<String, Arc<ValueIndex>>>,
-}
-
-/// The names of hosts by a property that few of them share. It takes less than half the memory of a map of lists.
-struct Index<K>(Vec<(K, String)>);
-
-impl<K: Clone + Ord> Index<K> {
-    fn of<'a, I: IntoIterator<Item = &'a K>>(targets: &'a Targets, keys: fn(&'a Record) -> I) -> Self
-    where
-        K: 'a,
-    {
-        let mut pairs = Vec::with_capacity(targets.identities.len());
-        for (name, record) in &targets.identities {
-            pairs.extend(keys(record).into_iter().map(|key| (key.clone(), name.clone())));
-        }
-        pairs.sort_unstable();
-        Index(pairs)
-    }
-
-    fn names(&self, key: K) -> impl Iterator<Item = &String> {
-        let rest = &self.0[self.0.partition_point(|(other, _)| *other < key)..];
-        rest.iter()
-            .map_while(move |(other, name)| (*other == key).then_some(name))
-    }
-}
-
-impl Snapshot {
-    /// The index of the values in `tree`, which is the revision with this ID.
-    pub fn value_index(&self, id: &str, tree: &FrozenTree) -> Arc<ValueIndex> {
-        let mut indexes = self.value_indexes.lock().unwrap_or_else(PoisonError::into_inner);
-        if indexes.len() >= MAX_TREES && !indexes.contains_key(id) {
-            indexes.clear();
-        }
-        let build = || {
-            Arc::new(ValueIndex::of(
-                tree,
-                &Site::new(&tree.outline, &tree.groups, &self.targets),
-            ))
-        };
-        Arc::clone(indexes.entry(id.into()).or_insert_with(build))
-    }
-
-    /// The name of a client. Members of a cluster share a key, and hosts behind one address may too: only a single match counts.
-    fn identify(&self, client: Client<'_>) -> Option<&str> {
-        fn single<'a>(mut names: impl Iterator<Item = &'a String>) -> Option<&'a str> {
-            names.next().filter(|_| names.next().is_none()).map(String::as_str)
-        }
-        let identities = &self.targets.identities;
-        match client {
-            Client::Remote(address, key) => {
-                let has_key = |name: &&String| {
-                    let keys = identities.get(*name).map(|identity| &identity.keys);
-                    keys.is_some_and(|keys| keys.is_empty() || keys.contains(key))
-                };
-                single(self.by_address.names(address).filter(has_key)).or_else(|| single(self.by_key.names(key.into())))
-            }
-            Client::Local(host) => {
-                let named = |is_own: &dyn Fn(&str) -> bool| single(identities.keys().filter(|name| is_own(name)));
-                let at_own_address = host
-                    .interfaces
-                    .iter()
-                    .flat_map(|own| self.by_address.names(own.address));
-                named(&|name| name.eq_ignore_ascii_case(&host.full))
-                    .or_else(|| single(at_own_address))
-                    .or_else(|| named(&is_localhost))
-                    .or_else(|| {
-                        named(&|name| {
-                            name.split('.')
-                                .next()
-                                .is_some_and(|short| short.eq_ignore_ascii_case(&host.short))
-                        })
-                    })
-            }
-            Client::Unknown => None,
-        }
-    }
-}
-
-pub(super) fn is_localhost(name: &str) -> bool {
-    matches!(name, "localhost" | "127.0.0.1" | "::1")
-}
-
-/// The revision of one client, for one connection or run.
-#[derive(Clone)]
-pub struct Assignment {
-    pub(super) snapshot: Arc<Snapshot>,
-    /// Empty for an unknown client.
-    pub(super) host: String,
-    pub(super) target: Target,
-    revision: Revision,
-}
-
-impl Assignment {
-    fn of(snapshot: Arc<Snapshot>, client: Client<'_>) -> Assignment {
-        let host = snapshot.identify(client).unwrap_or_default().to_string();
-        let mut target = snapshot.targets.target_of(&host).clone();
-        if target.trial.is_some() && !is_active(&snapshot.master) {
-            target.expire();
-        }
-        Assignment {
-            revision: snapshot.targets.revision(&target),
-            snapshot,
-            host,
-            target,
-        }
-    }
-
-    /// The name in `cfrun.hosts`; `None` for a client that the master does not recognize.
-    pub fn host(&self) -> Option<&str> {
-        Some(self.host.as_str()).filter(|host| !host.is_empty())
-    }
-
-    pub fn revision(&self) -> &Revision {
-        &self.revision
-    }
-
-    /// The revisions that the host had before, the latest first.
-    pub fn earlier(&self) -> impl Iterator<Item = Assignment> + '_ {
-        (0..self.target.earlier.len()).map(|at| {
-            let target = Target {
-                revision: self.target.earlier[at].0,
-                earlier: self.target.earlier[at + 1..].to_vec(),
-                ..Target::default()
-            };
-            Assignment {
-                revision: self.snapshot.targets.revision(&target),
-                target,
-                ..self.clone()
-            }
-        })
-    }
 }
 
 impl Catalog {
@@ -264,15 +104,8 @@ impl Catalog {
         // For a master that was upgraded. If this fails, the next push sets the mark.
         let _ = mark::mark(&master);
         let real = |path: &Path| path.canonicalize().map_err(unreadable);
-        *cached = Some(Arc::new(Snapshot {
-            stamp,
-            real: [real(master.tree())?, real(master.records())?],
-            master,
-            by_address: Index::of(&targets, |record| &record.addresses),
-            by_key: Index::of(&targets, |record| &record.keys),
-            targets,
-            value_indexes: Mutex::default(),
-        }));
+        let real = [real(master.tree())?, real(master.records())?];
+        *cached = Some(Arc::new(Snapshot::new(stamp, master, real, targets)));
         release_free_heap();
         Ok(cached.clone())
     }

@@ -10,14 +10,12 @@ use std::sync::Arc;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::Plan;
-use super::frozen::class_of;
-use super::registry::names::own_directories;
 use super::targets::Targets;
-use super::view::class_name;
 use crate::Master;
-use crate::fleet::MAX_NOTES;
-use crate::groups::Inputs;
-use crate::pushes::{Contents, MASTER_ONLY, ObjectKind, TreeObject, TreeState, place_of};
+use crate::history::{
+    Contents, Inputs, MASTER_ONLY, ObjectKind, TreeObject, TreeState, class_name, class_of, place_of,
+};
+use crate::registry::names::own_directories;
 use dsau_policy::{ClassExpr, HostClasses, KnownHost, Membership, Outline, Rule, Section, canonify, is_time_class};
 
 /// How the report of a host shows that a change has had an effect there.
@@ -81,6 +79,8 @@ struct Difference {
 pub(crate) struct Changes<'a> {
     master: &'a Master,
     plan: &'a Plan,
+    /// The changes that a report can name.
+    max_named: usize,
     differences: HashMap<(u64, u64), Difference>,
     numbers: HashMap<Change, usize>,
     pub all: Vec<Change>,
@@ -176,7 +176,7 @@ impl Difference {
                 .map(|log| log.tree_or_empty(number))
                 .unwrap_or_default()
         };
-        let (trees, contents) = ([load(from), load(to)], Contents::of(&master.records().join("pushes")));
+        let (trees, contents) = ([load(from), load(to)], master.contents());
         let [old, new] = trees.each_ref().map(|tree| Side::of(tree, &contents));
         let variables = old.outline.changed_variables(&new.outline).into_iter();
         let mut shared = Vec::from_iter(variables.map(|name| format!("the variable {name}")));
@@ -201,11 +201,12 @@ impl Difference {
                     changes.watchers.extend(covering(&watched, place));
                 }
                 changes.paths.push(path.clone());
-                public_classes.extend((!targets.private.contains(&class_name(class))).then(|| class.to_owned()));
+                public_classes
+                    .extend((!targets.registry.private.contains(&class_name(class))).then(|| class.to_owned()));
             }
             match path.strip_prefix(b"inputs/").map(ByteSlice::as_bstr) {
                 Some(name) if old.policy_files.contains(name) || new.policy_files.contains(name) => {}
-                None if path == crate::pushes::MEMBERS => shared.push("the members of groups".into()),
+                None if path == crate::history::MEMBERS => shared.push("the members of groups".into()),
                 Some(_) => shared.push(path.to_string()),
                 None => copiers.extend(covering(&copied, &path)),
             }
@@ -249,13 +250,14 @@ impl Difference {
         &self,
         host: KnownHost<'_>,
         sides: &[HostClasses<'_>; 2],
+        max_named: usize,
         add: &mut dyn FnMut(String, Evidence, Membership, bool),
     ) {
         let classes = self.classes(host, sides);
         for (class, applies) in &classes {
             let paths = &self.by_class[class].paths;
             // A report does not name that many changes.
-            if paths.len() > MAX_NOTES {
+            if paths.len() > max_named {
                 add(format!("the files of {class}"), Evidence::Effect, *applies, true);
                 continue;
             }
@@ -315,10 +317,11 @@ impl Difference {
 }
 
 impl<'a> Changes<'a> {
-    pub fn new(master: &'a Master, plan: &'a Plan) -> Self {
+    pub fn new(master: &'a Master, plan: &'a Plan, max_named: usize) -> Self {
         Changes {
             master,
             plan,
+            max_named,
             differences: HashMap::new(),
             numbers: HashMap::new(),
             all: Vec::new(),
@@ -336,7 +339,7 @@ impl<'a> Changes<'a> {
         let (targets, name) = (&self.plan.wanted, dsau_base::text::normalized_host_name(host));
         let compare = || Difference::of(self.master, targets, from, to);
         let difference = self.differences.entry((from, to)).or_insert_with(compare);
-        let host = targets.known_host(&name);
+        let host = targets.registry.known_host(&name);
         let outlines = [&difference.old.outline, &difference.new.outline];
         let sides = outlines.map(|outline| outline.classes_with(host, &fixed_class));
         let [old_role, role] = sides
@@ -357,16 +360,21 @@ impl<'a> Changes<'a> {
             return *kind;
         }
         let mut numbers = BTreeSet::new();
-        difference.list(host, &sides, &mut |name, evidence, applies, depends_on_role| {
-            let change = Change {
-                name,
-                evidence,
-                is_certain: applies == Membership::Yes,
-                revision: to,
-                role: if depends_on_role { role.clone() } else { String::new() },
-            };
-            numbers.insert(intern(change, &mut self.numbers, &mut self.all));
-        });
+        difference.list(
+            host,
+            &sides,
+            self.max_named,
+            &mut |name, evidence, applies, depends_on_role| {
+                let change = Change {
+                    name,
+                    evidence,
+                    is_certain: applies == Membership::Yes,
+                    revision: to,
+                    role: if depends_on_role { role.clone() } else { String::new() },
+                };
+                numbers.insert(intern(change, &mut self.numbers, &mut self.all));
+            },
+        );
         let kind = intern(numbers.into_iter().collect(), &mut self.kind_numbers, &mut self.kinds);
         drop(sides);
         difference.kinds.insert(key, kind);
@@ -377,6 +385,7 @@ impl<'a> Changes<'a> {
     pub fn holders(&self, model: &str) -> impl Iterator<Item = &'a str> + use<'a> {
         let (before, wanted) = (&self.plan.before, self.plan.wanted.target_of(model).origin());
         before
+            .registry
             .identities
             .keys()
             .map(String::as_str)

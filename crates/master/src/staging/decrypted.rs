@@ -7,16 +7,14 @@ use std::io::{self, Seek, Write};
 use bstr::{BStr, BString, ByteSlice};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
-use super::frozen::class_of;
-use super::{GOLDEN, VALUES};
 use crate::Master;
-use crate::pushes::{Contents, ObjectKind, RECIPIENTS, TreeState, path_of};
-use crate::secrets::{self, SUFFIX};
+use crate::history::{GOLDEN, ObjectKind, RECIPIENTS, SECRET_SUFFIX, TreeState, VALUES, class_of, path_of};
+use crate::secrets;
 use dsau_base::text::error_text;
 use dsau_transfer::fsx::Manifest;
 use dsau_transfer::wire::manifest_order;
 
-/// By the path without [`SUFFIX`]: the content, or why it cannot be had.
+/// By the path without [`SECRET_SUFFIX`]: the content, or why it cannot be had.
 #[derive(Default)]
 pub(super) struct Decrypted(pub BTreeMap<BString, Result<Vec<u8>, String>>);
 
@@ -30,9 +28,12 @@ impl Decrypted {
     /// Without secrets enabled, a golden file with the suffix is one like any other.
     pub fn of(master: &Master, tree: &TreeState) -> Decrypted {
         let is_enabled = secrets::is_enabled(master) || tree.get(RECIPIENTS.as_bytes()).is_some();
-        let contents = Contents::of(&master.records().join("pushes"));
-        let secret = |(key, object): (&String, &crate::pushes::TreeObject)| {
-            let path = path_of(key.strip_suffix(SUFFIX).filter(|_| object.kind == ObjectKind::File)?);
+        let contents = master.contents();
+        let secret = |(key, object): (&String, &crate::history::TreeObject)| {
+            let path = path_of(
+                key.strip_suffix(SECRET_SUFFIX)
+                    .filter(|_| object.kind == ObjectKind::File)?,
+            );
             let top = path.split_str("/").next()?;
             class_of(path.as_bstr()).filter(|_| top == VALUES.as_bytes() || top == GOLDEN.as_bytes() && is_enabled)?;
             let content = File::open(contents.path(&object.digest)).and_then(|file| secrets::decrypt(master, file));
@@ -52,7 +53,7 @@ impl Decrypted {
             if self.0.contains_key(entry.path) {
                 return false;
             }
-            let plain = entry.path.strip_suffix(SUFFIX.as_bytes()).map(BStr::new);
+            let plain = entry.path.strip_suffix(SECRET_SUFFIX.as_bytes()).map(BStr::new);
             let Some((path, content)) = plain.and_then(|path| Some((path, self.0.get(path)?))) else {
                 return true;
             };

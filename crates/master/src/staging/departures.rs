@@ -5,10 +5,10 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Targets;
-use super::registry::listing::groups_of;
 use crate::Master;
 use crate::checkout::{Ancestry, hash_of, recorded_ancestry};
-use crate::pushes::{Contents, Push, TreeState};
+use crate::history::{Push, TreeState};
+use crate::registry::access::groups_of;
 use dsau_base::text::normalized_host_name;
 
 /// By group: the hosts that have left it.
@@ -56,7 +56,7 @@ impl Targets {
 
     /// For a rollback of `moved` from one revision to another: the other hosts that enter or leave one of their groups by it.
     pub(crate) fn regrouped_by_rollback(&self, master: &Master, revisions: [u64; 2], moved: &[&str]) -> Departures {
-        let contents = Contents::of(&master.records().join("pushes"));
+        let contents = master.contents();
         let tree = |number| {
             master
                 .push_log()
@@ -67,12 +67,17 @@ impl Targets {
         let groups = |name: &str| {
             outlines
                 .each_ref()
-                .map(|outline| BTreeSet::from_iter(groups_of(outline, self, self.known_host(name))))
+                .map(|outline| BTreeSet::from_iter(groups_of(outline, &self.registry, self.registry.known_host(name))))
         };
         let moved = BTreeSet::from_iter(moved.iter().map(|name| normalized_host_name(name)));
         let served = LazyCell::new(|| BTreeSet::from_iter(moved.iter().flat_map(|name| groups(name)).flatten()));
         let mut regrouped = Departures::new();
-        for name in self.identities.keys().filter(|name| !moved.contains(name.as_str())) {
+        for name in self
+            .registry
+            .identities
+            .keys()
+            .filter(|name| !moved.contains(name.as_str()))
+        {
             if self.target_of(name).revision == revisions[0] {
                 let [before, after] = groups(name);
                 for group in before
@@ -89,7 +94,7 @@ impl Targets {
     /// By origin and revision, the oldest first.
     fn hosts_by_revision(&self) -> BTreeMap<(u64, u64), Vec<&str>> {
         let mut hosts = BTreeMap::<_, Vec<&str>>::new();
-        for name in self.identities.keys() {
+        for name in self.registry.identities.keys() {
             let target = self.target_of(name);
             hosts.entry((target.origin(), target.revision)).or_default().push(name);
         }
@@ -104,10 +109,10 @@ impl Targets {
         members: &[&str],
         is_earlier: &dyn Fn(u64) -> bool,
     ) -> Departures {
-        let contents = Contents::of(&master.records().join("pushes"));
+        let contents = master.contents();
         let members = BTreeSet::from_iter(members.iter().map(|name| normalized_host_name(name)));
         let outline = LazyCell::new(|| tree.outline("cfagent.conf", &contents));
-        let groups_now = |name: &str| groups_of(&outline, self, self.known_host(name));
+        let groups_now = |name: &str| groups_of(&outline, &self.registry, self.registry.known_host(name));
         let served = LazyCell::new(|| BTreeSet::from_iter(members.iter().flat_map(|name| groups_now(name))));
         let mut departures = Departures::new();
         for ((origin, revision), mut others) in self.hosts_by_revision() {
@@ -124,7 +129,10 @@ impl Targets {
             }
             let old = old.outline("cfagent.conf", &contents);
             for name in others {
-                let (had, has) = (groups_of(&old, self, self.known_host(name)), groups_now(name));
+                let (had, has) = (
+                    groups_of(&old, &self.registry, self.registry.known_host(name)),
+                    groups_now(name),
+                );
                 for group in had
                     .into_iter()
                     .filter(|group| !has.contains(group) && served.contains(group))

@@ -1,6 +1,6 @@
 //! A revision in memory: its entries as a manifest has them, and the groups of its policy.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use bstr::{BStr, BString, ByteSlice};
 
 use super::decrypted::Decrypted;
-use super::{CANDIDATE, GOLDEN, StagingError, VALUES, persons};
+use super::{CANDIDATE, StagingError, persons};
 use crate::Master;
-use crate::pushes::{Contents, MEMBERS, ObjectKind, TreeObject, TreeState, file_of, path_of};
+use crate::history::{Contents, MEMBERS, ObjectKind, TreeObject, TreeState, VALUES, file_of, path_of, top_names};
 use dsau_base::sys::accounts::PersonalIds;
 use dsau_policy::Outline;
 use dsau_policy::data::MEMBERS_FILE;
@@ -34,7 +34,7 @@ pub(super) struct FrozenTree {
 
 impl FrozenTree {
     pub fn load(master: &Master, revision: &Revision) -> Result<FrozenTree, StagingError> {
-        let pushes = master.records().join("pushes");
+        let pushes = master.history_dir();
         let path = match revision.number {
             0 => pushes.join(CANDIDATE),
             number => pushes.join(file_of(number)),
@@ -51,8 +51,11 @@ impl FrozenTree {
         }
         let outline = state.outline("cfagent.conf", &Contents::of(&pushes));
         let (mut entries, secrets) = (entries(&state).map_err(unreadable)?, Decrypted::of(master, &state));
-        if outline.is_strict() {
+        let rules = outline.site_rules();
+        if rules.owners_by_name {
             persons::anonymize(&mut entries, &PersonalIds::read(master.paths()));
+        }
+        if rules.names_from_master {
             add_identity(&mut entries).map_err(unreadable)?;
         }
         secrets.apply(&mut entries).map_err(unreadable)?;
@@ -124,56 +127,6 @@ fn directory(path: &str) -> Entry {
         mode: 0o755,
         ..Entry::bare(path, Kind::Dir)
     }
-}
-
-/// The names in `master_files`.
-pub(super) fn top_names(tree: &TreeState) -> impl Iterator<Item = BString> {
-    let names = tree.objects.keys().filter_map(|key| key.strip_prefix("master_files/"));
-    names.filter(|name| !name.contains('/')).map(path_of)
-}
-
-/// The class that decides who gets a path: a name in `master_files`, or one in `values`.
-pub(super) fn class_of(path: &BStr) -> Option<&BStr> {
-    let mut names = path.split(|byte| *byte == b'/');
-    let (top, name) = (names.next()?, names.next().filter(|name| !name.is_empty())?);
-    if top == VALUES.as_bytes() && name != MEMBERS_FILE.as_bytes() {
-        return Some(name.strip_suffix(b".toml").unwrap_or(name).as_bstr());
-    }
-    (top == GOLDEN.as_bytes()).then_some(name.as_bstr())
-}
-
-pub(super) fn value_classes(tree: &TreeState) -> BTreeSet<BString> {
-    let paths = tree
-        .objects
-        .keys()
-        .filter(|key| key.starts_with("values/"))
-        .map(|key| path_of(key));
-    paths
-        .filter_map(|path| class_of(path.as_bstr()).map(BString::from))
-        .collect()
-}
-
-/// For each directory of `master_files` that has any, the files that not every user may read, by their paths below the tree.
-pub(super) fn private_files(tree: &TreeState) -> BTreeMap<BString, Vec<BString>> {
-    let mut files = BTreeMap::<BString, Vec<BString>>::new();
-    let mut closed_directories = HashSet::new();
-    for (key, object) in &tree.objects {
-        let Some(rest) = key.strip_prefix("master_files/") else {
-            continue;
-        };
-        let is_enclosed = || {
-            rest.match_indices('/')
-                .any(|(end, _)| closed_directories.contains(&rest[..end]))
-        };
-        match (object.kind, rest.split_once('/')) {
-            (ObjectKind::Dir, _) if object.mode & 0o001 == 0 => drop(closed_directories.insert(rest)),
-            (ObjectKind::File, Some((top, _))) if object.mode & 0o004 == 0 || is_enclosed() => {
-                files.entry(path_of(top)).or_default().push(path_of(key));
-            }
-            _ => {}
-        }
-    }
-    files
 }
 
 /// The rest of a path that is `top` or lies below it. Everything relative lies below the empty path.

@@ -5,38 +5,46 @@
 //!
 //! | file | owns |
 //! |---|---|
-//! | `targets` | the revision and the identity of each host: [`Targets`] |
+//! | `assembly` | what the master adds to a site to make it a revision |
+//! | `targets` | the revision of each host: [`Targets`] |
 //! | `stack` | the revisions that one host has been given |
-//! | `plan`, `rollback` | the targets after a push or a rollback: [`Plan`], [`Rollback`] |
+//! | `plan`, `push`, `rollback` | the targets after a push or a rollback: [`Plan`], [`Rollback`] |
 //! | `changes` | what a plan changes on each host |
 //! | `new_hosts` | the first revision of a host |
 //! | `departures` | the hosts that have left a group without getting a push |
 //! | `stopped` | whether a tree has a change that was stopped or rolled back |
-//! | `update` | changing the targets: [`Staging`], [`enable`], [`amend`] |
+//! | `update` | changing the targets: [`Staging`] |
+//! | `setup` | the changes of the wizard: [`enable`], [`amend`] |
 //! | `mark` | whether missing targets are lost or disabled |
-//! | `registry` | who each host is, and the directories that belong to them |
+//! | `registration`, `listing` | updating the registry of hosts; showing it |
 //! | `review` | what a push should warn about: [`Review`] |
-//! | `catalog` | the revision of a client, with caches for a server: [`Catalog`] |
+//! | `assignment`, `catalog` | the revision of a client, with caches for a server: [`Catalog`] |
 //! | `frozen` | the entries of a revision in memory |
-//! | `members`, `decrypted` | the members of groups in a revision; its secrets |
+//! | `decrypted`, `persons` | its secrets; the files that belong to persons |
+//! | `server_policy` | the master's own `cfservd.conf` |
 //! | `view` | a revision as one host may see it: [`RevisionView`] |
 //! | `value_index` | the files of values that may concern a host |
 //! | `local` | a revision as a source for the master's own agent: [`LocalRevision`] |
 
+pub(crate) mod assembly;
+mod assignment;
 mod catalog;
 pub(crate) mod changes;
 mod decrypted;
 mod departures;
 mod frozen;
+mod listing;
 mod local;
 mod mark;
-mod members;
 mod new_hosts;
 mod persons;
 mod plan;
-mod registry;
+mod push;
+mod registration;
 pub mod review;
 mod rollback;
+mod server_policy;
+mod setup;
 mod stack;
 mod stopped;
 mod targets;
@@ -49,26 +57,25 @@ use std::path::PathBuf;
 
 use bstr::BString;
 
-pub use catalog::{Assignment, Catalog, Client};
+pub use crate::registry::Conflict;
+pub use assignment::{Assignment, Client};
+pub use catalog::Catalog;
 pub use departures::Departures;
 pub use local::LocalRevision;
 pub(crate) use mark::unmark;
 pub use new_hosts::NewHosts;
 pub use plan::Plan;
-pub use registry::Conflict;
-pub use registry::group_members::{Undecidable, group_members};
-pub use registry::listing::RegisteredHost;
+// SHIM: staging::group_members -> groups::group_members
+pub use crate::groups::group_members;
+pub use listing::RegisteredHost;
 pub use review::{PrivateFiles, Review, Warning};
 pub use rollback::{Rollback, RollbackError};
-pub use stopped::{StopCause, StoppedChange};
-pub use targets::{RolloutState, Targets, UnfinishedRollout};
-pub use update::{Staging, amend, disable, enable, is_enabled, read, refresh_hosts};
+pub use setup::{amend, disable, enable, is_enabled, read, refresh_hosts};
+pub use stopped::StoppedChange;
+pub use targets::{RolloutState, StopCause, Targets, UnfinishedRollout};
+pub use update::Staging;
 pub use view::{Listing, LookupError, Resolved, RevisionView};
 
-/// The directory of the golden files in the tree. Its subdirectories may be private.
-const GOLDEN: &str = "master_files";
-/// The directory of the values in the tree. Its files and subdirectories may be private.
-const VALUES: &str = "values";
 /// The file in the history that has the tree of a preview.
 const CANDIDATE: &str = "candidate";
 /// The file in the records that has the targets of a preview.
@@ -87,6 +94,9 @@ pub enum StagingError {
     Freeze(#[source] io::Error),
     #[error("cannot update the master's records: {0}")]
     Write(#[from] io::Error),
+    /// The new targets are served, but may not survive a power cut.
+    #[error("cannot sync the master's records: {0}")]
+    Unsynced(#[source] io::Error),
     #[error("{0} in the working tree is a symbolic link, and staging cannot freeze its target")]
     Link(&'static str),
     #[error("the working tree has no inputs/cfagent.conf")]

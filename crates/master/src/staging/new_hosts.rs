@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use super::registry::listing::groups_of;
 use super::stack::{Entry, Target};
-use super::targets::{KEPT_REVISIONS, Targets};
 use super::{Staging, StagingError};
-use crate::pushes::{ObjectKind, PLACEHOLDER};
+use crate::history::{ObjectKind, Outcome};
+use crate::registry::access::groups_of;
 use dsau_policy::Outline;
 
 /// The whole policy of a host that waits.
@@ -81,7 +80,7 @@ impl Staging<'_> {
             let mut first = Target::common(&peers);
             if peers.iter().any(|peer| peer.origin() != peers[0].origin()) {
                 let revisions = BTreeSet::from_iter(peers.iter().map(|peer| peer.revision));
-                let waits = self.is_strict();
+                let waits = self.site_rules().new_hosts_wait;
                 if waits && !is_dry {
                     first = Some(self.placeholder(revisions.first().copied().unwrap_or_default(), &names)?);
                 }
@@ -108,9 +107,9 @@ impl Staging<'_> {
 
     /// The new hosts by the hosts whose revision they follow. The groups are those of the newest revision that puts a host in one.
     fn by_peers(&self, new: &[String]) -> Result<BTreeMap<Vec<String>, Vec<String>>, StagingError> {
-        let (targets, masters) = (&self.targets, self.targets.masters());
+        let (targets, masters) = (&self.targets, self.targets.registry.masters());
         let is_new = BTreeSet::from_iter(new.iter().map(String::as_str));
-        let known = targets.identities.keys().map(String::as_str);
+        let known = targets.registry.identities.keys().map(String::as_str);
         let known = known.filter(|name| !is_new.contains(name) && !targets.is_waiting(name));
         let (own, clients): (Vec<&str>, Vec<&str>) = known.partition(|name| masters.contains(name));
         let clients = if clients.is_empty() { &own } else { &clients };
@@ -122,7 +121,12 @@ impl Staging<'_> {
             let outline = self.outline(&log.tree_or_empty(*number));
             let clients = clients
                 .iter()
-                .map(|name| (*name, groups_of(&outline, targets, targets.known_host(name))))
+                .map(|name| {
+                    (
+                        *name,
+                        groups_of(&outline, &targets.registry, targets.registry.known_host(name)),
+                    )
+                })
                 .collect();
             Grouping { outline, clients }
         }));
@@ -130,7 +134,7 @@ impl Staging<'_> {
         for name in new {
             let groups = groupings
                 .iter()
-                .map(|one| groups_of(&one.outline, targets, targets.known_host(name)));
+                .map(|one| groups_of(&one.outline, &targets.registry, targets.registry.known_host(name)));
             let groups = groups.enumerate().find(|(_, groups)| !groups.is_empty());
             by_groups
                 .entry((masters.contains(name.as_str()), groups))
@@ -167,8 +171,8 @@ impl Staging<'_> {
             .ok_or(StagingError::NoPolicy)?;
         *policy = policy.with_content(content);
         (policy.kind, policy.target) = (ObjectKind::File, String::new());
-        let outcome = format!("{PLACEHOLDER}{}", names.join(" "));
-        let revision = self.record(&tree, &outcome, true, Some(Vec::new()))?;
+        let outcome = Outcome::Placeholder(names.join(" "));
+        let revision = self.record(&tree, outcome, true, Some(Vec::new()))?;
         self.targets.ids.insert(revision.number, revision.id);
         let mut target = Target::default();
         target.push(Entry {
@@ -176,33 +180,5 @@ impl Staging<'_> {
             ..Entry::new(0, revision.number)
         });
         Ok(target)
-    }
-}
-
-impl Targets {
-    /// Gives each host whose wait a push ends the earlier revisions of the hosts that have its new one, so that a rollback takes it
-    /// back with them.
-    pub(super) fn give_history(&mut self, before: &Targets) {
-        let has_ended = |name: &&String| before.is_waiting(name) && !self.is_waiting(name);
-        let mut histories = BTreeMap::<u64, Vec<Entry>>::new();
-        for name in Vec::from_iter(before.hosts.keys().filter(has_ended)) {
-            let origin = self.target_of(name).origin();
-            let history = histories.entry(origin).or_insert_with(|| {
-                let others = self.identities.keys().filter(|other| !before.is_waiting(other));
-                let others = others
-                    .map(|other| self.target_of(other))
-                    .filter(|other| other.origin() == origin);
-                let mut stack = Target::common(&Vec::from_iter(others)).unwrap_or_default().stack;
-                stack.retain(|entry| entry.origin != origin);
-                stack.split_off(stack.len().saturating_sub(KEPT_REVISIONS))
-            });
-            let target = self.target_mut(name);
-            let top = target.stack.pop();
-            history
-                .iter()
-                .copied()
-                .chain(top)
-                .for_each(|entry| target.stack_up(entry));
-        }
     }
 }

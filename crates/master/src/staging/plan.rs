@@ -1,11 +1,7 @@
 //! The targets as they are after a push. A plan changes nothing: it is committed at once or batch by batch, or offered to a preview.
 
-use std::collections::BTreeMap;
-
-use super::stack::{Entry, Target};
 use super::targets::Targets;
-use super::{Staging, StagingError};
-use crate::pushes::{HostMove, TreeState};
+use crate::history::{HostMove, TreeState};
 use dsau_transfer::fsx::Revision;
 
 #[derive(Clone)]
@@ -59,68 +55,5 @@ impl Plan {
     /// Whether it gives some host a revision, and is no rollback.
     pub(crate) fn is_push(&self) -> bool {
         self.pushed.is_some()
-    }
-}
-
-impl Staging<'_> {
-    /// A plan that changes no target.
-    pub(super) fn plan(&self) -> Plan {
-        let mut wanted = self.targets.clone();
-        (wanted.rollout, wanted.rollback, wanted.was_refused) = (None, None, false);
-        Plan {
-            before: self.targets.clone(),
-            wanted,
-            pushed: None,
-            candidate: None,
-        }
-    }
-
-    /// Gives the revision of the tree `frozen` to some hosts; with `None`, to all. `push` is the number in the history.
-    ///
-    /// A host that has this content gets no new entry, also if the list of clients differs. One that has this very revision further
-    /// down returns to it: only a rollback brings an old revision into the working tree.
-    pub fn plan_push(
-        &self,
-        (revision, frozen): (&Revision, &TreeState),
-        push: u64,
-        hosts: Option<&[&str]>,
-    ) -> Result<Plan, StagingError> {
-        let mut plan = self.plan();
-        let mut is_alike = BTreeMap::new();
-        let log = self.master.push_log()?;
-        for number in self.targets.current() {
-            let has_id = self.targets.ids.get(&number) == Some(&revision.id);
-            is_alike.insert(
-                number,
-                (
-                    has_id,
-                    has_id || log.tree_or_empty(number).differs_only_in_clients(frozen),
-                ),
-            );
-        }
-        drop(log);
-        let same = self.targets.all().find(|target| is_alike[&target.revision].1);
-        let entry = Entry {
-            origin: same.map_or(revision.number, Target::origin),
-            ..Entry::new(push, revision.number)
-        };
-        let wanted = &mut plan.wanted;
-        wanted.ids.insert(revision.number, revision.id.clone());
-        for target in wanted.targets_mut(hosts) {
-            match is_alike[&target.revision] {
-                (true, _) => {}
-                (false, true) => target.amend(revision.number),
-                (false, false) => {
-                    match target.stack.iter().rposition(|old| old.revision == revision.number) {
-                        Some(at) => drop(target.truncate(at + 1)),
-                        None => target.push(entry),
-                    }
-                    plan.pushed = Some(target.origin());
-                }
-            }
-        }
-        wanted.give_history(&self.targets);
-        wanted.rolled_back.retain(|origin| Some(*origin) != plan.pushed);
-        Ok(plan)
     }
 }

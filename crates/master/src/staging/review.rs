@@ -14,16 +14,14 @@ use std::fmt;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::decrypted::Decrypted;
-use super::frozen::{below, class_of};
-use super::registry::access::{Site, network_key};
+use super::frozen::below;
 use super::targets::Targets;
-use super::view::class_name;
-use super::{GOLDEN, Staging, StagingError};
-use crate::groups::Inputs;
-use crate::pushes::{Contents, ObjectKind, TreeState, path_of};
-use crate::secrets::SUFFIX;
+use super::{Staging, StagingError};
+use crate::history::{GOLDEN, Inputs, ObjectKind, SECRET_SUFFIX, TreeState, class_name, class_of, path_of};
+use crate::registry::access::{Site, network_key};
+pub use audience::Owner;
 use audience::Privacy;
-pub use directories::{Directory, Owner};
+pub use directories::Directory;
 use dsau_base::hosts::CfrunHosts;
 use dsau_base::sys::accounts::PersonalIds;
 use dsau_base::template::{GoldenTemplate, TemplateError};
@@ -215,10 +213,12 @@ impl Review {
             }
         }
         review.mass_deletion = mass_deletion(old, new, &gone);
-        let is_private =
-            |class: String| targets.private.contains(&class) || targets.private.contains(&network_key(&class));
+        let is_private = |class: String| {
+            targets.registry.private.contains(&class) || targets.registry.private.contains(&network_key(&class))
+        };
         let is_restricted = |path: &BString| class_of(path.as_bstr()).is_some_and(|name| is_private(class_name(name)));
-        let is_secret = |path: &BString| old.is_private(path) || path.ends_with(SUFFIX.as_bytes()) || known.has(path);
+        let is_secret =
+            |path: &BString| old.is_private(path) || path.ends_with(SECRET_SUFFIX.as_bytes()) || known.has(path);
         written.retain(|(path, _)| !is_restricted(path));
         let digests = BTreeSet::from_iter(written.iter().map(|(_, digest)| *digest));
         let twins = files_of_classes(old, |_, digest| digests.contains(digest));
@@ -253,11 +253,11 @@ impl Staging<'_> {
         if secrets.0.is_empty() {
             return Ok(());
         }
-        let contents = Contents::of(&self.master.records().join("pushes"));
+        let contents = self.master.contents();
         let mut inputs = Inputs::frozen(frozen, &contents);
         let outline = inputs.outline("cfagent.conf");
         let groups = outline.groups();
-        let privacy = Privacy::new(frozen, Site::new(&outline, &groups, &self.targets), &inputs);
+        let privacy = Privacy::new(frozen, Site::new(&outline, &groups, &self.targets.registry), &inputs);
         for (path, content) in &secrets.0 {
             let class = class_of(path.as_bstr()).unwrap_or_default();
             let cause = match content {
@@ -279,7 +279,7 @@ impl Staging<'_> {
                     .iter()
                     .filter(|(host, access)| access.is_entrusted(class, *host));
                 let (path, hosts) = (
-                    format!("{path}{SUFFIX}").into(),
+                    format!("{path}{SECRET_SUFFIX}").into(),
                     hosts.map(|(host, _)| host.name.into()).collect(),
                 );
                 return Err(StagingError::Secret { path, cause, hosts });
@@ -298,9 +298,9 @@ impl Staging<'_> {
         });
         let sides = sites
             .each_ref()
-            .map(|(tree, groups, outline)| losses::Side::new(tree, Site::new(outline, groups, &self.targets)));
+            .map(|(tree, groups, outline)| losses::Side::new(tree, Site::new(outline, groups, &self.targets.registry)));
         let names = Vec::from_iter(hosts.iter().map(|host| normalized_host_name(host)));
-        let hosts = Vec::from_iter(names.iter().map(|name| self.targets.known_host(name)));
+        let hosts = Vec::from_iter(names.iter().map(|name| self.targets.registry.known_host(name)));
         Ok(Review {
             warnings: losses::lost_secrets(sides.each_ref(), &hosts),
             ..Review::default()
@@ -317,14 +317,15 @@ impl Staging<'_> {
         }
         let log = self.master.push_log()?;
         let (mut review, known) = (Review::default(), PrivateFiles::read(self.master)?);
-        let contents = Contents::of(&self.master.records().join("pushes"));
+        let contents = self.master.contents();
         let mut inputs = Inputs::frozen(frozen, &contents);
         let outline = inputs.outline("cfagent.conf");
         let (mut seen, persons) = (BTreeSet::new(), PersonalIds::read(self.master.paths()));
         let groups = outline.groups();
-        let new = losses::Side::new(frozen, Site::new(&outline, &groups, targets));
-        let list = outline
-            .is_strict()
+        let new = losses::Side::new(frozen, Site::new(&outline, &groups, &targets.registry));
+        let rules = outline.site_rules();
+        let list = rules
+            .confirms_losses
             .then(|| CfrunHosts::read(&self.master.tree().join("inputs/cfrun.hosts")));
         let list = list.and_then(Result::ok).unwrap_or_default();
         let users = HashMap::<_, _>::from_iter(
@@ -340,13 +341,13 @@ impl Staging<'_> {
             let old_outline = old.outline("cfagent.conf", &contents);
             let old_groups = old_outline.groups();
             let sides = [
-                &losses::Side::new(&old, Site::new(&old_outline, &old_groups, targets)),
+                &losses::Side::new(&old, Site::new(&old_outline, &old_groups, &targets.registry)),
                 &new,
             ];
             let moving = names.iter().filter(|name| targets.target_of(name).revision == number);
-            let moving = Vec::from_iter(moving.map(|name| targets.known_host(name)));
+            let moving = Vec::from_iter(moving.map(|name| targets.registry.known_host(name)));
             change.warnings.extend(losses::lost_secrets(sides, &moving));
-            if outline.is_strict() {
+            if rules.confirms_losses {
                 let lost = |host: &KnownHost<'_>| {
                     let user = users.get(host.name)?.unwrap_or("root");
                     Some((
@@ -356,8 +357,9 @@ impl Staging<'_> {
                 };
                 review.lost_login = review.lost_login.or_else(|| moving.iter().find_map(lost));
                 review.lost_group = review.lost_group.or_else(|| losses::lost_group(sides, &moving));
-            } else {
-                review.ends_strict |= old_outline.is_strict();
+            }
+            review.ends_strict |= old_outline.site_rules().is_strict() && !rules.is_strict();
+            if !rules.owners_by_name {
                 change
                     .warnings
                     .extend(newly_personal(&old, frozen, &persons).map(Warning::Personal));
@@ -370,7 +372,7 @@ impl Staging<'_> {
                 .warnings
                 .extend(warnings.filter(|warning| seen.insert(warning.to_string())));
         }
-        let privacy = Privacy::new(frozen, Site::new(&outline, &groups, targets), &inputs);
+        let privacy = Privacy::new(frozen, Site::new(&outline, &groups, &targets.registry), &inputs);
         for finding in privacy.findings().into_iter().chain(privacy.findings_about_values()) {
             review.warnings.extend(finding.warning);
             review.refusals.extend(finding.refusal);

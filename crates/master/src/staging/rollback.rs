@@ -6,7 +6,7 @@ use super::stack::{Entry, Target};
 use super::targets::UnfinishedRollback;
 use super::update::lost;
 use super::{Plan, Staging, StagingError};
-use crate::pushes::{AMENDED, TreeState};
+use crate::history::{Outcome, TreeState};
 
 /// Rolled-back revisions that are remembered.
 const MAX_ROLLED_BACK: usize = 32;
@@ -104,7 +104,7 @@ impl Staging<'_> {
                 return self.plan_return(Some(&named), *to, is_dry);
             }
             Some(UnfinishedRollback::Withdraw(origin)) => Some(*origin),
-            None if self.was_refused() && self.is_strict() => Some(0),
+            None if self.was_refused() && self.site_rules().rollback_undoes_last_attempt => Some(0),
             None => self.targets.rollout.map(|rollout| rollout.revision),
         };
         // The default revision counts only if no known host has one to withdraw.
@@ -115,7 +115,7 @@ impl Staging<'_> {
         };
         let newest = match hosts {
             Some(hosts) => newest_of(&mut hosts.iter().copied()),
-            None => newest_of(&mut self.targets.identities.keys().map(String::as_str))
+            None => newest_of(&mut self.targets.registry.identities.keys().map(String::as_str))
                 .or_else(|| newest_of(&mut [""].into_iter())),
         };
         let (withdrawn, mut plan) = (unfinished.or(newest).ok_or(RollbackError::NoEarlier)?, self.plan());
@@ -125,6 +125,7 @@ impl Staging<'_> {
             // Hosts that are not known yet get nothing that all others have given up.
             let is_had = |origin: u64| {
                 self.targets
+                    .registry
                     .identities
                     .keys()
                     .any(|host| self.targets.target_of(host).origin() == origin)
@@ -245,7 +246,8 @@ impl Staging<'_> {
                 None if !key.1 => self.tree_of(key.0).map(|_| key.0)?,
                 None => match self.with_settings(key.0, was.revision)? {
                     (tree, true) if !is_dry => {
-                        let new = self.record(&tree, &format!("{AMENDED}settings kept"), true, Some(Vec::new()))?;
+                        let new =
+                            self.record(&tree, Outcome::Settings("settings kept".into()), true, Some(Vec::new()))?;
                         ids.insert(new.number, new.id);
                         new.number
                     }

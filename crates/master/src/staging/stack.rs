@@ -1,13 +1,11 @@
 //! The revisions that one host has been given, as a stack: a push adds to it, and a rollback takes off it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 
 use serde::{Deserialize, Serialize};
 
-use super::stopped::StopCause;
-use super::targets::{RolloutState, Targets, UnfinishedRollout};
-use crate::pushes::{AMENDED, Push};
+use crate::history::Push;
 use dsau_base::sys::clock;
 use dsau_transfer::fsx::Revision;
 
@@ -179,7 +177,7 @@ impl Target {
     }
 
     /// The stack that the moves of version 0.3 amount to. Its generations have the numbers of their revisions, as on the hosts.
-    fn derive_stack(&mut self, ids: &BTreeMap<u64, String>, pushes: &[Push]) {
+    pub fn derive_stack(&mut self, ids: &BTreeMap<u64, String>, pushes: &[Push]) {
         let push_of = |number: u64| pushes.iter().find(|push| push.number == number);
         let moves = self.earlier.iter().rev().map(|(revision, _)| *revision);
         for revision in moves.chain([self.revision]) {
@@ -189,7 +187,7 @@ impl Target {
                 .map(|restored| restored.tree);
             let is_same =
                 |entry: &Entry| ids.get(&entry.revision) == ids.get(&revision) || Some(entry.push) == restored;
-            let is_amended = push.is_some_and(|push| push.outcome.starts_with(AMENDED));
+            let is_amended = push.is_some_and(|push| push.outcome.is_amendment());
             let replaced = self.stack.iter().rposition(is_same);
             let replaced = replaced.or(self.stack.len().checked_sub(1).filter(|_| is_amended));
             let push = replaced.map_or(restored.unwrap_or(revision), |at| self.stack[at].push);
@@ -206,76 +204,6 @@ impl Target {
                 ..Entry::default()
             });
         }
-    }
-}
-
-impl Targets {
-    /// Completes targets that version 0.3 has written.
-    pub(super) fn derive_stacks(&mut self, pushes: &[Push]) {
-        for target in self.hosts.values_mut().chain([&mut self.default]) {
-            target.derive_stack(&self.ids, pushes);
-        }
-        if let Some(last) = pushes.last().filter(|last| last.stopped) {
-            let state = if last.outcome.is_empty() {
-                RolloutState::Interrupted
-            } else {
-                RolloutState::Stopped
-            };
-            self.rollout = Some(UnfinishedRollout {
-                revision: last.tree,
-                state,
-            });
-            if state == RolloutState::Stopped {
-                self.mark_stopped(last.tree, [], StopCause::Failure);
-            }
-        }
-    }
-
-    /// The most recently pushed entry that a listed host has on top.
-    pub(super) fn newest_top(&self) -> Option<Entry> {
-        let tops = self
-            .identities
-            .keys()
-            .filter_map(|name| self.target_of(name).stack.last());
-        tops.max_by_key(|top| top.push).or(self.default.stack.last()).copied()
-    }
-
-    /// The revisions from checkouts that the working tree may lack: those of these hosts, and the newest of all hosts.
-    pub(crate) fn of_checkouts(&self, hosts: &[&str]) -> BTreeSet<u64> {
-        let tops = hosts
-            .iter()
-            .filter_map(|host| self.target_of(host).stack.last().copied());
-        let tops = tops.chain(self.newest_top());
-        tops.filter(|top| top.is_checkout).map(|top| top.revision).collect()
-    }
-
-    /// The revisions that a push to these hosts replaces. For a new host that waits, the newest one takes that place.
-    pub(crate) fn revisions_before_push(&self, hosts: &[&str]) -> BTreeSet<u64> {
-        let newest = self.newest(|entry| !entry.is_placeholder).map(|entry| entry.revision);
-        let revision = |target: &Target| {
-            if target.is_waiting() {
-                newest
-            } else {
-                Some(target.revision)
-            }
-        };
-        hosts.iter().filter_map(|host| revision(self.target_of(host))).collect()
-    }
-
-    /// Whether the revision that was pushed last came from a checkout.
-    pub fn has_checkouts(&self) -> bool {
-        !self.of_checkouts(&[]).is_empty()
-    }
-
-    /// The most recently pushed entry that `is_wanted` accepts. The stacks of removed hosts do not count.
-    pub(super) fn newest(&self, is_wanted: impl Fn(&Entry) -> bool) -> Option<Entry> {
-        let listed = self.hosts.iter().filter(|(name, _)| !self.is_removed(name));
-        let targets = listed.map(|(_, target)| target).chain([&self.default]);
-        let entries = targets.flat_map(|target| &target.stack);
-        entries
-            .filter(|entry| is_wanted(entry))
-            .max_by_key(|entry| entry.push)
-            .copied()
     }
 }
 
@@ -300,7 +228,7 @@ mod tests {
             number,
             tree: number,
             restores,
-            outcome: outcome.into(),
+            outcome: outcome.to_string().into(),
             ..Push::default()
         };
         assert_eq!(derived(&[1, 2, 3], "abc", &[]), [1, 2, 3]);

@@ -6,36 +6,13 @@ use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 
 use bstr::{BString, ByteSlice};
-use serde::{Deserialize, Serialize};
 
-use super::targets::{RolloutState, Targets};
+use super::targets::{StopCause, Stopped};
 use super::{Plan, Staging, StagingError};
-use crate::pushes::{Contents, MASTER_ONLY, MEMBERS, ObjectKind, PushLog, TreeObject, TreeState};
+use crate::history::{Contents, MASTER_ONLY, MEMBERS, ObjectKind, PushLog, TreeObject, TreeState};
 
-/// Stopped changes that are remembered.
-const MAX_STOPPED: usize = 16;
 /// The largest file that is compared line by line.
 const MAX_TEXT: u64 = 4 << 20;
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum StopCause {
-    /// Its rollout ended before the last batch.
-    Interruption,
-    Rollback,
-    /// A host failed in its rollout.
-    #[default]
-    Failure,
-}
-
-/// The change from `base` to `revision` was taken back.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Stopped {
-    pub revision: u64,
-    pub base: u64,
-    #[serde(default)]
-    pub cause: StopCause,
-}
 
 impl fmt::Display for StoppedChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -59,40 +36,10 @@ pub struct StoppedChange {
     pub is_whole: bool,
 }
 
-impl Targets {
-    /// Marks the change from the newest revision before, and from those that the failed hosts had.
-    pub(super) fn mark_stopped(&mut self, revision: u64, bases: impl IntoIterator<Item = u64>, cause: StopCause) {
-        let newest = self.newest(|entry| entry.origin != revision && !self.rolled_back.contains(&entry.origin));
-        let newest = newest.filter(|entry| !entry.is_placeholder).map(|entry| entry.revision);
-        self.stopped.retain(|stopped| stopped.revision != revision);
-        for base in BTreeSet::from_iter(bases.into_iter().chain(newest)) {
-            self.add_stopped(Stopped { revision, base, cause });
-        }
-    }
-
-    fn add_stopped(&mut self, new: Stopped) {
-        self.stopped
-            .retain(|old| (old.revision, old.base) != (new.revision, new.base));
-        self.stopped.push(new);
-        self.stopped.drain(..self.stopped.len().saturating_sub(MAX_STOPPED));
-    }
-
-    /// Marks the change of a rollout that has ended with its `cfrun`.
-    pub(super) fn mark_interrupted(&mut self) {
-        let rollout = self
-            .rollout
-            .filter(|rollout| rollout.state == RolloutState::Interrupted);
-        let is_marked = |revision| self.stopped.iter().any(|stopped| stopped.revision == revision);
-        if let Some(rollout) = rollout.filter(|rollout| !is_marked(rollout.revision)) {
-            self.mark_stopped(rollout.revision, [], StopCause::Interruption);
-        }
-    }
-}
-
 impl Plan {
     /// Marks what a rollback takes from hosts.
     pub(super) fn mark_rolled_back(&mut self) {
-        let tops = self.before.identities.keys().filter_map(|host| {
+        let tops = self.before.registry.identities.keys().filter_map(|host| {
             let [from, to] = [&self.before, &self.wanted].map(|targets| targets.target_of(host));
             let is_gone = to.withdrawn.contains(&from.stack.last()?.generation);
             is_gone.then_some((from.revision, to.revision))

@@ -1,26 +1,31 @@
 //! The file `targets`: which revision each host gets, and how the master recognizes it. Its existence switches staging on.
 
+mod stored;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::registry::{FormerHost, Record};
-use super::stack::Target;
-use super::stopped::Stopped;
+use super::stack::{Entry, Target};
 use super::{StagingError, mark};
 use crate::Master;
+use crate::history::{Outcome, Push};
 use crate::records::TARGETS;
-use crate::shared::{Shared, dense_map};
+use crate::registry::{Handover, Registry};
+use crate::shared::Shared;
 use dsau_base::sys::lock;
 use dsau_base::text::normalized_host_name;
 use dsau_transfer::fsx::Revision;
 use dsau_transfer::state::Store;
+use stored::StoredTargets;
 
 /// The file that a rollout or preview keeps locked. Trials and candidates are valid only that long, so they end with a killed
 /// `cfrun` or a failover, whatever the clocks say.
 pub(super) const ACTIVE_LOCK: &str = "active.lock";
+/// Stopped changes that are remembered.
+const MAX_STOPPED: usize = 16;
 /// The revisions at the top of each stack that no limit of the history drops: three rollbacks are always possible.
 pub(super) const KEPT_REVISIONS: usize = 4;
 
@@ -52,43 +57,48 @@ pub(super) enum UnfinishedRollback {
     Return(u64, Option<Vec<String>>),
 }
 
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum StopCause {
+    /// Its rollout ended before the last batch.
+    Interruption,
+    Rollback,
+    /// A host failed in its rollout.
+    #[default]
+    Failure,
+}
+
+/// The change from `base` to `revision` was taken back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Stopped {
+    pub revision: u64,
+    pub base: u64,
+    #[serde(default)]
+    pub cause: StopCause,
+}
+
 /// The revisions of all hosts. Names are those of `cfrun.hosts`, in lower case.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredTargets", into = "StoredTargets")]
 pub struct Targets {
     /// For hosts without an entry of their own: new and unknown ones, and those that had every push.
     pub(super) default: Target,
-    #[serde(deserialize_with = "dense_map")]
     pub(super) hosts: Shared<BTreeMap<String, Target>>,
     /// The IDs of all revisions that are named here.
     pub(super) ids: BTreeMap<u64, String>,
-    /// The registry.
-    #[serde(deserialize_with = "dense_map")]
-    pub(super) identities: Shared<BTreeMap<String, Record>>,
-    /// The oldest first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) former: Vec<FormerHost>,
-    /// Directories of `master_files` that belong or belonged to a host or group, as class names in lower case. A directory does not
-    /// become public when its host or group is removed.
-    pub(super) private: Shared<BTreeSet<String>>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) registry: Registry,
     pub(super) rollout: Option<UnfinishedRollout>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) rollback: Option<UnfinishedRollback>,
     /// The last push was refused, and reached no host.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) was_refused: bool,
     /// The hosts of that push, or of the unfinished rollout or rollback, unless it was for all.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) unfinished_hosts: Option<BTreeSet<String>>,
     /// On a site that is deployed from checkouts: the hosts whose last deployment was refused or stopped, and was followed by a command
     /// for others.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) undeployed: BTreeSet<String>,
     /// The last changes that were stopped or rolled back, the oldest first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) stopped: Vec<Stopped>,
     /// The origins of the last revisions that were rolled back on some host. The working tree does not return to them.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) rolled_back: Vec<u64>,
 }
 
@@ -102,7 +112,7 @@ impl Targets {
         Ok(targets)
     }
 
-    pub(super) fn read_stored(master: &Master) -> Result<Option<Targets>, StagingError> {
+    pub(crate) fn read_stored(master: &Master) -> Result<Option<Targets>, StagingError> {
         let path = master.records().join(TARGETS);
         match Store::peek(&path).map_err(|source| StagingError::Read { path, source })? {
             None => mark::check_disabled(master).map(|()| None),
@@ -184,6 +194,116 @@ impl Targets {
         let stopped = self.stopped.iter().flat_map(|stopped| [stopped.revision, stopped.base]);
         let stacked = stacked.map(|entry| entry.revision);
         previous.chain(stacked).chain(stopped).chain(self.current()).collect()
+    }
+
+    /// Completes targets that version 0.3 has written.
+    pub(super) fn derive_stacks(&mut self, pushes: &[Push]) {
+        for target in self.hosts.values_mut().chain([&mut self.default]) {
+            target.derive_stack(&self.ids, pushes);
+        }
+        if let Some(last) = pushes.last().filter(|last| last.stopped) {
+            let state = if last.outcome == Outcome::Unfinished {
+                RolloutState::Interrupted
+            } else {
+                RolloutState::Stopped
+            };
+            self.rollout = Some(UnfinishedRollout {
+                revision: last.tree,
+                state,
+            });
+            if state == RolloutState::Stopped {
+                self.mark_stopped(last.tree, [], StopCause::Failure);
+            }
+        }
+    }
+
+    /// The most recently pushed entry that a listed host has on top.
+    pub(super) fn newest_top(&self) -> Option<Entry> {
+        let tops = self
+            .registry
+            .identities
+            .keys()
+            .filter_map(|name| self.target_of(name).stack.last());
+        tops.max_by_key(|top| top.push).or(self.default.stack.last()).copied()
+    }
+
+    /// The revisions from checkouts that the working tree may lack: those of these hosts, and the newest of all hosts.
+    pub(crate) fn of_checkouts(&self, hosts: &[&str]) -> BTreeSet<u64> {
+        let tops = hosts
+            .iter()
+            .filter_map(|host| self.target_of(host).stack.last().copied());
+        let tops = tops.chain(self.newest_top());
+        tops.filter(|top| top.is_checkout).map(|top| top.revision).collect()
+    }
+
+    /// The revisions that a push to these hosts replaces. For a new host that waits, the newest one takes that place.
+    pub(crate) fn revisions_before_push(&self, hosts: &[&str]) -> BTreeSet<u64> {
+        let newest = self.newest(|entry| !entry.is_placeholder).map(|entry| entry.revision);
+        let revision = |target: &Target| {
+            if target.is_waiting() {
+                newest
+            } else {
+                Some(target.revision)
+            }
+        };
+        hosts.iter().filter_map(|host| revision(self.target_of(host))).collect()
+    }
+
+    /// Whether the revision that was pushed last came from a checkout.
+    pub fn has_checkouts(&self) -> bool {
+        !self.of_checkouts(&[]).is_empty()
+    }
+
+    /// The most recently pushed entry that `is_wanted` accepts. The stacks of removed hosts do not count.
+    pub(super) fn newest(&self, is_wanted: impl Fn(&Entry) -> bool) -> Option<Entry> {
+        let listed = self.hosts.iter().filter(|(name, _)| !self.registry.is_removed(name));
+        let targets = listed.map(|(_, target)| target).chain([&self.default]);
+        let entries = targets.flat_map(|target| &target.stack);
+        entries
+            .filter(|entry| is_wanted(entry))
+            .max_by_key(|entry| entry.push)
+            .copied()
+    }
+
+    /// Marks the change from the newest revision before, and from those that the failed hosts had.
+    pub(super) fn mark_stopped(&mut self, revision: u64, bases: impl IntoIterator<Item = u64>, cause: StopCause) {
+        let newest = self.newest(|entry| entry.origin != revision && !self.rolled_back.contains(&entry.origin));
+        let newest = newest.filter(|entry| !entry.is_placeholder).map(|entry| entry.revision);
+        self.stopped.retain(|stopped| stopped.revision != revision);
+        for base in BTreeSet::from_iter(bases.into_iter().chain(newest)) {
+            self.add_stopped(Stopped { revision, base, cause });
+        }
+    }
+
+    pub(super) fn add_stopped(&mut self, new: Stopped) {
+        self.stopped
+            .retain(|old| (old.revision, old.base) != (new.revision, new.base));
+        self.stopped.push(new);
+        self.stopped.drain(..self.stopped.len().saturating_sub(MAX_STOPPED));
+    }
+
+    /// Marks the change of a rollout that has ended with its `cfrun`.
+    pub(super) fn mark_interrupted(&mut self) {
+        let rollout = self
+            .rollout
+            .filter(|rollout| rollout.state == RolloutState::Interrupted);
+        let is_marked = |revision| self.stopped.iter().any(|stopped| stopped.revision == revision);
+        if let Some(rollout) = rollout.filter(|rollout| !is_marked(rollout.revision)) {
+            self.mark_stopped(rollout.revision, [], StopCause::Interruption);
+        }
+    }
+
+    /// After a registration: a target follows its host to a new name, and is dropped when the registry forgets the host.
+    pub(super) fn follow_registry(&mut self, handovers: &[Handover]) {
+        // All are removed first, because two hosts may have exchanged their names.
+        let moved = Vec::from_iter(
+            handovers
+                .iter()
+                .filter_map(|Handover { from, to }| to.clone().zip(self.hosts.remove(from))),
+        );
+        self.hosts.extend(moved);
+        self.hosts
+            .retain(|name, _| self.registry.identities.contains_key(name) || self.registry.is_removed(name));
     }
 
     /// Whether the last command has left something for a rollback to complete.

@@ -1,25 +1,23 @@
 //! Changes the targets. Each change replaces one file atomically, after the revision that it names is on the disk.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bstr::ByteSlice;
 
-use super::registry::Findings;
-use super::stack::Entry;
-use super::stopped::StopCause;
-use super::targets::{ACTIVE_LOCK, RolloutState, Targets, UnfinishedRollout};
-use super::{CANDIDATE, GOLDEN, KNOWN_HOSTS, PREVIEW, PRIVATE, Plan, StagingError, VALUES, mark};
-use crate::pushes::{AMENDED, Contents, HostMove, MAX_POLICY, ObjectKind, Push, Retention, TreeState};
+use super::targets::{ACTIVE_LOCK, RolloutState, StopCause, Targets, UnfinishedRollout};
+use super::{CANDIDATE, PREVIEW, Plan, StagingError, mark};
+use crate::history::{HostMove, Outcome, Push, TreeState};
 use crate::records::TARGETS;
+use crate::registry::Findings;
 use crate::{Master, PushLock};
 use dsau_base::sys::lock;
 use dsau_base::text::normalized_host_name;
-use dsau_policy::Outline;
+use dsau_policy::{Outline, SiteRules};
 use dsau_transfer::fsx::{Dir, Revision};
-use dsau_transfer::state::{Store, key_of};
+use dsau_transfer::state::Store;
 
 /// The targets of a master, open for changes.
 pub struct Staging<'a> {
@@ -38,7 +36,7 @@ impl Drop for Staging<'_> {
     fn drop(&mut self) {
         if self.is_offering {
             let records = self.master.records();
-            for (dir, name) in [(records.to_path_buf(), PREVIEW), (records.join("pushes"), CANDIDATE)] {
+            for (dir, name) in [(records.to_path_buf(), PREVIEW), (self.master.history_dir(), CANDIDATE)] {
                 // What stays is not served without the lock, and the next preview replaces it.
                 let _ = std::fs::remove_file(dir.join(name));
                 let _ = std::fs::remove_file(dir.join(format!("{name}.lock")));
@@ -61,7 +59,7 @@ impl<'a> Staging<'a> {
         Ok(Some(staging))
     }
 
-    fn with(master: &'a Master, lock: &'a PushLock, mut targets: Targets) -> Self {
+    pub(super) fn with(master: &'a Master, lock: &'a PushLock, mut targets: Targets) -> Self {
         targets.expire();
         Staging {
             master,
@@ -88,15 +86,15 @@ impl<'a> Staging<'a> {
         Ok(mark::mark(self.master)?)
     }
 
-    /// Whether the revision that was pushed last is that of a strict site.
-    pub fn is_strict(&self) -> bool {
+    /// The rules of the revision that was pushed last.
+    pub fn site_rules(&self) -> SiteRules {
         let newest = self.targets.newest_top().map_or(0, |top| top.revision);
         let tree = self.master.push_log().map(|log| log.tree_or_empty(newest));
-        self.outline(&tree.unwrap_or_default()).is_strict()
+        self.outline(&tree.unwrap_or_default()).site_rules()
     }
 
     pub(crate) fn outline(&self, tree: &TreeState) -> Arc<Outline> {
-        tree.outline("cfagent.conf", &Contents::of(&self.master.records().join("pushes")))
+        tree.outline("cfagent.conf", &self.master.contents())
     }
 
     /// Notes that a push to these hosts, or to all, was refused. Nothing else of this value is written.
@@ -126,7 +124,7 @@ impl<'a> Staging<'a> {
             .rollout
             .is_some_and(|rollout| rollout.state == RolloutState::Stopped);
         if (targets.was_refused || is_stopped) && targets.has_checkouts() {
-            let all = || targets.identities.keys().cloned().collect();
+            let all = || targets.registry.identities.keys().cloned().collect();
             let failed = targets.unfinished_hosts.clone().unwrap_or_else(all);
             targets.undeployed.extend(failed);
         }
@@ -153,42 +151,16 @@ impl<'a> Staging<'a> {
         }
     }
 
-    /// Stores the working tree, with the members of its groups as far as they are known.
-    pub fn freeze(&mut self) -> Result<TreeState, StagingError> {
-        let mut frozen = self
-            .master
-            .push_log()?
-            .freeze(Retention::Revision)
-            .map_err(StagingError::Freeze)?;
-        let outline = self.accept(&frozen)?;
-        self.add_members(&mut frozen, &outline)?;
-        Ok(frozen)
-    }
-
-    /// For a stored tree that is new to its hosts: fails unless its members and secrets can be served. An earlier revision keeps the
-    /// members that it has.
-    pub(crate) fn complete(&mut self, frozen: &mut TreeState, keeps_members: bool) -> Result<(), StagingError> {
-        let outline = self.accept(frozen)?;
-        if !keeps_members && let Some(doubt) = self.add_members(frozen, &outline)? {
-            return Err(StagingError::Members(doubt));
+    /// A plan that changes no target.
+    pub(super) fn plan(&self) -> Plan {
+        let mut wanted = self.targets.clone();
+        (wanted.rollout, wanted.rollback, wanted.was_refused) = (None, None, false);
+        Plan {
+            before: self.targets.clone(),
+            wanted,
+            pushed: None,
+            candidate: None,
         }
-        self.check_secrets(frozen)
-    }
-
-    /// Checks that a tree can be served, and protects its directories. Returns its policy.
-    fn accept(&mut self, frozen: &TreeState) -> Result<Arc<Outline>, StagingError> {
-        let is_link = |name: &&str| {
-            frozen
-                .get(name.as_bytes())
-                .is_some_and(|found| found.kind == ObjectKind::Link)
-        };
-        if let Some(name) = ["inputs", GOLDEN, VALUES].into_iter().find(is_link) {
-            return Err(StagingError::Link(name));
-        }
-        frozen.get(b"inputs/cfagent.conf").ok_or(StagingError::NoPolicy)?;
-        let outline = self.outline(frozen);
-        self.targets.protect_directories(frozen, &outline);
-        Ok(outline)
     }
 
     /// Sets the targets of a plan.
@@ -204,7 +176,14 @@ impl<'a> Staging<'a> {
         targets.was_refused = false;
         (targets.rollout, targets.rollback) = (wanted.rollout, wanted.rollback.clone());
         (targets.stopped, targets.rolled_back) = (wanted.stopped.clone(), wanted.rolled_back.clone());
-        self.save()
+        let saved = self.save();
+        // The sync of the directory can fail after the file has been replaced.
+        let is_in_force =
+            || Targets::read_stored(self.master).is_ok_and(|stored| stored.as_ref() == Some(&self.targets));
+        match saved {
+            Err(StagingError::Write(error)) if is_in_force() => Err(StagingError::Unsynced(error)),
+            saved => saved,
+        }
     }
 
     /// Begins to carry out a plan in batches. From now on a rollback concerns this plan, whether or not a host gets it.
@@ -313,13 +292,13 @@ impl<'a> Staging<'a> {
     pub(super) fn record(
         &self,
         tree: &TreeState,
-        outcome: &str,
+        outcome: Outcome,
         partial: bool,
         moves: Option<Vec<HostMove>>,
     ) -> Result<Revision, StagingError> {
         let log = self.master.push_log()?;
         let entry = Push {
-            outcome: outcome.into(),
+            outcome,
             partial,
             moves,
             ..self.lock.entry()
@@ -338,161 +317,6 @@ fn normalized(hosts: Option<&[&str]>) -> Option<BTreeSet<String>> {
     })
 }
 
-fn lock(master: &Master) -> Result<PushLock, StagingError> {
-    let mut wait = |holder: &str| {
-        ::log::warn!("waiting for another push: {holder}");
-        true
-    };
-    Ok(PushLock::acquire(master, "csync_wizard", &mut wait)?)
-}
-
-/// Whether hosts get revisions instead of the working tree.
-pub fn is_enabled(master: &Master) -> bool {
-    master.records().join(TARGETS).exists() || mark::check_disabled(master).is_err()
-}
-
-/// Switches staging on, with the working tree as the revision of all hosts; returns the default revision. If staging is on
-/// already nothing changes, unless its targets are damaged or lost.
-pub fn enable(master: &Master) -> Result<u64, StagingError> {
-    let lock = lock(master)?;
-    if let Ok(Some(targets)) = Targets::read(master) {
-        return Ok(targets.default.revision);
-    }
-    let path = master.records().join(PRIVATE);
-    let private = Store::peek(&path).map_err(|source| StagingError::Read { path, source })?;
-    let path = master.records().join(KNOWN_HOSTS);
-    let known = Store::peek(&path).map_err(|source| StagingError::Read { path, source })?;
-    let (identities, former) = known.unwrap_or_default();
-    let targets = Targets {
-        private: private.unwrap_or_default(),
-        identities,
-        former,
-        ..Targets::default()
-    };
-    let mut staging = Staging::with(master, &lock, targets);
-    staging.register_listed(&[])?;
-    let frozen = staging.freeze()?;
-    if let Some(refusal) = staging.review(&frozen, &[])?.refusals.into_iter().next() {
-        return Err(StagingError::Privacy(refusal));
-    }
-    let revision = staging.record(&frozen, "staging enabled", false, None)?;
-    staging.targets.default.revision = revision.number;
-    staging.targets.default.stack = vec![Entry::new(revision.number, revision.number)];
-    staging.targets.ids.insert(revision.number, revision.id);
-    staging.save()?;
-    // If the targets are damaged later, these claims would be outdated.
-    Store::open(master.records())?.remove(KNOWN_HOSTS)?;
-    Ok(revision.number)
-}
-
-/// Switches staging off: all hosts get the working tree again, private directories included.
-pub fn disable(master: &Master) -> Result<(), StagingError> {
-    let _lock = lock(master)?;
-    let records = Store::open(master.records())?;
-    if let Ok(Some(targets)) = Targets::read_stored(master) {
-        records.put(PRIVATE, &targets.private)?;
-        records.put(KNOWN_HOSTS, &(targets.identities, targets.former))?;
-    }
-    records.remove(TARGETS)?;
-    mark::unmark(master)?;
-    Ok(Dir::open(master.records())?.sync()?)
-}
-
-/// Takes note of hosts that were added, removed or given new keys, and records the names of those in `renewed` anew. Does nothing
-/// without staging.
-pub fn refresh_hosts(master: &Master, renewed: &[String]) -> Result<(), StagingError> {
-    with_staging(master, |staging| {
-        staging.register_listed(renewed)?;
-        staging.save()
-    })
-}
-
-/// A file of the revision that a host gets; without `host`, of the default one. `None` if it has no such file, and without staging.
-pub fn read(master: &Master, host: Option<&str>, path: &str) -> Result<Option<Vec<u8>>, StagingError> {
-    let Some(targets) = Targets::read(master)? else {
-        return Ok(None);
-    };
-    let number = targets.target_of(host.unwrap_or_default()).revision;
-    let log = master.push_log()?;
-    let tree = log.tree(number)?.ok_or_else(|| lost("the tree", number))?;
-    let file = tree
-        .get(path.as_bytes())
-        .filter(|object| object.kind == ObjectKind::File);
-    let content = file.map(|file| {
-        log.contents
-            .text(&file.digest, MAX_POLICY)
-            .ok_or_else(|| lost(path, number))
-    });
-    Ok(content.transpose()?)
-}
-
 pub(super) fn lost(what: &str, revision: u64) -> std::io::Error {
     std::io::Error::other(format!("{what} of revision {revision} is missing"))
-}
-
-/// Gets the path and content of a file, and returns its new content; `None` leaves it as it is.
-pub type Edit<'a> = dyn FnMut(&str, &[u8]) -> Option<Vec<u8>> + 'a;
-
-/// Applies an edit of the files at `paths` to every revision that hosts get now, without publishing anything else from the working
-/// tree. `what` describes it in the history. Does nothing without staging.
-pub fn amend(master: &Master, what: &str, paths: &[&str], edit: &mut Edit<'_>) -> Result<(), StagingError> {
-    with_staging(master, |staging| {
-        let mut amended = BTreeMap::new();
-        for number in staging.targets.current() {
-            if let Some(tree) = edited(master, number, paths, edit)? {
-                staging.protect(&tree);
-                let hosts = staging
-                    .targets
-                    .identities
-                    .keys()
-                    .filter(|host| staging.targets.target_of(host).revision == number);
-                let moves = HostMove::of(hosts.map(|host| (host.as_str(), number, 0)));
-                let is_partial = number != staging.targets.default.revision;
-                let revision = staging.record(&tree, &format!("{AMENDED}{what}"), is_partial, Some(moves))?;
-                staging.targets.ids.insert(revision.number, revision.id);
-                amended.insert(number, revision.number);
-            }
-        }
-        for target in staging.targets.targets_mut(None) {
-            if let Some(revision) = amended.get(&target.revision) {
-                target.stack.iter_mut().for_each(|entry| entry.has_old_settings = true);
-                target.amend(*revision);
-            }
-        }
-        staging.save()
-    })
-}
-
-/// A revision after an edit; `None` if it is unchanged.
-fn edited(master: &Master, number: u64, paths: &[&str], edit: &mut Edit<'_>) -> std::io::Result<Option<TreeState>> {
-    let log = master.push_log()?;
-    let mut tree = log.tree(number)?.ok_or_else(|| lost("the tree", number))?;
-    let (mut batch, mut changed) = (log.contents.batch(0)?, false);
-    for path in paths {
-        let object = tree.objects.get_mut(&key_of(path.as_bytes()));
-        let Some(object) = object.filter(|object| object.kind == ObjectKind::File) else {
-            continue;
-        };
-        let old = log
-            .contents
-            .text(&object.digest, MAX_POLICY)
-            .ok_or_else(|| lost(path, number))?;
-        if let Some(new) = edit(path, &old).filter(|new| *new != old) {
-            *object = object.with_content(batch.add(&mut new.as_slice())?);
-            changed = true;
-        }
-    }
-    batch.commit()?;
-    Ok(changed.then_some(tree))
-}
-
-fn with_staging(
-    master: &Master,
-    change: impl FnOnce(&mut Staging<'_>) -> Result<(), StagingError>,
-) -> Result<(), StagingError> {
-    if !is_enabled(master) {
-        return Ok(());
-    }
-    let lock = lock(master)?;
-    Staging::open(master, &lock)?.as_mut().map_or(Ok(()), change)
 }

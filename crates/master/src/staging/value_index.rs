@@ -6,10 +6,9 @@ use std::collections::HashMap;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::VALUES;
-use super::frozen::{FrozenTree, class_of, identity_path};
-use super::registry::access::Site;
-use super::view::class_name;
+use super::frozen::{FrozenTree, identity_path};
+use crate::history::{VALUES, class_name, class_of};
+use crate::registry::access::Site;
 use dsau_transfer::wire::manifest_order;
 
 /// The paths of the files and directories directly in `values`, for one revision and one state of the registry.

@@ -10,12 +10,11 @@ use std::sync::Arc;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::decrypted::in_memory;
-use super::frozen::{FrozenTree, below, class_of, identity_path};
-use super::registry::access::{Access, Site};
-use super::{Assignment, GOLDEN, VALUES, persons};
-use crate::pushes::Contents;
-use crate::secrets::SUFFIX;
-use dsau_policy::canonify;
+use super::frozen::{FrozenTree, below, identity_path};
+use super::{Assignment, persons};
+use crate::history::{GOLDEN, SECRET_SUFFIX, VALUES, class_of};
+use crate::registry::access::{Access, Site};
+use dsau_policy::SiteRules;
 use dsau_policy::data::ValueFile;
 use dsau_transfer::fsx::{Entry, EntryRef, Kind, Manifest, Revision, Select, any_matches};
 
@@ -55,34 +54,25 @@ pub struct RevisionView {
     earlier: Vec<(Arc<FrozenTree>, i64)>,
     access: Access,
     hides_secrets: bool,
-    /// The revision is strict, and the client knows what that means.
-    is_strict: bool,
+    /// Those of the revision, if the client knows them.
+    rules: SiteRules,
     /// The file that tells a listed host of a strict revision who it is, and its content.
     identity: Option<(Entry, String)>,
-}
-
-/// A directory or host as a class name in lower case.
-pub(super) fn class_name(name: &[u8]) -> String {
-    canonify(name).to_str_lossy().to_ascii_lowercase()
-}
-
-/// The directories that belong to a host: its full and its short name.
-pub(super) fn host_classes(host: &str) -> [String; 2] {
-    let is_address = host.parse::<std::net::IpAddr>().is_ok();
-    let short = host.split('.').next().filter(|_| !is_address).unwrap_or(host);
-    [host, short].map(|name| class_name(name.as_bytes()))
 }
 
 impl RevisionView {
     pub(super) fn new(assignment: Assignment, tree: Arc<FrozenTree>, earlier: Vec<(Arc<FrozenTree>, i64)>) -> Self {
         let targets = &assignment.snapshot.targets;
         let (site, host) = (
-            Site::new(&tree.outline, &tree.groups, targets),
-            targets.known_host(&assignment.host),
+            Site::new(&tree.outline, &tree.groups, &targets.registry),
+            targets.registry.known_host(&assignment.host),
         );
-        let place = tree
-            .get(identity_path().as_bstr())
-            .filter(|_| tree.outline.is_strict() && !host.name.is_empty());
+        let rules = tree.outline.site_rules();
+        let place = if rules.names_from_master && !host.name.is_empty() {
+            tree.get(identity_path().as_bstr())
+        } else {
+            None
+        };
         let identity = place.map(|place| {
             let text = site.identity(host).to_string();
             let (size, digest) = (text.len() as u64, Some(dsau_base::digest::blake3(text.as_bytes())));
@@ -98,7 +88,7 @@ impl RevisionView {
         RevisionView {
             access: site.access(host),
             identity,
-            is_strict: tree.outline.is_strict(),
+            rules,
             assignment,
             tree,
             earlier,
@@ -114,17 +104,15 @@ impl RevisionView {
 
     /// For a client that does not know `StrictSite`.
     pub fn without_strict(self) -> Self {
-        let (is_strict, identity) = (false, None);
         RevisionView {
-            is_strict,
-            identity,
+            rules: SiteRules::default(),
+            identity: None,
             ..self
         }
     }
 
-    /// Whether the client gives no file to a user ID by its number, so that it may get the private files of any owner.
-    pub fn is_strict(&self) -> bool {
-        self.is_strict
+    pub fn site_rules(&self) -> SiteRules {
+        self.rules
     }
 
     pub fn revision(&self) -> &Revision {
@@ -160,14 +148,20 @@ impl RevisionView {
     }
 
     fn is_entrusted(&self, class: &BStr) -> bool {
-        let host = self.assignment.snapshot.targets.known_host(&self.assignment.host);
+        let host = self
+            .assignment
+            .snapshot
+            .targets
+            .registry
+            .known_host(&self.assignment.host);
         !self.hides_secrets && self.access.is_entrusted(class, host)
     }
 
     fn is_served(&self, directory: &BStr) -> bool {
         let targets = &self.assignment.snapshot.targets;
-        let host = targets.known_host(&self.assignment.host);
-        self.access.is_served(directory, host, &self.tree.outline, targets)
+        let host = targets.registry.known_host(&self.assignment.host);
+        self.access
+            .is_served(directory, host, &self.tree.outline, &targets.registry)
     }
 
     /// The part of an absolute path below the top of the tree, under either of its names.
@@ -239,7 +233,7 @@ impl RevisionView {
         }
         let Revision { number, id, .. } = self.revision();
         let ends: Vec<i64> = self.earlier.iter().map(|(_, end)| *end).collect();
-        let mut key = format!("{number} {id} {ends:?} {}", self.is_strict);
+        let mut key = format!("{number} {id} {ends:?} {}", self.rules.owners_by_name);
         // The names in `master_files`, which every run asks for, are the same for all hosts.
         if root.is_empty() || root == GOLDEN && (select.recurse > 1 || select.digest) {
             let directories = self.tree.directories.iter().enumerate();
@@ -312,7 +306,7 @@ impl RevisionView {
                     digest: found.digest.filter(|_| select.digest && !is_hidden),
                     ..*found
                 };
-                if !self.is_strict {
+                if !self.rules.owners_by_name {
                     persons::give_to_root(&mut entry);
                 }
                 entries.push(entry)?;
@@ -347,7 +341,7 @@ impl RevisionView {
             return Ok((file?, entry));
         }
         let digest = blake3::Hash::from_bytes(entry.digest.ok_or(LookupError::Missing)?);
-        let contents = Contents::of(&self.assignment.snapshot.master.records().join("pushes"));
+        let contents = self.assignment.snapshot.master.contents();
         Ok((File::open(contents.path(&digest.to_hex()))?, entry))
     }
 }
@@ -360,7 +354,9 @@ fn depth(path: &BStr) -> u32 {
 
 /// A secret matches by its own name, and by that of its encrypted file.
 fn is_selected(select: &Select, path: &BStr, entry: &EntryRef<'_>) -> bool {
-    let encrypted = entry.is_secret().then(|| [path.as_bytes(), SUFFIX.as_bytes()].concat());
+    let encrypted = entry
+        .is_secret()
+        .then(|| [path.as_bytes(), SECRET_SUFFIX.as_bytes()].concat());
     let matches = |patterns: &[BString]| {
         any_matches(patterns, path)
             || encrypted

@@ -123,7 +123,7 @@ impl Connection<'_> {
             Served::Revision(assignment, cached) => {
                 let view = self.context.catalog.view(assignment, !self.session.revisions());
                 let view = view.map_err(|error| unavailable(&error))?;
-                if view.is_strict() && assignment.host().is_none() && !has_own_key {
+                if view.site_rules().serves_only_listed && assignment.host().is_none() && !has_own_key {
                     return Err(Refusal::request(Code::Refused, UNLISTED, UNLISTED));
                 }
                 let view = if self.session.strict() {

@@ -63,10 +63,10 @@ impl AccessView<'_> {
         self.withheld().any(|top| covers(top, real))
     }
 
-    /// Whether a path is served from a strict revision, which needs no `root=`.
-    pub(super) fn is_strict(&self, real: &BStr) -> bool {
+    /// Whether a path is served from a revision whose files no client gives to a user ID by its number. It needs no `root=`.
+    pub(super) fn has_owners_by_name(&self, real: &BStr) -> bool {
         self.revision
-            .is_some_and(|revision| revision.is_strict() && covers(revision.top(), real))
+            .is_some_and(|revision| revision.site_rules().owners_by_name && covers(revision.top(), real))
     }
 
     /// Opens one file below a root of the revision. `whole` is its path on this machine.

@@ -1,5 +1,6 @@
 //! One call from its options to its exit status: which hosts, which revision, all at once or in batches.
 
+use std::cell::Cell;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, OnceLock};
@@ -7,6 +8,7 @@ use std::time::Duration;
 
 use bstr::BString;
 
+use super::mode::Action;
 use super::operator::{self, Terminal};
 use super::output::{Form, Printer};
 use super::results::Results;
@@ -21,7 +23,7 @@ use dsau_base::text::same_host;
 use dsau_master::attempts::{self, AttemptResult};
 use dsau_master::calls::{Connector, Lacks, MAX_PARALLEL, Run, default_parallel};
 use dsau_master::fleet::Archive;
-use dsau_master::push::{Kind, Prepared, Request, Source};
+use dsau_master::push::{Kind, Pace, Prepared, Request, Source};
 use dsau_master::rollout::Batches;
 use dsau_master::staging::Staging;
 use dsau_master::{Master, PushLock};
@@ -34,7 +36,10 @@ pub struct Call<'a> {
     /// Where the attempts are recorded.
     pub records: PathBuf,
     pub master: Option<(&'a Master, &'a PushLock)>,
-    pub is_dry: bool,
+    pub action: Action,
+    pub pace: Pace,
+    /// Without staging a push goes on although its records have failed.
+    pub is_unrecorded: Cell<bool>,
 }
 
 impl<'a> Call<'a> {
@@ -57,7 +62,8 @@ impl<'a> Call<'a> {
             .transpose()
             .map_err(|error| operator::failed(error.into()))?
             .flatten();
-        if given.batch.is_some() && (staging.is_none() || self.is_dry) {
+        let (is_staged, is_dry) = (self.action.is_staged(), self.pace == Pace::Preview);
+        if given.batch.is_some() && (!is_staged || is_dry) {
             let fail = Fail::usage("--batch needs a master with staging, and cannot be a dry run");
             return Err(fail.hint("'csync_wizard --enable staging' on the master enables it"));
         }
@@ -65,7 +71,7 @@ impl<'a> Call<'a> {
         let tree = source.as_ref().map(|source| source.dir().to_path_buf());
         let inputs = tree
             .as_ref()
-            .filter(|_| self.kind() == Kind::Push)
+            .filter(|_| self.action.kind() == Kind::Push)
             .map(|tree| tree.join("inputs"));
         let Some(selection) = self.select(&list, &file, inputs.as_deref())? else {
             return Ok(Exit::Done);
@@ -77,13 +83,12 @@ impl<'a> Call<'a> {
         } = selection;
         let soft_classes = !groups.is_empty() || select::policy_classes(&classes, paths);
         classes.splice(0..0, groups);
-        if staging.is_some() && !classes.is_empty() {
+        if is_staged && !classes.is_empty() {
             select::keep_members(&mut hosts, &std::mem::take(&mut classes), paths, inputs.as_deref())?;
         }
-        let is_staged = staging.is_some();
         let mut push = self.prepare(staging, source.as_mut(), &list, &hosts, is_for_all)?;
         let tree = tree.filter(|_| self.master.is_some());
-        if self.is_dry && !is_staged && given.pushes.rollback.is_some() {
+        if is_dry && matches!(self.action, Action::Rollback { is_staged: false, .. }) {
             stderr_line("cfrun: without staging, hosts can preview only the working tree; no host was called");
             return Ok(Exit::Done);
         }
@@ -119,8 +124,8 @@ impl<'a> Call<'a> {
             soft_classes: soft_classes && !classes.is_empty(),
             classes,
             preview: given.preview,
-            offers_revisions: self.is_dry && push.as_ref().is_some_and(|push| push.plan().is_some()),
-            keeps_newer: is_staged && self.kind() != Kind::Push,
+            offers_revisions: is_dry && push.as_ref().is_some_and(|push| push.plan().is_some()),
+            keeps_newer: is_staged && self.action.kind() != Kind::Push,
             list: &list,
             at_once: at_once.map_or(default_parallel(hosts.len()), |at_once| {
                 at_once.min(MAX_PARALLEL).into()
@@ -128,20 +133,24 @@ impl<'a> Call<'a> {
             paths: paths.clone(),
             note: &|host, note| stderr_line(&format!("cfrun:{}: {note}", host.name)),
         };
-        let records = Some(self.records.as_path()).filter(|_| !self.is_dry);
+        let records = if is_dry { None } else { Some(self.records.as_path()) };
         let printer = Printer::new(form, &hosts).show_private(given.show_private);
         let number = push.as_ref().and_then(Prepared::number).unwrap_or_default();
         let mut results = Results::new(&hosts, &missing, printer, records, number);
-        let master = self.master.map(|(master, _)| master).filter(|_| !self.is_dry);
+        let master = if is_dry {
+            None
+        } else {
+            self.master.map(|(master, _)| master)
+        };
         results.archive = master.map(Archive::of_master);
-        if let Some((master, push)) = master.zip(push.as_ref()).filter(|_| is_staged) {
-            let revisions = Revisions::new(master, &hosts, push, given.pushes.rollback.is_some());
+        if is_staged && let Some((master, push)) = master.zip(push.as_ref()) {
+            let revisions = Revisions::new(master, &hosts, push, matches!(self.action, Action::Rollback { .. }));
             // A rollout asks the hosts themselves.
-            if given.batch.is_none() {
+            if self.pace == Pace::AtOnce {
                 revisions::warn_of_old_hosts(&hosts, &revisions.old_hosts(), false);
             }
             results.revisions = Some(revisions);
-            results.has_closing_line = is_readable || given.batch.is_some();
+            results.has_closing_line = is_readable || self.pace == Pace::Batches;
             interrupt::watch(master, &hosts, results.finished());
         }
         let exit = self.call(&run, results, push.as_mut());
@@ -178,7 +187,7 @@ impl<'a> Call<'a> {
         inputs: Option<&Path>,
     ) -> Result<Option<Selection<'l>>, Fail> {
         let mut selection = select::select(&self.given.hosts, list, file, &self.paths, inputs)?;
-        if !self.is_dry {
+        if self.pace != Pace::Preview {
             let _ = attempts::import(&self.paths.state(), &self.records);
         }
         if self.given.retry {
@@ -200,20 +209,16 @@ impl<'a> Call<'a> {
         Ok(Some(selection))
     }
 
-    fn kind(&self) -> Kind {
-        match self.given.pushes.rollback {
-            Some(to) => Kind::Rollback(to),
-            None if self.given.no_freeze || self.given.retry => Kind::Rerun,
-            None => Kind::Push,
-        }
-    }
-
     /// With `-f`: the usual `cfrun.hosts`. Only its hosts can have a revision of their own.
     fn usual_hosts(&self, called: &[&str]) -> Result<CfrunHosts, Fail> {
         let mut usual = CfrunHosts::read(&self.paths.cfrun_hosts()).map_err(|e| Fail::new(Exit::Policy, e))?;
         own_host::add(&mut usual, &self.paths);
         let is_unknown = |name: &&&str| !usual.hosts.iter().any(|known| same_host(&known.name, name));
-        match called.iter().filter(|_| self.kind() != Kind::Rerun).find(is_unknown) {
+        match called
+            .iter()
+            .filter(|_| self.action.kind() != Kind::Rerun)
+            .find(is_unknown)
+        {
             Some(name) => {
                 let text = format!("{name} is not in cfrun.hosts, so it cannot be assigned its own revision");
                 Err(Fail::usage(text).hint("add it there, or call it with --no-freeze"))
@@ -233,7 +238,7 @@ impl<'a> Call<'a> {
     ) -> Result<Option<Prepared<'a>>, Fail> {
         let (given, names) = (&self.given, host_names(hosts));
         let Some((master, source)) = self.master.zip(source) else {
-            if given.pushes.rollback.is_some() {
+            if matches!(self.action, Action::Rollback { .. }) {
                 role::master(&self.paths)?;
                 return Err(Fail::new(Exit::Failed, "cannot lock the master's records"));
             }
@@ -244,23 +249,25 @@ impl<'a> Call<'a> {
         let managed: Vec<&CfrunHost> = usual.as_ref().unwrap_or(list).hosts.iter().collect();
         let clients = |hosts: &[&CfrunHost]| hosts.iter().filter(|host| host.own_address.is_none()).count();
         let request = Request {
-            kind: self.kind(),
+            kind: self.action.kind(),
             hosts: &names,
             managed: &host_names(&managed),
             is_for_all,
-            is_dry: self.is_dry,
-            is_rollout: given.batch.is_some(),
+            pace: self.pace,
             is_partial: !is_for_all && (given.file.is_some() || clients(hosts) != clients(&managed)),
         };
         let mut terminal = Terminal::new(&self.paths, given, &request);
         let prepared = Prepared::new(master, staging, source, &request, &mut terminal);
+        self.is_unrecorded.set(terminal.is_unrecorded);
         prepared.map(Some).map_err(|error| terminal.failure(error))
     }
 
     fn call(&self, run: &Run<'_>, mut results: Results<'_>, mut push: Option<&mut Prepared<'_>>) -> Result<Exit, Fail> {
         let given = &self.given;
         let mut clients: Vec<&CfrunHost> = run.list.hosts.iter().collect();
-        if let Some(own) = given.batch.as_ref().and_then(|_| own_host::position(&clients)) {
+        if self.pace == Pace::Batches
+            && let Some(own) = own_host::position(&clients)
+        {
             clients.remove(own);
         }
         let clients = run.of_others(&clients);
@@ -287,7 +294,7 @@ impl<'a> Call<'a> {
         let has_failures = results.has_failures();
         if let Some(push) = push {
             let mut concluded = push.conclude(&format!("{prefix}{}", results.summary()), is_stopped, has_failures);
-            if given.retry && !has_failures && !self.is_dry {
+            if given.retry && !has_failures && self.pace != Pace::Preview {
                 concluded = concluded.and_then(|()| push.end_rollback());
             }
             if let Err(error) = concluded {
@@ -296,7 +303,10 @@ impl<'a> Call<'a> {
             results.is_repeatable = push.is_repeatable();
         }
         results.has_closing_line &= ended.is_ok();
-        let exit = results.conclude(given, ended.as_ref().ok().and_then(Option::as_ref));
+        let mut exit = results.conclude(given, ended.as_ref().ok().and_then(Option::as_ref));
+        if given.exit_status && self.is_unrecorded.get() && self.pace != Pace::Preview {
+            exit = Exit::Failed;
+        }
         ended
             .map(|_| exit)
             .map_err(|error| Fail::new(Exit::Failed, "rollout stopped").because(error))

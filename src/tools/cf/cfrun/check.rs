@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 use crate::tools::cf::site;
 use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
-use dsau_base::text::{counted, did_you_mean, same_host};
+use dsau_base::text::{counted, did_you_mean};
+use dsau_master::names::find_listed;
 use dsau_policy::Severity;
 use dsau_site_check::{Purpose, Site};
 
@@ -65,13 +66,7 @@ pub(super) fn run(dir: &Path, options: &super::Options) -> Result<Exit, Fail> {
 
 /// The listed host with this full or short name.
 fn find(name: &str, listed: &[String]) -> Result<String, Fail> {
-    let short = |host: &str| host.split('.').next().unwrap_or_default().to_string();
-    let mut similar = listed
-        .iter()
-        .filter(|host| same_host(&short(host), name) || same_host(host, &short(name)));
-    let only = similar.next().filter(|_| similar.next().is_none());
-    let found = listed.iter().find(|host| same_host(host, name)).or(only);
-    found.cloned().ok_or_else(|| {
+    find_listed(name, listed).cloned().ok_or_else(|| {
         let fail = Fail::usage(format!("{name} is not the name of one host in cfrun.hosts"));
         did_you_mean(name.as_bytes(), listed.iter().map(String::as_str))
             .into_iter()

@@ -5,7 +5,7 @@ use std::ffi::{OsStr, OsString};
 use std::io;
 use std::path::Path;
 
-use bstr::{BString, ByteSlice};
+use bstr::BString;
 use serde_json::json;
 
 use super::output::diff_line;
@@ -13,7 +13,8 @@ use super::role;
 use dsau_base::diag::{Exit, Fail, Out};
 use dsau_base::hosts::{expand, fold};
 use dsau_base::sys::Paths;
-use dsau_master::pushes::{Push, PushLog};
+use dsau_base::text::iso_time;
+use dsau_master::history::{Outcome, Push, PushLog};
 
 /// Paths of one push in the list.
 const MAX_PATHS: usize = 3;
@@ -111,14 +112,13 @@ fn unchanged(path: &Path, is_on_hosts: bool) -> Fail {
 }
 
 fn as_json(push: &Push, is_certain: Option<bool>) -> String {
-    let at = jiff::Timestamp::from_second(push.at).unwrap_or_default();
     let changes: Vec<_> = push
         .changes
         .iter()
         .map(|(letter, path)| json!({"change": letter, "path": path}))
         .collect();
     let mut object = json!({
-        "push": push.number, "at": at.to_string(), "user": push.user, "commit": push.commit,
+        "push": push.number, "at": iso_time(push.at), "user": push.user, "commit": push.commit,
         "restores": (push.restores > 0).then_some(push.restores), "changes": changes, "left_out": push.left_out,
         "outcome": push.outcome, "revision": (push.tree > 0).then_some(push.tree), "stopped": push.stopped, "partial": push.partial,
         "author": push.author, "from": push.from, "moves": push.moves,
@@ -171,7 +171,7 @@ fn as_text(push: &Push, is_certain: Option<bool>) -> String {
             .map(|(to, hosts)| format!("; revision {to} on {}", union(hosts))),
     );
     let outcome = match format!(" {}", push.outcome).replace(" 1 hosts:", " 1 host:") {
-        _ if push.outcome.is_empty() => " interrupted".into(),
+        _ if push.outcome == Outcome::Unfinished => " interrupted".into(),
         outcome => outcome,
     };
     format!("{:>4}  {at}  {}  {what};{outcome}{hosts}", push.number, push.user)
@@ -186,15 +186,6 @@ fn union(lists: &[&str]) -> String {
     expand(&joined).map_or(joined, |hosts| fold(hosts.iter()))
 }
 
-/// Whether an option of the agent makes a dry run.
-pub fn is_dry_run(option: &BString) -> bool {
-    let long = [&b"--dry-run"[..], b"--recon", b"--just-print"];
-    let short = option.strip_prefix(b"-").filter(|rest| !rest.starts_with(b"-"));
-    // The value of an option such as `-D` is not a cluster of options.
-    let cluster = short.map(|rest| &rest[..rest.find_byteset("DjNoQZf").unwrap_or(rest.len())]);
-    long.contains(&option.as_slice()) || cluster.is_some_and(|cluster| cluster.contains(&b'n'))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -203,19 +194,5 @@ mod tests {
     fn hosts_of_a_revision_are_one_list() {
         assert_eq!(union(&["web[2-3]", "db1,web1"]), "db1,web[1-3]");
         assert_eq!(union(&["web1,we…", "db1"]), "web1,we…,db1");
-    }
-
-    #[test]
-    fn dry_runs_are_recognized() {
-        for (option, dry) in [
-            ("-n", true),
-            ("-vn", true),
-            ("--dry-run", true),
-            ("-Dnis", false),
-            ("--inform", false),
-            ("x", false),
-        ] {
-            assert_eq!(is_dry_run(&option.into()), dry, "{option}");
-        }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
-use super::folded;
+use crate::tools::cf::host_list::folded;
 use dsau_base::diag::stderr_line;
 use dsau_base::hosts::CfrunHost;
 use dsau_master::Master;

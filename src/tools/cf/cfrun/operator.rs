@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::{Options, ask_yes_no, folded, select::warn_of_departure};
+use super::select::warn_of_departure;
+use super::{Options, ask_yes_no};
+use crate::tools::cf::host_list::folded;
 use crate::tools::cf::policy_check::{self, Checked};
 use crate::tools::cf::site;
 use dsau_base::diag::{Exit, Fail, harmless, stderr_line};
@@ -14,7 +16,9 @@ use dsau_base::sys::Paths;
 use dsau_master::Master;
 use dsau_master::checkout::{Gap, GitError, Refusal, git_repository};
 use dsau_master::fleet::NewestReports;
-use dsau_master::push::{ClosedByRules, Doubt, Move, Notice, Operator, PushError, Replaced, Request, SourceError};
+use dsau_master::push::{
+    ClosedByRules, Doubt, Move, Notice, Operator, Pace, PushError, Replaced, Request, SourceError,
+};
 use dsau_master::staging::{RollbackError, StagingError, StopCause};
 use dsau_site_check::{Former, Purpose, Visitor};
 
@@ -34,6 +38,7 @@ pub struct Terminal<'a> {
     checked: Option<Checked>,
     /// The directory of a site that needed no new check.
     unread_site: Option<PathBuf>,
+    pub is_unrecorded: bool,
 }
 
 /// Returns the site of a master, as it was checked for these hosts.
@@ -50,11 +55,13 @@ pub fn check_policy(
     policy_check::check(paths, source, hosts, purpose, options.json).map_err(|fail| fail.hint(NO_CHECK))
 }
 
-pub fn unrecorded(error: &io::Error) {
-    // A user who may not write the records can still call hosts.
-    if error.kind() != io::ErrorKind::PermissionDenied {
+/// Returns whether the error is a failure: a user who may not write the records can still call hosts.
+pub fn report_unrecorded(error: &io::Error) -> bool {
+    let is_failure = error.kind() != io::ErrorKind::PermissionDenied;
+    if is_failure {
         stderr_line(&format!("cfrun: this push will not be in the history: {error}"));
     }
+    is_failure
 }
 
 pub fn failed(error: PushError) -> Fail {
@@ -87,6 +94,9 @@ pub fn failed(error: PushError) -> Fail {
         }
         PushError::Refused(Doubt::Readable(_)) => {
             "nothing was pushed; git keeps no modes, so set them in 'files:', or confirm with --allow-readable"
+        }
+        PushError::Staging(StagingError::Unsynced(_)) => {
+            "no host was called, but the hosts get the revision with their next run; repeat the command"
         }
         PushError::Staging(StagingError::Read { .. }) => {
             "restore the records, or start over with 'csync_wizard --enable staging'"
@@ -147,6 +157,7 @@ impl<'a> Terminal<'a> {
             refusal: None,
             checked: None,
             unread_site: None,
+            is_unrecorded: false,
         }
     }
 
@@ -165,7 +176,7 @@ impl<'a> Terminal<'a> {
     }
 
     fn print_moves(&self, moves: &[Move<'_>]) {
-        let verb = if self.request.is_dry {
+        let verb = if self.request.pace == Pace::Preview {
             "would roll back"
         } else {
             "rolling back"
@@ -182,7 +193,7 @@ impl<'a> Terminal<'a> {
     }
 
     fn print_restored(&self, push: u64, changed: &[BString]) {
-        let verb = if self.request.is_dry {
+        let verb = if self.request.pace == Pace::Preview {
             "would restore"
         } else {
             "restored"
@@ -192,7 +203,7 @@ impl<'a> Terminal<'a> {
             changed.len()
         ));
         print_some("  ", changed, MAX_RESTORED);
-        if !self.request.is_dry && git_repository(&self.paths.master()).is_some() {
+        if self.request.pace != Pace::Preview && git_repository(&self.paths.master()).is_some() {
             stderr_line("  hint: the tree is under git: commit the restored files");
         }
     }
@@ -294,7 +305,7 @@ impl Operator for Terminal<'_> {
                     "  hint: 'cexec --sudo -w @cfrun rm FILE' removes a file on the clients; the master has its own copy",
                 );
             }
-            Notice::Unrecorded(error) => unrecorded(error),
+            Notice::Unrecorded(error) => self.is_unrecorded = report_unrecorded(error),
             Notice::NoCommit(error) => {
                 stderr_line(&format!(
                     "cfrun: warning: cannot read the git commit for the history: {error}"

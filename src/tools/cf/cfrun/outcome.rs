@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::calls::{CallResult, FailureKind};
-use super::select::folded;
+use crate::tools::cf::host_list::folded;
 use dsau_base::hosts::CfrunHost;
 use dsau_base::text::counted;
 use dsau_master::fleet::PromiseNote;

@@ -1,11 +1,11 @@
 //! The master among the hosts of `cfrun.hosts`: it is a client of itself, and a push reaches it like the others.
 
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 
 use bstr::BString;
 
 use crate::tools::cf::policy_check;
-use dsau_base::hosts::{CfrunHost, CfrunHosts};
+use dsau_base::hosts::{CfrunHost, CfrunHosts, HostName, ThisMachine};
 use dsau_base::sys::Paths;
 use dsau_policy::facts::HostFacts;
 use dsau_transfer::keys::KeyStore;
@@ -24,16 +24,19 @@ fn unlisted_master(list: &CfrunHosts, paths: &Paths) -> Option<CfrunHost> {
     }
     let names = SystemNameService;
     let mut own = names::find(&names, &names.own()?, true).ok()?;
-    if !own.name.contains('.') {
+    if HostName::new(&own.name).domain().is_none() {
         // The agent remembers its name while DNS is down.
         own.name = HostFacts::detect().full.to_ascii_lowercase();
     }
-    let interfaces = names.interfaces();
+    let machine = ThisMachine {
+        name: own.name.clone(),
+        addresses: names.interfaces(),
+    };
     let is_loopback = |host: &CfrunHost| host.name.parse().is_ok_and(|address: IpAddr| address.is_loopback());
     if list
         .hosts
         .iter()
-        .any(|host| is_own(host, &own.name, &interfaces) || is_loopback(host))
+        .any(|host| HostName::new(&host.name).is_this_machine(&machine) || is_loopback(host))
     {
         return None;
     }
@@ -52,20 +55,13 @@ fn unlisted_master(list: &CfrunHosts, paths: &Paths) -> Option<CfrunHost> {
 
 /// The position of this machine among some hosts.
 pub fn position(hosts: &[&CfrunHost]) -> Option<usize> {
-    let names = SystemNameService;
-    let (own, interfaces) = (names.own()?, names.interfaces());
     let added = hosts.iter().position(|host| host.own_address.is_some());
-    added.or_else(|| hosts.iter().position(|host| is_own(host, &own, &interfaces)))
-}
-
-fn is_own(host: &CfrunHost, own: &str, interfaces: &[IpAddr]) -> bool {
-    let short = |name: &str| name.split('.').next().unwrap_or_default().to_ascii_lowercase();
-    match host.name.parse() {
-        Ok(address) => {
-            interfaces.contains(&address) || address == IpAddr::from([127, 0, 0, 1]) || address == Ipv6Addr::LOCALHOST
-        }
-        Err(_) => short(&host.name) == short(own) || host.name.eq_ignore_ascii_case("localhost"),
-    }
+    added.or_else(|| {
+        let machine = HostFacts::detect().this_machine();
+        hosts
+            .iter()
+            .position(|host| HostName::new(&host.name).is_this_machine(&machine))
+    })
 }
 
 /// Where its own key is trusted.

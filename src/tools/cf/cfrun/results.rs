@@ -5,16 +5,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use super::Options;
 use super::calls::{CallResult, FailureKind, Progress};
 use super::outcome::{Outcome, names};
 use super::output::Printer;
 use super::revisions::{self, Revisions};
-use super::{Options, folded};
+use crate::tools::cf::host_list::folded;
 use crate::tools::fan::output::progress::ProgressLine;
 use dsau_base::diag::{Exit, stderr_line};
 use dsau_base::hosts::CfrunHost;
 use dsau_base::text::counted;
-use dsau_master::attempts::{self, Attempt, Attempts};
+use dsau_master::attempts::{self, Attempts};
 use dsau_master::fleet::Archive;
 use dsau_master::rollout::{Event, Stopped};
 
@@ -110,7 +111,7 @@ impl<'a> Results<'a> {
             revisions.add(number, result);
         }
         self.finished[number].store(result.failure.is_none(), Ordering::Relaxed);
-        let mut attempt = Attempt::of(result, self.push);
+        let mut attempt = result.attempt(self.push);
         if let Some(archive) = &self.archive {
             attempt.sequence = archive.next_sequence();
         }

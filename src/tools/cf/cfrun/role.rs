@@ -51,12 +51,12 @@ pub fn find_master(paths: &Paths) -> Result<Option<Master>, Fail> {
     }
 }
 
-/// Waits for other pushes. `None`: the records cannot be written, which prevents a push only with staging.
+/// Waits for other pushes. The inner error: the records cannot be written, which prevents a push only with staging.
 pub fn lock(
     master: &Master,
     purpose: &str,
     before_waiting: &mut dyn FnMut() -> Result<(), Fail>,
-) -> Result<Option<PushLock>, Fail> {
+) -> Result<io::Result<PushLock>, Fail> {
     let mut prepared = Ok(());
     let mut wait = |holder: &str| {
         // An agent that a push has started would wait for that push.
@@ -72,14 +72,10 @@ pub fn lock(
     let lock = PushLock::acquire(master, purpose, &mut wait);
     prepared?;
     match lock {
-        Ok(lock) => Ok(Some(lock)),
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
             Err(Fail::new(Exit::Failed, "another push is running").because(error))
         }
         Err(error) if staging::is_enabled(master) => Err(operator::failed(StagingError::from(error).into())),
-        Err(error) => {
-            operator::unrecorded(&error);
-            Ok(None)
-        }
+        lock => Ok(lock),
     }
 }

@@ -1,18 +1,21 @@
 //! Which hosts of `cfrun.hosts` are called: all, or those of host lists, groups and classes of the policy.
 
+use std::cell::LazyCell;
 use std::collections::HashSet;
 use std::path::Path;
 
 use bstr::{BString, ByteSlice};
 
+use crate::tools::cf::host_list::folded;
 use crate::tools::cf::policy_check;
-use crate::tools::fan::targets::{SystemSources, unusable_list, without_domain};
+use crate::tools::fan::targets::{SystemSources, unusable_list};
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_base::hosts::{self, CfrunHost, CfrunHosts, Host, HostSet, ListError};
+use dsau_base::hosts::{self, CfrunHost, CfrunHosts, Host, HostName, HostSet, ListError};
 use dsau_base::sys::Paths;
 use dsau_base::text::{normalized_host_name, same_host};
 use dsau_master::Master;
 use dsau_master::groups::Groups;
+use dsau_policy::facts::HostFacts;
 
 /// What the arguments select.
 pub struct Selection<'a> {
@@ -123,12 +126,12 @@ fn named(text: &str, all: &[&CfrunHost], source: &mut SystemSources) -> Result<H
 /// Keeps the hosts of the file that are named. A name without its domain is enough if only one host has it.
 fn keep_named(selection: &mut Selection<'_>, named: &HostSet, file: &Path) {
     let written = |host: &CfrunHost, name: &str| same_host(&host.name, name) || same_host(&host.written, name);
-    let begins = |host: &CfrunHost, name: &str| {
-        let first = host.name.split('.').next().unwrap_or_default();
-        // An address has no short form.
-        let is_name = host.name.parse::<std::net::IpAddr>().is_err();
-        let short = name.split('.').next().unwrap_or_default();
-        is_name && (same_host(first, name) || same_host(&host.name, short))
+    // The master may be listed by its short name, which must not make it answer for a namesake.
+    let machine = LazyCell::new(|| HostFacts::detect().this_machine());
+    let is_own = |name: &str| HostName::new(name).is_this_machine(&machine);
+    let is_alike = |host: &CfrunHost, name: &str| {
+        let typed = HostName::new(name);
+        typed.is_alike(&host.name) && (typed.domain().is_none() || is_own(name) == is_own(&host.name))
     };
     let all = std::mem::take(&mut selection.hosts);
     let mut wanted = vec![false; all.len()];
@@ -137,7 +140,7 @@ fn keep_named(selection: &mut Selection<'_>, named: &HostSet, file: &Path) {
         let fits = |host: &CfrunHost| written(host, name) && (named.port.is_none() || named.port == host.port);
         let mut found: Vec<usize> = (0..all.len()).filter(|at| fits(all[*at])).collect();
         if found.is_empty() {
-            found = (0..all.len()).filter(|at| begins(all[*at], name)).collect();
+            found = (0..all.len()).filter(|at| is_alike(all[*at], name)).collect();
             if found.len() != 1 {
                 stderr_line(&format!(
                     "cfrun: {name} is not in {}: it will not be called",
@@ -169,7 +172,7 @@ pub fn keep_members(
     let names: Vec<&str> = hosts.iter().map(|host| host.name.as_str()).collect();
     let mut members = HashSet::new();
     for class in classes {
-        let found = dsau_master::staging::group_members(paths, &groups, &class.to_str_lossy(), &names);
+        let found = dsau_master::groups::group_members(paths, &groups, &class.to_str_lossy(), &names);
         members.extend(found.map_err(|error| {
             Fail::usage(error.to_string()).hint("with staging, name the hosts or a group of host names")
         })?);
@@ -193,39 +196,4 @@ pub fn policy_classes(classes: &[BString], paths: &Paths) -> bool {
 
 fn sets_class(paths: &Paths, inputs: Option<&Path>, class: &str) -> bool {
     policy_check::sets_class(paths, inputs.unwrap_or(&paths.edited_inputs()), class)
-}
-
-/// Folds names: `client[1-3,7]`, without the domain if all have the same one.
-pub fn folded(names: &[&str]) -> String {
-    if let [one] = names {
-        return (*one).to_string();
-    }
-    // Names that are not valid host names, such as one that a host has given itself, come last.
-    let (hosts, others): (Vec<_>, Vec<_>) = names
-        .iter()
-        .map(|name| Host::named(name).map_err(|_| (*name).to_string()))
-        .partition(Result::is_ok);
-    let hosts: Vec<Host> = hosts.into_iter().flatten().collect();
-    let (hosts, _) = without_domain(&hosts);
-    let folded = Some(hosts::fold(hosts.iter())).filter(|folded| !folded.is_empty());
-    let others = others.into_iter().filter_map(Result::err);
-    folded.into_iter().chain(others).collect::<Vec<_>>().join(",")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn names_are_folded_without_their_common_domain() {
-        for (names, text) in [
-            (&["c1.a.b"][..], "c1.a.b"),
-            (&["c1.a.b", "c2.a.b", "c7.a.b"], "c[1-2,7]"),
-            (&["c1.a.b", "c2.x"], "c1.a.b,c2.x"),
-            (&["127.0.0.1", "127.0.0.2"], "127.0.0.[1-2]"),
-            (&["c1.x", "<b>x</b>", "c2.x"], "c[1-2],<b>x</b>"),
-        ] {
-            assert_eq!(folded(names), text);
-        }
-    }
 }

@@ -3,10 +3,11 @@
 use bstr::ByteSlice;
 use regex::Regex;
 
-use crate::tools::cf::cfrun::folded;
+use crate::tools::cf::host_list::folded;
 use crate::tools::cf::role;
 use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
 use dsau_base::sys::Paths;
+use dsau_base::text::{Align, columns};
 use dsau_master::staging;
 use dsau_master::staging::review::{Directory, Owner};
 
@@ -55,12 +56,7 @@ fn json(directory: &Directory) -> String {
 }
 
 fn table(directories: &[Directory]) -> Vec<String> {
-    let width = directories.iter().map(|directory| directory.name.chars().count());
-    let width = width.fold("DIRECTORY".len(), usize::max);
-    let row = |name: &str, owner: &str, private: &str, hosts: &str| {
-        format!("{name:width$}  {owner:10}  {private:>7}  {hosts}")
-    };
-    let line = |directory: &Directory| {
+    let row = |directory: &Directory| {
         let owner = match directory.owner {
             Owner::Public => "public",
             Owner::Host => "host",
@@ -78,13 +74,15 @@ fn table(directories: &[Directory]) -> Vec<String> {
         if directory.refusal.is_some() {
             hosts += " (push refused)";
         }
-        row(
-            &directory.name.to_str_lossy(),
-            owner,
-            &directory.private_files.to_string(),
-            &hosts,
-        )
+        [
+            directory.name.to_string(),
+            owner.into(),
+            directory.private_files.to_string(),
+            hosts,
+        ]
     };
-    let heading = row("DIRECTORY", "OWNER", "PRIVATE", "SERVED TO");
-    [heading].into_iter().chain(directories.iter().map(line)).collect()
+    // The second column is always as wide as the longest kind of owner.
+    let heading = ["DIRECTORY", "OWNER     ", "PRIVATE", "SERVED TO"].map(String::from);
+    let rows = Vec::from_iter([heading].into_iter().chain(directories.iter().map(row)));
+    columns(&rows, &[Align::Left, Align::Left, Align::Right])
 }

@@ -2,6 +2,7 @@
 
 mod alert;
 mod facts;
+mod json;
 mod lines;
 mod site;
 mod viewer;
@@ -11,15 +12,16 @@ use std::path::{Path, PathBuf};
 
 use bstr::ByteSlice;
 
-use crate::tools::cf::cfrun::folded;
+use crate::tools::cf::host_list::folded;
 use crate::tools::cf::role;
+pub use alert::send_alert;
 use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
+use dsau_base::hosts::HostName;
 use dsau_base::sys::Paths;
-use dsau_master::fleet::{self, Archive, HostState, HostView, Overview, same_name};
+use dsau_base::text::same_host;
+use dsau_master::fleet::{self, Archive, HostState, HostView, Overview};
 use dsau_master::{Master, NotMaster, attempts};
 use dsau_transfer::fsx::{Dir, Wanted, write_whole};
-
-pub use alert::send_alert;
 
 #[derive(clap::Args)]
 pub struct FleetOptions {
@@ -89,7 +91,7 @@ pub fn show(options: &FleetOptions, regex: Option<&regex::Regex>, as_json: bool)
         let with_runs = options.host.is_some();
         hosts
             .iter()
-            .map(|host| lines::json(host, &overview, with_runs))
+            .map(|host| json::line(host, &overview, with_runs))
             .collect()
     } else if page.is_some() || metrics.is_some() {
         Vec::new()
@@ -138,10 +140,11 @@ fn overview(paths: &Paths, is_export: bool) -> Result<Overview, Fail> {
 }
 
 fn named<'a>(hosts: &'a [HostView], name: &str) -> Result<&'a HostView, Fail> {
-    if let Some(host) = hosts.iter().find(|host| host.name.eq_ignore_ascii_case(name)) {
+    if let Some(host) = hosts.iter().find(|host| same_host(&host.name, name)) {
         return Ok(host);
     }
-    let is_meant = |host: &&HostView| same_name(&host.name, name) || (!name.is_empty() && host.address == name);
+    let is_meant =
+        |host: &&HostView| HostName::new(&host.name).is_alike(name) || (!name.is_empty() && host.address == name);
     match hosts.iter().filter(is_meant).collect::<Vec<_>>().as_slice() {
         [host] => Ok(host),
         [] => Err(Fail::new(Exit::Failed, format!("unknown host '{name}'")).hint("'cfshow --fleet' lists all hosts")),

@@ -5,6 +5,7 @@ use regex::Regex;
 use crate::tools::cf::role;
 use dsau_base::diag::{Exit, Fail, Out, harmless};
 use dsau_base::sys::Paths;
+use dsau_base::text::columns;
 use dsau_master::staging::RegisteredHost;
 
 pub fn show(regex: Option<&Regex>, as_json: bool) -> Result<Exit, Fail> {
@@ -46,8 +47,5 @@ fn table(hosts: &[RegisteredHost]) -> Vec<String> {
     };
     let heading = ["HOST", "ADDRESSES", "REVISION", "GROUPS", "ALIASES"].map(String::from);
     let rows = Vec::from_iter([heading].into_iter().chain(hosts.iter().map(row)));
-    let widths = [0, 1, 2, 3, 4].map(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or_default());
-    let line =
-        |row: &[String; 5]| String::from_iter(row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}  ")));
-    rows.iter().map(|row| line(row).trim_end().into()).collect()
+    columns(&rows, &[])
 }

@@ -9,6 +9,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::forget::Forget;
+use dsau_base::hosts::{HostName, kernel_host_name};
+use dsau_base::text::iso_time;
 use dsau_transfer::state::{self, AgentLock, Audit, Classes, Digests, History, Hosts, Promises, Runs, Store};
 
 /// Bytes of the object in the name of a lock.
@@ -114,14 +116,12 @@ pub(super) struct Row {
 
 impl Query {
     pub fn new(dir: PathBuf, file: Option<PathBuf>) -> Query {
-        let host = nix::unistd::gethostname().unwrap_or_default();
-        let host = host.to_string_lossy();
         Query {
             dir,
             file,
             runs: 1,
             now: Zoned::now(),
-            host: host.split('.').next().unwrap_or_default().to_string(),
+            host: HostName::new(&kernel_host_name()).short().to_string(),
         }
     }
 
@@ -149,11 +149,6 @@ impl Query {
 
     fn minute(&self, at: i64) -> String {
         self.ctime(at).chars().take(16).collect()
-    }
-
-    /// RFC 3339 in UTC.
-    fn iso(at: i64) -> String {
-        Timestamp::from_second(at).unwrap_or_default().to_string()
     }
 }
 
@@ -185,7 +180,7 @@ fn locks(query: &Query) -> io::Result<Vec<Row>> {
         Row {
             text: format!("{name} = {}", query.ctime(*at)),
             json: json!({"view": "lock", "phase": phase, "promise": operator, "object": object, "digest": digest,
-                "last": Query::iso(*at)}),
+                "last": iso_time(*at)}),
             name: key.clone(),
         }
     };
@@ -225,8 +220,8 @@ fn classes(query: &Query) -> io::Result<Vec<Row>> {
         Row {
             name: class.clone(),
             text: format!("( {:.4} @ {}) {class}{holds}", seen.probability, query.minute(seen.at)),
-            json: json!({"view": "class", "class": class, "probability": seen.probability, "last": Query::iso(seen.at),
-                "persistent_until": until.map(|until| Query::iso(*until))}),
+            json: json!({"view": "class", "class": class, "probability": seen.probability, "last": iso_time(seen.at),
+                "persistent_until": until.map(|until| iso_time(*until))}),
         }
     };
     Ok(history.classes.iter().map(line).collect())
@@ -247,7 +242,7 @@ fn performance(query: &Query) -> io::Result<Vec<Row>> {
                 average / 60.0,
                 deviation / 60.0,
             ),
-            json: json!({"view": "performance", "promise": promise, "last": Query::iso(timing.at),
+            json: json!({"view": "performance", "promise": promise, "last": iso_time(timing.at),
                 "seconds": timing.last, "average": average, "deviation": deviation}),
         }
     };
@@ -274,10 +269,10 @@ fn last_seen(query: &Query) -> io::Result<Vec<Row>> {
                 query.minute(contact.at),
             ),
             json: json!({"view": "host", "direction": if sign == "+" { "out" } else { "in" }, "name": contact.name,
-                "address": address, "last": Query::iso(contact.at), "hours": silent,
+                "address": address, "last": iso_time(contact.at), "hours": silent,
                 "average_hours": average, "deviation_hours": deviation,
                 "policy": contact.policy.as_ref().map(|policy| json!({"generation": policy.id,
-                    "since": Query::iso(policy.since), "version": plain(&policy.version)}))}),
+                    "since": iso_time(policy.since), "version": plain(&policy.version)}))}),
         }
     };
     Ok(hosts.seen.iter().map(line).collect())
@@ -299,7 +294,7 @@ fn active(query: &Query) -> io::Result<Vec<Row>> {
         let name = format!("lock.{program}.{}.{}", canonical(&query.host), holder.pid);
         Some(Row {
             text: format!("{name} = {}", query.ctime(holder.since)),
-            json: json!({"view": "active", "program": program, "pid": holder.pid, "since": Query::iso(holder.since)}),
+            json: json!({"view": "active", "program": program, "pid": holder.pid, "since": iso_time(holder.since)}),
             name,
         })
     });
@@ -316,7 +311,7 @@ fn audit(query: &Query) -> io::Result<Vec<Row>> {
         };
         let mut json = serde_json::to_value(entry).unwrap_or_default();
         json["view"] = json!("audit");
-        json["at"] = json!(Query::iso(entry.at));
+        json["at"] = json!(iso_time(entry.at));
         Row {
             name: entry.promise.clone(),
             text: format!(
@@ -348,7 +343,7 @@ fn last(query: &Query) -> io::Result<Vec<Row>> {
         }
         let mut json = serde_json::to_value(run).unwrap_or_default();
         json["view"] = json!("run");
-        json["began"] = json!(Query::iso(run.began));
+        json["began"] = json!(iso_time(run.began));
         Row {
             name: text.clone(),
             text,

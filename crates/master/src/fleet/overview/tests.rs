@@ -32,7 +32,7 @@ fn site(hosts: &[(&str, &str)], reports: Vec<StoredReport>) -> Sources {
     let expected = |(name, address): &(&str, &str)| ExpectedHost {
         name: name.to_string(),
         addresses: vec![address.to_string()],
-        role: "",
+        role: HostRole::Client,
         target: revision(1),
     };
     Sources {
@@ -226,4 +226,19 @@ fn report_of_the_other_mode_is_compared_with_the_tree() {
     );
     sources.reports[0].report.sources = Some(vec![unstaged]);
     assert_eq!(states(&sources), "c behind");
+}
+
+#[test]
+fn namesakes_keep_their_own_reports() {
+    for (first, reported) in [("web", "web"), ("web", "web.dc1"), ("web.dc1", "WEB")] {
+        for (age, other_age) in [(5, 9), (9, 5)] {
+            let reports = vec![stored(reported, "1", age, 0), stored("web.dc2", "2", other_age, 1)];
+            let hosts = site(&[(first, "1"), ("web.dc2", "2")], reports).overview();
+            assert_eq!(
+                Vec::from_iter(hosts.iter().map(|host| host.failed)),
+                [0, 1],
+                "{first} as {reported}"
+            );
+        }
+    }
 }

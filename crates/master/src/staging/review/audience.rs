@@ -4,18 +4,35 @@ use std::cell::{LazyCell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use bstr::{BStr, BString, ByteSlice};
+use serde::Serialize;
 
+use super::Warning;
 use super::refusal::{Cause, Refusal};
-use super::{Owner, Warning};
-use crate::groups::{Inputs, addresses_of};
-use crate::pushes::{ObjectKind, TreeState};
-use crate::staging::VALUES;
-use crate::staging::frozen::{below, private_files, top_names, value_classes};
-use crate::staging::registry::MACHINE_DIRECTORIES;
-use crate::staging::registry::access::{Access, Site, is_address_class, is_named_host, network_key};
-use crate::staging::registry::names::{is_in_domain_or_network, is_nameless, own_directories};
-use crate::staging::view::{class_name, host_classes};
+use crate::history::{Inputs, ObjectKind, TreeState, VALUES, class_name, private_files, top_names, value_classes};
+use crate::names::addresses_of;
+use crate::registry::MACHINE_DIRECTORIES;
+use crate::registry::access::{Access, Site, is_address_class, is_named_host, network_key};
+use crate::registry::names::{is_in_domain_or_network, is_nameless, own_directories};
+use crate::staging::frozen::below;
+use dsau_base::hosts::HostName;
 use dsau_policy::{KnownHost, Membership, Outline, canonify};
+
+/// What the name of a directory stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Owner {
+    /// `all`, a directory of the shipped examples, one in `PublicDirectories`, or a domain or network without private files.
+    Public,
+    Host,
+    Group,
+    /// A domain or network, such as `example_com` or `ipv4_10_1`.
+    Network,
+    /// A class that only hosts can evaluate, such as `debian`.
+    HardClass,
+    /// A host or group that no longer exists.
+    Removed,
+    Unknown,
+}
 
 /// What the master concludes about one directory.
 pub(super) struct Finding {
@@ -61,14 +78,14 @@ impl<'a> Privacy<'a> {
     pub fn new(tree: &'a TreeState, site: Site<'a>, inputs: &'a Inputs<'a>) -> Self {
         let mut seen = BTreeSet::new();
         let short_names = site
-            .targets
+            .registry
             .known_hosts()
-            .map(|host| host_classes(host.name))
+            .map(|host| HostName::new(host.name).own_classes())
             .map(|[_, short]| short);
         Privacy {
             tree,
             shared_names: short_names.filter(|name| !seen.insert(name.clone())).collect(),
-            host_directories: site.targets.known_hosts().flat_map(own_directories).collect(),
+            host_directories: site.registry.known_hosts().flat_map(own_directories).collect(),
             site,
             inputs,
             access: OnceCell::new(),
@@ -79,7 +96,7 @@ impl<'a> Privacy<'a> {
 
     /// The groups are evaluated once for each host, however many directories there are.
     pub fn hosts(&self) -> &[(KnownHost<'a>, Access)] {
-        let hosts = self.site.targets.known_hosts();
+        let hosts = self.site.registry.known_hosts();
         self.access
             .get_or_init(|| hosts.map(|host| (host, self.site.access(host))).collect())
     }
@@ -88,7 +105,7 @@ impl<'a> Privacy<'a> {
     fn vague_host(&self, group: &[u8]) -> Option<&str> {
         let find = || {
             let mut vague = BTreeMap::new();
-            for host in self.site.targets.known_hosts() {
+            for host in self.site.registry.known_hosts() {
                 for (group, _) in self
                     .site
                     .access(host)
@@ -158,7 +175,7 @@ impl<'a> Privacy<'a> {
 
     /// A warning if a host would get other directories or groups with these aliases.
     pub fn other_names(&self, name: &str, aliases: &[String]) -> Option<Warning> {
-        let recorded = self.site.targets.known_host(name);
+        let recorded = self.site.registry.known_host(name);
         let [old, new] = [recorded, KnownHost { aliases, ..recorded }].map(|host| self.site.access(host));
         let directories = top_names(self.tree)
             .chain(value_classes(self.tree))
@@ -220,11 +237,11 @@ impl<'a> Privacy<'a> {
         let Site {
             outline,
             groups,
-            targets,
+            registry,
             ..
         } = &self.site;
         let (class, lower) = (canonify(directory), class_name(directory));
-        let is_restricted = targets.private.contains(&lower);
+        let is_restricted = registry.private.contains(&lower);
         if directory == "all" {
             Owner::Public
         } else if groups.contains(&*class.to_str_lossy()) {
@@ -237,9 +254,9 @@ impl<'a> Privacy<'a> {
             Owner::Public
         } else if is_restricted {
             Owner::Removed
-        } else if targets.private.contains(&network_key(&lower)) {
+        } else if registry.private.contains(&network_key(&lower)) {
             Owner::Network
-        } else if targets.known_hosts().any(|host| is_in_domain_or_network(host, &lower))
+        } else if registry.known_hosts().any(|host| is_in_domain_or_network(host, &lower))
             || MACHINE_DIRECTORIES.iter().any(|name| directory == name)
         {
             Owner::Public
@@ -321,7 +338,7 @@ impl<'a> Privacy<'a> {
             .flat_map(|line| line.split(|byte| !byte.is_ascii_alphanumeric() && !b"_-".contains(byte)));
         directory.contains(&b'.')
             || is_address_class(directory)
-            || self.site.targets.known_hosts().any(is_nameless)
+            || self.site.registry.known_hosts().any(is_nameless)
             || words.any(is_hint)
             || !addresses_of(&directory.to_str_lossy()).is_empty()
     }
@@ -339,7 +356,7 @@ impl<'a> Privacy<'a> {
                 }
             }
         }
-        for host in self.site.targets.known_hosts() {
+        for host in self.site.registry.known_hosts() {
             let cause = match outline.unread_imports().first() {
                 _ if is_nameless(host) => Cause::NamelessHost(host.name.into()),
                 Some(import) => Cause::UnreadImport(import.clone()),

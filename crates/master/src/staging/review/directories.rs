@@ -3,35 +3,14 @@
 use std::collections::{BTreeSet, HashMap};
 
 use bstr::{BString, ByteSlice};
-use serde::Serialize;
 
 use super::Refusal;
-use super::audience::{Finding, Privacy};
+use super::audience::{Finding, Owner, Privacy};
 use crate::Master;
-use crate::groups::Inputs;
-use crate::pushes::TreeState;
-use crate::staging::registry::access::Site;
-use crate::staging::registry::listed_hosts;
-use crate::staging::view::class_name;
+use crate::history::{Inputs, TreeState, class_name};
+use crate::registry::access::Site;
 use crate::staging::{StagingError, Targets};
 use dsau_policy::KnownHost;
-
-/// What the name of a directory stands for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Owner {
-    /// `all`, a directory of the shipped examples, one in `PublicDirectories`, or a domain or network without private files.
-    Public,
-    Host,
-    Group,
-    /// A domain or network, such as `example_com` or `ipv4_10_1`.
-    Network,
-    /// A class that only hosts can evaluate, such as `debian`.
-    HardClass,
-    /// A host or group that no longer exists.
-    Removed,
-    Unknown,
-}
 
 /// A directory of `master_files`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,9 +28,9 @@ pub struct Directory {
 impl Master {
     /// The directories of the working tree, as a push with staging would serve them. Changes no records.
     pub fn directories(&self) -> Result<Vec<Directory>, StagingError> {
-        let mut targets = Targets::read(self)?.unwrap_or_default();
-        let listed = listed_hosts(self, &targets)?;
-        targets.register(
+        let mut registry = Targets::read(self)?.unwrap_or_default().registry;
+        let listed = registry.listed_hosts(self)?;
+        registry.register(
             self.paths(),
             &listed,
             &Vec::from_iter(listed.keys().map(String::as_str)),
@@ -63,9 +42,9 @@ impl Master {
         let tree = TreeState::read(self.tree(), &self.push_log()?.newest()?).map_err(unreadable)?;
         let mut inputs = Inputs::unfrozen(&tree, self.tree());
         let outline = inputs.outline("cfagent.conf");
-        targets.protect_directories(&tree, &outline);
+        registry.protect_directories(&tree, &outline);
         let groups = outline.groups();
-        let privacy = Privacy::new(&tree, Site::new(&outline, &groups, &targets), &inputs);
+        let privacy = Privacy::new(&tree, Site::new(&outline, &groups, &registry), &inputs);
         let stranger = privacy.site.access(KnownHost::default());
         let mut owners = HashMap::<&String, Vec<_>>::new();
         for host in privacy.hosts() {
@@ -83,10 +62,10 @@ impl Master {
                 Vec::from_iter(privacy.hosts())
             };
             let hosts = hosts.into_iter();
-            let served = hosts.filter(|(host, access)| access.is_served(name, *host, &outline, &targets));
+            let served = hosts.filter(|(host, access)| access.is_served(name, *host, &outline, &registry));
             let hosts: Vec<String> = served.map(|(host, _)| host.name.to_string()).collect();
             let is_for_all = hosts.len() == privacy.hosts().len()
-                && stranger.is_served(name, KnownHost::default(), &outline, &targets);
+                && stranger.is_served(name, KnownHost::default(), &outline, &registry);
             Directory {
                 hosts: (!is_for_all).then_some(hosts),
                 name: finding.directory,

@@ -5,10 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bstr::{BStr, BString, ByteSlice};
 
 use super::{Warning, files_of_classes, golden_files};
-use crate::pushes::{Contents, MAX_POLICY, TreeState, place_of};
-use crate::secrets::SUFFIX;
-use crate::staging::frozen::class_of;
-use crate::staging::registry::access::Site;
+use crate::history::{Contents, MAX_POLICY, SECRET_SUFFIX, TreeState, class_of, place_of};
+use crate::registry::access::Site;
 use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_policy::{KnownHost, Membership, canonify};
 
@@ -42,7 +40,7 @@ impl<'a> Side<'a> {
             ))
         };
         let login_files = files.keys().filter_map(on_host).collect();
-        let secrets = files_of_classes(tree, |key, _| key.ends_with(SUFFIX));
+        let secrets = files_of_classes(tree, |key, _| key.ends_with(SECRET_SUFFIX));
         Side {
             tree,
             site,
@@ -75,7 +73,7 @@ impl<'a> Side<'a> {
         if !path.starts_with(SUDOERS.as_bytes()) {
             return path.split_str("/").any(|name| name == user.as_bytes());
         }
-        let is_plain = !source.ends_with(TEMPLATE_SUFFIX) && !source.ends_with(SUFFIX.as_bytes());
+        let is_plain = !source.ends_with(TEMPLATE_SUFFIX) && !source.ends_with(SECRET_SUFFIX.as_bytes());
         let text = self
             .tree
             .get(source)

@@ -9,8 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Review, Warning, directory};
 use crate::Master;
-use crate::pushes::{ObjectKind, RECIPIENTS, TreeState, path_of};
-use crate::secrets::SUFFIX;
+use crate::history::{ObjectKind, RECIPIENTS, SECRET_SUFFIX, TreeState, path_of};
 use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_transfer::state::{Store, key_of};
 
@@ -110,7 +109,8 @@ fn sources(tree: &TreeState) -> BTreeMap<BString, &str> {
 
 /// Whether hosts install a file as a private one. A secret is private whatever its mode.
 fn is_closed(tree: &TreeState, path: &BString) -> bool {
-    let is_secret = path.ends_with(SUFFIX.as_bytes()) && directory(path).is_some() && tree.get(b"recipients").is_some();
+    let is_secret =
+        path.ends_with(SECRET_SUFFIX.as_bytes()) && directory(path).is_some() && tree.get(b"recipients").is_some();
     is_secret || tree.is_private_on_hosts(path)
 }
 
@@ -118,7 +118,7 @@ fn is_closed(tree: &TreeState, path: &BString) -> bool {
 fn place_of(path: &BString) -> &[u8] {
     let parts = if directory(path).is_some() { 3 } else { 1 };
     let rest = path.splitn_str(parts, "/").last().unwrap_or_default();
-    let rest = rest.strip_suffix(SUFFIX.as_bytes()).unwrap_or(rest);
+    let rest = rest.strip_suffix(SECRET_SUFFIX.as_bytes()).unwrap_or(rest);
     rest.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(rest)
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::*;
 use crate::PushLock;
-use crate::staging::registry::Record;
+use crate::registry::Record;
 use crate::staging::{self, Catalog, Client};
 use crate::testing;
 
@@ -52,7 +52,7 @@ impl Fleet {
                 },
             )
         };
-        staging.targets.identities = HOSTS.into_iter().map(identity).collect();
+        staging.targets.registry.identities = HOSTS.into_iter().map(identity).collect();
         let frozen = staging.freeze().unwrap();
         let review = staging.review(&frozen, hosts).unwrap();
         if review.refusals.is_empty() {
@@ -184,7 +184,7 @@ fn short_name_of_two_hosts_is_reported() {
     let master = &fleet.0.master;
     let lock = PushLock::acquire(master, "test", &mut |_| true).unwrap();
     let mut staging = Staging::open(master, &lock).unwrap().unwrap();
-    staging.targets.identities = ["web.a.example", "web.b.example"]
+    staging.targets.registry.identities = ["web.a.example", "web.b.example"]
         .into_iter()
         .map(|name| (name.into(), Record::default()))
         .collect();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::site;
 use crate::sched::{self, Settings};
-use crate::tools::cf::cfrun::folded;
+use crate::tools::cf::host_list::folded;
 use crate::tools::cf::role;
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::sys::Paths;

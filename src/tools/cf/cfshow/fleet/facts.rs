@@ -1,14 +1,12 @@
-//! `--facts`: the upkeep of each host, as a table and as JSON.
+//! `--facts`: the upkeep of each host, as a table.
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
-
-use super::lines::{age, iso};
-use crate::tools::cf::cfrun::folded;
+use super::lines::age;
+use crate::tools::cf::host_list::folded;
 use crate::tools::fan::table::{Align, Table};
 use dsau_base::text::duration_text;
-use dsau_master::fleet::{Facts, Overview};
+use dsau_master::fleet::Overview;
 
 const HEAD: &[(&str, Align)] = &[
     ("HOST", Align::Left),
@@ -53,16 +51,4 @@ pub(super) fn reasons(overview: &Overview) -> Vec<String> {
         .iter()
         .map(|(reason, hosts)| format!("reboot of {}: {reason}", folded(hosts)))
         .collect()
-}
-
-pub(super) fn json(facts: &Facts, now: i64) -> Value {
-    json!({
-        "system": facts.system,
-        "kernel": facts.kernel,
-        "uptime_seconds": facts.uptime,
-        "reboot_needed": facts.reboot_word(),
-        "reboot_reason": facts.reboot_reason,
-        "pending_updates": facts.updates.map(|updates| updates.count),
-        "updates_as_of": facts.updates.and_then(|updates| iso(now.saturating_sub_unsigned(updates.age))),
-    })
 }

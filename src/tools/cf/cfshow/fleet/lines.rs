@@ -1,64 +1,14 @@
-//! The overview and the history of one host, as text and as JSON.
+//! The overview and the history of one host, as text.
 
 use std::collections::BTreeMap;
 
-use serde_json::json;
-
-use crate::tools::cf::cfrun::folded;
+use crate::tools::cf::host_list::folded;
 use dsau_master::fleet::{HostState, HostView, LastChange, Overview, PastRun, PromiseNote, RunOutcome, problems};
-use dsau_transfer::state::Pause;
 
 /// Changes that the summary lists.
 const MAX_CHANGES: usize = 5;
 /// Likewise the things that are left behind or not undone.
 const MAX_LEFTOVERS: usize = 20;
-
-pub(super) fn iso(at: i64) -> Option<String> {
-    let at = (at > 0).then(|| jiff::Timestamp::from_second(at).ok()).flatten();
-    at.map(|at| at.to_string())
-}
-
-pub(super) fn json(host: &HostView, overview: &Overview, with_runs: bool) -> String {
-    let pause = |pause: &Pause| json!({"user": pause.user, "reason": pause.reason, "since": iso(pause.since), "until": pause.until.and_then(iso)});
-    let mut object = json!({
-        "view": "fleet",
-        "host": host.name,
-        "address": host.address,
-        "role": host.role,
-        "state": host.state.name(),
-        "why": host.why,
-        "failed": host.failed,
-        "failures": host.failures,
-        "failing_since": iso(host.failing_since),
-        "seen": iso(host.seen),
-        "policy": host.policy,
-        "version": host.version,
-        "revision": host.revision,
-        "target": host.target,
-        "rollout": overview.rollout,
-        "pause": host.pause.as_ref().map(pause),
-        "pauses": Vec::from_iter(host.pause.iter().flat_map(Pause::all).map(|one| pause(&one))),
-        "facts": host.facts.as_ref().map(|facts| super::facts::json(facts, overview.now)),
-        "leftovers": host.leftovers,
-        "changed": host.last_change.as_ref().and_then(|last| iso(last.at)),
-        "changes": host.last_change.as_ref().map(|last| &last.changes),
-    });
-    let run = |run: &PastRun| {
-        json!({
-            "at": iso(run.at),
-            "seconds": run.millis as f64 / 1000.0,
-            "revision": run.revision,
-            "outcome": run.outcome.name(),
-            "changes": run.changes,
-            "failures": run.failures,
-            "left_out": run.left_out,
-        })
-    };
-    if with_runs {
-        object["runs"] = host.runs.iter().rev().map(run).collect();
-    }
-    object.to_string()
-}
 
 pub(super) fn age(seconds: i64) -> String {
     match seconds {
@@ -166,7 +116,7 @@ pub(super) fn history(host: &HostView, now: i64) -> Vec<String> {
         (state, why) => format!("{}: {}: {why}", host.name, state.name()),
     }];
     let facts = [
-        Some(host.role.clone()),
+        Some(host.role.to_string()),
         Some(host.address.clone()),
         host.revision.map(|number| format!("revision {number}")),
         (!host.policy.is_empty()).then(|| format!("policy {}", host.policy)),

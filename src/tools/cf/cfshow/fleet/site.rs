@@ -6,12 +6,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use dsau_base::diag::{Exit, Fail};
-use dsau_base::hosts::CfrunHosts;
-use dsau_base::text::normalized_host_name;
+use dsau_base::hosts::{CfrunHosts, HostName, ThisMachine};
+use dsau_base::text::{normalized_host_name, same_host};
 use dsau_master::fleet::{
-    Archive, ExpectedHost, MasterTree, Overview, ReportedRevision, Revisions, Sources, StoredReport, same_name,
+    Archive, ExpectedHost, HostRole, HostState, HostView, MasterTree, Overview, ReportedRevision, Revisions, Sources,
+    StoredReport,
 };
-use dsau_master::fleet::{HostState, HostView};
+use dsau_master::names::find_listed;
 use dsau_master::staging::Targets;
 use dsau_master::{Master, attempts};
 use dsau_policy::facts::HostFacts;
@@ -40,14 +41,9 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
         let Revision { number, id, .. } = targets.as_ref()?.revision_of(name);
         Some(ReportedRevision { number, id })
     };
-    let mut expected = expected(master, &host, &listed, &reports);
-    for host in &mut expected {
-        let name = listed
-            .iter()
-            .find(|name| !host.role.is_empty() && same_name(name, &host.name));
-        host.target = target(name.unwrap_or(&host.name));
-    }
-    let is_foreign = |stored: &&StoredReport| !stored.receiver.is_empty() && !same_name(&stored.receiver, &host.full);
+    let expected = expected(master, &host.this_machine(), &listed, &reports, &target);
+    let is_foreign =
+        |stored: &&StoredReport| !stored.receiver.is_empty() && !HostName::new(&stored.receiver).is_alike(&host.full);
     let former_owners: BTreeSet<&str> = reports
         .iter()
         .filter(is_foreign)
@@ -76,7 +72,7 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
         .map(|targets| targets.unfinished_departures(master))
         .unwrap_or_default();
     for host in &mut hosts {
-        if host.role == "master" && is_down {
+        if host.role == HostRole::Master && is_down {
             (host.state, host.why) = (
                 HostState::Failing,
                 "its cfservd is not running, so no host can fetch".into(),
@@ -153,7 +149,13 @@ fn listed_hosts(master: &Master) -> Result<(Vec<String>, i64), Fail> {
 }
 
 /// The master, the members of its cluster and the listed hosts, each once.
-fn expected(master: &Master, own: &HostFacts, listed: &[String], reports: &[StoredReport]) -> Vec<ExpectedHost> {
+fn expected(
+    master: &Master,
+    machine: &ThisMachine,
+    listed: &[String],
+    reports: &[StoredReport],
+    target: &dyn Fn(&str) -> Option<ReportedRevision>,
+) -> Vec<ExpectedHost> {
     let named = reports.iter().filter(|stored| !stored.address.is_empty());
     let named: HashSet<String> = named.map(|stored| stored.name.to_ascii_lowercase()).collect();
     let host = |name: &str, role| {
@@ -167,32 +169,46 @@ fn expected(master: &Master, own: &HostFacts, listed: &[String], reports: &[Stor
             name: name.to_string(),
             addresses: addresses.iter().map(|address| address.ip().to_string()).collect(),
             role,
-            target: None,
+            target: target(name),
         }
     };
-    let mut hosts = vec![ExpectedHost {
-        name: own.full.clone(),
-        addresses: own
-            .interfaces
+    let own = HostName::new(&machine.name);
+    let own_names = Vec::from_iter(
+        listed
             .iter()
-            .map(|interface| interface.address.to_string())
-            .collect(),
-        role: "master",
-        target: None,
+            .filter(|name| own.is_alike(name) && HostName::new(name).is_this_machine(machine)),
+    );
+    let listed_name = own_names.first().copied().unwrap_or(&machine.name);
+    // Beside a namesake, its calls are found only by the name under which they were recorded.
+    let has_namesake = listed
+        .iter()
+        .any(|name| HostName::new(name).is_alike(own.short()) && !own_names.contains(&name));
+    let mut hosts = vec![ExpectedHost {
+        name: if has_namesake {
+            listed_name.clone()
+        } else {
+            machine.name.clone()
+        },
+        addresses: machine.addresses.iter().map(ToString::to_string).collect(),
+        role: HostRole::Master,
+        target: target(listed_name),
     }];
     let cluster = dsau_cluster::here(master.paths());
     for member in cluster.iter().flat_map(|cluster| cluster.members()) {
-        let name = listed.iter().find(|name| same_name(name, member));
+        let name = find_listed(member, listed).or_else(|| find_listed(&format!("{member}.{}", own.domain()?), listed));
         // Members that get no configuration from a single master are not its hosts.
-        if !same_name(member, &own.full) && (name.is_some() || master.is_package()) {
-            hosts.push(host(name.map_or(member, |name| name), "cluster member"));
+        if !own.is_alike(member) && (name.is_some() || master.is_package()) {
+            hosts.push(host(name.map_or(member, |name| name), HostRole::ClusterMember));
         }
     }
     let (special, mut seen) = (hosts.len(), HashSet::new());
     for name in listed {
-        let is_known = |known: &ExpectedHost| same_name(&known.name, name) || known.addresses.contains(name);
-        if !hosts[..special].iter().any(is_known) && seen.insert(name.to_ascii_lowercase()) {
-            hosts.push(host(name, ""));
+        let is_known = |known: &ExpectedHost| same_host(&known.name, name) || known.addresses.contains(name);
+        if !own_names.contains(&name)
+            && !hosts[..special].iter().any(is_known)
+            && seen.insert(name.to_ascii_lowercase())
+        {
+            hosts.push(host(name, HostRole::Client));
         }
     }
     hosts

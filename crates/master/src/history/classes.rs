@@ -1,0 +1,70 @@
+//! The directories and values of a tree that are named after a class.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::tree::{ObjectKind, TreeState, path_of};
+use dsau_policy::canonify;
+use dsau_policy::data::MEMBERS_FILE;
+
+/// The directory of the golden files in the tree. Its subdirectories may be private.
+pub(crate) const GOLDEN: &str = "master_files";
+
+/// The directory of the values in the tree. Its files and subdirectories may be private.
+pub(crate) const VALUES: &str = "values";
+
+/// A directory or host as a class name in lower case.
+pub(crate) fn class_name(name: &[u8]) -> String {
+    canonify(name).to_str_lossy().to_ascii_lowercase()
+}
+
+/// The names in `master_files`.
+pub(crate) fn top_names(tree: &TreeState) -> impl Iterator<Item = BString> {
+    let names = tree.objects.keys().filter_map(|key| key.strip_prefix("master_files/"));
+    names.filter(|name| !name.contains('/')).map(path_of)
+}
+
+/// The class that decides who gets a path: a name in `master_files`, or one in `values`.
+pub(crate) fn class_of(path: &BStr) -> Option<&BStr> {
+    let mut names = path.split(|byte| *byte == b'/');
+    let (top, name) = (names.next()?, names.next().filter(|name| !name.is_empty())?);
+    if top == VALUES.as_bytes() && name != MEMBERS_FILE.as_bytes() {
+        return Some(name.strip_suffix(b".toml").unwrap_or(name).as_bstr());
+    }
+    (top == GOLDEN.as_bytes()).then_some(name.as_bstr())
+}
+
+pub(crate) fn value_classes(tree: &TreeState) -> BTreeSet<BString> {
+    let paths = tree
+        .objects
+        .keys()
+        .filter(|key| key.starts_with("values/"))
+        .map(|key| path_of(key));
+    paths
+        .filter_map(|path| class_of(path.as_bstr()).map(BString::from))
+        .collect()
+}
+
+/// For each directory of `master_files` that has any, the files that not every user may read, by their paths below the tree.
+pub(crate) fn private_files(tree: &TreeState) -> BTreeMap<BString, Vec<BString>> {
+    let mut files = BTreeMap::<BString, Vec<BString>>::new();
+    let mut closed_directories = HashSet::new();
+    for (key, object) in &tree.objects {
+        let Some(rest) = key.strip_prefix("master_files/") else {
+            continue;
+        };
+        let is_enclosed = || {
+            rest.match_indices('/')
+                .any(|(end, _)| closed_directories.contains(&rest[..end]))
+        };
+        match (object.kind, rest.split_once('/')) {
+            (ObjectKind::Dir, _) if object.mode & 0o001 == 0 => drop(closed_directories.insert(rest)),
+            (ObjectKind::File, Some((top, _))) if object.mode & 0o004 == 0 || is_enclosed() => {
+                files.entry(path_of(top)).or_default().push(path_of(key));
+            }
+            _ => {}
+        }
+    }
+    files
+}

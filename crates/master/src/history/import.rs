@@ -1,0 +1,72 @@
+//! Merges the history that earlier versions kept in the state directory of each machine. The members of a cluster each have
+//! one, with their own numbers.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use super::content::remove_all;
+use super::log::{LOG, PushLog, Pushes, file_of};
+use super::{Push, TreeState};
+use dsau_transfer::fsx::Dir;
+
+impl PushLog {
+    /// Moves the history in a state directory into this one. Its pushes are inserted by their times, under new numbers; known
+    /// pushes keep theirs. An interrupted import is completed by the next one.
+    pub(crate) fn import(&self, state: &Path) -> io::Result<()> {
+        if !state.join("pushes").join(LOG).exists() {
+            return Ok(());
+        }
+        let old = PushLog::open(state, &self.tree, Default::default())?;
+        let mut pushes = self.pushes()?;
+        let identity = |push: &Push| (push.at, push.user.clone(), push.outcome.clone());
+        let known: BTreeSet<_> = pushes.iter().map(identity).collect();
+        let mut imported = old.pushes()?;
+        if !imported.iter().all(|push| known.contains(&identity(push))) {
+            let offset = pushes.iter().map(|push| push.number).max().unwrap_or_default();
+            let trees: BTreeSet<u64> = imported.iter().map(|push| push.tree).collect();
+            let mut empty = BTreeSet::from([0]);
+            for tree in trees {
+                match old.tree(tree).ok().flatten() {
+                    // Where the master's directory was a link, the tree was recorded as empty.
+                    Some(state) if state.objects.is_empty() => drop(empty.insert(tree)),
+                    Some(state) => self.import_tree(&old, tree + offset, state)?,
+                    None => {}
+                }
+            }
+            for push in &mut imported {
+                push.number += offset;
+                push.restores += if push.restores > 0 { offset } else { 0 };
+                if empty.contains(&push.tree) {
+                    (push.tree, push.changes, push.left_out) = (0, Vec::new(), 0);
+                } else {
+                    push.tree += offset;
+                }
+            }
+            let mut from = 0;
+            for push in imported {
+                let later = pushes.iter().skip(from).position(|known| known.at > push.at);
+                from = later.map_or(pushes.len(), |later| from + later) + 1;
+                pushes.insert(from - 1, push);
+            }
+            Dir::open(self.store.dir())?.sync_file_system()?;
+            self.store.update(LOG, |log: &mut Pushes| log.pushes = pushes)?;
+        }
+        old.store.remove(LOG)?;
+        remove_all(old.store.dir())
+    }
+
+    fn import_tree(&self, old: &PushLog, number: u64, state: TreeState) -> io::Result<()> {
+        fs::create_dir_all(self.contents.path(""))?;
+        for object in state.objects.values().filter(|object| !object.digest.is_empty()) {
+            let [from, to] = [old, self].map(|log| log.contents.path(&object.digest));
+            if !self.contents.has(&object.digest, object.size) && old.contents.open(&object.digest).is_ok() {
+                fs::hard_link(&from, &to).or_else(|_| fs::copy(&from, &to).map(drop))?;
+            }
+        }
+        self.store
+            .update(&file_of(number), |tree: &mut TreeState| *tree = state)
+            .map(drop)
+    }
+}

@@ -1,0 +1,215 @@
+//! All in a tree that may decide what hosts have at a path: rules, the files that they copy, and the variables, groups and values that
+//! these use. If that is the same in two trees, no rule of the site changes the path between them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bstr::{BString, ByteSlice};
+
+use super::content::Contents;
+use super::tree::{
+    MAX_POLICY, MEMBERS, ObjectKind, SECRET_SUFFIX, TreeObject, TreeState, installed_name, path_of, place_of,
+};
+use dsau_base::template::GoldenTemplate;
+use dsau_base::text::wildcard::matches;
+use dsau_policy::data::{Layer, TEMPLATE_SUFFIX, ValueFile};
+use dsau_policy::{Outline, Statement, canonify, may_be_within};
+use dsau_transfer::state::key_of;
+
+/// Each is the escaped path of a file of the site, and a text that changes with what that file contributes.
+pub(super) type Influences = BTreeSet<(String, String)>;
+
+struct Search<'a> {
+    tree: &'a TreeState,
+    contents: &'a Contents,
+    /// The path whose rules are being looked for.
+    path: BString,
+    found: Influences,
+    /// The variables, values and classes that are used.
+    names: BTreeSet<String>,
+    /// A template cannot be read.
+    uses_any_value: bool,
+}
+
+/// `path` is absolute, without a slash at its end.
+pub(super) fn influences(tree: &TreeState, contents: &Contents, path: &[u8]) -> Influences {
+    let mut search = Search {
+        tree,
+        contents,
+        path: BString::default(),
+        found: Influences::new(),
+        names: BTreeSet::new(),
+        uses_any_value: false,
+    };
+    let outlines = ["update.conf", "cfagent.conf"].map(|entry| tree.outline(entry, contents));
+    // A rule may read other files of the host, which the site manages too.
+    let (mut pending, mut seen) = (vec![BString::from(path)], BTreeSet::new());
+    while let Some(path) = pending.pop() {
+        if seen.insert(path.clone()) {
+            pending.extend(search.add_path(path, &outlines));
+        }
+    }
+    // A value counts for the members of its group, and a variable can name further values.
+    let mut known = None;
+    while known.replace(search.names.len()) != Some(search.names.len()) {
+        search.add_values();
+        for outline in &outlines {
+            let definitions = outline.definitions(&mut search.names);
+            definitions.into_iter().for_each(|one| search.add_statement(one));
+        }
+    }
+    search.found
+}
+
+impl TreeState {
+    /// Tells the paths that some host may get from those that only lie in the repository, such as its README.
+    pub(crate) fn delivered(&self, contents: &Contents) -> impl Fn(&[u8]) -> bool + use<> {
+        let outlines = ["update.conf", "cfagent.conf"].map(|entry| self.outline(entry, contents));
+        let rules = outlines.iter().flat_map(|outline| outline.rules_for(b""));
+        let sources = Vec::from_iter(rules.flat_map(|rule| rule.copies).map(|(source, _)| source));
+        let copies_all = sources.iter().any(|source| source.ends_with(b"/cfengine_master"));
+        move |path| {
+            let (top, rest) = path.split_once_str("/").unwrap_or((path, b""));
+            if rest.starts_with(b"README") && !rest.contains(&b'/') {
+                return false;
+            }
+            let mut sources = sources.iter().filter_map(|source| in_site(source));
+            matches!(top, b"inputs" | b"master_files" | b"values")
+                || copies_all
+                || sources.any(|source| below_source(path, source, false).is_some())
+        }
+    }
+}
+
+/// The part of a source that is below the top of the site. A variable may stand for that top.
+fn in_site(source: &[u8]) -> Option<&[u8]> {
+    let golden = source.find("/master_files").map(|at| &source[at + 1..]);
+    let other = || Some(source.split_once_str("/cfengine_master/")?.1);
+    golden.or_else(other).or(source.starts_with(b"*").then_some(source))
+}
+
+/// Where a rule puts a file of the site, below its destination.
+fn below_source<'p>(file: &'p [u8], source: &[u8], is_class_dirs: bool) -> Option<&'p [u8]> {
+    let plain = file.strip_suffix(SECRET_SUFFIX.as_bytes()).unwrap_or(file);
+    let is_source = |end: &usize| {
+        let head = &plain[..*end];
+        matches(source, head) || source.strip_prefix(b"*/").is_some_and(|rest| matches(rest, head))
+    };
+    let rest = &plain[plain.find_iter("/").chain([plain.len()]).find(is_source)?..];
+    if !is_class_dirs {
+        return Some(rest);
+    }
+    let class_end = rest.get(1..)?.find_byte(b'/')? + 1;
+    Some(installed_name(&rest[class_end..]))
+}
+
+/// The longest path at the start of a pattern.
+fn fixed_part(pattern: &[u8]) -> Option<BString> {
+    let end = match pattern.find_byteset("*?[") {
+        Some(wildcard) => pattern[..wildcard].rfind_byte(b'/')?,
+        None => pattern.len(),
+    };
+    (end > 0).then(|| pattern[..end].into())
+}
+
+impl Search<'_> {
+    /// Adds the golden files and the rules of a path. Returns the other paths of the host that these rules read.
+    fn add_path(&mut self, path: BString, outlines: &[Arc<Outline>]) -> Vec<BString> {
+        let rules = Vec::from_iter(outlines.iter().flat_map(|outline| outline.rules_for(&path)));
+        self.path = path;
+        self.add_copy(b"master_files", b"", true);
+        let mut read = Vec::new();
+        for rule in rules {
+            read.extend(rule.inserts.iter().filter_map(|file| fixed_part(file)));
+            // A copy from the site counts only if it has a file for the path.
+            let mut counts = rule.copies.is_empty();
+            for (source, destination) in &rule.copies {
+                match in_site(source) {
+                    Some(source) => counts |= self.add_copy(source, destination, rule.is_class_dirs),
+                    None => {
+                        read.extend(fixed_part(source));
+                        counts = true;
+                    }
+                }
+            }
+            if counts {
+                self.add_statement(rule.statement);
+            }
+        }
+        read
+    }
+
+    fn add_statement(&mut self, statement: Statement) {
+        let file = key_of(format!("inputs/{}", statement.file).as_bytes());
+        self.found.insert((file, statement.text));
+        self.names.extend(statement.names);
+    }
+
+    /// Returns whether the copy has a file for the path.
+    fn add_copy(&mut self, source: &[u8], destination: &[u8], is_class_dirs: bool) -> bool {
+        let mut has_file = false;
+        for (key, object) in self
+            .tree
+            .objects
+            .iter()
+            .filter(|(_, object)| object.kind != ObjectKind::Dir)
+        {
+            let file = path_of(key);
+            let Some(rest) = below_source(&file, source, is_class_dirs) else {
+                continue;
+            };
+            if may_be_within(&[destination, rest].concat(), &self.path) {
+                self.add_file(key, &file, object);
+                has_file = true;
+            }
+        }
+        has_file
+    }
+
+    fn add_file(&mut self, key: &str, file: &BString, object: &TreeObject) {
+        let TreeObject {
+            digest, target, mode, ..
+        } = object;
+        self.found.insert((key.into(), format!("{digest} {target} {mode}")));
+        let class = file.split_str("/").nth(1).filter(|_| place_of(file).is_some());
+        self.names.extend(class.map(|class| canonify(class).to_string()));
+        let plain = file.strip_suffix(SECRET_SUFFIX.as_bytes());
+        if plain.unwrap_or(file).ends_with(TEMPLATE_SUFFIX) {
+            let text = self.contents.text(digest, MAX_POLICY).filter(|_| plain.is_none());
+            match text.and_then(|text| GoldenTemplate::compile("", &text).ok()) {
+                Some(template) => self.names.extend(template.names().map(String::from)),
+                None => self.uses_any_value = true,
+            }
+        }
+    }
+
+    fn add_values(&mut self) {
+        for (key, object) in self
+            .tree
+            .objects
+            .iter()
+            .filter(|(_, object)| object.kind == ObjectKind::File)
+        {
+            let name = if key == MEMBERS {
+                Some(ValueFile::Members)
+            } else {
+                key.strip_prefix("values/")
+                    .and_then(|name| ValueFile::of(name.as_bytes()))
+            };
+            let Some(file) = name else { continue };
+            let layer = || Layer::parse(key, &self.contents.text(&object.digest, MAX_POLICY)?).ok();
+            let mut values = match &file {
+                ValueFile::Secret { name, .. } => vec![(name[0].to_string(), object.digest.clone())],
+                _ => layer().map(|layer| layer.descriptions()).unwrap_or_default(),
+            };
+            values.retain(|(name, _)| self.uses_any_value || self.names.contains(name));
+            if !values.is_empty() {
+                self.names.insert(canonify(file.class()).to_string());
+            }
+            let described = values
+                .into_iter()
+                .map(|(name, text)| (key.clone(), format!("{name} {text}")));
+            self.found.extend(described);
+        }
+    }
+}

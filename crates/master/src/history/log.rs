@@ -1,0 +1,467 @@
+//! The list of pushes, with the tree of each.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use bstr::{BString, ByteSlice};
+use serde::{Deserialize, Serialize};
+
+use super::content::{Contents, Retention};
+use super::diff::diff;
+use super::inputs::outline_in;
+use super::outcome::Outcome;
+use super::recent::RecentTrees;
+use super::restore::{keep_site, restore};
+use super::tree::{Change, MASTER_ONLY, MEMBERS, TreeState};
+use dsau_base::hosts::{self, Host};
+use dsau_base::sys::lock;
+use dsau_transfer::fsx::{Dir, Revision};
+use dsau_transfer::state::{Store, key_of};
+
+/// Pushes in the list.
+const MAX_PUSHES: usize = 500;
+/// Bytes of all contents. The oldest trees are dropped beyond that, their entries in the list stay.
+const MAX_BYTES: u64 = 1 << 30;
+/// Changed paths that an entry names.
+pub(crate) const MAX_PATHS: usize = 50;
+/// Bytes of the names of the hosts of one move.
+const MAX_HOST_LIST: usize = 4000;
+/// Pushes beyond [`MAX_PUSHES`] that are dropped together.
+const PRUNE_STEP: usize = 20;
+/// The newest pushes, which stay even if they changed nothing.
+const KEPT_IDLE: usize = 50;
+
+pub(super) const LOG: &str = "log";
+const TREE: &str = "tree.";
+const NOT_KEPT: &str = "its files are no longer kept";
+
+pub(crate) fn file_of(number: u64) -> String {
+    format!("{TREE}{number}")
+}
+
+/// One push.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Push {
+    /// Counted from 1.
+    pub number: u64,
+    /// The push that had this tree first: the number of its revision. 0: the tree was not recorded.
+    pub tree: u64,
+    /// In seconds since the epoch.
+    pub at: i64,
+    /// Who did it.
+    pub user: String,
+    /// The commit of the tree, if it is under git.
+    pub commit: String,
+    /// The author of that commit.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub author: String,
+    /// The escaped paths in which a checkout differed from that commit, unless they were too many.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub edits: Vec<String>,
+    /// The checkout that the tree came from; empty for the working tree.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub from: String,
+    /// The revisions that were in use at that time, and whose commits the checkout lacked.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lacks: Vec<u64>,
+    /// Those of them whose commits a shallow clone could not look up.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub cut_off: Vec<u64>,
+    /// The hashes of the commits that it did contain, of the revisions in use.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ancestors: Vec<String>,
+    /// With staging: the hosts that got another revision. `None` without staging, and in the entries of version 0.4.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub moves: Option<Vec<HostMove>>,
+    /// The tree is that of this earlier push; 0: it is not a rollback.
+    pub restores: u64,
+    /// What the moves changed, or without them what differs from the push before: letter and path. The paths are escaped.
+    pub changes: Vec<(char, String)>,
+    /// Changes beyond those.
+    pub left_out: usize,
+    pub outcome: Outcome,
+    /// It is a rollout that did not succeed.
+    pub stopped: bool,
+    /// With staging: only some hosts got it.
+    pub partial: bool,
+}
+
+/// Hosts that went from one revision to another.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostMove {
+    /// A host list, cut off after [`MAX_HOST_LIST`] bytes.
+    pub hosts: String,
+    pub from: u64,
+    /// For [`PushLog::record`], 0 stands for the revision that is being recorded.
+    pub to: u64,
+}
+
+impl HostMove {
+    /// Groups hosts by their revisions before and after. Those that keep theirs are left out.
+    pub(crate) fn of<'a>(hosts: impl IntoIterator<Item = (&'a str, u64, u64)>) -> Vec<HostMove> {
+        let mut groups = BTreeMap::<_, Vec<Host>>::new();
+        for (name, from, to) in hosts.into_iter().filter(|(_, from, to)| from != to) {
+            groups.entry((from, to)).or_default().extend(Host::named(name).ok());
+        }
+        let of_group = |((from, to), hosts): (_, Vec<Host>)| {
+            let mut hosts = hosts::fold(&hosts);
+            if hosts.len() > MAX_HOST_LIST {
+                hosts = hosts.chars().take(MAX_HOST_LIST).chain(['…']).collect();
+            }
+            HostMove { hosts, from, to }
+        };
+        groups.into_iter().map(of_group).collect()
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Pushes {
+    pub pushes: Vec<Push>,
+}
+
+/// The pushes of a master.
+pub struct PushLog {
+    pub(crate) store: Store,
+    pub(crate) contents: Contents,
+    pub(super) tree: PathBuf,
+    recent: RecentTrees,
+    /// Held as long as this exists: two pushes at once would have one number.
+    _lock: File,
+}
+
+impl PushLog {
+    /// Opens the log in a directory of records, for this working tree.
+    pub(crate) fn open(records: &Path, tree: &Path, recent: RecentTrees) -> io::Result<PushLog> {
+        let store = Store::open(&records.join("pushes"))?;
+        let lock = Dir::open(store.dir())?.open_or_create(b"lock".as_bstr(), 0o600)?;
+        lock::exclusive(&lock)?;
+        let contents = Contents::of(store.dir());
+        Ok(PushLog {
+            store,
+            contents,
+            tree: tree.to_path_buf(),
+            recent,
+            _lock: lock,
+        })
+    }
+
+    /// All pushes, the oldest first.
+    pub fn pushes(&self) -> io::Result<Vec<Push>> {
+        Ok(self.store.read::<Pushes>(LOG)?.0.pushes)
+    }
+
+    /// The tree that a push had first; `None` if it is not kept any more.
+    pub(crate) fn tree(&self, number: u64) -> io::Result<Option<TreeState>> {
+        self.recent.read(&self.store.dir().join(file_of(number)))
+    }
+
+    /// For comparisons that a lost tree must not prevent.
+    pub(crate) fn tree_or_empty(&self, number: u64) -> TreeState {
+        self.tree(number).ok().flatten().unwrap_or_default()
+    }
+
+    /// The tree of a push.
+    pub fn tree_at(&self, number: u64) -> io::Result<TreeState> {
+        let pushes = self.pushes()?;
+        let push = pushes.iter().find(|push| push.number == number);
+        let push = push.ok_or_else(|| not_found("no such push"))?;
+        if matches!(push.outcome, Outcome::Placeholder(_)) {
+            return Err(not_found("it is only the empty policy of a new host"));
+        }
+        self.tree(push.tree)?.ok_or_else(|| not_found(NOT_KEPT))
+    }
+
+    /// The entry that has given a revision its number; an empty one if it was dropped.
+    pub(crate) fn first_with(&self, revision: u64) -> io::Result<Push> {
+        Ok(self
+            .pushes()?
+            .into_iter()
+            .find(|push| push.tree == revision)
+            .unwrap_or_default())
+    }
+
+    /// The tree of the last push; empty if there is none.
+    pub fn newest(&self) -> io::Result<TreeState> {
+        let last = self.pushes()?.last().map(|push| push.tree);
+        Ok(last.and_then(|tree| self.tree(tree).ok().flatten()).unwrap_or_default())
+    }
+
+    /// Whether the working tree has edits that are in neither the last push nor the wizard's entries since. The list of clients
+    /// does not count.
+    pub fn has_unpushed_edits(&self) -> io::Result<bool> {
+        let pushes = self.pushes()?;
+        let Some(last) = pushes.iter().rposition(|push| !push.outcome.is_amendment()) else {
+            return Ok(!pushes.is_empty());
+        };
+        let now = TreeState::read(&self.tree, &self.newest()?)?;
+        let mut trees = pushes[last..]
+            .iter()
+            .filter_map(|push| self.tree(push.tree).ok().flatten());
+        Ok(!trees.any(|tree| tree.differs_only_in_clients(&now)))
+    }
+
+    /// Stores the contents of the working tree as it is now.
+    pub fn freeze(&self, retention: Retention) -> io::Result<TreeState> {
+        TreeState::freeze(&self.tree, &self.newest()?, &self.contents, retention)
+    }
+
+    /// Appends a push of a frozen tree. Its numbers and changes are filled in; returns its number. If `push` names a revision that has
+    /// this tree, it keeps that one.
+    pub fn record(&self, mut push: Push, frozen: &TreeState) -> io::Result<u64> {
+        let pushes = self.pushes()?;
+        let last = pushes.last().map_or(0, |push| push.tree);
+        let restored = pushes.iter().find(|other| other.number == push.restores);
+        let restored = restored.map_or(push.restores, |restored| restored.tree);
+        // The trees count too: a revision that is in use must keep its number even if the list is lost.
+        let numbers = pushes.iter().map(|push| push.number).chain(self.trees()?);
+        let number = numbers.max().unwrap_or_default() + 1;
+        let mut differences = BTreeMap::new();
+        let mut changes_since = |tree: u64| -> (bool, Vec<(BString, Change)>) {
+            let compare = || {
+                let before = self.tree(tree).ok().flatten();
+                (before.is_some(), before.unwrap_or_default().changes(frozen))
+            };
+            differences.entry(tree).or_insert_with(compare).clone()
+        };
+        let is_equal = |tree: &u64| *tree > 0 && changes_since(*tree) == (true, Vec::new());
+        push.number = number;
+        push.tree = [push.tree, last, restored].into_iter().find(is_equal).unwrap_or(number);
+        let mut changes = BTreeMap::new();
+        let has_checkouts = pushes.iter().chain([&push]).any(|push| !push.from.is_empty());
+        if let Some(moves) = &mut push.moves {
+            moves.retain_mut(|step| {
+                let other = (step.to != 0).then(|| self.tree_or_empty(step.to));
+                let new = other.as_ref().unwrap_or(frozen);
+                let old = self.tree_or_empty(step.from);
+                let paths = old.changes(new);
+                step.to = if step.to == 0 { push.tree } else { step.to };
+                let has_changes = !paths.is_empty();
+                // Between a checkout and the working tree the owners of all files differ, which no host sees.
+                let is_seen = |(path, _): &(BString, Change)| {
+                    let objects = old.get(path).zip(new.get(path)).filter(|_| has_checkouts);
+                    objects.is_none_or(|(old, new)| old.differs_on_hosts(new, path))
+                };
+                changes.extend(paths.into_iter().filter(is_seen));
+                has_changes
+            });
+        } else {
+            changes.extend(changes_since(last).1);
+        }
+        push.left_out = changes.len().saturating_sub(MAX_PATHS);
+        let named = changes.into_iter().take(MAX_PATHS);
+        push.changes = named.map(|(path, change)| (change.letter(), key_of(&path))).collect();
+        if push.tree == number {
+            self.store.put(&file_of(number), frozen)?;
+            self.recent
+                .note_written(&self.store.dir().join(file_of(number)), frozen);
+        }
+        self.store.update(LOG, |log: &mut Pushes| log.pushes.push(push))?;
+        Ok(number)
+    }
+
+    /// The revision of a push that was recorded with this tree.
+    pub fn revision(&self, number: u64, frozen: &TreeState) -> io::Result<Revision> {
+        let push = self.pushes()?.into_iter().find(|push| push.number == number);
+        Ok(Revision {
+            number: push.ok_or(io::ErrorKind::NotFound)?.tree,
+            id: frozen.id(),
+            ..Revision::default()
+        })
+    }
+
+    /// Records the result of a push. `stopped`: it was a rollout that failed and was taken back.
+    pub fn conclude(&self, number: u64, summary: &str, stopped: bool) -> io::Result<()> {
+        self.amend(number, |push| {
+            (push.outcome, push.stopped) = (Outcome::Finished(summary.into()), stopped)
+        })
+    }
+
+    pub(crate) fn amend(&self, number: u64, change: impl FnOnce(&mut Push)) -> io::Result<()> {
+        let update = |log: &mut Pushes| {
+            log.pushes
+                .iter_mut()
+                .find(|push| push.number == number)
+                .map_or((), change)
+        };
+        self.store.update(LOG, update).map(drop)
+    }
+
+    /// The numbers of the trees that are kept.
+    fn trees(&self) -> io::Result<BTreeSet<u64>> {
+        let names = std::fs::read_dir(self.store.dir())?
+            .flatten()
+            .map(|entry| entry.file_name());
+        Ok(names
+            .filter_map(|name| name.to_str()?.strip_prefix(TREE)?.parse().ok())
+            .collect())
+    }
+
+    /// Keeps the list, the trees and the contents within their limits. The trees `in_use` stay in any case.
+    pub fn prune(&self, in_use: &BTreeSet<u64>) -> io::Result<()> {
+        let mut pushes = self.pushes()?;
+        let surplus = pushes.len().saturating_sub(MAX_PUSHES);
+        // Several at once, because all trees are read to find unused contents.
+        if surplus >= PRUNE_STEP {
+            // Pushes without a change go first, so that a frequent job does not push the changes out.
+            let older = pushes.iter().take(pushes.len() - KEPT_IDLE);
+            let idle = older.filter(|push| push.changes.is_empty() && push.restores == 0);
+            let idle: HashSet<u64> = idle.take(surplus).map(|push| push.number).collect();
+            pushes.retain(|push| !idle.contains(&push.number));
+            pushes.drain(..surplus - idle.len());
+            self.store
+                .update(LOG, |log: &mut Pushes| log.pushes.clone_from(&pushes))?;
+        } else if self.size() <= MAX_BYTES {
+            return Ok(());
+        }
+        let mut recent: Vec<u64> = pushes.iter().map(|push| push.tree).collect();
+        recent.dedup();
+        loop {
+            let mut used = HashSet::new();
+            for tree in self.trees()? {
+                if in_use.contains(&tree) || recent.contains(&tree) {
+                    let state = match self.tree(tree) {
+                        Err(error) if in_use.contains(&tree) => return Err(error),
+                        read => read.ok().flatten().unwrap_or_default(),
+                    };
+                    used.extend(state.objects.values().map(|object| object.digest.clone()));
+                } else {
+                    self.store.remove(&file_of(tree))?;
+                    self.store.remove(&format!("{}.lock", file_of(tree)))?;
+                }
+            }
+            self.contents.keep_only(&used);
+            // The last two trees stay in any case: the one before is what a rollback needs.
+            if self.size() <= MAX_BYTES || recent.len() <= 2 {
+                return Ok(());
+            }
+            recent.drain(..(recent.len() / 2).min(recent.len() - 2));
+        }
+    }
+
+    fn size(&self) -> u64 {
+        let files = std::fs::read_dir(self.store.dir()).into_iter().flatten().flatten();
+        let trees = files
+            .filter_map(|file| file.metadata().ok())
+            .filter(std::fs::Metadata::is_file);
+        trees.map(|meta| meta.len()).sum::<u64>() + self.contents.size()
+    }
+
+    /// Without staging, the push whose tree a rollback restores. The pushes that changed something are a stack, from which each
+    /// rollback has taken one; a saved draft was never on it.
+    pub fn before_last(&self) -> io::Result<Option<u64>> {
+        let (pushes, mut stack) = (self.pushes()?, Vec::<&Push>::new());
+        for push in pushes
+            .iter()
+            .filter(|push| push.outcome != Outcome::Draft && !push.stopped)
+        {
+            let restored = pushes.iter().find(|other| other.number == push.restores);
+            if let Some(restored) = restored {
+                stack.retain(|earlier| earlier.number < restored.number);
+            }
+            stack.pop_if(|top| top.tree == push.tree);
+            stack.push(restored.unwrap_or(push));
+        }
+        let Some(now) = stack.pop() else { return Ok(None) };
+        let current = self.restorable(now.number)?;
+        for push in stack.into_iter().rev() {
+            if !self.restorable(push.number)?.changes(&current).is_empty() {
+                return Ok(Some(push.number));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The tree of a push without what a rollback leaves alone: the list of clients, and the settings of the site.
+    fn restorable(&self, number: u64) -> io::Result<TreeState> {
+        let mut tree = self.tree_at(number)?.without_clients();
+        // If they cannot be kept, `with_site` reports it.
+        let _ = self.with_site(&mut tree, None);
+        Ok(tree)
+    }
+
+    /// Gives a tree the name of the master and the domains of its clients, as another tree or the working tree has them. Clients
+    /// could not reach the master under an earlier name.
+    pub fn with_site(&self, tree: &mut TreeState, from: Option<&TreeState>) -> io::Result<()> {
+        let current = |file: &str| match from {
+            Some(from) => from.outline(file, &self.contents),
+            None => outline_in(&self.tree.join("inputs"), file),
+        };
+        keep_site(tree, &current, &self.contents)
+    }
+
+    /// The working tree, and what a restore makes of it.
+    fn restoration(&self, wanted: &TreeState) -> io::Result<(TreeState, TreeState)> {
+        let (now, mut wanted) = (
+            TreeState::read(&self.tree, &self.newest()?)?,
+            wanted.clone().without_clients(),
+        );
+        let kept = MASTER_ONLY
+            .iter()
+            .chain([&MEMBERS])
+            .filter_map(|key| now.objects.get_key_value(*key));
+        wanted
+            .objects
+            .extend(kept.map(|(key, object)| (key.clone(), object.clone())));
+        Ok((now, wanted))
+    }
+
+    /// The paths that [`PushLog::restore`] would change.
+    pub fn would_restore(&self, wanted: &TreeState) -> io::Result<Vec<BString>> {
+        let (now, wanted) = self.restoration(wanted)?;
+        Ok(now.changes(&wanted).into_iter().map(|(path, _)| path).collect())
+    }
+
+    /// Makes the working tree an earlier one; returns the changed paths.
+    pub fn restore(&self, wanted: &TreeState) -> io::Result<Vec<BString>> {
+        let (now, wanted) = self.restoration(wanted)?;
+        restore(&self.tree, &now, &wanted, &self.contents)
+    }
+
+    /// The contents that are stored now. [`PushLog::drop_contents_since`] returns to them.
+    pub fn contents(&self) -> HashSet<String> {
+        self.contents.names()
+    }
+
+    /// Removes the contents that a dry run has stored.
+    pub fn drop_contents_since(&self, before: &HashSet<String>) {
+        self.contents.keep_only(before);
+    }
+
+    /// The revisions before and after a push, for each group of its hosts. Without staging, the one before is that of the last push.
+    pub(super) fn moves(&self, push: &Push, pushes: &[Push]) -> Vec<HostMove> {
+        let before = pushes.iter().take_while(|other| other.number != push.number).last();
+        push.moves.clone().unwrap_or_else(|| {
+            vec![HostMove {
+                hosts: String::new(),
+                from: before.map_or(0, |before| before.tree),
+                to: push.tree,
+            }]
+        })
+    }
+
+    /// The differences that a push made, as unified diffs below a line that names their hosts. Private files are only named, unless
+    /// `show_private` is set.
+    pub fn diff(&self, number: u64, show_private: bool) -> io::Result<Vec<BString>> {
+        let (pushes, mut lines) = (self.pushes()?, Vec::new());
+        let push = pushes
+            .iter()
+            .find(|push| push.number == number)
+            .ok_or_else(|| not_found("no such push"))?;
+        let kept = |tree| self.tree(tree)?.ok_or_else(|| not_found(NOT_KEPT));
+        for HostMove { hosts, from, to } in self.moves(push, &pushes) {
+            let old = if from > 0 { kept(from)? } else { TreeState::default() };
+            if !hosts.is_empty() {
+                lines.push(format!("# {hosts}: from revision {from} to {to}").into());
+            }
+            lines.extend(diff(&old, &kept(to)?, &self.contents, show_private));
+        }
+        Ok(lines)
+    }
+}
+
+fn not_found(text: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::NotFound, text)
+}

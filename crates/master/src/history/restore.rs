@@ -1,0 +1,171 @@
+//! Restores an earlier tree. All contents are checked before the first object is changed; files are replaced atomically.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use bstr::{BStr, BString, ByteSlice, ByteVec};
+
+use super::content::Contents;
+use super::tree::{Change, MAX_POLICY, ObjectKind, TreeObject, TreeState};
+use crate::names::addresses_of;
+use dsau_policy::Outline;
+use dsau_transfer::fsx::{Dir, StagedFile, Wanted, place_symlink, remove_tree};
+use dsau_transfer::state::key_of;
+
+/// Keeps what connects the master and its clients in a tree that is about to be restored or pushed: the name of the master, and the domains
+/// of clients that were added since. `current` reads a policy file that has them.
+pub(super) fn keep_site(
+    wanted: &mut TreeState,
+    current: &dyn Fn(&str) -> Arc<Outline>,
+    contents: &Contents,
+) -> io::Result<()> {
+    let values = |wanted: &TreeState, file: &str, variable: &str| {
+        let old = wanted.outline(file, contents).constant(variable)?;
+        let current = current(file).constant(variable)?;
+        (old != current && !old.is_empty()).then_some((old, current))
+    };
+    // A name that does not resolve is the mistake that is being taken back.
+    if let Some((old, current)) = values(wanted, "update.conf", "policyhost")
+        && !addresses_of(&current).is_empty()
+        && !replace_value(wanted, contents, "policyhost", (&old, &current))?
+    {
+        return Err(io::Error::other(format!(
+            "it would change the master from {current} to {old}"
+        )));
+    }
+    if let Some((old, current)) = values(wanted, "cfservd.conf", "domain_list")
+        && current
+            .split(',')
+            .any(|domain| old.split(',').all(|other| other != domain))
+    {
+        let own = old
+            .split(',')
+            .filter(|domain| current.split(',').all(|other| other != *domain));
+        let both = Vec::from_iter(current.split(',').chain(own)).join(",");
+        replace_value(wanted, contents, "domain_list", (&old, &both))?;
+    }
+    Ok(())
+}
+
+/// Replaces a value in the lines of a policy that name a variable; false if no line has it.
+fn replace_value(
+    tree: &mut TreeState,
+    contents: &Contents,
+    variable: &str,
+    (old, new): (&str, &str),
+) -> io::Result<bool> {
+    let (mut batch, mut found) = (contents.batch(0)?, false);
+    for (_, object) in tree.objects.iter_mut().filter(|(key, _)| key.starts_with("inputs/")) {
+        let Some(text) = contents.text(&object.digest, MAX_POLICY) else {
+            continue;
+        };
+        let edited = bstr::concat(text.lines_with_terminator().map(|line| match line.split_once_str("=") {
+            Some((name, value)) if name.trim().ends_with(variable.as_bytes()) => {
+                [name, b"=", &value.replacen(old, new, 1)].concat()
+            }
+            _ => line.to_vec(),
+        }));
+        if edited != text {
+            *object = object.with_content(batch.add(&mut edited.as_slice())?);
+            found = true;
+        }
+    }
+    batch.commit().map(|()| found)
+}
+
+/// Changes the tree from `now` to `wanted`; gives the changed paths.
+pub(super) fn restore(
+    tree: &Path,
+    now: &TreeState,
+    wanted: &TreeState,
+    contents: &Contents,
+) -> io::Result<Vec<BString>> {
+    let changes = now.changes(wanted);
+    for (path, _) in &changes {
+        let file = |state: &TreeState| {
+            let object = state
+                .objects
+                .get(&key_of(path))
+                .filter(|object| object.kind == ObjectKind::File);
+            object.map(|object| object.digest.clone())
+        };
+        let (current, old) = (file(now), file(wanted));
+        if let Some(current) = current.filter(|current| old.as_ref() != Some(current))
+            && contents.open(&current).is_err()
+        {
+            let why = format!(
+                "{path} would be lost: its content is not in the history (it may be too large); move it aside first"
+            );
+            return Err(io::Error::other(why));
+        }
+        if let Some(old) = old
+            && let Err(error) = contents.open(&old)
+        {
+            let why = match error.kind() {
+                io::ErrorKind::NotFound => format!("the old content of {path} was not kept"),
+                kind => return Err(io::Error::new(kind, format!("the old content of {path}: {error}"))),
+            };
+            return Err(io::Error::new(io::ErrorKind::NotFound, why));
+        }
+    }
+    let top = Dir::open(tree)?;
+    // What is in a directory goes before the directory itself.
+    for (path, _) in changes.iter().rev().filter(|(_, change)| *change == Change::Removed) {
+        remove(&top, path.as_bstr())?;
+    }
+    for (path, _) in changes.iter().filter(|(_, change)| *change != Change::Removed) {
+        if let Some(object) = wanted.objects.get(&key_of(path)) {
+            let now = now.objects.get(&key_of(path));
+            if now.is_some_and(|now| now.kind != object.kind) {
+                let (dir, name) = top.parent_of(path.as_bstr())?;
+                remove_tree(&dir, name, &mut |_, _, _| ())?;
+            }
+            put(&top, path.as_bstr(), object, contents)?;
+        }
+    }
+    Ok(changes.into_iter().map(|(path, _)| path).collect())
+}
+
+/// A directory stays if it still has files that no push has recorded.
+fn remove(top: &Dir, path: &BStr) -> io::Result<()> {
+    let (dir, name) = top.parent_of(path)?;
+    let Some(meta) = dir.look(name)? else { return Ok(()) };
+    let removed = if meta.is_dir() {
+        dir.rmdir(name)
+    } else {
+        dir.unlink(name)
+    };
+    match removed {
+        Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => Ok(()),
+        other => other,
+    }
+}
+
+fn put(top: &Dir, path: &BStr, object: &TreeObject, contents: &Contents) -> io::Result<()> {
+    let (dir, name) = top.parent_of(path)?;
+    match object.kind {
+        ObjectKind::Dir => {
+            if dir.look(name)?.is_none() {
+                dir.mkdir(name, 0o700)?;
+            }
+            let made = dir.object(name)?;
+            made.chown(Some(object.uid), Some(object.gid))?;
+            made.chmod(object.mode)
+        }
+        ObjectKind::Link => place_symlink(&dir, name, Vec::unescape_bytes(&object.target).as_bstr()),
+        ObjectKind::File => {
+            let mut staged = StagedFile::new(&dir)?;
+            staged.fill(&mut contents.open(&object.digest)?)?;
+            let wanted = Wanted {
+                mode: object.mode,
+                uid: Some(object.uid),
+                gid: Some(object.gid),
+                times: Some((object.mtime.into(), object.mtime.into())),
+                carry: true,
+                ..Wanted::default()
+            };
+            staged.commit(name, &wanted, None).map(drop)
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! A private copy of a tree, in the records. It lets a push check and store exactly what its directory had when the command was given,
+//! and needs no lock.
+
+use std::collections::BTreeSet;
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+
+use bstr::{BString, ByteSlice};
+
+use super::content::{Contents, remove_all};
+use super::tree::{ObjectKind, TreeState, path_of};
+use dsau_base::sys::{clock, lock};
+use dsau_transfer::fsx;
+use dsau_transfer::state::Store;
+
+const PREFIX: &str = "snapshot.";
+
+pub(crate) struct Snapshot {
+    dir: PathBuf,
+    /// A snapshot whose directory is not locked is that of a killed push.
+    _lock: File,
+    /// What the directory has, with the owners and times of the original.
+    pub tree: TreeState,
+}
+
+impl Drop for Snapshot {
+    fn drop(&mut self) {
+        let _ = remove_all(&self.dir);
+    }
+}
+
+impl Snapshot {
+    /// Also removes the snapshots of killed pushes.
+    pub fn empty(records: &Path) -> io::Result<Snapshot> {
+        Store::open(records)?;
+        // Keeps others from removing the new directory before it is locked.
+        let guard = File::open(records)?;
+        lock::exclusive(&guard)?;
+        for entry in fs::read_dir(records)?.flatten() {
+            let is_abandoned = || {
+                File::open(entry.path())
+                    .and_then(lock::is_held)
+                    .is_ok_and(|is_held| !is_held)
+            };
+            if entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes()) && is_abandoned() {
+                let _ = remove_all(&entry.path());
+            }
+        }
+        let dir = records.join(format!("{PREFIX}{}", clock::now()));
+        DirBuilder::new().mode(0o700).create(&dir)?;
+        let file = File::open(&dir)?;
+        lock::exclusive(&file)?;
+        Ok(Snapshot {
+            dir,
+            _lock: file,
+            tree: TreeState::default(),
+        })
+    }
+
+    /// Copies a directory, except the paths `left_out`. Links in it are not followed.
+    pub fn of(records: &Path, source: &Path, left_out: &BTreeSet<BString>) -> io::Result<Snapshot> {
+        let mut snapshot = Snapshot::empty(records)?;
+        let dir = &snapshot.dir;
+        let tree = TreeState::read_with(source, left_out, &mut |path, mut file| {
+            let copy = dir.join(path.to_path_lossy());
+            fs::create_dir_all(copy.parent().unwrap_or(dir))?;
+            let size = io::copy(&mut file, &mut File::create_new(&copy)?)?;
+            let digest = blake3::Hash::from_bytes(fsx::digest_of(File::open(&copy)?)?);
+            Ok((digest.to_hex().to_string(), size))
+        })?;
+        snapshot.tree = tree.clone();
+        snapshot
+            .tree
+            .objects
+            .retain(|_, object| object.kind == ObjectKind::File);
+        snapshot.update(tree, None)?;
+        Ok(snapshot)
+    }
+
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    fn path(&self, key: &str) -> PathBuf {
+        self.dir.join(path_of(key).to_path_lossy())
+    }
+
+    /// Stores the contents that are not stored yet.
+    pub fn store(&self, contents: &Contents) -> io::Result<()> {
+        let files = self
+            .tree
+            .objects
+            .iter()
+            .filter(|(_, object)| object.kind == ObjectKind::File);
+        let new = Vec::from_iter(files.filter(|(_, object)| !contents.has(&object.digest, object.size)));
+        let mut batch = contents.batch(new.iter().map(|(_, object)| object.size).sum())?;
+        for (key, _) in new {
+            batch.add(&mut File::open(self.path(key))?)?;
+        }
+        batch.commit()
+    }
+
+    /// Adds and replaces objects, and sets all modes. `contents` has the files that are new to the snapshot.
+    pub fn update(&mut self, wanted: TreeState, contents: Option<&Contents>) -> io::Result<()> {
+        for (key, object) in &wanted.objects {
+            let (path, old) = (self.path(key), self.tree.objects.get(key));
+            if old.is_none_or(|old| !old.has_content_of(object)) {
+                old.map(|_| fs::remove_file(&path)).transpose()?;
+                match object.kind {
+                    ObjectKind::Dir => fs::create_dir_all(&path)?,
+                    ObjectKind::Link => symlink(path_of(&object.target).to_path_lossy(), &path)?,
+                    ObjectKind::File => {
+                        let mut content = contents.ok_or(io::ErrorKind::NotFound)?.open(&object.digest)?;
+                        io::copy(&mut content, &mut File::create_new(&path)?)?;
+                    }
+                }
+            }
+            // This process must be able to read and to remove it.
+            match object.kind {
+                ObjectKind::Dir => fs::set_permissions(&path, Permissions::from_mode(object.mode | 0o700))?,
+                ObjectKind::File => fs::set_permissions(&path, Permissions::from_mode(object.mode | 0o400))?,
+                ObjectKind::Link => {}
+            }
+        }
+        self.tree = wanted;
+        Ok(())
+    }
+}

@@ -1,0 +1,481 @@
+//! The objects of a tree with their attributes and the digests of their contents.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+use bstr::{BStr, BString, ByteSlice, ByteVec};
+use serde::{Deserialize, Serialize};
+
+use super::content::{Contents, Retention};
+use crate::shared::{Shared, dense_map};
+use dsau_base::sys::at::file_meta;
+use dsau_base::sys::clock;
+use dsau_policy::data::{Layer, TEMPLATE_SUFFIX, ValueFile, ValueNames};
+use dsau_transfer::fsx::{self, Dir, Entry, EntryRef, Kind, PERSON, Select, Stamp, WORK_FILES};
+use dsau_transfer::state::key_of;
+
+/// The list of clients in a tree.
+pub(crate) const CLIENTS: &str = "inputs/cfrun.hosts";
+
+/// The public keys for which secrets are encrypted.
+pub(crate) const RECIPIENTS: &str = "recipients";
+/// What only the master reads, and no rollback restores. Clients are added together with their keys, and a recipient that was
+/// removed must not return.
+pub(crate) const MASTER_ONLY: [&str; 2] = [CLIENTS, RECIPIENTS];
+/// The members of groups, which a revision has and the working tree has not.
+pub(crate) const MEMBERS: &str = ".members";
+
+/// The end of the name of an encrypted file.
+pub(crate) const SECRET_SUFFIX: &str = ".age";
+
+/// The largest policy file, in bytes.
+pub(crate) const MAX_POLICY: u64 = 32 << 20;
+
+/// A tree at one moment. Paths are escaped by [`key_of`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TreeState {
+    #[serde(deserialize_with = "dense_map")]
+    pub(crate) objects: Shared<BTreeMap<String, TreeObject>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ObjectKind {
+    #[serde(rename = "f")]
+    File,
+    #[serde(rename = "d")]
+    Dir,
+    #[serde(rename = "l")]
+    Link,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TreeObject {
+    pub kind: ObjectKind,
+    pub mode: u32,
+    pub uid: u32,
+    pub gid: u32,
+    /// Nanoseconds since the epoch.
+    pub mtime: i64,
+    /// For finding unchanged files.
+    pub ctime: i64,
+    pub inode: u64,
+    pub size: u64,
+    /// BLAKE3 of a file, in hexadecimal.
+    pub digest: String,
+    /// Where a link leads to, escaped.
+    pub target: String,
+    /// Equal times do not prove that the file is unchanged: it was read within a clock tick of its last change.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    recheck: bool,
+}
+
+/// What is different about one object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// It is new.
+    Added,
+    /// It is gone.
+    Removed,
+    /// Its content, type, mode or owner differ.
+    Changed,
+}
+
+impl Change {
+    /// One letter, as git has it.
+    pub fn letter(self) -> char {
+        match self {
+            Change::Added => 'A',
+            Change::Removed => 'D',
+            Change::Changed => 'M',
+        }
+    }
+}
+
+impl TreeObject {
+    fn same_file(&self, entry: &EntryRef<'_>) -> bool {
+        let (ctime, mtime) = (nanos(entry.ctime), nanos(entry.mtime));
+        self.kind == ObjectKind::File
+            && !self.recheck
+            && (self.inode, self.size, self.ctime, self.mtime) == (entry.inode.1, entry.size, ctime, mtime)
+    }
+
+    /// Whether a client would see a difference. Times of directories and links do not count.
+    pub fn equals(&self, other: &TreeObject) -> bool {
+        self.has_content_of(other) && self.permissions() == other.permissions()
+    }
+
+    /// For two objects at this path that are not equal. The policy does not keep its modes on hosts, and a checkout has no owners.
+    pub fn differs_on_hosts(&self, other: &TreeObject, path: &[u8]) -> bool {
+        let has_owners = self.uid != PERSON && other.uid != PERSON;
+        !self.has_content_of(other)
+            || !path.starts_with(b"inputs") && path != b"master_files" && (self.mode != other.mode || has_owners)
+    }
+
+    pub fn has_content_of(&self, other: &TreeObject) -> bool {
+        (self.kind, &self.digest, &self.target) == (other.kind, &other.digest, &other.target)
+    }
+
+    fn permissions(&self) -> Option<[u32; 3]> {
+        (self.kind != ObjectKind::Link).then_some([self.mode, self.uid, self.gid])
+    }
+}
+
+fn nanos(time: i128) -> i64 {
+    i64::try_from(time).unwrap_or_default()
+}
+
+pub(crate) fn path_of(key: &str) -> BString {
+    if key.contains('\\') {
+        Vec::unescape_bytes(key).into()
+    } else {
+        key.into()
+    }
+}
+
+/// The path on a host of a file in a class directory: `/etc/motd` for `master_files/all/etc/motd.cftemplate`.
+pub(crate) fn place_of(path: &[u8]) -> Option<&[u8]> {
+    let rest = path.strip_prefix(b"master_files/")?;
+    Some(installed_name(&rest[rest.find_byte(b'/')?..]))
+}
+
+/// A path without the suffixes of a secret and a template.
+pub(super) fn installed_name(path: &[u8]) -> &[u8] {
+    let path = path.strip_suffix(SECRET_SUFFIX.as_bytes()).unwrap_or(path);
+    path.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(path)
+}
+
+/// Whether a name is that of a version control directory, or of an editor's backup, swap or lock file.
+pub fn is_work_file(name: &[u8]) -> bool {
+    // Most names are ruled out at once: clients call this for every entry of a manifest.
+    matches!(name, [b'.' | b'#', ..] | [.., b'~'] | b"CVS")
+        && WORK_FILES.iter().any(|pattern| fsx::matches(pattern.as_bytes(), name))
+}
+
+fn in_path(path: &BStr, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{path}: {error}"))
+}
+
+impl TreeObject {
+    fn of(entry: &EntryRef<'_>, kind: ObjectKind, began: i128) -> TreeObject {
+        TreeObject {
+            kind,
+            mode: entry.mode,
+            uid: entry.uid,
+            gid: entry.gid,
+            mtime: nanos(entry.mtime),
+            ctime: nanos(entry.ctime),
+            inode: entry.inode.1,
+            size: entry.size,
+            digest: String::new(),
+            target: key_of(entry.target),
+            recheck: kind == ObjectKind::File && !Stamp::of_entry(entry).settled(began),
+        }
+    }
+
+    /// This file with another content, which the working tree does not have.
+    pub fn with_content(&self, (digest, size): (String, u64)) -> TreeObject {
+        let now = nanos(clock::now());
+        TreeObject {
+            digest,
+            size,
+            mtime: now,
+            ctime: now,
+            inode: 0,
+            recheck: true,
+            ..self.clone()
+        }
+    }
+}
+
+impl TreeState {
+    pub(crate) fn get(&self, path: &[u8]) -> Option<&TreeObject> {
+        self.objects.get(&key_of(path))
+    }
+
+    /// Whether a path is a golden file that not everybody may read. The policy is for all hosts, whatever its mode.
+    pub(crate) fn is_private(&self, path: &[u8]) -> bool {
+        self.is_private_below(path, 1)
+    }
+
+    /// The same without the class directory, whose mode no host gets.
+    pub(crate) fn is_private_on_hosts(&self, path: &[u8]) -> bool {
+        self.is_private_below(path, 2)
+    }
+
+    fn is_private_below(&self, path: &[u8], depth: usize) -> bool {
+        let is_enclosed = || {
+            let ends = (0..path.len()).filter(|at| path[*at] == b'/');
+            let mut above = ends.skip(depth).filter_map(|end| self.get(&path[..end]));
+            path.starts_with(b"master_files/") && above.any(|directory| directory.mode & 0o001 == 0)
+        };
+        let closed =
+            |object: &TreeObject| object.kind == ObjectKind::File && (object.mode & 0o004 == 0 || is_enclosed());
+        !path.starts_with(b"inputs/") && self.get(path).is_some_and(closed)
+    }
+
+    pub(crate) fn add_value_names(&self, contents: &Contents, names: &mut ValueNames) {
+        for (key, object) in self
+            .below("values")
+            .objects
+            .iter()
+            .filter(|(_, object)| object.kind == ObjectKind::File)
+        {
+            let path = path_of(key);
+            let Some(file) = ValueFile::of(&path) else { continue };
+            let layer = match &file {
+                ValueFile::Secret { name, .. } => Layer::secret(key, name, None),
+                _ => Layer::parse(key, &contents.text(&object.digest, MAX_POLICY).unwrap_or_default()),
+            };
+            names
+                .entry(file.class().into())
+                .or_default()
+                .extend(layer.iter().flat_map(Layer::dotted_names));
+        }
+    }
+
+    /// Looks at the tree. Files that have not changed since `before` are not read again.
+    pub fn read(tree: &Path, before: &TreeState) -> io::Result<TreeState> {
+        let (mut state, unknown) = TreeState::list(tree, before, |_| true)?;
+        state.fill(tree, unknown, false, &mut |_, file| hash(file))?;
+        Ok(state)
+    }
+
+    /// As [`TreeState::read`], and stores the contents durably.
+    pub(super) fn freeze(
+        tree: &Path,
+        before: &TreeState,
+        contents: &Contents,
+        retention: Retention,
+    ) -> io::Result<Self> {
+        let is_kept = |object: &TreeObject| !retention.keeps(object.size) || contents.has(&object.digest, object.size);
+        let (mut state, unknown) = TreeState::list(tree, before, is_kept)?;
+        let sizes = unknown.iter().map(|entry| entry.size);
+        let mut batch = contents.batch(sizes.filter(|size| retention.keeps(*size)).sum())?;
+        state.fill(tree, unknown, retention == Retention::Revision, &mut |_, mut file| {
+            if retention.keeps(file.metadata()?.len()) {
+                batch.add(&mut file)
+            } else {
+                hash(file)
+            }
+        })?;
+        batch.commit()?;
+        Ok(state)
+    }
+
+    /// Stores the content of a single file, which may be a link to one.
+    pub(crate) fn freeze_file(path: &Path, contents: &Contents) -> io::Result<TreeObject> {
+        let mut file = File::open(path)?;
+        let object = TreeObject::of(&Entry::of("".into(), &file_meta(&file)?), ObjectKind::File, 0);
+        let mut batch = contents.batch(object.size)?;
+        let content = batch.add(&mut file)?;
+        batch.commit()?;
+        Ok(object.with_content(content))
+    }
+
+    /// Looks at the tree without what is at or below the paths `left_out`, and has `read` read each file. One that is being written is
+    /// an error.
+    pub(super) fn read_with(
+        tree: &Path,
+        left_out: &BTreeSet<BString>,
+        read: &mut ReadFile<'_>,
+    ) -> io::Result<TreeState> {
+        let (mut state, mut files) = TreeState::list(tree, &TreeState::default(), |_| false)?;
+        let is_wanted = |path: &[u8]| {
+            path.find_iter("/")
+                .chain([path.len()])
+                .all(|end| !left_out.contains(path[..end].as_bstr()))
+        };
+        state.objects.retain(|key, _| is_wanted(&path_of(key)));
+        files.retain(|file| is_wanted(&file.path));
+        state.fill(tree, files, true, read)?;
+        Ok(state)
+    }
+
+    /// The objects that are known without reading a file, and the other files.
+    fn list(tree: &Path, before: &TreeState, reuse: impl Fn(&TreeObject) -> bool) -> io::Result<(Self, Vec<Entry>)> {
+        let select = Select {
+            recurse: u32::MAX,
+            ignore: WORK_FILES.map(BString::from).to_vec(),
+            ..Select::default()
+        };
+        let (began, mut trouble) = (clock::now(), None);
+        // With the dot, a tree that is a link is followed.
+        let entries = fsx::scan_encoded(&tree.join("."), &select, &mut |path, error| {
+            trouble.get_or_insert_with(|| in_path(path, &error));
+        })?;
+        if let Some(error) = trouble {
+            return Err(error);
+        }
+        let (mut objects, mut unknown) = (Vec::with_capacity(entries.len()), Vec::new());
+        let members = before.objects.get(MEMBERS).filter(|object| reuse(object));
+        objects.extend(members.map(|object| (MEMBERS.into(), object.clone())));
+        for entry in entries.iter().filter(|entry| !entry.path.is_empty()) {
+            let key = key_of(entry.path);
+            let object = match entry.kind {
+                Kind::Dir => TreeObject::of(&entry, ObjectKind::Dir, began),
+                Kind::Link => TreeObject::of(&entry, ObjectKind::Link, began),
+                Kind::File => match before
+                    .objects
+                    .get(&key)
+                    .filter(|known| known.same_file(&entry) && reuse(known))
+                {
+                    Some(known) => known.clone(),
+                    None => {
+                        unknown.push(entry.to_entry());
+                        continue;
+                    }
+                },
+                _ => continue,
+            };
+            objects.push((key, object));
+        }
+        drop(entries);
+        let objects = objects.into_iter().collect();
+        Ok((TreeState { objects }, unknown))
+    }
+
+    /// Adds files, with the digest and size that `read` returns. With `strict`, a file that is being written is an error.
+    fn fill(&mut self, tree: &Path, files: Vec<Entry>, strict: bool, read: &mut ReadFile<'_>) -> io::Result<()> {
+        let top = Dir::open(tree)?;
+        let mut one = |path: &BStr| {
+            let began = clock::now();
+            let (dir, name) = top.parent_of(path)?;
+            let file = dir.read(name)?;
+            let before = file_meta(&file)?;
+            let mut object = TreeObject::of(&Entry::of(path, &before), ObjectKind::File, began);
+            (object.digest, object.size) = read(path, &file)?;
+            if strict && (Stamp::of(&file_meta(&file)?) != Stamp::of(&before) || object.size != before.size()) {
+                return Err(io::Error::other("file changed while being read"));
+            }
+            Ok(object)
+        };
+        for entry in files {
+            match one(entry.path.as_bstr()) {
+                Ok(object) => drop(self.objects.insert(key_of(&entry.path), object)),
+                // Removed since it was listed.
+                Err(error) if error.kind() == io::ErrorKind::NotFound && !strict => {}
+                Err(error) => return Err(in_path(entry.path.as_bstr(), &error)),
+            }
+        }
+        Ok(())
+    }
+
+    /// The tree without [`MASTER_ONLY`] and [`MEMBERS`].
+    #[must_use]
+    pub(crate) fn without_clients(mut self) -> TreeState {
+        self.objects
+            .retain(|key, _| !MASTER_ONLY.contains(&key.as_str()) && key != MEMBERS);
+        self
+    }
+
+    pub(crate) fn differs_only_in_clients(&self, other: &TreeState) -> bool {
+        let [own, other] = [self, other].map(|tree| {
+            tree.objects
+                .iter()
+                .filter(|(key, _)| !MASTER_ONLY.contains(&key.as_str()))
+        });
+        own.clone().count() == other.clone().count() && own.zip(other).all(|(a, b)| a.0 == b.0 && a.1.equals(b.1))
+    }
+
+    /// The files in which two trees differ, whatever their modes and owners. Git has no empty directories.
+    pub(crate) fn differing_files(&self, other: &TreeState) -> Vec<BString> {
+        let trees = [self, other].map(|tree| tree.clone().without_clients());
+        let differs = |path: &BString| {
+            let file = |tree: usize| trees[tree].get(path).filter(|object| object.kind != ObjectKind::Dir);
+            match (file(0), file(1)) {
+                (Some(own), Some(other)) => !own.has_content_of(other),
+                (own, other) => own.is_some() != other.is_some(),
+            }
+        };
+        trees[0]
+            .changes(&trees[1])
+            .into_iter()
+            .map(|(path, _)| path)
+            .filter(differs)
+            .collect()
+    }
+
+    /// The objects below a directory, as a tree of their own.
+    pub fn below(&self, dir: &str) -> TreeState {
+        let prefix = format!("{dir}/");
+        let inside =
+            |(key, object): (&String, &TreeObject)| Some((key.strip_prefix(&prefix)?.to_string(), object.clone()));
+        TreeState {
+            objects: self.objects.range(prefix.clone()..).map_while(inside).collect(),
+        }
+    }
+
+    /// The golden files that `newer` lacks, and that no file for all hosts replaces. Without staging, a copy removes them from
+    /// clients only with `purge=true`.
+    pub fn left_on_clients(&self, newer: &TreeState) -> Vec<BString> {
+        let is_replaced = |key: &str| {
+            key.splitn(3, '/')
+                .nth(2)
+                .is_some_and(|file| newer.objects.contains_key(&format!("master_files/all/{file}")))
+        };
+        let golden = self.objects.keys().filter(|key| key.starts_with("master_files/"));
+        golden
+            .filter(|key| !newer.objects.contains_key(*key) && !is_replaced(key))
+            .map(|key| path_of(key))
+            .collect()
+    }
+
+    /// A digest of all that a client can see of the tree except times, in hexadecimal.
+    pub fn id(&self) -> String {
+        let (mut hasher, mut buffer) = (blake3::Hasher::new(), Vec::new());
+        for (key, object) in &self.objects {
+            // Stored IDs depend on these words.
+            let kind = match object.kind {
+                ObjectKind::File => "File",
+                ObjectKind::Dir => "Dir",
+                ObjectKind::Link => "Link",
+            };
+            for part in [key, kind, &object.digest, &object.target] {
+                buffer.extend_from_slice(part.as_bytes());
+                buffer.push(0);
+            }
+            buffer.extend(
+                object
+                    .permissions()
+                    .unwrap_or_default()
+                    .map(u32::to_be_bytes)
+                    .as_flattened(),
+            );
+            // BLAKE3 is several times as fast on large pieces.
+            if buffer.len() >= 64 << 10 {
+                hasher.update(&buffer);
+                buffer.clear();
+            }
+        }
+        hasher.update(&buffer).finalize().to_hex()[..32].to_string()
+    }
+
+    /// The paths that differ, and how `newer` differs there.
+    pub fn changes(&self, newer: &TreeState) -> Vec<(BString, Change)> {
+        let (mut all, mut older) = (Vec::new(), self.objects.iter().peekable());
+        for (key, object) in &newer.objects {
+            while let Some((gone, _)) = older.next_if(|(old, _)| *old < key) {
+                all.push((path_of(gone), Change::Removed));
+            }
+            match older.next_if(|(old, _)| *old == key) {
+                None => all.push((path_of(key), Change::Added)),
+                Some((_, old)) if !old.equals(object) => all.push((path_of(key), Change::Changed)),
+                Some(_) => {}
+            }
+        }
+        all.extend(older.map(|(gone, _)| (path_of(gone), Change::Removed)));
+        all.sort_by(|(a, _), (b, _)| a.cmp(b));
+        all
+    }
+}
+
+/// Reads the file at a path; returns its digest and size.
+pub(super) type ReadFile<'a> = dyn FnMut(&BStr, &File) -> io::Result<(String, u64)> + 'a;
+
+fn hash(file: &File) -> io::Result<(String, u64)> {
+    let mut hasher = blake3::Hasher::new();
+    hasher.update_reader(file)?;
+    Ok((hasher.finalize().to_hex().to_string(), hasher.count()))
+}

@@ -1,0 +1,242 @@
+//! Records the other names of a host: those that its line declares, and the forward-confirmed ones of its addresses.
+//!
+//! A host does not get the name of another listed host. Nor does a name server give it a private directory that it has never had.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, RandomState};
+use std::net::IpAddr;
+
+use super::names::{LOOKUP_TIME, names, own_directories, while_answering};
+use super::{Handover, Listed, Record, Registry};
+use dsau_base::hosts::HostName;
+use dsau_transfer::dns;
+
+/// Hosts whose recorded names one registration compares with those of the name servers. A difference only leads to a warning.
+const MAX_COMPARED: usize = 100;
+
+pub(super) type Resolver<'a> = &'a (dyn Fn(IpAddr) -> dns::Names + Sync);
+
+/// A name that two hosts would have.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Conflict {
+    #[error("{host} has the name {alias} in DNS or /etc/hosts, which is or was another host's")]
+    Resolved { host: String, alias: String },
+    #[error("cfrun.hosts declares the name {alias} for {host}, but lists another host by it")]
+    Declared { host: String, alias: String },
+    #[error("the short name of {host} is an alias of {owner}")]
+    ShortName { host: String, owner: String },
+}
+
+impl Conflict {
+    /// Whether a change of `cfrun.hosts` ends it. A strict site refuses those.
+    pub(crate) fn is_avoidable(&self) -> bool {
+        !matches!(self, Conflict::Resolved { .. })
+    }
+
+    pub(crate) fn consequence(&self) -> String {
+        match self {
+            Conflict::Resolved { alias, .. } => {
+                format!(
+                    "it gets no files or groups by that name unless its line in cfrun.hosts has '# aliases={alias}'"
+                )
+            }
+            Conflict::Declared { .. } => "it gets no files or groups by that name".into(),
+            Conflict::ShortName { .. } => {
+                "it joins the groups that have that name, but a directory of that name stays with its owner".into()
+            }
+        }
+    }
+
+    /// The remedy.
+    pub fn hint(&self) -> String {
+        match self {
+            Conflict::ShortName { owner, .. } => {
+                format!("list the host by another name, or take the alias from {owner} and add {owner} again")
+            }
+            _ => "remove the name from 'aliases='".into(),
+        }
+    }
+}
+
+/// What a registration has noticed.
+#[derive(Debug, Default)]
+pub(crate) struct Findings {
+    pub conflicts: Vec<Conflict>,
+    /// The hosts that would get other aliases if they were added again, with those aliases.
+    pub changed_names: BTreeMap<String, Vec<String>>,
+    /// The added hosts that were never listed before.
+    pub new_hosts: Vec<String>,
+    pub handovers: Vec<Handover>,
+    /// The addresses of the names that were resolved.
+    pub resolved: BTreeMap<String, Vec<IpAddr>>,
+}
+
+impl Record {
+    pub(super) fn needs_names(&self, declared: &[String]) -> bool {
+        self.aliases.is_none() || self.is_provisional || self.declared != declared
+    }
+}
+
+impl Registry {
+    /// Looks up the names of some hosts, and records those that are due. The hosts in `added` were not listed before.
+    pub(super) fn record_names(
+        &mut self,
+        listed: &Listed,
+        (hosts, added): (&[String], &[String]),
+        resolver: Resolver<'_>,
+    ) -> Findings {
+        let mut findings = Findings::default();
+        self.check_short_names(added, &mut findings);
+        let asked = self.hosts_to_look_up(listed, hosts).into_iter();
+        let mut answers = Vec::from_iter(asked.map(|name| (name, BTreeSet::new(), false)));
+        while_answering(
+            answers.iter_mut().collect(),
+            LOOKUP_TIME,
+            |(name, found, is_complete)| {
+                let answers = Vec::from_iter(self.known_host(name).addresses.iter().map(|address| resolver(*address)));
+                *is_complete = answers.iter().all(|names| names.is_complete);
+                found.extend(answers.into_iter().flat_map(|names| names.confirmed));
+                !found.is_empty()
+            },
+        );
+        let taken = self.listed_classes();
+        let mut gained = BTreeSet::from_iter(added.iter().flat_map(|name| HostName::new(name).own_classes()));
+        for (name, mut found, is_complete) in answers {
+            let (Some(record), Some(declared)) = (self.identities.get_mut(name), listed.get(name)) else {
+                continue;
+            };
+            let claims = own_directories(record.host(name));
+            if !is_complete {
+                let earlier = record.aliases.iter().flatten().chain(&record.conflicts);
+                found.extend(earlier.filter(|alias| !record.declared.contains(alias)).cloned());
+            }
+            found.extend(declared.iter().cloned());
+            found.remove(name);
+            let is_refused = |alias: &String| {
+                let is_foreign = |class: &String| self.private.contains(class) && !claims.contains(class);
+                is_taken(alias, name, &taken)
+                    || !declared.contains(alias) && HostName::new(alias).own_classes().iter().any(is_foreign)
+            };
+            let (conflicts, aliases): (Vec<String>, Vec<String>) = found.into_iter().partition(is_refused);
+            if !record.needs_names(declared) {
+                if record.aliases.as_ref() != Some(&aliases) {
+                    findings.changed_names.insert(name.clone(), aliases);
+                }
+                continue;
+            }
+            for alias in conflicts
+                .iter()
+                .filter(|alias| declared.contains(alias) || !record.conflicts.contains(*alias))
+            {
+                let (host, alias) = (name.clone(), alias.clone());
+                findings.conflicts.push(if declared.contains(&alias) {
+                    Conflict::Declared { host, alias }
+                } else {
+                    Conflict::Resolved { host, alias }
+                });
+            }
+            gained.extend(
+                aliases
+                    .iter()
+                    .flat_map(|alias| HostName::new(alias).own_classes())
+                    .filter(|class| !claims.contains(class)),
+            );
+            (record.aliases, record.conflicts) = (Some(aliases), conflicts.into_iter().collect());
+            record.declared.clone_from(declared);
+            record.is_provisional = !is_complete || record.keys.is_empty();
+        }
+        self.take_away(&taken, &gained);
+        findings
+    }
+
+    /// Those of `hosts` whose names are due, and a sample of the others.
+    fn hosts_to_look_up<'h>(&self, listed: &Listed, hosts: &'h [String]) -> Vec<&'h String> {
+        let is_due = |name: &&String| {
+            let known = self.identities.get(*name).zip(listed.get(*name));
+            known.is_some_and(|(record, declared)| record.needs_names(declared))
+        };
+        let (mut asked, mut others): (Vec<_>, Vec<_>) = hosts.iter().partition(is_due);
+        let random = RandomState::new();
+        others.sort_by_cached_key(|name| random.hash_one(name));
+        asked.extend(others.into_iter().take(MAX_COMPARED));
+        asked
+    }
+
+    /// The directories of the listed names.
+    fn listed_classes(&self) -> BTreeSet<String> {
+        let classes = |(name, record): (&String, &Record)| {
+            HostName::new(name)
+                .own_classes()
+                .into_iter()
+                .take(2 - usize::from(record.lacks_short_name))
+        };
+        self.identities.iter().flat_map(classes).collect()
+    }
+
+    /// A new host does not get a private directory by its short name if another host has it by an alias.
+    fn check_short_names(&mut self, added: &[String], findings: &mut Findings) {
+        let mut owners = BTreeMap::new();
+        for host in self.known_hosts().filter(|_| !added.is_empty()) {
+            let [_, own] = HostName::new(host.name).own_classes();
+            let labels = host
+                .aliases
+                .iter()
+                .map(|alias| HostName::new(alias).own_classes())
+                .map(|[_, label]| label);
+            let labels = labels.filter(|label| *label != own && self.private.contains(label));
+            owners.extend(labels.map(|label| (label, host.name.to_string())));
+        }
+        for name in added {
+            let [full, short] = HostName::new(name).own_classes();
+            let has_full_name =
+                |owner: &String| names(self.known_host(owner)).any(|its| HostName::new(its).own_classes()[0] == full);
+            if let Some(owner) = owners
+                .get(&short)
+                .filter(|owner| full != short && !has_full_name(owner))
+                && let Some(record) = self.identities.get_mut(name)
+            {
+                record.lacks_short_name = true;
+                let (host, owner) = (name.clone(), owner.clone());
+                findings.conflicts.push(Conflict::ShortName { host, owner });
+            }
+        }
+    }
+
+    /// Listed hosts lose the aliases that are `taken` by a line of `cfrun.hosts`; former hosts also those that others have `gained`.
+    fn take_away(&mut self, taken: &BTreeSet<String>, gained: &BTreeSet<String>) {
+        for (name, record) in self.identities.iter_mut() {
+            let Some(aliases) = &mut record.aliases else { continue };
+            record
+                .conflicts
+                .extend(aliases.extract_if(.., |alias| is_taken(alias, name, taken)));
+            // The directory of such a full name must not become public.
+            let full_names = record
+                .conflicts
+                .iter()
+                .map(|alias| HostName::new(alias).own_classes())
+                .map(|[full, _]| full);
+            self.private.extend(full_names.filter(|full| !taken.contains(full)));
+        }
+        let is_lost = |name: &str| {
+            HostName::new(name)
+                .own_classes()
+                .iter()
+                .any(|class| gained.contains(class))
+        };
+        for host in &mut self.former {
+            host.last
+                .aliases
+                .iter_mut()
+                .for_each(|aliases| aliases.retain(|alias| !is_lost(alias)));
+        }
+    }
+}
+
+/// Whether an alias would give a host the directory of another listed name.
+fn is_taken(alias: &str, host: &str, taken: &BTreeSet<String>) -> bool {
+    let own = HostName::new(host).own_classes();
+    HostName::new(alias)
+        .own_classes()
+        .iter()
+        .any(|class| taken.contains(class) && !own.contains(class))
+}

@@ -1,0 +1,212 @@
+//! Finds the keys and addresses of listed hosts. A name server says where to look; an address counts once the host's key was seen there.
+
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::names::look_up;
+use super::{Record, Registry};
+use crate::names::addresses_of;
+use dsau_base::sys::Paths;
+use dsau_base::sys::names::{is_reachable_by_others, source_address};
+use dsau_transfer::keys::{KeyStore, Location, NamedKey};
+use dsau_transfer::sync;
+
+/// How long a host may take to prove its key at a new address.
+const PROOF_TIME: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Default)]
+pub(super) struct Found {
+    pub keys: BTreeSet<String>,
+    pub addresses: Vec<IpAddr>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Observed {
+    pub hosts: BTreeMap<String, Found>,
+    /// What the name servers have answered for each name.
+    pub resolved: BTreeMap<String, Vec<IpAddr>>,
+    /// The listed names that have passed from one machine to another, together with a key file.
+    pub renamed: BTreeSet<String>,
+    /// The fingerprint of the master's key, which the members of its cluster share.
+    pub shared_key: Option<String>,
+}
+
+impl Observed {
+    /// Whether one of `keys` is that of this host alone.
+    pub fn has_own_key_in(&self, name: &str, keys: &BTreeSet<String>) -> bool {
+        let mut own = self.hosts.get(name).into_iter().flat_map(|host| &host.keys);
+        own.any(|key| keys.contains(key) && self.shared_key.as_ref() != Some(key))
+    }
+}
+
+impl Registry {
+    /// Leaves out a host that is to keep its record as it is, or that cannot be registered.
+    pub(super) fn observe(&self, paths: &Paths, mut due: BTreeSet<String>) -> Observed {
+        let store = KeyStore::at(paths.ppkeys());
+        let renamed = self.renamed(&store, &due);
+        due.extend(renamed.iter().cloned());
+        let mut lines = Vec::from_iter(due.into_iter().map(|name| (name, Vec::new(), None)));
+        look_up(lines.iter_mut(), |(name, resolved, found)| {
+            *resolved = addresses_of(name);
+            resolved.retain(|address| address.is_loopback() || is_reachable_by_others(*address));
+            let known = self.identities.get(name).filter(|_| !renamed.contains(name));
+            *found = store.named(name).map(|named| by_name(paths, &named, resolved, known));
+        });
+        let mut observed = Observed {
+            hosts: BTreeMap::new(),
+            resolved: BTreeMap::from_iter(lines.iter().map(|(name, resolved, _)| (name.clone(), resolved.clone()))),
+            renamed,
+            shared_key: store.load_local().ok().map(|key| key.public().fingerprint()),
+        };
+        let named = LazyCell::new(|| {
+            let valid = store
+                .all_named()
+                .into_iter()
+                .filter_map(|named| store.named(&named.name));
+            BTreeMap::from_iter(valid.map(|named| (named.key.fingerprint(), named)))
+        });
+        let is_listed = |name: &String| {
+            self.identities.contains_key(name) || lines.binary_search_by(|line| line.0.cmp(name)).is_ok()
+        };
+        let mut unnamed = Vec::new();
+        for (name, resolved, _) in lines.iter().filter(|line| line.2.is_none()) {
+            let known = self.identities.get(name);
+            // Its line was renamed, and its key file was not.
+            let old_file = known.and_then(|known| known.keys.iter().find_map(|key| named.get(key)));
+            if let Some(old) = old_file.filter(|old| !is_listed(&old.name)) {
+                ::log::warn!(
+                    "the key of {name} is stored as that of {}; use 'csync_wizard --rename {0} {name}'",
+                    old.name
+                );
+                unnamed.push((name.clone(), by_name(paths, old, resolved, known)));
+                continue;
+            }
+            let found = by_address(&store, resolved);
+            let has_left = |other: &NamedKey| {
+                let location = Location::read(paths, &other.name).map(|location| location.address);
+                location.is_some_and(|address| !resolved.contains(&address) && !other.addresses.contains(&address))
+            };
+            let mut owners = found.keys.iter().filter_map(|key| named.get(key));
+            match owners.find(|other| is_listed(&other.name) || has_left(other)) {
+                Some(other) => ::log::warn!(
+                    "{name} has an address at which the key of {} is trusted; remove one of them, or add {name} with csync_wizard",
+                    other.name
+                ),
+                // A name server that is down does not make a host a stranger.
+                None if resolved.is_empty() && known.is_some() => {}
+                None => unnamed.push((name.clone(), found)),
+            }
+        }
+        let found = lines.into_iter().filter_map(|(name, _, found)| Some((name, found?)));
+        observed.hosts.extend(found.chain(unnamed));
+        self.locate_master(&store, &mut observed);
+        observed
+    }
+
+    /// The listed hosts whose key files have been exchanged, as far as `names` lead to them.
+    fn renamed(&self, store: &KeyStore, names: &BTreeSet<String>) -> BTreeSet<String> {
+        let key_of = |name: &str| store.named(name).map(|named| named.key.fingerprint());
+        let by_key = LazyCell::new(|| {
+            let hosts = self.identities.iter();
+            BTreeMap::from_iter(hosts.flat_map(|(name, known)| known.keys.iter().map(move |key| (key, name))))
+        });
+        let (mut renamed, mut pending) = (BTreeSet::new(), Vec::from_iter(names.iter().cloned()));
+        while let Some(name) = pending.pop() {
+            let is_new = |key: &String| self.identities.get(&name).is_none_or(|known| !known.keys.contains(key));
+            if let Some(key) = key_of(&name).filter(is_new)
+                && let Some(&old) = by_key.get(&key)
+                && key_of(old) != Some(key)
+            {
+                pending.extend(renamed.insert(old.clone()).then(|| old.clone()));
+                renamed.insert(name);
+            }
+        }
+        renamed
+    }
+
+    /// Debian and cloud-init give a machine's own name a loopback address. The master then has the address from which it reaches
+    /// its hosts.
+    fn locate_master(&self, store: &KeyStore, observed: &mut Observed) {
+        let is_loopback = |host: &Found| !host.addresses.is_empty() && host.addresses.iter().all(IpAddr::is_loopback);
+        if !observed.hosts.values().any(is_loopback) {
+            return;
+        }
+        let known = self.identities.values().map(|host| &host.addresses);
+        let others = observed
+            .hosts
+            .values()
+            .map(|host| &host.addresses)
+            .chain(known)
+            .flatten();
+        let others = others.filter(|address| !address.is_loopback());
+        let sources = BTreeSet::from_iter(others.filter_map(|address| source_address(*address)));
+        let mut own = Vec::from_iter(sources);
+        own.retain(|address| by_address(store, &[*address]).keys.first() == observed.shared_key.as_ref());
+        if let Some(key) = observed.shared_key.as_ref().filter(|_| !own.is_empty()) {
+            for host in observed
+                .hosts
+                .values_mut()
+                .filter(|host| is_loopback(host) && host.keys.iter().all(|its| its == key))
+            {
+                host.keys.insert(key.clone());
+                host.addresses.extend(&own);
+            }
+        }
+    }
+}
+
+/// Without a key by name, the host is whichever machine has its addresses.
+fn by_address(store: &KeyStore, addresses: &[IpAddr]) -> Found {
+    let keys = addresses
+        .iter()
+        .filter_map(|address| store.trusted("root", *address).ok()?);
+    Found {
+        keys: keys.map(|key| key.fingerprint()).collect(),
+        addresses: addresses.to_vec(),
+    }
+}
+
+fn by_name(paths: &Paths, named: &NamedKey, resolved: &[IpAddr], known: Option<&Record>) -> Found {
+    let location = Location::read(paths, &named.name).map(|location| location.address);
+    let seen = Vec::from_iter(named.addresses.iter().copied().chain(location));
+    let recorded = known.map_or(&[][..], |known| &known.addresses);
+    let among = |all: &[IpAddr], is_kept: &dyn Fn(&IpAddr) -> bool| Vec::from_iter(all.iter().copied().filter(is_kept));
+    let mut addresses = among(resolved, &|address| {
+        seen.contains(address) || recorded.contains(address)
+    });
+    if addresses.is_empty() && !resolved.is_empty() {
+        addresses.extend(proved_address(paths, &named.name).filter(|address| resolved.contains(address)));
+        if addresses.is_empty() {
+            let (name, address) = (&named.name, resolved[0]);
+            ::log::warn!(
+                "{name} resolves to {address}, where its key has not been seen; it keeps its recorded address"
+            );
+        }
+    }
+    let fallbacks = [
+        among(recorded, &|address| seen.contains(address)),
+        named.addresses.clone(),
+        seen,
+    ];
+    Found {
+        keys: [named.key.fingerprint()].into(),
+        addresses: [addresses]
+            .into_iter()
+            .chain(fallbacks)
+            .find(|addresses| !addresses.is_empty())
+            .unwrap_or_default(),
+    }
+}
+
+/// Where a host answers with its key.
+fn proved_address(paths: &Paths, name: &str) -> Option<IpAddr> {
+    let options = sync::Options {
+        paths: paths.clone(),
+        connect: PROOF_TIME,
+        timeout: PROOF_TIME,
+        ..sync::Options::default()
+    };
+    sync::connect(name, &options).ok().map(|remote| remote.address().ip())
+}

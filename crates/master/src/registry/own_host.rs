@@ -1,0 +1,66 @@
+//! The master among its hosts.
+
+use std::collections::BTreeSet;
+
+use super::names::is_address;
+use super::{Listed, Record, Registry, lines};
+use crate::Master;
+use crate::names::{addresses_of, single};
+use dsau_base::hosts::{HostName, ThisMachine};
+use dsau_base::text::{FileError, normalized_host_name, same_host};
+use dsau_policy::KnownHost;
+use dsau_policy::facts::HostFacts;
+
+impl Registry {
+    /// While a name does not resolve, its recorded addresses tell a namesake from this machine.
+    fn is_own(&self, name: &str, machine: &ThisMachine) -> bool {
+        HostName::new(name).is_machine(machine, &|name| {
+            let current = addresses_of(name);
+            if current.is_empty() {
+                self.known_host(name).addresses.to_vec()
+            } else {
+                current
+            }
+        })
+    }
+
+    /// The host whose revision and private files this machine gets. Only a single match counts.
+    pub(crate) fn own_name(&self, machine: &ThisMachine) -> Option<&str> {
+        let only =
+            |fits: &dyn Fn(&KnownHost<'_>) -> bool| single(self.known_hosts().filter(fits)).map(|host| host.name);
+        let is_localhost = |host: &KnownHost<'_>| HostName::new(host.name).is_localhost();
+        only(&|host| same_host(host.name, &machine.name))
+            .or_else(|| only(&|host| host.addresses.iter().any(|address| machine.addresses.contains(address))))
+            .or_else(|| only(&is_localhost))
+            .or_else(|| only(&|host| !is_address(host.name) && !is_localhost(host) && self.is_own(host.name, machine)))
+    }
+
+    /// The listed hosts that are this master: by their names, or by the key that the members of a cluster share.
+    pub(crate) fn masters(&self) -> BTreeSet<&str> {
+        let machine = HostFacts::detect().this_machine();
+        let own = Vec::from_iter(self.identities.iter().filter(|(name, _)| self.is_own(name, &machine)));
+        let is_master = |(name, record): &(&String, &Record)| {
+            own.iter()
+                .any(|(own, master)| own == name || !master.keys.is_disjoint(&record.keys))
+        };
+        self.identities
+            .iter()
+            .filter(is_master)
+            .map(|(name, _)| name.as_str())
+            .collect()
+    }
+
+    /// The hosts of `cfrun.hosts`, and the master itself.
+    pub(crate) fn listed_hosts(&self, master: &Master) -> Result<Listed, FileError> {
+        let (mut listed, machine) = (lines(master)?, HostFacts::detect().this_machine());
+        if !listed.keys().any(|name| self.is_own(name, &machine)) {
+            // Under the name that cfrun has given it.
+            let known = self.identities.keys().find(|name| self.is_own(name, &machine));
+            listed.insert(
+                normalized_host_name(known.unwrap_or(&machine.name)).into_owned(),
+                Vec::new(),
+            );
+        }
+        Ok(listed)
+    }
+}

@@ -1,0 +1,91 @@
+//! What a call does, and how. Both are decided here from the options.
+
+use bstr::{BString, ByteSlice};
+
+use super::Options;
+use dsau_master::push::{Kind, Pace};
+use dsau_master::{Master, staging};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Only runs the agents: this machine is not a master, or cannot write its records.
+    Call,
+    /// The hosts read the working tree, and the history records it.
+    Live { is_rerun: bool },
+    /// The hosts get a revision. In a rerun they keep the one that they have.
+    Staged { is_rerun: bool },
+    /// Withdraws the last push, or all after the push `to`.
+    Rollback { to: Option<u64>, is_staged: bool },
+}
+
+impl Action {
+    /// `master` is this machine if it holds the push lock, without which staging may be switched at any time.
+    pub fn of(kind: Kind, master: Option<&Master>) -> Action {
+        let (is_staged, is_rerun) = (master.is_some_and(staging::is_enabled), kind == Kind::Rerun);
+        match kind {
+            Kind::Rollback(to) => Action::Rollback { to, is_staged },
+            _ if is_staged => Action::Staged { is_rerun },
+            _ if master.is_some() => Action::Live { is_rerun },
+            _ => Action::Call,
+        }
+    }
+
+    pub fn kind(self) -> Kind {
+        match self {
+            Action::Rollback { to, .. } => Kind::Rollback(to),
+            Action::Live { is_rerun: false } | Action::Staged { is_rerun: false } => Kind::Push,
+            Action::Live { .. } | Action::Staged { .. } | Action::Call => Kind::Rerun,
+        }
+    }
+
+    pub fn is_staged(self) -> bool {
+        matches!(self, Action::Staged { .. } | Action::Rollback { is_staged: true, .. })
+    }
+}
+
+/// What the options ask for, on any machine.
+pub fn kind(options: &Options) -> Kind {
+    match options.pushes.rollback {
+        Some(to) => Kind::Rollback(to),
+        None if options.no_freeze || options.retry => Kind::Rerun,
+        None => Kind::Push,
+    }
+}
+
+pub fn pace(options: &Options, agent_options: &[BString]) -> Pace {
+    if options.preview || agent_options.iter().any(is_dry_run) {
+        Pace::Preview
+    } else if options.batch.is_some() {
+        Pace::Batches
+    } else {
+        Pace::AtOnce
+    }
+}
+
+/// Whether an option of the agent makes a dry run.
+fn is_dry_run(option: &BString) -> bool {
+    let long = [&b"--dry-run"[..], b"--recon", b"--just-print"];
+    let short = option.strip_prefix(b"-").filter(|rest| !rest.starts_with(b"-"));
+    // The value of an option such as `-D` is not a cluster of options.
+    let cluster = short.map(|rest| &rest[..rest.find_byteset("DjNoQZf").unwrap_or(rest.len())]);
+    long.contains(&option.as_slice()) || cluster.is_some_and(|cluster| cluster.contains(&b'n'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dry_runs_are_recognized() {
+        for (option, dry) in [
+            ("-n", true),
+            ("-vn", true),
+            ("--dry-run", true),
+            ("-Dnis", false),
+            ("--inform", false),
+            ("x", false),
+        ] {
+            assert_eq!(is_dry_run(&option.into()), dry, "{option}");
+        }
+    }
+}

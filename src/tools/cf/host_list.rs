@@ -1,0 +1,39 @@
+//! Lists of hosts in messages.
+
+use crate::tools::fan::targets::without_domain;
+use dsau_base::hosts::{self, Host};
+
+/// Folds names: `client[1-3,7]`, without the domain if all have the same one.
+pub fn folded(names: &[&str]) -> String {
+    if let [one] = names {
+        return (*one).to_string();
+    }
+    // Names that are not valid host names, such as one that a host has given itself, come last.
+    let (hosts, others): (Vec<_>, Vec<_>) = names
+        .iter()
+        .map(|name| Host::named(name).map_err(|_| (*name).to_string()))
+        .partition(Result::is_ok);
+    let hosts: Vec<Host> = hosts.into_iter().flatten().collect();
+    let (hosts, _) = without_domain(&hosts);
+    let folded = Some(hosts::fold(hosts.iter())).filter(|folded| !folded.is_empty());
+    let others = others.into_iter().filter_map(Result::err);
+    folded.into_iter().chain(others).collect::<Vec<_>>().join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_folded_without_their_common_domain() {
+        for (names, text) in [
+            (&["c1.a.b"][..], "c1.a.b"),
+            (&["c1.a.b", "c2.a.b", "c7.a.b"], "c[1-2,7]"),
+            (&["c1.a.b", "c2.x"], "c1.a.b,c2.x"),
+            (&["127.0.0.1", "127.0.0.2"], "127.0.0.[1-2]"),
+            (&["c1.x", "<b>x</b>", "c2.x"], "c[1-2],<b>x</b>"),
+        ] {
+            assert_eq!(folded(names), text);
+        }
+    }
+}
