@@ -7,6 +7,8 @@ mod checkouts;
 mod checks;
 mod clones;
 mod departures;
+mod io_faults;
+mod namesakes;
 mod new_hosts;
 mod path_history;
 mod private;
