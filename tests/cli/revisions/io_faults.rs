@@ -71,7 +71,7 @@ fn sweep_rollback(site: &Site, lasting: Lasting, stride: u64) {
 #[test]
 fn records_survive_a_sample_of_faults() {
     if testkit::has(&["strace"]) {
-        sweep_push(&Site::strict(1, ""), &[], Lasting::Once, 3);
+        sweep_push(&Site::strict(1, ""), &[], Lasting::Once, 1);
         sweep_push(&Site::live(1, ""), &[], Lasting::Onwards, 5);
         sweep_rollback(&Site::staged(1), Lasting::Onwards, 5);
     }
