@@ -6,6 +6,11 @@ use std::path::{Path, PathBuf};
 use bstr::{BString, ByteSlice};
 use nix::libc::S_IFDIR;
 
+use crate::objects::perms::check_held;
+use crate::objects::perms::check_object;
+use crate::changes::{At, Operation, Owner};
+use crate::reporting::notice::Notice;
+use crate::run::FileChange;
 use crate::objects::perms::{DesiredPerms, Enforcement};
 use crate::rules::mode::ModeChange;
 use crate::rules::owner;
@@ -108,9 +113,7 @@ fn ensure_directory(run: &mut Run<'_>, path: &Path, desired: &DesiredPerms) -> i
     if dir.self_meta()?.inode() == Dir::open(Path::new("/"))?.self_meta()?.inode() {
         return Ok(Outcome::Kept);
     }
-    let changed = run
-        .effects
-        .check_held(&dir.as_object()?, path, desired, Enforcement::Fix("Directory"))?;
+    let changed = check_held(&mut run.effects, &dir.as_object()?, path, desired, Enforcement::Fix("Directory"))?;
     Ok(if changed { Outcome::Repaired } else { Outcome::Kept })
 }
 
@@ -122,20 +125,10 @@ fn create_directory(run: &mut Run<'_>, path: &Path, desired: &DesiredPerms) -> i
         return Ok(Outcome::Kept);
     }
     let place = run.effects.place_with_parents(&tidy)?;
-    if !run.effects.dry {
-        run.effects.remove_stale_temporaries(&place.dir);
-        run.effects.with_undo((&place.dir, place.name(), &tidy), || {
-            make_dir(&place.dir, place.name(), wanted)
-        })?;
-    } else if run.effects.files.look_at(&place)?.is_some() {
-        return Err(io::ErrorKind::AlreadyExists.into());
-    } else {
-        run.effects.report.say(
-            Level::Silent,
-            format_args!("Directory {shown} is to be made, permission {wanted:o}"),
-        );
-        run.effects.plan_object(&tidy, NewObject::directory(wanted))?;
-    }
+    run.effects.remove_stale_temporaries(&place.dir);
+let needed = format!("Directory {shown} is to be made, permission {wanted:o}");
+let change = FileChange::step(Operation::directory(At::of(&place), wanted));
+run.effects.change(change.after(Notice::Needed(needed)).syncing(&place.dir))?;
     run.effects.show(path, [format!("new directory mode {wanted:o}")]);
     let meta = run.effects.files.look_at(&place)?.ok_or(io::ErrorKind::NotFound)?;
     let owners = DesiredPerms {
@@ -143,22 +136,15 @@ fn create_directory(run: &mut Run<'_>, path: &Path, desired: &DesiredPerms) -> i
         rxdirs: false,
         ..desired.clone()
     };
-    run.effects.check_object(
-        &place.dir,
-        place.name(),
-        path,
+    check_object(&mut run.effects, At { dir: &place.dir, name: place.name(), path: path },
         &meta,
         &owners,
         Enforcement::Fix("Directory"),
     )?;
-    if run.effects.dry {
-        return Ok(Outcome::Repaired);
-    }
-    run.effects.report.inform(if wanted == 0o755 {
+    run.effects.say(Notice::Done(if wanted == 0o755 {
         format!("Directory {shown} was made, permission 755")
     } else {
         format!("Directory {shown} had permission 755, changed it to {wanted:o}")
-    });
-    place.dir.sync()?;
+    }));
     Ok(Outcome::Repaired)
 }

@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
+use crate::changes::{At, Operation, Owner};
+use crate::reporting::notice::Notice;
+use crate::run::FileChange;
 use crate::objects::filters;
 use crate::reporting::diff;
 use crate::run::NewObject;
@@ -104,89 +107,23 @@ fn disable(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
         run.effects.left(job);
         return Ok(Outcome::Kept);
     }
-    let emptied = Intent::Edit(dsau_base::digest::blake3(b""));
-    if way != Disposal::Rename && run.effects.is_held(&place.path, emptied) {
-        return Ok(Outcome::Kept);
-    }
-    if meta.is_link() && way == Disposal::Rename && dest.is_none() {
-        if run.effects.is_held(&place.path, Intent::Remove) {
-            return Ok(Outcome::Kept);
-        }
-        let target = run.effects.files.read_link(&place).map_err(sys)?;
-        let done = format!("Deleting link {shown} -> {target}");
-        let needed = format!("delete link {shown} -> {target}");
-        run.effects
-            .change(
-                (&place.dir, place.name(), &place.path),
-                (done, needed),
-                [format!("deleted link {target}")],
-                || place.dir.unlink(place.name()),
-            )
-            .map_err(sys)?;
-        return Ok(Outcome::Repaired);
-    }
-    match way {
-        Disposal::Rename => rename(run, job, &place, &meta, dest),
-        Disposal::Empty => {
-            plain(&meta, &shown)?;
-            run.effects.say_change(
-                format_args!("Truncating (emptying) {shown}"),
-                format_args!("truncate (empty) {shown}"),
-            );
-            run.effects.show(
-                &place.path,
-                diff::old_and_new("size", Some((meta.size().to_string(), "0".into()))),
-            );
-            if run.effects.dry {
-                plan_rotation(run, &place, &meta, 0).map_err(sys)?;
-            } else {
-                run.effects
-                    .with_undo_of_rewrite((&place.dir, place.name(), &place.path), || empty(&place, &meta))
-                    .map_err(sys)?;
-            }
-            Ok(Outcome::Repaired)
-        }
-        Disposal::Rotate(count) => {
-            plain(&meta, &shown)?;
-            run.effects.say_change(
-                format_args!("Rotating files {shown} by {count}"),
-                format_args!("rotate files {shown} by {count}"),
-            );
-            let emptied = diff::old_and_new("size", Some((meta.size().to_string(), "0".into())));
-            run.effects
-                .show(&place.path, [format!("copy to {shown}.1")].into_iter().chain(emptied));
-            if run.effects.dry {
-                plan_rotation(run, &place, &meta, count).map_err(sys)?;
-            } else {
-                run.effects.remove_stale_temporaries(&place.dir);
-                run.effects
-                    .with_undo_of_rewrite((&place.dir, place.name(), &place.path), || rotate(&place, &meta, count))
-                    .map_err(sys)?;
-                let copies = || format!("{shown}: its rotated copies");
-                run.effects.state.trial.note_irreversible(copies);
-            }
-            Ok(Outcome::Repaired)
-        }
-    }
+    let rotation = |copies| FileChange::new(Operation::Rotate { place: &place, old: &meta, copies });
+let emptied = diff::old_and_new("size", Some((meta.size().to_string(), "0".into())));
+let change = match way {
+Disposal::Rename if meta.is_link() && dest.is_none() => {
+let target = run.effects.files.read_link(&place).map_err(sys)?;
+let link = format!("link {shown} -> {target}");
+FileChange::new(Operation::unlink(At::of(&place))).saying(format!("Deleting {link}"), format!("delete {link}")).showing([format!("deleted link {target}")])
 }
-
-/// In a dry run: what [`rotate`] would leave; with a count of 0, [`empty`].
-fn plan_rotation(run: &mut Run<'_>, place: &Place, meta: &Meta, count: u32) -> io::Result<()> {
-    let numbered = |n: u32| place.path.with_file_name(format!("{}.{n}", place.name));
-    for n in (1..=count).rev() {
-        let from = if n == 1 { place.path.clone() } else { numbered(n - 1) };
-        run.effects.files.duplicate(&from, &numbered(n));
-    }
-    let emptied = NewObject::file(meta.mode(), Vec::new()).owned_by(Some(meta.uid()), Some(meta.gid()));
-    run.effects.plan_object(&place.path, emptied)
-}
-
-fn plain(meta: &Meta, shown: &str) -> Result<(), String> {
-    if meta.is_file() {
-        Ok(())
-    } else {
-        Err(format!("{shown} is not a plain file and cannot be rotated"))
-    }
+Disposal::Rename => return rename(run, job, &place, &meta, dest),
+_ if !meta.is_file() && run.effects.awaits_held(&place.path) => return Ok(Outcome::Kept),
+_ if !meta.is_file() => return Err(format!("{shown} is not a plain file and cannot be rotated")),
+Disposal::Empty => rotation(0).saying(format!("Truncating (emptying) {shown}"), format!("truncate (empty) {shown}")).showing(emptied),
+Disposal::Rotate(count) => rotation(count).saying(format!("Rotating files {shown} by {count}"), format!("rotate files {shown} by {count}"))
+.showing([format!("copy to {shown}.1")].into_iter().chain(emptied)),
+};
+let is_changed = run.effects.change(change).map_err(sys)?;
+Ok(if is_changed { Outcome::Repaired } else { Outcome::Kept })
 }
 
 /// `type=` and `size=`
@@ -238,167 +175,35 @@ fn rename(run: &mut Run<'_>, job: &Job, place: &Place, meta: &Meta, dest: Option
     if shown.ends_with(".cfdisabled") || target == place.path {
         return Ok(Outcome::Kept);
     }
-    // A service may watch either name, so both are asked.
-    let is_held = run.effects.is_held(&place.path, Intent::Remove);
-    if run.effects.is_held(&target, Intent::Create(meta.mode())) || is_held {
-        return Ok(Outcome::Kept);
-    }
-    let to = run.effects.files.place(&target).map_err(sys)?;
-    let to_name = target.display();
-    run.effects.say_change(
-        format_args!("Disabling/renaming file {shown} to {to_name} (pending repository move)"),
-        format_args!("disable/rename file {shown} to {to_name}"),
-    );
-    run.effects
-        .show(&place.path, [format!("rename to {}", target.display())]);
-    if run.effects.dry {
-        run.effects.plan_move(&place.path, &target).map_err(sys)?;
-        if !meta.is_link() {
-            run.effects.files.set_attributes(meta, 0o600, meta.uid(), meta.gid());
-        }
-        let own = run.query.value(job, "repository");
-        if let Some((repository, rep_char)) = run.query.repository(own.as_ref()).filter(|_| meta.is_file()) {
-            let saved = repository.join(dsau_transfer::fsx::canonical(&target, rep_char).as_path());
-            run.effects.plan(&repository, None);
-            run.effects.plan_hard_link(&saved, &target).map_err(sys)?;
-            run.effects.plan_removal(&target);
-        }
-        return Ok(Outcome::Repaired);
-    }
-    let held = place.dir.object(place.name()).map_err(sys)?;
-    let now = held.meta().map_err(sys)?;
-    if place.dir.may_be_planted(&now).map_err(sys)? {
-        return Err(sys(planted()));
-    }
-    let undo = run.effects.undo();
-    let aside = (!meta.is_dir()).then(|| undo.record_replacement(&to.dir, to.name(), &target));
-    let renamed = run
-        .effects
-        .with_undo_of_move((&place.dir, place.name(), &place.path), &target, || {
-            aside.iter().try_for_each(|aside| aside.check())?;
-            place.dir.rename(place.name(), &to.dir, to.name())?;
-            if now.is_link() { Ok(()) } else { held.chmod(0o600) }
-        });
-    if let Some(aside) = aside {
-        undo.finish(&aside, &to.dir, to.name(), None);
-    }
-    renamed.map_err(sys)?;
-    run.effects.removed_file(&place.path);
-    to.dir.sync().map_err(sys)?;
-    run.effects
-        .report
-        .inform(format_args!("Renamed {shown} to {}", target.display()));
-    if meta.is_file()
-        && let Some(moved) = to_repository(run, job, &to, &target).map_err(sys)?
-    {
-        let (from, to) = (target.display(), moved.display());
-        run.effects
-            .report
-            .inform(format_args!("Moved {from} to repository location {to}"));
-    }
-    Ok(Outcome::Repaired)
+    let to = &match run.effects.files.place(&target) {
+// A held change would have created its directory.
+Err(_) if run.effects.awaits_held(&target) => {
+run.effects.is_held(&place.path, Intent::Remove);
+return Ok(Outcome::Kept);
+}
+to => to.map_err(sys)?,
+};
+let to_name = target.display();
+let operation = Operation::Rename { at: At::of(place), to, old: meta, mode: 0o600 };
+let change = FileChange::new(operation)
+.saying(format!("Disabling/renaming file {shown} to {to_name} (pending repository move)"), format!("disable/rename file {shown} to {to_name}"))
+.showing([format!("rename to {to_name}")]).after(Notice::Done(format!("Renamed {shown} to {to_name}")));
+if !run.effects.change(change.syncing(&to.dir)).map_err(sys)? { return Ok(Outcome::Kept); }
+run.effects.conflicts.removed_file(&mut run.effects.report, &place.path);
+if meta.is_file() { to_repository(run, job, to).map_err(sys)?; }
+Ok(Outcome::Repaired)
 }
 
 /// Moves a disabled file to the repository, where there is one.
-fn to_repository(run: &mut Run<'_>, job: &Job, from: &Place, path: &Path) -> io::Result<Option<PathBuf>> {
-    let own = run.query.value(job, "repository");
-    let Some((repository, rep_char)) = run.query.repository(own.as_ref()) else {
-        return Ok(None);
-    };
-    let name = dsau_transfer::fsx::canonical(path, rep_char);
-    let target = repository.join(name.as_path());
-    let (to, _) = Place::with_parents(&target, 0o700)?;
-    // Always a copy, so that the undo log has both places.
-    let mut reader = from.dir.read(from.name())?;
-    let mut fresh = StagedFile::new(&to.dir)?;
-    fresh.fill(&mut reader)?;
-    let wanted = Wanted {
-        carry: false,
-        ..Wanted::default()
-    };
-    run.effects
-        .with_undo((&to.dir, to.name(), &target), || fresh.commit(to.name(), &wanted, None))?;
-    run.effects
-        .with_undo((&from.dir, from.name(), path), || from.dir.unlink(from.name()))?;
-    Ok(Some(target))
-}
-
-/// Mode and owner for the copy of a file.
-fn like(meta: &Meta) -> Wanted {
-    let root = nix::unistd::geteuid().is_root();
-    Wanted {
-        mode: meta.mode(),
-        uid: root.then(|| meta.uid()),
-        gid: root.then(|| meta.gid()),
-        ..Wanted::default()
-    }
-}
-
-/// In place: programs that have the file open continue to write to it.
-fn empty(place: &Place, meta: &Meta) -> io::Result<()> {
-    let file = place.dir.open_or_create(place.name(), meta.mode())?;
-    if place.dir.may_be_planted(&dsau_base::sys::at::file_meta(&file)?)? {
-        return Err(planted());
-    }
-    file.set_len(0)
-}
-
-fn planted() -> io::Error {
-    io::Error::new(
-        io::ErrorKind::PermissionDenied,
-        "it has other hard links, and other users can write to its directory",
-    )
-}
-
-/// F.N-1 → F.N, …, F → F.1, and an empty F.
-fn rotate(place: &Place, meta: &Meta, count: u32) -> io::Result<()> {
-    let numbered = |n: u32| {
-        let mut name = place.name.clone();
-        name.extend_from_slice(format!(".{n}").as_bytes());
-        name
-    };
-    for n in (1..count).rev() {
-        move_on(&place.dir, numbered(n).as_bstr(), numbered(n + 1).as_bstr())?;
-    }
-    copy(&place.dir, place.name(), numbered(1).as_bstr(), meta)?;
-    empty(place, meta)
-}
-
-fn move_on(dir: &Dir, from: &BStr, to: &BStr) -> io::Result<()> {
-    match dir.rename(from, dir, to) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
-}
-
-/// Copies instead of renaming: a daemon that has the log open continues to write to it.
-fn copy(dir: &Dir, from: &BStr, to: &BStr, meta: &Meta) -> io::Result<()> {
-    let mut reader = dir.read(from)?;
-    let mut fresh = StagedFile::new(dir)?;
-    fresh.fill(&mut reader)?;
-    fresh.commit(to, &like(meta), None).map(|_| ())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::fs;
-
-    #[test]
-    fn rotation_leaves_an_empty_file() {
-        let top = tempfile::tempdir().unwrap();
-        let path = top.path().join("log");
-        for (name, content) in [("log", "new"), ("log.1", "1"), ("log.2", "2"), ("log.3", "3")] {
-            fs::write(top.path().join(name), content).unwrap();
-        }
-        let place = Place::of(&path).unwrap();
-        let meta = place.look().unwrap().unwrap();
-        rotate(&place, &meta, 3).unwrap();
-        let read = |name: &str| fs::read_to_string(top.path().join(name)).unwrap();
-        assert_eq!(
-            [read("log"), read("log.1"), read("log.2"), read("log.3")],
-            ["", "new", "1", "2"]
-        );
-        assert_eq!(place.look().unwrap().unwrap().inode(), meta.inode());
-    }
+fn to_repository(run: &mut Run<'_>, job: &Job, original: &Place) -> io::Result<()> {
+let own = run.query.value(job, "repository");
+let Some((repository, rep_char)) = run.query.repository(own.as_ref()) else { return Ok(()); };
+let target = repository.join(dsau_transfer::fsx::canonical(&original.path, rep_char).as_path());
+let place = run.effects.place_in_repository(&target)?;
+// Always a copy, so that the undo log has both places.
+let at = At::of(&place);
+run.effects.change(FileChange::step(Operation::Duplicate { at, original }))?;
+let done = format!("Moved {} to repository location {}", original.path.display(), target.display());
+let removal = FileChange::step(Operation::unlink(At::of(original)));
+run.effects.change(removal.after(Notice::Done(done))).map(drop)
 }

@@ -7,6 +7,10 @@ use std::path::{Path, PathBuf};
 use bstr::{BStr, BString, ByteSlice};
 use nix::libc::{S_IFDIR, S_IFREG};
 
+use crate::objects::perms::check_object;
+use crate::changes::{At, Operation, Owner};
+use crate::reporting::notice::Notice;
+use crate::run::FileChange;
 use super::mounts::servers::LINK_CHILDREN;
 use crate::objects::perms::{DesiredPerms, Enforcement};
 use crate::objects::suspicious::Suspicion;
@@ -309,35 +313,11 @@ fn absent(run: &mut Run<'_>, job: &Job, path: &Path, as_dir: bool, check: &mut F
         check.desired.owners.first().copied(),
         check.desired.groups.first().copied(),
     );
-    if run.effects.dry {
-        let new = if as_dir {
-            NewObject::directory(mode)
-        } else {
-            NewObject::file(mode, Vec::new())
-        };
-        run.effects.plan_object(path, new.owned_by(uid, gid))?;
-        return listed(run, &place, path, check).map(|()| true);
-    }
-    run.effects.remove_stale_temporaries(&place.dir);
-    run.effects.with_undo((&place.dir, place.name(), path), || {
-        if as_dir {
-            make_dir(&place.dir, place.name(), mode)?;
-            if uid.is_some() || gid.is_some() {
-                place.dir.object(place.name())?.chown(uid, gid)?;
-            }
-            return place.dir.sync();
-        }
-        let wanted = Wanted {
-            mode,
-            uid,
-            gid,
-            carry: false,
-            ..Wanted::default()
-        };
-        StagedFile::new(&place.dir)?
-            .commit(place.name(), &wanted, None)
-            .map(drop)
-    })?;
+    let (at, owner) = (At::of(&place), Owner { uid, gid });
+let wanted = Wanted { mode, uid, gid, carry: false, ..Wanted::default() };
+run.effects.remove_stale_temporaries(at.dir);
+run.effects.change(if as_dir { FileChange::step(Operation::Directory { at, mode, owner }).syncing(at.dir) }
+else { FileChange::step(Operation::write(at, b"", &wanted, None)) })?;
     listed(run, &place, path, check)?;
     Ok(true)
 }
@@ -346,10 +326,7 @@ fn absent(run: &mut Run<'_>, job: &Job, path: &Path, as_dir: bool, check: &mut F
 fn listed(run: &mut Run<'_>, place: &Place, path: &Path, check: &FileCheck) -> io::Result<()> {
     if check.desired.acl.is_some() {
         let meta = run.effects.files.look_at(place)?.ok_or(io::ErrorKind::NotFound)?;
-        run.effects.check_object(
-            &place.dir,
-            place.name(),
-            path,
+        check_object(&mut run.effects, At { dir: &place.dir, name: place.name(), path: path },
             &meta,
             &check.desired,
             Enforcement::Fix("Object"),
@@ -389,9 +366,7 @@ fn object(
                 Enforcement::Warn
             };
             let shown = check.named.take().unwrap_or_else(|| path.to_path_buf());
-            let differs = run
-                .effects
-                .check_object(dir, name, &shown, meta, &check.desired, enforcement)?;
+            let differs = check_object(&mut run.effects, At { dir: dir, name: name, path: &shown }, meta, &check.desired, enforcement)?;
             check.checked(run, differs);
         }
         let other_device = check.device.is_some_and(|device| device != meta.inode().0);
@@ -413,7 +388,7 @@ fn object(
     if check.act.touch {
         touch(run, dir, name, path, check)?;
     }
-    if meta.is_file() && !check.algorithms.is_empty() && !run.effects.is_planned(path) {
+    if meta.is_file() && !check.algorithms.is_empty() && !run.effects.files.changed(path).is_some() {
         let algorithms = check.algorithms.clone();
         checksums::check(run, dir, name, path, &algorithms)?;
     }
@@ -430,9 +405,7 @@ fn object(
         (true, true) => Enforcement::Fix("Object"),
         (true, false) => Enforcement::Fix("Plain file"),
     };
-    let differs = run
-        .effects
-        .check_object(dir, name, path, meta, &check.desired, enforcement)?;
+    let differs = check_object(&mut run.effects, At { dir: dir, name: name, path: path }, meta, &check.desired, enforcement)?;
     check.checked(run, differs);
     Ok(())
 }
@@ -485,20 +458,7 @@ fn link(
 ) -> io::Result<()> {
     let behind = run.effects.files.look_through(dir, name, path)?;
     if behind.is_none() && check.tidy {
-        if run.effects.is_held(path, Intent::Remove) {
-            return Ok(());
-        }
-        let shown = path.display();
-        check.repaired(run);
-        run.effects.change(
-            (dir, name, path),
-            (
-                format_args!("Removing dead link {shown}"),
-                format_args!("remove the dead link {shown}"),
-            ),
-            ["deleted link".to_string()],
-            || dir.unlink(name).and_then(|()| dir.sync()),
-        )?;
+        if super::links::remove_dead(run, At { dir, name, path }, "deleted link".into())? { check.repaired(run); }
         return Ok(());
     }
     if !check.follow || depth >= check.recurse.min(MAX_DEPTH) {
@@ -528,16 +488,9 @@ fn link(
 
 fn touch(run: &mut Run<'_>, dir: &Dir, name: &BStr, path: &Path, check: &mut FileCheck<'_>) -> io::Result<()> {
     check.repaired(run);
-    run.effects
-        .changed(path.display(), ChangeKind::Changed, "times updated");
-    if run.effects.dry {
-        run.effects
-            .report
-            .say(Level::Silent, format_args!("Need to touch {}", path.display()));
-        return Ok(());
-    }
-    let now = jiff::Timestamp::now().as_nanosecond();
-    dir.set_times(name, now, now)
+    let at = At { dir, name, path };
+let needed = Notice::Needed(format!("Need to touch {}", path.display()));
+run.effects.change(FileChange::new(Operation::Touch { at }).before(needed)).map(drop)
 }
 
 /// `action=compress`
@@ -559,18 +512,14 @@ fn compress(run: &mut Run<'_>, dir: &Dir, path: &Path, check: &mut FileCheck<'_>
         format_args!("compress file {shown}"),
     );
     check.repaired(run);
-    if run.effects.dry {
-        run.effects.changed(shown, ChangeKind::Changed, "compressed");
-        return Ok(());
-    }
     let mut said = Vec::new();
     let mut command = Command::new(Argv::Direct(argv));
     command.chdir = Some(dir.proc_path());
-    let outcome = dsau_base::sys::process::run(&command, &mut |line| said.push(BString::from(line)))?;
-    if outcome.success() {
-        run.effects.changed(shown, ChangeKind::Changed, "compressed");
-        return Ok(());
-    }
+    let outcome = run.effects.execute(&command, |_, line| said.push(BString::from(line)))?;
+let Some(outcome) = outcome.filter(|outcome| !outcome.success()) else {
+run.effects.changed(shown, ChangeKind::Changed, "compressed");
+return Ok(());
+};
     Err(io::Error::other(format!(
         "the compressor exited with status {}: {}",
         outcome.status,

@@ -6,6 +6,9 @@ use std::path::Path;
 
 use bstr::{BStr, BString, ByteSlice};
 
+use crate::changes::{At, Operation, Owner};
+use crate::reporting::notice::Notice;
+use crate::run::FileChange;
 use super::mounts::servers;
 use crate::objects::{filters, selection};
 use crate::rules::path_text::{normalize, relative};
@@ -306,34 +309,16 @@ fn link_one(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: &Link
         run.effects
             .show(from, old.into_iter().chain([format!("new {kind} {target}")]));
     }
-    if run.effects.dry {
-        run.effects.report.bare(
-            Level::Silent,
-            dsau_base::log::clean(&format!("Need to link {arrow}")).as_bytes(),
-        );
-        run.effects.place_with_parents(from)?;
-        match options.kind {
-            LinkKind::Hard => run.effects.plan_hard_link(from, to)?,
-            _ => run.effects.plan_object(from, NewObject::link(target.as_bstr()))?,
-        }
-        return Ok(true);
-    }
-    let hard = options.kind == LinkKind::Hard;
+    run.effects.say(Notice::NeededBare(format!("Need to link {arrow}")));
+let hard = options.kind == LinkKind::Hard;
     // cfengine 2 prints no second message for a single link that replaces a file.
     let moved = old.is_some_and(|old| !old.is_link()) && !options.of_children && !hard;
-    run.effects.report.say(
-        if moved { Level::Verbose } else { Level::Inform },
-        format_args!("{} files {arrow}", if hard { "Hardlinking" } else { "Linking" }),
-    );
-    let place = run.effects.place_with_parents(from)?;
-    run.effects.remove_stale_temporaries(&place.dir);
-    run.effects.with_undo((&place.dir, place.name(), from), || {
-        if hard {
-            fsx::place_hard_link(&Place::of(to)?, &place)
-        } else {
-            fsx::place_symlink(&place.dir, place.name(), target.as_bstr())
-        }
-    })?;
+    run.effects.say(Notice::DoneAt(if moved { Level::Verbose } else { Level::Inform },
+format!("{} files {arrow}", if hard { "Hardlinking" } else { "Linking" })));
+let place = &run.effects.place_with_parents(from)?;
+let operation = if hard { Operation::HardLink { place, original: &files.place(to)? } } else {
+Operation::Link { at: At::of(place), target: target.as_bstr(), owner: Owner::default() } };
+run.effects.change(FileChange::step(operation))?;
     Ok(true)
 }
 
@@ -350,20 +335,7 @@ fn no_target(
         None => None,
     };
     if let (true, Some(place), Some(old_target)) = (options.remove_dangling, old_link, &old_target) {
-        if run.effects.is_held(from, Intent::Remove) {
-            return Ok(false);
-        }
-        let shown = from.display();
-        run.effects.change(
-            (&place.dir, place.name(), from),
-            (
-                format_args!("Removing dead link {shown}"),
-                format_args!("remove the dead link {shown}"),
-            ),
-            [format!("deleted link {old_target}")],
-            || place.dir.unlink(place.name()).and_then(|()| place.dir.sync()),
-        )?;
-        return Ok(true);
+        return remove_dead(run, At::of(place), format!("deleted link {old_target}"));
     }
     let is_wrong = old_target.as_ref() != Some(target);
     if is_wrong && !run.may_follow(job, from.display(), format_args!("created (link to {target})")) && !options.silent {
@@ -375,6 +347,13 @@ fn no_target(
         run.effects.mark(job, Outcome::Failed);
     }
     Ok(false)
+}
+
+/// Removes a link that leads nowhere. `line` is for `--diff`. False: the removal is held.
+pub(super) fn remove_dead(run: &mut Run<'_>, at: At<'_>, line: String) -> io::Result<bool> {
+let shown = at.path.display();
+let change = FileChange::new(Operation::unlink(at)).saying(format!("Removing dead link {shown}"), format!("remove the dead link {shown}"));
+run.effects.change(change.showing([line]).syncing(at.dir))
 }
 
 /// Moves what has the name of the link aside, if the rule allows it. An old link stays: the new one replaces it. False: the
@@ -404,9 +383,7 @@ fn clear_name(
             run.effects.left(job);
             return Ok(false);
         }
-        if !run.effects.dry {
-            run.effects.report.inform(format_args!("Removing link {shown}"));
-        }
+        run.effects.say(Notice::Done(format!("Removing link {shown}")));
         return Ok(true);
     }
     if options.kind == LinkKind::Hard && !options.silent {
@@ -426,33 +403,17 @@ fn clear_name(
         return Ok(false);
     }
     // The message names the plain backup, as in cfengine 2; the file has a time stamp.
-    if run.effects.dry {
-        let text = format_args!("Need to move {shown} to {shown}.cfsaved");
-        run.effects.report.say(Level::Silent, text);
-    } else {
-        run.effects
-            .report
-            .inform(format_args!("Moving {shown} to {shown}.cfsaved"));
-    }
-    let mut keep = Backup::beside(&place.path);
+    run.effects.say_change(format_args!("Moving {shown} to {shown}.cfsaved"), format_args!("move {shown} to {shown}.cfsaved"));
+let mut keep = Backup::beside(&place.path);
     keep.stamp = Some(run.query.now.clone());
     keep.made = run.effects.backups_made.clone();
     let saved = keep.name_of(place.name());
     run.effects.report.verbose(format_args!("The backup is {saved}"));
-    let aside = place.path.with_file_name(saved.as_path());
-    match (old.is_dir(), run.effects.dry) {
-        (true, true) => run.effects.plan_move(&place.path, &aside)?,
-        (true, false) => run
-            .effects
-            .with_undo_of_move((&place.dir, place.name(), &place.path), &aside, || {
-                place.dir.rename(place.name(), &place.dir, saved.as_bstr())
-            })?,
-        // A service would read a backup beside its files, and has the old one in its journal.
-        (false, _) if run.effects.state.undo().is_watched(&place.path) => {}
-        (false, true) => run.effects.files.back_up(&place.path, &keep),
-        // Only a second name: the link is renamed over the first one.
-        (false, false) => run.effects.back_up(place, &keep)?,
-    }
+    let (at, backup, is_dir) = (At::of(place), &keep, old.is_dir());
+if is_dir { run.effects.change(FileChange::step(Operation::SetAside { at, backup, is_dir }))?; }
+else if !run.effects.state.undo().is_watched(at.path) {
+// A service would read a backup beside its files, and has the old one in its journal.
+run.effects.change(FileChange::step(Operation::BackUp { at, backup }))?; }
     Ok(true)
 }
 

@@ -9,11 +9,9 @@
 //!    `work: Work::Each(keep)` and `..Action::DEFAULT`. Set `is_reversible` if the undo log has everything that the action changes.
 //! 2. In `fn keep(run: &mut Run<'_>, job: &Job)`, compare `job.path()` with the rule. `run.query.value(job, "mode")` reads an attribute.
 //!    Look at files through `run.effects.files`, so that a dry run sees what earlier rules would have done.
-//! 3. Before a change, call `run.effects.is_held(path, intent)`. If it returns true, a service has rejected this change, and the path must
-//!    be left alone.
-//! 4. Make the change within `run.effects.with_undo` or one of its variants. In a dry run, call `plan_object` or another `plan_` method
-//!    instead. To remove a name, `run.effects.change` covers both cases. Report other changes, failures and owed work with `changed`,
-//!    `failed` and `owes`.
+//! 3. Describe each change of a file as an `Operation`, and pass it to `run.effects.change` with its messages. That holds, records and
+//!    reports it, and plans it in a dry run. Before a change of several steps, ask `run.effects.is_held` once for all of them.
+//! 4. Report other changes, failures and owed work with `changed`, `failed` and `owes`.
 //! 5. End with `run.record(job, outcome)`, which counts the promise and sets the classes of `define=` or `elsedefine=`.
 //! 6. Add `mod NAME;` and `&NAME::ACTION` to this file. In the crate `policy`, add the word to `ACTIONS` in `names.rs`, a new section to
 //!    `section.rs`, and new attributes to `attr.rs`.

@@ -5,6 +5,9 @@ use std::path::Path;
 
 use bstr::{BStr, BString, ByteSlice};
 
+use crate::changes::{At, Operation, Owner};
+use crate::reporting::notice::Notice;
+use crate::run::{FileChange, Planned};
 use crate::reporting::diff;
 use crate::reporting::event::Digest;
 use crate::services::Intent;
@@ -47,20 +50,20 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
 }
 
 fn rewrite(run: &mut Run<'_>, jobs: &[Job]) -> io::Result<Outcome> {
-    let link = run.query.paths.at("/etc/resolv.conf");
-    let real = match std::fs::canonicalize(&link) {
-        Ok(real) => real,
+    let files = run.effects.files.clone();
+let link = run.query.paths.at("/etc/resolv.conf");
+    let real = match files.follow(&link) { Ok((real, _)) => real,
         Err(error) if error.kind() == io::ErrorKind::NotFound => link.clone(),
         Err(error) => return Err(error),
     };
-    let old = read(&Place::of(&real)?)?;
+    let old = read(&files, &files.place(&real)?)?;
     // A symbolic link stays, and its target is written. The exception is the file in /run of a service such as
     // systemd-resolved, which rewrites it at any time: there the link is replaced by a file, which the service reads and leaves
     // alone.
     let generated =
         real.starts_with(std::fs::canonicalize(run.query.paths.at("/run")).unwrap_or_else(|_| "/run".into()));
     let path = if generated { link } else { real };
-    let place = Place::of(&path)?;
+    let place = files.place(&path)?;
     let is_known = |domain: &BString| !domain.is_empty() && domain != "undefined.domain";
     let domain = run.query.get("domain").filter(is_known);
     let servers: Vec<BString> = jobs.iter().map(|job| job.object.clone()).collect();
@@ -74,25 +77,13 @@ fn rewrite(run: &mut Run<'_>, jobs: &[Job]) -> io::Result<Outcome> {
     if !generated && old.as_deref() == Some(new.as_slice()) {
         return Ok(Outcome::Kept);
     }
-    if run
-        .effects
-        .is_held(&path, Intent::Edit(dsau_base::digest::blake3(&new)))
-    {
-        return Ok(Outcome::Kept);
-    }
-    let shown = path.display().to_string();
-    run.effects.say_change(
-        format_args!("Saving edit changes to file {shown}"),
-        format_args!("edit file {shown}"),
-    );
-    if run.query.options.diff {
-        let lines = diff::unified(&path, old.as_deref().unwrap_or_default(), &new);
-        run.effects.report.diff(&lines);
-    }
-    if !run.effects.dry {
-        save(run, &place, &path, &new)?;
-    }
-    if run.effects.report.wants_digests() {
+    let shown = path.display();
+let wanted = Wanted { mode: 0o644, ..Wanted::default() };
+let change = FileChange::new(Operation::write(At::of(&place), &new, &wanted, None))
+.saying(format!("Saving edit changes to file {shown}"), format!("edit file {shown}"));
+let lines = diff::unified(&path, old.as_deref().unwrap_or_default(), &new);
+if !run.effects.change(change.before(Notice::Diff(lines)))? { return Ok(Outcome::Kept); }
+if run.effects.report.wants_digests() {
         let name = path.as_os_str().as_encoded_bytes();
         run.effects
             .report
@@ -101,29 +92,13 @@ fn rewrite(run: &mut Run<'_>, jobs: &[Job]) -> io::Result<Outcome> {
     Ok(Outcome::Repaired)
 }
 
-fn save(run: &mut Run<'_>, place: &Place, path: &Path, new: &[u8]) -> io::Result<()> {
-    run.effects.remove_stale_temporaries(&place.dir);
-    let wanted = Wanted {
-        mode: 0o644,
-        ..Wanted::default()
-    };
-    run.effects
-        .with_undo((&place.dir, place.name(), path), || {
-            write_whole(&place.dir, place.name(), new, &wanted, None)
-        })
-        .map(|_| ())
-}
 
-fn read(place: &Place) -> io::Result<Option<Vec<u8>>> {
+fn read(files: &Planned, place: &Place) -> io::Result<Option<Vec<u8>>> {
     // A link that still exists here is dangling, such as that of a service which is switched off. The file replaces it.
-    if place.look()?.is_some_and(|meta| meta.is_link()) {
+    if files.look_at(place)?.is_none_or(|meta| meta.is_link()) {
         return Ok(None);
     }
-    let file = match place.dir.read(place.name()) {
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error),
-    };
+    let Some(file) = files.read(place)? else { return Ok(None) };
     let mut content = Vec::new();
     file.take(MAX_BYTES + 1).read_to_end(&mut content)?;
     if content.len() as u64 > MAX_BYTES {

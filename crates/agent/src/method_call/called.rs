@@ -127,33 +127,15 @@ impl Called {
         Ok(())
     }
 
-    /// A parameter that is a path becomes a private file with the argument as content.
-    pub(crate) fn write_files(&self, context: &Context, undo: &Undo) -> Result<(), String> {
+/// The arguments that are files and must be written: the path and the content of each.
+    pub(crate) fn outdated_files(&self, context: &Context) -> Vec<(BString, Vec<u8>)> {
         let words = context.list("MethodParameters");
         let files = words
             .iter()
             .zip(&self.call.args)
             .filter(|(word, _)| word.starts_with(b"/"));
-        for (path, content) in files {
-            let write = || {
-                let place = Place::of(path.as_path())?;
-                let wanted = Wanted {
-                    carry: false,
-                    ..Wanted::default()
-                };
-                let (dir, name) = (&place.dir, place.name());
-                if has_content(&place, content) {
-                    return Ok(());
-                }
-                let change = undo.record_replacement(dir, name, path.as_path());
-                change.check()?;
-                write_whole(dir, name, content, &wanted, None)?;
-                undo.finish(&change, dir, name, None);
-                io::Result::Ok(())
-            };
-            write().map_err(|error| format!("the argument cannot be written to {path}: {error}"))?;
-        }
-        Ok(())
+        files.filter(|(path, content)| !Place::of(path.as_path()).is_ok_and(|place| has_content(&place, content)))
+.map(|(path, content)| (path.to_vec().into(), content.to_vec())).collect()
     }
 
     /// The methods that led here, with this one.

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `report` | the messages of a run, and their receiver: [`report::Sink`] |
 //! | `level` | which messages are printed |
+//! | `notice` | the messages about a change, for a real run and for a dry run |
 //! | `outcome` | the outcomes of promises, and their counts |
 //! | `event` | `--json` |
 //! | `diff` | `--diff` |
@@ -15,3 +16,4 @@ pub(crate) mod level;
 pub(crate) mod outcome;
 pub(crate) mod redaction;
 pub mod report;
+pub(crate) mod notice;

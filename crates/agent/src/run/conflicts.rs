@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
-use super::Effects;
-use crate::reporting::report::Level;
+use crate::changes::undo::Perms;
+use crate::reporting::report::{Level, Report};
 use dsau_policy::Pos;
 
 /// Files for which rules are remembered.
@@ -30,12 +30,10 @@ struct ContentRule {
 /// The first rule that changed the permissions of a file.
 struct PermissionRule {
     pos: Pos,
-    before: Permissions,
+    before: Perms,
 }
 
-/// Mode, owner and group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Permissions(pub u32, pub u32, pub u32);
+
 
 impl Conflicts {
     /// Sets the rule that is carried out from now on.
@@ -47,60 +45,60 @@ impl Conflicts {
     pub fn rule(&self) -> Option<&Pos> {
         self.rule.as_ref()
     }
-}
 
-fn is_same(one: &Pos, other: &Pos) -> bool {
-    (&one.file, one.line) == (&other.file, other.line)
-}
-
-impl Effects<'_> {
     /// Records which rule gave a file its content. Reports a conflict if another rule did so before and one of the two restores
     /// the content of a source, or if another rule has removed the file.
-    pub fn gave_content(&mut self, path: &Path, pos: &Pos, restores: bool) {
-        if self.conflicts.contents.len() >= MAX_FILES {
+    pub fn gave_content(&mut self, report: &mut Report<'_>, path: &Path, pos: &Pos, restores: bool) {
+        if self.contents.len() >= MAX_FILES {
             return;
         }
         let rule = ContentRule {
             pos: pos.clone(),
             restores,
         };
-        let removed = self.conflicts.removed.remove(path);
-        let before = self.conflicts.contents.insert(path.to_path_buf(), rule);
+        let removed = self.removed.remove(path);
+        let before = self.contents.insert(path.to_path_buf(), rule);
         let before = before.filter(|before| before.restores || restores);
         if let Some(old) = before.map(|before| before.pos).or(removed) {
-            self.tell_conflict(path, &old, pos);
+            tell_conflict(report, path, &old, pos);
         }
     }
 
     /// Records that the current rule changed the permissions of a file. Reports a conflict if this restores what they were
     /// before another rule changed them.
-    pub fn gave_permissions(&mut self, path: &Path, before: Permissions, after: Permissions) {
-        let Some(pos) = self.conflicts.rule.clone() else { return };
-        match self.conflicts.permissions.get(path) {
+    pub fn gave_permissions(&mut self, report: &mut Report<'_>, path: &Path, before: Perms, after: Perms) {
+        let Some(pos) = self.rule.clone() else { return };
+        match self.permissions.get(path) {
             Some(first) if first.before == after && !is_same(&first.pos, &pos) => {
                 let old = first.pos.clone();
-                self.tell_conflict(path, &old, &pos);
+                tell_conflict(report, path, &old, &pos);
             }
             Some(_) => {}
-            None if self.conflicts.permissions.len() >= MAX_FILES => {}
+            None if self.permissions.len() >= MAX_FILES => {}
             None => {
                 let rule = PermissionRule { pos, before };
-                self.conflicts.permissions.insert(path.to_path_buf(), rule);
+                self.permissions.insert(path.to_path_buf(), rule);
             }
         }
     }
 
     /// Records that the current rule removed a file. Reports a conflict if another rule has written it in this run.
-    pub fn removed_file(&mut self, path: &Path) {
-        let Some(pos) = self.conflicts.rule.clone() else { return };
-        match self.conflicts.contents.remove(path) {
-            Some(written) => self.tell_conflict(path, &written.pos, &pos),
-            None if self.conflicts.removed.len() >= MAX_FILES => {}
-            None => _ = self.conflicts.removed.insert(path.to_path_buf(), pos),
+    pub fn removed_file(&mut self, report: &mut Report<'_>, path: &Path) {
+        let Some(pos) = self.rule.clone() else { return };
+        match self.contents.remove(path) {
+            Some(written) => tell_conflict(report, path, &written.pos, &pos),
+            None if self.removed.len() >= MAX_FILES => {}
+            None => _ = self.removed.insert(path.to_path_buf(), pos),
         }
     }
 
-    fn tell_conflict(&mut self, path: &Path, old: &Pos, new: &Pos) {
+}
+
+fn is_same(one: &Pos, other: &Pos) -> bool {
+    (&one.file, one.line) == (&other.file, other.line)
+}
+
+    fn tell_conflict(report: &mut Report<'_>, path: &Path, old: &Pos, new: &Pos) {
         if is_same(old, new) {
             return;
         }
@@ -112,6 +110,5 @@ impl Effects<'_> {
             new.file,
             new.line
         );
-        self.report.say(Level::Silent, text);
+        report.say(Level::Silent, text);
     }
-}

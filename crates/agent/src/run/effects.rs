@@ -9,6 +9,8 @@ use std::time::Instant;
 
 use bstr::{BStr, BString};
 
+use dsau_base::sys::process::{self, Command};
+use crate::reporting::notice::Notice;
 use super::conflicts::Conflicts;
 use crate::changes::planned::Planned;
 use crate::changes::undo::{self, PendingChange, Undo};
@@ -136,116 +138,28 @@ impl OpenPromise {
     }
 }
 
-/// A directory, a name in it, and the path of both.
-type At<'a> = (&'a Dir, &'a BStr, &'a Path);
-
-/// Changes of files: [`Effects::change`], or `with_undo` and its variants for actions that report or do more; these must not be
-/// called in a dry run.
+/// Commands.
 impl Effects<'_> {
-    /// Removes a name in a directory: reports it as [`Effects::say_change`] does, shows it with `--diff`, and
-    /// unless this is a dry run acts, with undo entries before and after.
-    pub fn change(
-        &mut self,
-        at: At<'_>,
-        (done, needed): (impl Display, impl Display),
-        shown: impl IntoIterator<Item = String>,
-        act: impl FnOnce() -> io::Result<()>,
-    ) -> io::Result<()> {
-        self.say_change(done, needed);
-        self.show(at.2, shown);
-        if !self.dry {
-            return self.with_undo(at, act);
-        }
-        self.plan_removal(at.2);
-        Ok(())
-    }
-
-    /// The undo log. To be called only where something is really changed, never in a dry run.
-    pub fn undo(&mut self) -> Undo {
-        let undo = self.state.undo();
-        if let Some(why) = undo.take_failure() {
-            undo::tell(&mut self.report, &why);
-        }
-        undo
-    }
-
-    /// Replaces or removes a name in a directory, with undo entries before and after.
-    pub fn with_undo<T>(&mut self, at: At<'_>, act: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-        self.logged(at, Undo::record_replacement, act)
-    }
-
-    /// As [`Effects::with_undo`], for a change in place.
-    pub fn with_undo_of_rewrite<T>(&mut self, at: At<'_>, act: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-        self.logged(at, Undo::record_rewrite, act)
-    }
-
-    /// As [`Effects::with_undo`], saving only small files: for what is removed to make room.
-    pub fn with_undo_if_small(&mut self, at: At<'_>, act: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        self.logged(at, Undo::record_small_replacement, act)
-    }
-
-    fn logged<T>(
-        &mut self,
-        (dir, name, path): At<'_>,
-        record: fn(&Undo, &Dir, &BStr, &Path) -> PendingChange,
-        act: impl FnOnce() -> io::Result<T>,
-    ) -> io::Result<T> {
-        let (undo, old) = (self.undo(), self.object_at(dir, name));
-        let begun = record(&undo, dir, name, path);
-        let result = begun.check().and_then(|()| act());
-        undo.finish(&begun, dir, name, None);
-        result.inspect(|_| self.replaced((dir, name, path), old))
-    }
-
-    /// As [`Effects::with_undo`], for a rename. A directory is not copied: its new path is logged.
-    pub fn with_undo_of_move(
-        &mut self,
-        (dir, name, path): At<'_>,
-        to: &Path,
-        act: impl FnOnce() -> io::Result<()>,
-    ) -> io::Result<()> {
-        let undo = self.undo();
-        let begun = undo.record_move(dir, name, path, to);
-        let result = begun.check().and_then(|()| act());
-        undo.finish(&begun, dir, name, None);
-        result.inspect(|()| self.describe_move(path, to))
-    }
-
-    /// Gives an object that is about to be replaced a second name.
-    pub fn back_up(&mut self, place: &Place, backup: &Backup) -> io::Result<()> {
-        let undo = self.undo();
-        undo.record_backup(&place.dir, backup);
-        // As it is without the second name. The replacement completes the entry.
-        undo.record_replacement(&place.dir, place.name(), &place.path).check()?;
-        fsx::save(&place.dir, place.name(), backup).map(drop)
-    }
-
-    /// Removes temporary files of killed runs from a directory. To be called before the first write to it; does it once a
-    /// run.
-    pub fn remove_stale_temporaries(&mut self, dir: &Dir) {
-        if self.dry {
-            return;
-        }
-        if let Ok(meta) = dir.self_meta()
-            && self.swept.insert(meta.inode())
-        {
-            match fsx::sweep(dir) {
-                Ok(0) | Err(_) => {}
-                Ok(count) => self.report.verbose(format_args!(
-                    "Removed {} left by an interrupted run",
-                    counted(count, "temporary file")
-                )),
-            }
-        }
-    }
+/// Runs a command that changes the machine, and passes on each line of its output. A dry run starts nothing, and has no outcome.
+pub fn execute(&mut self, command: &Command, mut on_line: impl FnMut(&mut Report<'_>, &[u8])) -> io::Result<Option<process::Outcome>> {
+if self.dry { return Ok(None); }
+process::run(command, &mut |line| on_line(&mut self.report, line)).map(Some)
+}
 }
 
 /// Messages.
 impl Effects<'_> {
-    /// The level of messages about changes. In a dry run they are always printed.
-    pub fn doing(&self) -> Level {
-        if self.dry { Level::Silent } else { Level::Inform }
-    }
+/// Prints a notice, if it is for this kind of run.
+pub fn say(&mut self, notice: Notice) {
+match (notice, self.dry) {
+(Notice::Done(text) | Notice::Either(text), false) => self.report.inform(text),
+(Notice::DoneAt(level, text), false) => self.report.say(level, text),
+(Notice::Needed(text) | Notice::Either(text), true) => self.report.say(Level::Silent, text),
+(Notice::NeededBare(text), true) => self.report.bare(Level::Silent, dsau_base::log::clean(&text).as_bytes()),
+(Notice::Diff(lines), _) if self.shows_diffs => self.report.diff(&lines),
+_ => {}
+}
+}
 
     /// Reports a change: what is done, or in a dry run what would be, as in `Need to delete file F`.
     pub fn say_change(&mut self, done: impl Display, needed: impl Display) {

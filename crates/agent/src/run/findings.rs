@@ -1,14 +1,35 @@
-//! How an action reports a change, a failure or owed work as data. This prints nothing and counts no outcome.
+//! How an action reports a change, a failure or owed work as data. This counts no outcome.
 
 use std::fmt::Display;
+use std::path::Path;
 
 use bstr::{BString, ByteSlice};
 
+use crate::changes::planned::Node;
+use crate::changes::undo::Perms;
+use crate::reporting::diff;
+use crate::reporting::report::Level;
+use crate::rules::owner::{group_name, user_name};
+use dsau_transfer::fsx::Meta;
 use super::Effects;
 use crate::reporting::event::{Change, ChangeKind, Finding, What};
 
 /// Lines that are kept of the output of a failed program.
 const OUTPUT_LINES: usize = 5;
+
+/// The lines that a preview shows of a change, and whether not everybody may read them.
+pub type ShownDiff = (Vec<BString>, bool);
+
+/// `file, mode 644`, `link to /a`
+fn what_it_is(node: &Node) -> String {
+    let kind = match node.meta {
+        meta if meta.is_link() => return format!("link to {}", node.target),
+        meta if meta.is_dir() => "directory",
+        meta if meta.is_file() => "file",
+        _ => "special file",
+    };
+    format!("{kind}, mode {:o}", node.meta.mode())
+}
 
 impl Effects<'_> {
     /// Reports a change that was made, or that a dry run would make. `detail` completes the kind (`to 1.2-3`) and may be
@@ -79,7 +100,90 @@ impl Effects<'_> {
         self.found(object, || What::AwaitsOwner(why));
     }
 
-    fn found(&mut self, object: impl Display, what: impl FnOnce() -> What) {
+        /// In a dry run: any file or user may exist from here on.
+    pub fn plan_unknown_effects(&mut self) {
+        self.has_unknown_effects = true;
+    }
+
+
+    /// As [`super::Run::may_follow`], without counting the promise.
+    pub fn may_follow(&mut self, object: impl Display, change: impl Display) -> bool {
+        if !self.has_unknown_effects {
+            return false;
+        }
+        let was_tentative = std::mem::replace(&mut self.is_tentative, true);
+        self.report.set_tentative(true);
+        self.report.say(Level::Silent, format_args!("{object}: {change}"));
+        self.changed(object, ChangeKind::Changed, change);
+        self.is_tentative = was_tentative;
+        self.report.set_tentative(was_tentative);
+        true
+    }
+
+    /// Shows how the content of a file changes, with `--diff`. `modes` are those of the file before and after, and of its
+    /// source. The result belongs to the finding of a dry run.
+    pub fn show_diff(&mut self, path: &Path, lines: Vec<BString>, modes: &[u32]) -> ShownDiff {
+        if !lines.is_empty() && self.report.redaction.has_file(path) {
+            self.report.diff(&diff::secret(path));
+            return (diff::secret(path), false);
+        }
+        let private = !lines.is_empty() && modes.iter().any(|mode| mode & 0o004 == 0);
+        if private && self.hides_private {
+            self.report.diff(&diff::private(path));
+        } else {
+            self.report.diff(&lines);
+        }
+        (lines, private)
+    }
+
+    /// Reports the difference between the old and the new object of a path.
+    pub(super) fn describe(&mut self, path: &Path, old: Option<&Node>, new: Option<&Node>, diff: ShownDiff) {
+        let shown = path.display();
+        match (old, new) {
+            (None, None) => {}
+            (Some(_), None) => self.changed(shown, ChangeKind::Removed, ""),
+            (None, Some(new)) => {
+                self.found_change(shown, ChangeKind::Created, format_args!("({})", what_it_is(new)), diff)
+            }
+            (Some(old), Some(new)) if old.meta.is_file() && new.meta.is_file() => {
+                self.found_change(shown, ChangeKind::Updated, "", diff);
+                self.describe_attributes(path, &old.meta, Perms::of(&new.meta));
+            }
+            (Some(old), Some(new)) => {
+                let detail = format!("({}; was {})", what_it_is(new), what_it_is(old));
+                self.found_change(shown, ChangeKind::Replaced, detail, diff);
+            }
+        }
+    }
+
+    /// Reports a new mode, owner or group.
+    pub(super) fn describe_attributes(&mut self, path: &Path, old: &Meta, Perms { mode, uid, gid }: Perms) {
+        let octal = |mode: u32| format!("{mode:o}");
+        for (kind, old, new, name) in [
+            (ChangeKind::Mode, old.mode(), mode, octal as fn(u32) -> String),
+            (ChangeKind::Owner, old.uid(), uid, user_name),
+            (ChangeKind::Group, old.gid(), gid, group_name),
+        ] {
+            if old != new {
+                self.changed(
+                    path.display(),
+                    kind,
+                    format_args!("from {} to {}", name(old), name(new)),
+                );
+            }
+        }
+    }
+
+    pub(super) fn describe_move(&mut self, path: &Path, to: &Path) {
+        // The name of a backup may have the time of the run.
+        if to.extension().is_some_and(|extension| extension == "cfsaved") {
+            self.changed(path.display(), ChangeKind::Renamed, "to a backup");
+        } else {
+            self.changed(path.display(), ChangeKind::Renamed, format_args!("to {}", to.display()));
+        }
+    }
+
+fn found(&mut self, object: impl Display, what: impl FnOnce() -> What) {
         if !self.report.listens() {
             return;
         }

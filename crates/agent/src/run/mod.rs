@@ -4,7 +4,6 @@ mod conflicts;
 mod effects;
 mod file_changes;
 mod findings;
-mod held;
 mod listings;
 mod measurements;
 mod query;
@@ -25,28 +24,29 @@ use std::time::Duration;
 
 use bstr::{BStr, BString, ByteSlice};
 
+use crate::changes::{At, Operation};
 use crate::method_call::AgentId;
 use crate::options::RunOptions;
 use crate::reporting::outcome::{Counts, Outcome};
 use crate::reporting::report::{Report, RuleSwitches};
 use crate::rules::path_text::is_absolute_or_home;
-use crate::rules::promise::{BadAttr, Job, boolean};
+use crate::rules::promise::{BadAttr, BytesPath, Job, boolean};
 use crate::sources::{OpenOptions, Sources};
 use dsau_base::sys::Paths;
 use dsau_policy::data::ElementSet;
 use dsau_policy::facts::Machine;
 use dsau_policy::{Context, Phase, Program};
-use dsau_transfer::fsx::{BackupsMade, Source, SourceError, Sync};
+use dsau_transfer::fsx::{BackupsMade, Place, Wanted, Source, SourceError, Sync};
 use dsau_transfer::sync::Compress;
 use resources::Resources;
 use state::RunState;
 
 pub use crate::changes::planned::{NewObject, Node, Planned, PlannedSource};
 use conflicts::Conflicts;
-pub(crate) use conflicts::Permissions;
 pub use effects::{Effects, StopReason};
 pub(crate) use effects::{OpenPromise, Part};
-pub use file_changes::ShownDiff;
+pub use file_changes::{FileChange, InstallBatch, InstallReport};
+pub use findings::ShownDiff;
 pub use query::Query;
 
 /// Its own methods are those that need both parts: an outcome sets classes.
@@ -241,13 +241,19 @@ impl<'a> Run<'a> {
         let Some(called) = self.effects.called.as_ref().filter(|_| !self.effects.dry) else {
             return true;
         };
-        let Err(why) = called.write_files(&self.query.context, &self.effects.state.undo()) else {
-            return true;
-        };
-        self.effects.report.error(why);
-        self.effects.count(Outcome::Failed);
-        false
-    }
+        let wanted = Wanted { carry: false, ..Wanted::default() };
+for (path, content) in called.outdated_files(&self.query.context) {
+let written = Place::of(path.as_path()).and_then(|place| {
+let write = Operation::write(At::of(&place), &content, &wanted, None);
+self.effects.change(FileChange::step(write))
+});
+if let Err(error) = written {
+self.effects.report.error(format_args!("the argument cannot be written to {path}: {error}"));
+self.effects.count(Outcome::Failed);
+return false;
+}
+}
+true }
 }
 
 /// Classes and variables that an action sets.

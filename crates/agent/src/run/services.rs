@@ -1,7 +1,9 @@
-//! Acts on a service, so that a withdrawal of the revision can restore it and the units around it.
+//! Acts on a service, so that a withdrawal of the revision can restore it and the units around it. Holds back the changes
+//! that a service has rejected, and the removal of a file that it needs to stop.
 
 use std::path::Path;
 
+use crate::services::Intent;
 use super::Effects;
 use crate::changes::undo::Scope;
 use crate::quiet_command::Failed;
@@ -9,7 +11,52 @@ use crate::services::links::with_links;
 use crate::services::{self, Activated, Change, Failure, Files, Retiring, Spec, Status, Step};
 use dsau_base::sys::Paths;
 
+/// Promises of these actions may be open while others run, and must not run twice.
+const BACKGROUND_ACTIONS: [&str; 3] = ["shellcommands", "packages", "methods"];
+
 impl Effects<'_> {
+    /// [`Effects::change`] asks this itself. An action asks ahead for a change of several steps, which is held as a whole.
+/// True: the action must leave the path
+    /// alone, and must not count or report it. The promise of the service reports the rejection.
+    pub fn is_held(&mut self, path: &Path, intent: Intent<'_>) -> bool {
+        self.hold(path, Some(intent))
+    }
+
+    /// As [`Effects::is_held`], for a promise that needs an object which a held change would have created or replaced.
+    pub fn awaits_held(&mut self, path: &Path) -> bool {
+        self.state.services.has_rejections() && self.hold(path, None)
+    }
+
+    fn hold(&mut self, path: &Path, intent: Option<Intent<'_>>) -> bool {
+        if self.state.services.by_key.is_empty() {
+            return false;
+        }
+        let open = self
+            .begun
+            .iter()
+            .filter(|(_, promise)| !BACKGROUND_ACTIONS.contains(&promise.action));
+        let (ids, shown) = (Vec::from_iter(open.map(|(id, _)| *id)), path.display());
+        if self.state.services.hold(path, intent, &ids) {
+            self.report.verbose(format_args!(
+                "{shown} was not changed: a service has rejected this change"
+            ));
+        } else if let Some(Intent::Remove) = intent
+            && let Some(name) = self.stop_users_of(path)
+        {
+            self.report.error(format_args!(
+                "{shown} was not removed: the stop of service {name} has failed"
+            ));
+        } else {
+            return false;
+        }
+        for (_, promise) in self.begun.iter_mut().filter(|(id, _)| ids.contains(id)) {
+            // Without a lock it is due again after a release, and in the next run.
+            (promise.left, promise.key) = (true, None);
+        }
+        true
+    }
+
+
     /// In a dry run, returns what would happen.
     pub(crate) fn activate(&mut self, spec: &Spec, paths: &Paths, change: Option<Change>, files: Files) -> Activated {
         let mut manager = services::manager_of(spec, paths);
@@ -52,7 +99,7 @@ impl Effects<'_> {
 
     /// Before a path is removed: stops the services that the rules stop and that need it, and those whose rules come earlier.
     /// Returns a service that still needs the path, because its stop has failed.
-    pub(super) fn stop_users_of(&mut self, path: &Path) -> Option<String> {
+    fn stop_users_of(&mut self, path: &Path) -> Option<String> {
         let mut all = std::mem::take(&mut self.state.services.retiring);
         let count = all
             .iter_mut()

@@ -87,23 +87,3 @@ impl Run<'_> {
     }
 }
 
-impl Effects<'_> {
-    /// In a dry run: any file or user may exist from here on.
-    pub fn plan_unknown_effects(&mut self) {
-        self.has_unknown_effects = true;
-    }
-
-    /// As [`Run::may_follow`], without counting the promise.
-    pub fn may_follow(&mut self, object: impl Display, change: impl Display) -> bool {
-        if !self.has_unknown_effects {
-            return false;
-        }
-        let was_tentative = std::mem::replace(&mut self.is_tentative, true);
-        self.report.set_tentative(true);
-        self.report.say(Level::Silent, format_args!("{object}: {change}"));
-        self.changed(object, ChangeKind::Changed, change);
-        self.is_tentative = was_tentative;
-        self.report.set_tentative(was_tentative);
-        true
-    }
-}

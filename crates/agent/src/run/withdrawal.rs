@@ -5,8 +5,8 @@ use std::io::{self, Read};
 
 use bstr::{ByteSlice, ByteVec};
 
-use super::conflicts::Permissions;
-use super::{Effects, NewObject, Run};
+use crate::changes::Operation;
+use super::{Effects, FileChange, ShownDiff, NewObject, Run};
 use crate::changes::undo::{NetChange, ObjectState};
 use crate::reporting::diff;
 use crate::reporting::event::ChangeKind;
@@ -63,7 +63,7 @@ impl Run<'_> {
             effects
                 .report
                 .say(Level::Silent, format_args!("Need to revert {}", path.display()));
-            if let Err(error) = effects.plan_revert(change) {
+            if let Err(error) = plan_revert(effects, change) {
                 effects.changed(path.display(), ChangeKind::Changed, format_args!("not undone: {error}"));
             }
         }
@@ -81,21 +81,20 @@ impl Run<'_> {
     }
 }
 
-impl Effects<'_> {
-    fn plan_revert(&mut self, change: &NetChange) -> io::Result<()> {
+    fn plan_revert(effects: &mut Effects<'_>, change: &NetChange) -> io::Result<()> {
         let path = change.path();
         let Some(was) = change.was().rights() else {
-            self.plan_removal(&path);
+            let _ = effects.foresee(&path, None, ShownDiff::default());
             return Ok(());
         };
         let owned = |new: NewObject| new.owned_by(Some(was.uid), Some(was.gid));
-        let now = self.files.node(&path)?;
+        let now = effects.files.node(&path)?;
         match (change.was(), now) {
             (kind, Some(now))
                 if change.is_of_permissions() || matches!(kind, ObjectState::Dir(_)) && now.meta.is_dir() =>
             {
-                self.attributes_changed(&path, &now.meta, Permissions(was.mode, was.uid, was.gid));
-                Ok(())
+                let operation = Operation::Permissions { object: None, path: &path, old: &now.meta, new: was };
+effects.change(FileChange::step(operation)).map(drop)
             }
             (ObjectState::File(file), now) => {
                 let old = || change.old_content().ok_or(io::ErrorKind::NotFound);
@@ -103,22 +102,19 @@ impl Effects<'_> {
                 old()?.take(diff::MAX_SIZE + 1).read_to_end(&mut content)?;
                 let modes = [was.mode, now.as_ref().map_or(was.mode, |now| now.meta.mode())];
                 let current = now.and_then(|now| now.open().ok().flatten());
-                let lines = if self.shows_diffs {
+                let lines = if effects.shows_diffs {
                     diff::with_file(&path, current, &content)
                 } else {
                     Vec::new()
                 };
-                let shown = self.show_diff(&path, lines, &modes);
+                let shown = effects.show_diff(&path, lines, &modes);
                 let mut new = owned(NewObject::file(was.mode, content));
                 new.content.take_if(|content| content.len() as u64 != file.size);
                 (new.size, new.digest, new.mtime) = (file.size, Some(digest_of(old()?)?), Some(file.mtime()));
-                self.plan_showing(&path, new, shown)
+                effects.foresee(&path, Some(new), shown)
             }
-            (ObjectState::Link { target, .. }, _) => self.plan_object(
-                &path,
-                owned(NewObject::link(Vec::unescape_bytes(target).as_slice().into())),
-            ),
-            _ => self.plan_object(&path, owned(NewObject::directory(was.mode))),
+            (ObjectState::Link { target, .. }, _) => { let link = NewObject::link(Vec::unescape_bytes(target).as_slice().into());
+effects.foresee(&path, Some(owned(link)), ShownDiff::default()) }
+_ => effects.foresee(&path, Some(owned(NewObject::directory(was.mode))), ShownDiff::default()),
         }
     }
-}

@@ -10,6 +10,9 @@ use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice};
 
+use crate::changes::{At, Operation, Owner};
+use crate::reporting::notice::Notice;
+use crate::run::FileChange;
 use super::destination::{Destination, LastSwept, PrefetchedMetadata};
 use super::items::Item;
 use super::options::LinkType;
@@ -236,8 +239,12 @@ impl<'c> CopyContext<'c> {
         run.effects
             .report
             .bare(Level::Silent, dsau_base::log::clean(text).as_bytes());
-        if run.effects.dry {
-            self.record_repaired(run)
+        self.record_needed(run);
+}
+
+/// Counts an object that differs and is left as it is.
+pub fn record_needed(&self, run: &mut Run<'_>) {
+if run.effects.dry { self.record_repaired(run)
         } else {
             run.effects.left(self.job)
         }
@@ -255,7 +262,7 @@ impl<'c> CopyContext<'c> {
     /// Counts an object that was repaired, or would be: a dry run sets the classes too, to show which rules would follow. A
     /// rule that only warns sets none.
     pub fn record_repaired(&self, run: &mut Run<'_>) {
-        if run.effects.dry && self.options.warn {
+        if self.options.warn {
             run.effects.mark(self.job, Outcome::Repaired)
         } else {
             run.record(self.job, Outcome::Repaired)
@@ -278,8 +285,7 @@ impl<'c> CopyContext<'c> {
             run.effects.report.say(Level::Silent, text);
             return run.effects.left(self.job);
         }
-        let text = format!("Need this: {} wasn't at destination (copying)", path.display());
-        self.report_needed(run, &text);
+        self.report_needed(run, &missing(path));
     }
 
     /// Reports that something of another type is in the way, and may not be replaced.
@@ -306,31 +312,19 @@ impl<'c> CopyContext<'c> {
         backup.stamp = self.options.backup_stamp.clone();
         backup.made = run.effects.backups_made.clone();
         self.destination.close();
-        let saved = backup.name_of(place.name());
-        let aside = place.path.with_file_name(saved.as_path());
-        if run.effects.dry {
-            if !replaced_by_rename || self.files.look_at(place)?.is_some_and(|meta| meta.is_dir()) {
-                return run.effects.plan_move(&place.path, &aside);
-            }
-            self.files.back_up(&place.path, &backup);
-            return Ok(());
-        }
-        run.effects
-            .report
-            .inform(format_args!("Moving {} to {}", place.path.display(), aside.display()));
-        let (dir, name) = (&place.dir, place.name());
-        if replaced_by_rename && !dir.meta(name)?.is_dir() {
-            if run.effects.state.undo().is_watched(&place.path) {
-                return Ok(());
-            }
-            return run.effects.back_up(place, &backup);
-        }
-        if !dir.meta(name)?.is_dir() {
-            run.effects.undo().record_backup(dir, &backup);
-        }
-        run.effects.with_undo_of_move((dir, name, &place.path), &aside, || {
-            dir.rename(name, dir, saved.as_bstr())
-        })
+        let (at, backup) = (At::of(place), &backup);
+let done = format!("Moving {} to {}", at.path.display(), at.aside(backup).display());
+run.effects.say(Notice::Done(done));
+let is_dir = self.files.look_at(place)?.ok_or(nix::Error::ENOENT)?.is_dir();
+if is_dir || !replaced_by_rename { run.effects.change(FileChange::step(Operation::SetAside { at, backup, is_dir }))?; }
+else if !run.effects.state.undo().is_watched(at.path) { run.effects.change(FileChange::step(Operation::BackUp { at, backup }))?; }
+Ok(())
+}
+
+/// Makes a directory of the tree. By itself that defines no class.
+pub fn make_directory(&self, run: &mut Run<'_>, place: &Place, mode: u32) -> io::Result<()> {
+if run.effects.dry { run.effects.mark(self.job, Outcome::Repaired); }
+run.effects.change(creation(Operation::directory(At::of(place), mode))).map(drop)
     }
 }
 
@@ -341,4 +335,11 @@ pub(super) fn join(root: &Path, rel: &BStr) -> PathBuf {
     } else {
         root.join(rel.as_path())
     }
+}
+
+fn missing(path: &Path) -> String { format!("Need this: {} wasn't at destination (copying)", path.display()) }
+
+/// The change that creates an item which is not held.
+pub(super) fn creation(operation: Operation<'_>) -> FileChange<'_> {
+FileChange::step(operation).before(Notice::NeededBare(missing(operation.path())))
 }

@@ -5,6 +5,8 @@ use std::path::Path;
 
 use bstr::{BStr, BString, ByteSlice};
 
+use crate::changes::At;
+use crate::objects::perms::check_object;
 use super::context::CopyContext;
 use super::items::Item;
 use super::options::Compare;
@@ -100,11 +102,9 @@ pub(super) fn decide(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>)
         Some(meta) => {
             let desired = copy.desired_perms(&item.entry);
             let enforcement = Enforcement::Fix("Object");
-            if (!copy.dry || run.effects.dry)
+            if !copy.options.warn
                 && !desired.is_met_by(&meta)
-                && run
-                    .effects
-                    .check_object(&dir, name, &shown(), &meta, &desired, enforcement)?
+                && check_object(&mut run.effects, At { dir: &dir, name: name, path: &shown() }, &meta, &desired, enforcement)?
             {
                 copy.record_repaired(run);
             } else {

@@ -8,6 +8,9 @@ use std::path::Path;
 
 use bstr::{BStr, BString, ByteSlice, ByteVec};
 
+use crate::changes::{At, Operation, Owner};
+use crate::reporting::notice::Notice;
+use crate::run::FileChange;
 use super::destination::OpenDirs;
 use super::host_links::HostLinks;
 use super::options::CopyOptions;
@@ -137,5 +140,5 @@ fn remove_one(
         }
         other => other?,
     };
-    remover.drop_file(run, job, (&dir, name, &path), entry, "is no longer on the master")
+    remover.drop_file(run, job, At { dir: &dir, name, path: &path }, entry, "is no longer on the master")
 }

@@ -6,6 +6,9 @@ use std::path::Path;
 
 use bstr::ByteSlice;
 
+use crate::changes::{At, Operation, Owner};
+use crate::reporting::notice::Notice;
+use crate::run::FileChange;
 use super::provider::name_of_set;
 use super::removal::{Removal, Remover};
 use crate::records::ledger::Copied;
@@ -42,7 +45,7 @@ fn remove(run: &mut Run<'_>, job: &Job, remover: &mut Remover, path: &Path, entr
     };
     let state = "is no longer in the list of its rule";
     // The reason for keeping it is given once.
-    let rest = match remover.drop_file(run, job, (&place.dir, place.name(), path), &entry, state)? {
+    let rest = match remover.drop_file(run, job, At::of(&place), &entry, state)? {
         Removal::Gone | Removal::Pending => return Ok(()),
         Removal::Managed => Some(entry.without_provider()),
         Removal::Kept(_) => None,

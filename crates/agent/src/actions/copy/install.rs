@@ -5,9 +5,13 @@ use std::io::{self, Read};
 
 use bstr::ByteSlice;
 
+use super::context::creation;
+use crate::changes::{At, Operation, Owner};
+use crate::reporting::notice::Notice;
+use crate::run::FileChange;
 use super::context::CopyContext;
 use super::decide::{Fetch, report_needed};
-use super::install_batch::{InstallBatch, InstallReport};
+use crate::run::{InstallBatch, InstallReport};
 use super::items::{Item, Items};
 use super::options::{Compare, is_in_future};
 use super::preview::{diff_with_old, old_digest, preview};
@@ -274,7 +278,7 @@ fn stage(
     let report = InstallReport {
         source: from,
         old: is_update
-            .then(|| run.effects.object_at(dir, name))
+            .then(|| run.effects.object_at(At::of(&place)))
             .flatten()
             .map(Box::new),
         messages,
@@ -352,21 +356,10 @@ fn hard_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, first: 
     if held::is_held(run, copy, item) {
         return Ok(());
     }
-    if copy.dry {
-        copy.report_missing(run, item, &to.path);
-        if copy.plans(run) {
-            run.effects.plan_hard_link(&to.path, &from.path)?;
-        }
-        return Ok(());
-    }
-    run.effects.remove_stale_temporaries(&to.dir);
-    run.effects.report.inform(format_args!(
-        "Hardlinking files {} -> {}",
-        to.path.display(),
-        from.path.display()
-    ));
-    run.effects
-        .with_undo((&to.dir, to.name(), &to.path), || place_hard_link(&from, &to))?;
+    if copy.options.warn { copy.report_missing(run, item, &to.path); return Ok(()); }
+let done = format!("Hardlinking files {} -> {}", to.path.display(), from.path.display());
+let change = creation(Operation::HardLink { place: &to, original: &from });
+run.effects.change(change.before(Notice::Done(done)))?;
     run.record(copy.job, Outcome::Repaired);
     Ok(())
 }

@@ -10,7 +10,7 @@
 //!    `decide` compares each file by time or digest.
 //! 3. `install` requests all missing files at once and receives them as one stream. Of a large file, it fetches only the chunks that it
 //!    cannot find in older files. If the server ends the connection, the copy begins again.
-//! 4. Each file is written under a temporary name, verified against its digest, and given its owner, mode and attributes. `install_batch`
+//! 4. Each file is written under a temporary name, verified against its digest, and given its owner, mode and attributes. `InstallBatch`
 //!    syncs many such files together and renames them over the old ones.
 //! 5. With `purge=true`, `purge` removes what the manifest does not list.
 //!
@@ -41,12 +41,10 @@
 //! | `decide` | whether one file is wanted |
 //! | `special` | links, pipes and devices |
 //! | `install` | fetching files |
-//! | `install_batch`, `background_writer` | putting files in place, many at a time |
 //! | `validate`, `overlay` | `validate=`, and what its command sees in a dry run |
 //! | `preview` | diffs and digests of what changes |
 //! | `purge` | removing what the source does not have |
 
-mod background_writer;
 mod class_dirs;
 mod context;
 mod decide;
@@ -57,7 +55,6 @@ mod exposure;
 mod held;
 mod host_links;
 mod install;
-mod install_batch;
 mod items;
 mod options;
 mod overlay;

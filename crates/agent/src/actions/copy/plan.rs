@@ -6,6 +6,8 @@ use std::io;
 
 use bstr::BString;
 
+use crate::changes::At;
+use crate::objects::perms::check_object;
 use super::context::CopyContext;
 use super::decide::{Fetch, decide};
 use super::items::{Item, Items};
@@ -92,10 +94,8 @@ fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, items: 
         // The mode of a directory such as /etc must not be taken from the master.
         Some(meta) if meta.is_dir() && copy.options.class_dirs => Ok(Directory::Open),
         Some(meta) if meta.is_dir() => {
-            if (!copy.dry || run.effects.dry)
-                && run
-                    .effects
-                    .check_object(dir, name, &place.path, &meta, &desired, Enforcement::Fix("Object"))?
+            if !copy.options.warn
+                && check_object(&mut run.effects, At::of(&place), &meta, &desired, Enforcement::Fix("Object"))?
             {
                 copy.record_repaired(run);
             }
@@ -105,7 +105,7 @@ fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, items: 
         Some(meta) if !type_change::is_allowed(run, copy, item, &meta)? => Ok(Directory::Barred),
         _ if held::is_dir_held(run, copy, item, items) => Ok(Directory::Held),
         other => {
-            if copy.dry && !copy.plans(run) {
+            if copy.options.warn {
                 copy.report_missing(run, item, &place.path);
                 return Ok(Directory::Open);
             }
@@ -115,10 +115,9 @@ fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, items: 
                 copy.note_created(item);
             }
             let mode = desired.mode_for(item.entry.mode, true);
-            preview::make_directory(run, copy, &place, mode)?;
+            copy.make_directory(run, &place, mode)?;
             let meta = copy.files.look_at(&place)?.ok_or(io::ErrorKind::NotFound)?;
-            run.effects
-                .check_object(dir, name, &place.path, &meta, &desired, Enforcement::Fix("Object"))?;
+            check_object(&mut run.effects, At::of(&place), &meta, &desired, Enforcement::Fix("Object"))?;
             Ok(Directory::Open)
         }
     }

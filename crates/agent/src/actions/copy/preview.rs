@@ -6,6 +6,9 @@ use std::path::Path;
 
 use bstr::ByteSlice;
 
+use crate::changes::{At, Operation, Owner};
+use crate::reporting::notice::Notice;
+use crate::run::FileChange;
 use super::context::CopyContext;
 use super::items::Item;
 use super::type_change;
@@ -107,12 +110,10 @@ pub(super) fn plan_file(
     let Some(place) = copy.place_of(item.rel)?.filter(|_| copy.plans(run)) else {
         return Ok(());
     };
-    let backup = copy.options.backup(&place.path, &run.effects.backups_made);
+    let backup = copy.backup_of(run, &place.path);
     match (run.effects.files.look_at(&place)?, backup) {
         (Some(old), _) if old.is_dir() => type_change::make_way(run, copy, item, &place)?,
-        (Some(_), Some(backup)) if !run.effects.state.undo().is_watched(&place.path) => {
-            run.effects.files.back_up(&place.path, &backup);
-        }
+        (Some(_), Some(backup)) => run.effects.files.back_up(&place.path, &backup),
         _ => {}
     }
     let desired = copy.desired_perms(&item.entry);
@@ -124,19 +125,6 @@ pub(super) fn plan_file(
         ..NewObject::file(new_mode(copy, item), Vec::new())
     };
     let new = new.owned_by(desired.owners.first().copied(), desired.groups.first().copied());
-    run.effects.plan_showing(&place.path, new, diff)
+    run.effects.foresee(&place.path, Some(new), diff)
 }
 
-/// Makes a directory of the tree, or plans it. A new directory by itself defines no class.
-pub(super) fn make_directory(run: &mut Run<'_>, copy: &CopyContext<'_>, place: &Place, mode: u32) -> io::Result<()> {
-    let (dir, name, path) = (&place.dir, place.name(), &place.path);
-    if !run.effects.dry {
-        return run.effects.with_undo((dir, name, path), || make_dir(dir, name, mode));
-    }
-    let text = format!("Need this: {} wasn't at destination (copying)", path.display());
-    run.effects
-        .report
-        .bare(Level::Silent, dsau_base::log::clean(&text).as_bytes());
-    run.effects.mark(copy.job, Outcome::Repaired);
-    run.effects.plan_object(path, NewObject::directory(mode))
-}

@@ -7,6 +7,9 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
+use crate::changes::{At, Operation, Owner};
+use crate::reporting::notice::Notice;
+use crate::run::FileChange;
 use super::context::CopyContext;
 use super::destination::Destination;
 use super::items::Items;
@@ -107,7 +110,7 @@ fn level(run: &mut Run<'_>, copy: &CopyContext<'_>, source: &SourcePaths<'_>, di
         }
     };
     // Temporary files of a killed run may belong to a file that the source no longer has.
-    if !copy.dry && names.iter().any(|name| is_temporary(name.as_bstr())) {
+    if !copy.options.warn && names.iter().any(|name| is_temporary(name.as_bstr())) {
         run.effects.remove_stale_temporaries(dir);
     }
     for name in names {
@@ -145,35 +148,8 @@ fn level(run: &mut Run<'_>, copy: &CopyContext<'_>, source: &SourcePaths<'_>, di
             );
             run.effects.report.inform(text);
             Ok(())
-        } else if !copy.options.warn && run.effects.is_held(&path, Intent::Remove) {
-            Ok(())
-        } else {
-            let shown = path.display();
-            if copy.dry {
-                let text = format_args!("Need to purge {shown}: it does not exist in the source");
-                run.effects.report.say(Level::Silent, text);
-            } else {
-                run.effects
-                    .report
-                    .inform(format_args!("Purging {shown} in copy dest directory"));
-            }
-            run.effects.show(&path, ["deleted".to_string()]);
-            if copy.dry && !run.effects.dry {
-                run.effects.left(copy.job);
-            } else {
-                copy.record_repaired(run);
-            }
-            if copy.options.warn {
-                Ok(())
-            } else if copy.dry {
-                run.effects.plan_removal(&path);
-                Ok(())
-            } else {
-                remove(run, (dir, name.as_bstr(), &path), 0)
-                    .inspect(|()| run.effects.changed(shown, ChangeKind::Removed, ""))
-            }
-        };
-        if let Err(error) = result {
+        } else { let (name, path) = (name.as_bstr(), &path); remove(run, copy, At { dir, name, path }) };
+if let Err(error) = result {
             run.effects
                 .report
                 .error(format_args!("Cannot purge {}: {error}", path.display()));
@@ -182,37 +158,21 @@ fn level(run: &mut Run<'_>, copy: &CopyContext<'_>, source: &SourcePaths<'_>, di
     }
 }
 
-/// Removes an object and everything in it, each after the undo log has it. No link is followed, and no mount point entered.
-pub(super) fn remove(run: &mut Run<'_>, (dir, name, path): (&Dir, &BStr, &Path), depth: usize) -> io::Result<()> {
-    let Some(meta) = dir.look(name)? else { return Ok(()) };
-    if meta.is_dir() {
-        if depth >= MAX_DEPTH {
-            return Err(io::Error::other(format!("more than {MAX_DEPTH} levels of directories")));
-        }
-        let below = dir.dir_of_same_mount(name).map_err(|error| match error.kind() {
-            io::ErrorKind::CrossesDevices => {
-                io::Error::other(format!("another file system is mounted on {}", path.display()))
-            }
-            _ => error,
-        })?;
-        for child in below.names()? {
-            remove(run, (&below, child.as_bstr(), &path.join(child.as_path())), depth + 1)?;
-        }
-    } else if depth > 0 {
-        run.effects
-            .report
-            .inform(format_args!("Deleting file {}", path.display()));
-    }
-    run.effects.undo().record_removal(dir, name, path)?;
-    run.effects.removed_file(path);
-    match if meta.is_dir() {
-        dir.rmdir(name)
-    } else {
-        dir.unlink(name)
-    } {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
+fn remove(run: &mut Run<'_>, copy: &CopyContext<'_>, at: At<'_>) -> io::Result<()> {
+let Some(meta) = copy.files.look(at.dir, at.name, at.path)? else { return Ok(()) };
+let shown = at.path.display();
+let needed = format!("purge {shown}: it does not exist in the source");
+if copy.options.warn {
+run.effects.report.say(Level::Silent, format_args!("Need to {needed}"));
+run.effects.show(at.path, ["deleted".into()]);
+copy.record_needed(run);
+return Ok(());
+}
+let change = FileChange::remove_tree(at, meta.is_dir()).saying(format!("Purging {shown} in copy dest directory"), needed);
+let result = run.effects.change(change.showing(["deleted".into()]));
+// After an error, a part of the tree may be gone.
+if !matches!(result, Ok(false)) { copy.record_repaired(run); }
+result.map(drop)
 }
 
 /// Backups of files that the source has, and directories that `exclude=` names. Excluded files are purged, as in cfengine 2;

@@ -8,6 +8,9 @@ use std::rc::Rc;
 use bstr::{BStr, BString, ByteSlice};
 use nix::unistd::User;
 
+use crate::changes::{At, Operation, Owner};
+use crate::reporting::notice::Notice;
+use crate::run::FileChange;
 use crate::changes::undo::PackageOwners;
 use crate::records::ledger::Copied;
 use crate::records::leftovers::Subject;
@@ -37,8 +40,7 @@ pub struct Remover {
     pub stopped: BTreeSet<String>,
 }
 
-/// An object by its directory, its name and its path.
-type At<'a> = (&'a Dir, &'a BStr, &'a Path);
+
 
 impl Remover {
     /// For a file that its rule no longer has. `state` says of it why it is removed. One that stays is reported once, and with
@@ -51,7 +53,7 @@ impl Remover {
         entry: &Copied,
         state: &str,
     ) -> io::Result<Removal> {
-        let (removal, (.., path)) = (self.remove(run, job, at, entry, (state, None))?, at);
+        let (removal, path) = (self.remove(run, job, at, entry, (state, None))?, at.path);
         let why = match &removal {
             Removal::Gone | Removal::Pending => return Ok(removal),
             Removal::Managed => "another rule manages it",
@@ -75,11 +77,12 @@ impl Remover {
         &mut self,
         run: &mut Run<'_>,
         job: &Job,
-        (dir, name, path): At<'_>,
+        at: At<'_>,
         entry: &Copied,
         (state, obstacle): (&str, Option<String>),
     ) -> io::Result<Removal> {
-        let Some(meta) = run.effects.files.look(dir, name, path)? else {
+        let At { dir, name, path } = at;
+let Some(meta) = run.effects.files.look(dir, name, path)? else {
             return Ok(Removal::Gone);
         };
         if meta.is_dir() {
@@ -99,7 +102,7 @@ impl Remover {
             return Ok(Removal::Gone);
         } else if is_managed(run, path) {
             return Ok(Removal::Managed);
-        } else if let Some(why) = self.reason_to_keep(run, (dir, name, path), &meta, entry)?.or(obstacle) {
+        } else if let Some(why) = self.reason_to_keep(run, at, &meta, entry)?.or(obstacle) {
             return Ok(Removal::Kept(why));
         }
         if run.effects.is_held(path, Intent::Remove) {
@@ -109,13 +112,9 @@ impl Remover {
             self.stop_unit(run, path)?;
             remove_backups(run, path, entry)?;
         }
-        let shown = path.display();
-        run.effects.say_change(
-            format_args!("Removing {shown}: it {state}"),
-            format_args!("remove {shown}: it {state}"),
-        );
-        run.effects.show(path, ["deleted".to_string()]);
-        unlink(run, (dir, name, path), meta.is_dir())?;
+        let (what, is_dir) = (format!("{}: it {state}", path.display()), meta.is_dir());
+let change = FileChange::step(Operation::Remove { at, is_dir }).saying(format!("Removing {what}"), format!("remove {what}"));
+run.effects.change(change.showing(["deleted".into()]))?;
         run.define(changed_class(path).as_bstr());
         run.record(job, Outcome::Repaired);
         Ok(Removal::Pending)
@@ -124,12 +123,12 @@ impl Remover {
     fn reason_to_keep(
         &self,
         run: &Run<'_>,
-        (dir, name, path): At<'_>,
+        at: At<'_>,
         meta: &Meta,
         entry: &Copied,
     ) -> io::Result<Option<String>> {
-        if !entry.created {
-            return Ok(Some("it existed before it was first copied".into()));
+        let At { dir, name, path } = at;
+if !entry.created { return Ok(Some("it existed before it was first copied".into()));
         }
         // The preview of a rollback may have brought it back.
         if dir.look(name)?.is_some() && !entry.is_unchanged(dir, name, meta)? {
@@ -197,15 +196,6 @@ pub fn report_failure(run: &mut Run<'_>, job: &Job, path: &Path, error: &io::Err
     run.record(job, Outcome::Failed);
 }
 
-fn unlink(run: &mut Run<'_>, (dir, name, path): At<'_>, is_dir: bool) -> io::Result<()> {
-    if run.effects.dry {
-        run.effects.plan_removal(path);
-        return Ok(());
-    }
-    run.effects.with_undo((dir, name, path), || {
-        if is_dir { dir.rmdir(name) } else { dir.unlink(name) }
-    })
-}
 
 /// An earlier version of a file would keep what the host is to lose.
 fn remove_backups(run: &mut Run<'_>, path: &Path, entry: &Copied) -> io::Result<()> {
@@ -215,10 +205,11 @@ fn remove_backups(run: &mut Run<'_>, path: &Path, entry: &Copied) -> io::Result<
     for backup in beside.iter().chain(&moved) {
         // The repository may not exist, or the name may be too long for it.
         if let Ok(place) = run.effects.files.place(backup)
-            && let Ok(Some(meta)) = place.dir.look(place.name())
+            && (run.effects.files.is_empty() || run.effects.files.look_at(&place).is_ok_and(|meta| meta.is_some()))
+&& let Ok(Some(meta)) = place.dir.look(place.name())
             && entry.is_unchanged(&place.dir, place.name(), &meta)?
         {
-            unlink(run, (&place.dir, place.name(), backup), false)?;
+            run.effects.change(FileChange::step(Operation::unlink(At::of(&place))))?;
         }
     }
     Ok(())

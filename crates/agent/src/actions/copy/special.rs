@@ -4,6 +4,11 @@ use std::io;
 
 use bstr::{BStr, ByteSlice};
 
+use crate::objects::perms::check_object;
+use super::context::creation;
+use crate::changes::{At, Operation, Owner};
+use crate::reporting::notice::Notice;
+use crate::run::FileChange;
 use super::context::CopyContext;
 use super::items::Item;
 use super::{held, type_change};
@@ -48,33 +53,18 @@ pub(super) fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'
     if old.is_none() {
         copy.note_created(item);
     }
-    if copy.dry {
-        copy.report_needed(run, &format!("Need to link {} -> {target}", shown.display()));
-    }
-    let Some(place) = place.filter(|_| !copy.options.warn) else {
-        return Ok(());
-    };
-    let (dir, name) = (&place.dir, place.name());
-    run.effects.remove_stale_temporaries(dir);
+    let needed = format!("Need to link {} -> {target}", shown.display());
+let (Some(place), false) = (place, copy.options.warn) else { copy.report_needed(run, &needed); return Ok(()); };
+run.effects.say(Notice::NeededBare(needed));
     if old.is_some_and(|old| !old.is_link()) {
         type_change::make_way(run, copy, item, &place)?;
     }
     let desired = copy.options.desired_perms(&item.entry);
-    if copy.dry {
-        let new = NewObject::link(target).owned_by(desired.owners.first().copied(), desired.groups.first().copied());
-        return run.effects.plan_object(&shown, new);
-    }
-    run.effects
-        .report
-        .inform(format_args!("Linking files {} -> {target}", shown.display()));
-    run.effects
-        .with_undo((dir, name, &place.path), || fsx::place_symlink(dir, name, target))?;
-    let meta = dir.meta(name)?;
-    let (uid, gid) = (desired.uid_for(meta.uid()), desired.gid_for(meta.gid()));
-    if uid.is_some() || gid.is_some() {
-        dir.object(name)?.chown(uid, gid)?;
-    }
-    run.record(copy.job, Outcome::Repaired);
+    let choose = |allowed: &[u32], own: u32| allowed.iter().find(|id| **id == own).or(allowed.first()).copied();
+let owner = Owner { uid: choose(&desired.owners, nix::unistd::geteuid().as_raw()), gid: choose(&desired.groups, nix::unistd::getegid().as_raw()) };
+let (at, done) = (At::of(&place), format!("Linking files {} -> {target}", shown.display()));
+run.effects.change(FileChange::step(Operation::Link { at, target, owner }).before(Notice::Done(done)))?;
+run.record(copy.job, Outcome::Repaired);
     Ok(())
 }
 
@@ -94,9 +84,8 @@ pub(super) fn node(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, n
             Node::Block(device) => meta.is_block() && meta.rdev() == device,
         };
         if same {
-            if !copy.dry || run.effects.dry {
-                run.effects
-                    .check_object(dir, name, &place.path, &meta, &desired, Enforcement::Fix("Object"))?;
+            if !copy.options.warn {
+                check_object(&mut run.effects, At::of(&place), &meta, &desired, Enforcement::Fix("Object"))?;
             }
             copy.record_kept(run);
             return Ok(());
@@ -114,26 +103,12 @@ pub(super) fn node(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, n
         return Ok(());
     }
     let source = copy.source_path(item);
-    if copy.dry {
-        copy.report_missing(run, item, &shown);
-        if copy.plans(run) {
-            let new = NewObject {
-                mode: nix::libc::S_IFIFO | desired.mode_for(item.entry.mode, false),
-                ..NewObject::default()
-            };
-            run.effects.plan_object(&shown, new)?;
-        }
-        return Ok(());
-    }
-    run.effects
-        .report
-        .inform(format_args!("Copying from {}:{}", copy.host, source.display()));
-    let mode = desired.mode_for(item.entry.mode, false);
-    run.effects
-        .with_undo((dir, name, &place.path), || fsx::make_node(dir, name, node, mode))?;
-    let meta = dir.meta(name)?;
-    run.effects
-        .check_object(dir, name, &place.path, &meta, &desired, Enforcement::Fix("Object"))?;
+    if copy.options.warn { copy.report_missing(run, item, &shown); return Ok(()); }
+let (at, mode) = (At::of(&place), desired.mode_for(item.entry.mode, false));
+let done = Notice::Done(format!("Copying from {}:{}", copy.host, source.display()));
+run.effects.change(creation(Operation::Special { at, node, mode }).before(done))?;
+let meta = copy.files.look_at(&place)?.ok_or(nix::Error::ENOENT)?;
+    check_object(&mut run.effects, At::of(&place), &meta, &desired, Enforcement::Fix("Object"))?;
     run.record(copy.job, Outcome::Repaired);
     Ok(())
 }

@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use bstr::{BStr, BString, ByteSlice};
 
+use crate::objects::perms::check_held;
 use super::context::{CopyContext, join};
 use super::destination::{Destination, EarlyTop, PrefetchedMetadata};
 use super::host_links::HostLinks;
@@ -351,16 +352,14 @@ fn open_destination(
                 copy.set_aside(run, &place, false)?;
             }
             let mode = desired.mode_for(top.entry.mode, true);
-            preview::make_directory(run, copy, &place, mode)?;
+            copy.make_directory(run, &place, mode)?;
             let dir = copy.files.enter(&place.dir, place.name(), &to)?;
-            run.effects
-                .check_held(&dir.as_object()?, &to, &desired, Enforcement::Fix("Object"))?;
+            check_held(&mut run.effects, &dir.as_object()?, &to, &desired, Enforcement::Fix("Object"))?;
             dir
         }
     };
     if copy.options.checkroot && copy.files.look_at(&place)?.is_some_and(|meta| meta.is_dir()) {
-        run.effects
-            .check_held(&dir.as_object()?, &to, &desired, Enforcement::Fix("Object"))?;
+        check_held(&mut run.effects, &dir.as_object()?, &to, &desired, Enforcement::Fix("Object"))?;
     }
     copy.destination = Destination::tree(dir, to, copy.followed.clone());
     Ok(true)

@@ -6,6 +6,9 @@ use std::path::PathBuf;
 
 use bstr::{BStr, BString, ByteSlice};
 
+use crate::changes::{At, Operation, Owner};
+use crate::reporting::notice::Notice;
+use crate::run::FileChange;
 use super::context::CopyContext;
 use super::items::Item;
 use super::purge;
@@ -110,21 +113,11 @@ pub(super) fn make_way(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_
         return copy.set_aside(run, place, is_renamed);
     }
     let old = copy.files.look_at(place)?.ok_or(io::ErrorKind::NotFound)?;
-    let backup = copy.backup_of(run, &place.path).filter(|_| old.is_file());
-    match backup {
-        Some(backup) if run.effects.dry => copy.files.back_up(&place.path, &backup),
-        Some(backup) => run.effects.back_up(place, &backup)?,
-        None => {}
-    }
+    let at = At::of(place);
+if old.is_file() && let Some(backup) = &copy.backup_of(run, at.path) { run.effects.change(FileChange::step(Operation::BackUp { at, backup }))?; }
     if is_renamed && !old.is_dir() {
         return Ok(());
     }
-    if run.effects.dry {
-        run.effects.plan_removal(&place.path);
-        return Ok(());
-    }
     copy.destination.close();
-    purge::remove(run, (&place.dir, place.name(), &place.path), 0)?;
-    run.effects.changed(place.path.display(), ChangeKind::Removed, "");
-    Ok(())
+run.effects.change(FileChange::remove_tree(at, old.is_dir()).never_held()).map(drop)
 }

@@ -4,6 +4,9 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
+use crate::changes::{At, Operation, Owner};
+use crate::reporting::notice::Notice;
+use crate::run::FileChange;
 use super::options::CopyOptions;
 use super::{purge, tree};
 use crate::{BytesPath, Job, Run};
@@ -109,18 +112,10 @@ fn copy(run: &mut Run<'_>, job: &Job, source: &mut dyn Source, (from, to): (&Pat
 /// The master no longer has values.
 fn remove(run: &mut Run<'_>, job: &Job, dir: &Path) -> io::Result<()> {
     let place = run.effects.files.place(dir)?;
-    if run.effects.files.look_at(&place)?.is_none() {
-        return Ok(());
-    }
-    if run.effects.dry {
-        run.effects.plan_removal(dir);
-    } else {
-        run.effects.report.inform(format_args!(
-            "Removing {}: it is no longer on the master",
-            dir.display()
-        ));
-        purge::remove(run, (&place.dir, place.name(), dir), 0)?;
-    }
+    let Some(meta) = run.effects.files.look_at(&place)? else { return Ok(()); };
+let done = format!("Removing {}: it is no longer on the master", dir.display());
+let change = FileChange::remove_tree(At::of(&place), meta.is_dir()).never_held();
+run.effects.change(change.before(Notice::Done(done)))?;
     run.record(job, crate::Outcome::Repaired);
     Ok(())
 }

@@ -257,12 +257,7 @@ fn try_edit_file(
                 format_args!("create file {shown}, mode {mode:o}"),
             );
             run.effects.show(&place.path, [format!("new file mode {mode:o}")]);
-            let created = if run.effects.dry {
-                run.effects.plan_object(&place.path, NewObject::file(mode, Vec::new()))
-            } else {
-                save::create(run, &place, mode)
-            };
-            created.map_err(|error| format!("Cannot create {shown}: {error}"))?;
+            save::create(run, &place, mode).map_err(|error| format!("Cannot create {shown}: {error}"))?;
             (files.look_at(&place).map_err(|error| fail(&error))?, true)
         }
     };
@@ -321,7 +316,7 @@ fn try_edit_file(
         && repaired
         && !run.effects.dry
     {
-        run.effects.gave_content(&place.path, &command.pos, false);
+        run.effects.conflicts.gave_content(&mut run.effects.report, &place.path, &command.pos, false);
     }
     let classes = if repaired {
         &options.define

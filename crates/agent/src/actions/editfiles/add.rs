@@ -4,11 +4,12 @@ use std::collections::HashSet;
 
 use bstr::{BStr, BString, ByteSlice};
 
+use super::file_text::without_cr;
 use super::MessageLevel;
 use super::file_text::lines_of_file;
 use super::flow::items;
 use super::table::Add;
-use super::text::{EditError, EditResult, Text, without_cr};
+use super::text::{EditError, EditResult, Text};
 use dsau_policy::Ere;
 
 impl Text<'_> {

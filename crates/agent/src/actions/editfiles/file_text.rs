@@ -4,7 +4,6 @@ use std::collections::{HashMap, VecDeque};
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::text::{lines_of, without_cr};
 use dsau_base::text::{TextError, TextFormat};
 
 /// The file as it was read last.
@@ -111,4 +110,17 @@ impl FileText {
 /// The lines of a file that an edit only reads.
 pub fn lines_of_file(content: &[u8]) -> Vec<BString> {
     dsau_base::text::read(content).map_or_else(|_| lines_of(content), |text| lines_of(&text))
+}
+
+/// A line, or an argument that stands for one, without the `\r` of a CRLF. Policies write `$(cr)` there for files of DOS.
+pub fn without_cr(line: &[u8]) -> &[u8] {
+    line.strip_suffix(b"\r").unwrap_or(line)
+}
+
+/// Splits text at line feeds. The last line may lack its line feed.
+fn lines_of(content: &[u8]) -> Vec<BString> {
+    content
+        .lines_with_terminator()
+        .map(|line| BString::from(line.strip_suffix(b"\n").unwrap_or(line)))
+        .collect()
 }

@@ -4,9 +4,10 @@
 
 use bstr::{BStr, BString, ByteSlice};
 
+use super::file_text::without_cr;
 use super::file_text::{FileText, lines_of_file};
 use super::table::{self, Comment, Condition, Delete, Flow, Op};
-use super::text::{EditError, EditResult, LineMatcher, Text, without_cr};
+use super::text::{EditError, EditResult, LineMatcher, Text};
 use super::{Block, EditWorld, Edited, MessageLevel};
 use dsau_base::text::TextError;
 use dsau_policy::{EditCommand, Ere, variables_in};

@@ -7,11 +7,14 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
+use crate::changes::{At, Operation, Owner};
+use crate::reporting::notice::Notice;
+use crate::run::FileChange;
 use super::{EditBackup, EditOptions, EditWorld, MessageLevel};
 use crate::commands::launch::{environment, label};
 use crate::reporting::diff;
 use crate::reporting::event::{ChangeKind, Digest, program_of};
-use crate::run::NewObject;
+use crate::run::ShownDiff;
 use crate::{BytesPath, Level, Run};
 use dsau_base::sys::process::{Argv, Command};
 use dsau_policy::{ClassExpr, Section};
@@ -38,56 +41,24 @@ pub fn define_list(run: &mut Run<'_>, list: &BStr) {
 
 /// For `AutoCreate`.
 pub fn create(run: &mut Run<'_>, place: &Place, mode: u32) -> io::Result<()> {
-    run.effects.remove_stale_temporaries(&place.dir);
+    
     let wanted = Wanted {
         mode,
         carry: false,
         ..Wanted::default()
     };
-    write(run, place, b"", &wanted, None)
+    let write = Operation::write(At::of(place), b"", &wanted, None);
+run.effects.change(FileChange::step(write)).map(drop)
 }
 
 /// Removes the file that `AutoCreate` made for an edit that failed.
 pub fn take_back(run: &mut Run<'_>, place: &Place) {
-    if run.effects.dry {
-        return run.effects.plan_removal(&place.path);
-    }
-    let removed = run.effects.with_undo((&place.dir, place.name(), &place.path), || {
-        place.dir.unlink(place.name())
-    });
-    if let Err(error) = removed {
+    if let Err(error) = run.effects.change(FileChange::step(Operation::unlink(At::of(place)))) {
         let shown = place.path.display();
         run.effects.report.error(format_args!("Cannot remove {shown}: {error}"));
     }
 }
 
-/// Replaces the file, with entries in the undo log.
-fn write(run: &mut Run<'_>, place: &Place, content: &[u8], wanted: &Wanted, keep: Option<&Backup>) -> io::Result<()> {
-    let (undo, old) = (run.effects.undo(), run.effects.object_at(&place.dir, place.name()));
-    keep.inspect(|keep| undo.record_backup(&place.dir, keep));
-    let begun = undo.record_replacement(&place.dir, place.name(), &place.path);
-    let saved = begun
-        .check()
-        .and_then(|()| write_whole(&place.dir, place.name(), content, wanted, keep));
-    undo.finish(
-        &begun,
-        &place.dir,
-        place.name(),
-        Some(*blake3::hash(content).as_bytes()),
-    );
-    let saved = saved?;
-    run.effects.replaced((&place.dir, place.name(), &place.path), old);
-    if let Some(saved) = saved
-        && let Some(moved) = saved.moved
-    {
-        run.effects.report.inform(format_args!(
-            "Moved {} to repository location {}",
-            saved.beside.display(),
-            moved.display()
-        ));
-    }
-    Ok(())
-}
 
 /// The edited file.
 pub struct OnDisk<'a> {
@@ -119,19 +90,11 @@ impl OnDisk<'_> {
         if would_open { mode & 0o700 } else { mode }
     }
 
-    /// Saves the content atomically, with a backup; mode and owner stay. A dry run only reports it.
+    /// Saves the content atomically, with a backup; mode and owner stay.
     pub(crate) fn save(&mut self, run: &mut Run<'_>, options: &EditOptions, content: &[u8]) -> Result<(), String> {
         let shown = self.place.path.display().to_string();
-        if run.effects.dry {
-            run.effects
-                .report
-                .say(Level::Silent, format_args!("Need to edit file {shown}"));
-        } else {
-            run.effects
-                .report
-                .inform(format_args!("Saving edit changes to file {shown}"));
-        }
-        let path = &self.place.path;
+        run.effects.say_change(format_args!("Saving edit changes to file {shown}"), format_args!("edit file {shown}"));
+let path = &self.place.path;
         self.note_secret(run)?;
         let lines = run
             .query
@@ -141,22 +104,10 @@ impl OnDisk<'_> {
         let diff = run
             .effects
             .show_diff(path, lines.unwrap_or_default(), &[self.meta.mode()]);
-        if run.effects.dry {
-            if let Some(backup) = self.backup(run, options) {
-                run.effects.files.back_up(path, &backup);
-            }
-            let new = NewObject::file(self.new_mode(self.meta.mode()), content.to_vec());
-            let new = new.owned_by(Some(self.meta.uid()), Some(self.meta.gid()));
-            run.effects
-                .plan_showing(path, new, diff)
-                .map_err(|error| format!("Cannot save {shown}: {error}"))?;
-        } else {
-            self.write(run, options, content)
-                .map_err(|error| format!("Cannot save {shown}: {error}"))?;
-            self.saved = true;
-            run.effects.report.verbose(format_args!("Edited file {shown} "));
-        }
-        if run.effects.report.wants_digests() {
+        self.write(run, options, content, diff).map_err(|error| format!("Cannot save {shown}: {error}"))?;
+self.saved = true;
+run.effects.say(Notice::DoneAt(Level::Verbose, format!("Edited file {shown} ")));
+if run.effects.report.wants_digests() {
             // None for a new file.
             let before = (!self.made).then(|| Digest::of(&self.content));
             let name = name_of(&self.place.path);
@@ -166,9 +117,7 @@ impl OnDisk<'_> {
         Ok(())
     }
 
-    fn write(&self, run: &mut Run<'_>, options: &EditOptions, content: &[u8]) -> io::Result<()> {
-        run.effects.remove_stale_temporaries(&self.place.dir);
-        let old = self.place.look()?;
+    fn write(&self, run: &mut Run<'_>, options: &EditOptions, content: &[u8], diff: ShownDiff) -> io::Result<()> { let old = run.effects.files.look_at(self.place)?;
         let root = nix::unistd::geteuid().is_root();
         let wanted = Wanted {
             mode: self.new_mode(old.unwrap_or(self.meta).mode()),
@@ -178,16 +127,15 @@ impl OnDisk<'_> {
         };
         if old.is_some_and(|old| old.nlink() > 1) {
             let shown = self.place.path.display();
-            run.effects.report.say(
-                Level::Silent,
-                format_args!("File {shown} has other hard links, which still point to the old content"),
-            );
+            let text = format!("File {shown} has other hard links, which still point to the old content");
+run.effects.say(Notice::DoneAt(Level::Silent, text));
         }
         if self.secret_mode.is_some() {
             run.effects.state.trial.note_secret(&self.place.path);
         }
         let keep = self.backup(run, options);
-        write(run, self.place, content, &wanted, keep.as_ref())
+        let write = Operation::write(At::of(self.place), content, &wanted, keep.as_ref());
+run.effects.change(FileChange::step(write).with_diff(diff)).map(drop)
     }
 
     fn backup(&self, run: &Run<'_>, options: &EditOptions) -> Option<Backup> {
@@ -283,7 +231,7 @@ impl EditWorld for Machine<'_, '_, '_> {
 
     fn read(&self, path: &BStr) -> io::Result<Vec<u8>> {
         let path = self.real_path(path);
-        if let Some(content) = self.run.effects.planned_content(&path) {
+        if let Some(content) = self.run.effects.files.planned_content(&path) {
             return Ok(content);
         }
         let file = dsau_base::sys::at::open_plain(&path)?;

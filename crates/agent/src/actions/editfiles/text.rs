@@ -71,18 +71,7 @@ pub struct Text<'w> {
     pub world: &'w mut dyn EditWorld,
 }
 
-/// A line, or an argument that stands for one, without the `\r` of a CRLF. Policies write `$(cr)` there for files of DOS.
-pub fn without_cr(line: &[u8]) -> &[u8] {
-    line.strip_suffix(b"\r").unwrap_or(line)
-}
 
-/// Splits text at line feeds. The last line may lack its line feed.
-pub fn lines_of(content: &[u8]) -> Vec<BString> {
-    content
-        .lines_with_terminator()
-        .map(|line| BString::from(line.strip_suffix(b"\n").unwrap_or(line)))
-        .collect()
-}
 
 /// Each line ends in a line feed.
 pub fn content_of(lines: &[BString]) -> Vec<u8> {

@@ -12,6 +12,9 @@ use std::path::{Path, PathBuf};
 
 use bstr::ByteSlice;
 
+use crate::changes::{At, Operation, Owner};
+use crate::reporting::notice::Notice;
+use crate::run::FileChange;
 use super::copy::removal::{Removal, Remover, report_failure};
 use crate::action::Promises;
 use crate::records::ledger::{Copied, Promised};
@@ -203,7 +206,7 @@ fn remove(
         Ok(place) => remover.remove(
             run,
             job,
-            (&place.dir, place.name(), path),
+            At::of(&place),
             entry,
             ("no longer applies to this host", obstacle),
         )?,

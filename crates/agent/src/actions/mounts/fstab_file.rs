@@ -6,6 +6,9 @@ use std::path::PathBuf;
 
 use bstr::{BString, ByteSlice};
 
+use crate::changes::{At, Operation, Owner};
+use crate::reporting::notice::Notice;
+use crate::run::FileChange;
 use super::fstab::Fstab;
 use super::time_limit;
 use crate::reporting::diff;
@@ -16,7 +19,7 @@ use dsau_transfer::fsx::{Backup, Place, Wanted, write_whole};
 const MAX_BYTES: u64 = 1024 * 1024;
 
 pub struct FstabFile {
-    place: Place,
+    path: PathBuf,
     old: Option<Vec<u8>>,
     /// With the changes of this run.
     pub table: Fstab,
@@ -39,13 +42,8 @@ impl FstabFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound => path,
             Err(error) => return Err(error),
         };
-        let (place, _) = if run.effects.dry || path.parent().is_some_and(|dir| dir.is_dir()) {
-            (Place::of(&path)?, Vec::new())
-        } else {
-            Place::with_parents(&path, 0o755)?
-        };
-        let old = match place.dir.read(place.name()) {
-            Ok(file) => {
+        let files = &run.effects.files;
+let old = match files.place(&path).and_then(|place| files.read(&place)) { Ok(None) => None, Ok(Some(file)) => {
                 let mut content = Vec::new();
                 file.take(MAX_BYTES + 1).read_to_end(&mut content)?;
                 if content.len() as u64 > MAX_BYTES {
@@ -58,11 +56,11 @@ impl FstabFile {
             Err(error) => return Err(error),
         };
         let table = Fstab::parse(old.as_deref().unwrap_or_default());
-        Ok(FstabFile { place, old, table })
+        Ok(FstabFile { path, old, table })
     }
 
     pub fn shown(&self) -> String {
-        self.place.path.display().to_string()
+        self.path.display().to_string()
     }
 
     /// Saves the table if it changed, atomically and with a time-stamped backup; mode and owner stay.
@@ -74,20 +72,11 @@ impl FstabFile {
         }
         let shown = self.shown();
         if run.query.options.diff {
-            let lines = diff::unified(&self.place.path, old, &new);
+            let lines = diff::unified(&self.path, old, &new);
             run.effects.report.diff(&lines);
         }
-        if run.effects.dry {
-            run.effects
-                .report
-                .say(Level::Silent, format_args!("Need to edit file {shown}"));
-            return Ok(());
-        }
-        run.effects
-            .report
-            .inform(format_args!("Saving edit changes to file {shown}"));
-        run.effects.remove_stale_temporaries(&self.place.dir);
-        let meta = self.place.look()?;
+        let place = run.effects.place_with_parents(&self.path)?;
+let meta = run.effects.files.look_at(&place)?;
         let root = nix::unistd::geteuid().is_root();
         let wanted = Wanted {
             mode: meta.map_or(0o644, |meta| meta.mode()),
@@ -99,17 +88,11 @@ impl FstabFile {
             made: run.effects.backups_made.clone(),
             stamp: Some(run.query.now.clone()),
             repository: run.query.repository(None),
-            ..Backup::beside(&self.place.path)
+            ..Backup::beside(&self.path)
         });
-        if let Some(keep) = &keep {
-            run.effects.undo().record_backup(&self.place.dir, keep);
-        }
-        let (dir, name) = (&self.place.dir, self.place.name());
-        run.effects
-            .with_undo((dir, name, &self.place.path), || {
-                write_whole(dir, name, &new, &wanted, keep.as_ref())
-            })
-            .map(|_| ())
+        let change = FileChange::step(Operation::write(At::of(&place), &new, &wanted, keep.as_ref()))
+.saying(format!("Saving edit changes to file {shown}"), format!("edit file {shown}"));
+run.effects.change(change).map(drop)
     }
 }
 

@@ -9,6 +9,9 @@ use std::path::Path;
 use bstr::{BStr, BString, ByteSlice};
 use nix::unistd::{Uid, User};
 
+use crate::changes::{At, Operation, Owner};
+use crate::reporting::notice::Notice;
+use crate::run::FileChange;
 use super::addmounts::{line, mount_point};
 use super::fstab::FstabEntry;
 use super::fstab_file::{self, FstabFile};
@@ -246,19 +249,16 @@ fn look_through(run: &mut Run<'_>, path: &Path, care: &FileChecks) -> Result<Out
             } else if delete {
                 tell(run, "delete", "Deleting", format_args!("{shown}/{name}, which {what}"));
                 outcome = Outcome::Repaired;
-                if !run.effects.dry {
-                    dir.unlink(name)
-                        .map_err(|error| format!("cannot delete {shown}/{name}: {error}"))?;
-                }
+                let (dir, path) = (&dir, &std::path::PathBuf::from(shown.to_string()).join(name.as_path()));
+let at = At { dir, name, path };
+run.effects.change(FileChange::step(Operation::Discard { at, is_dir: false }).syncing(dir))
+.map_err(|error| format!("cannot delete {shown}/{name}: {error}"))?;
             } else if warn {
                 run.effects
                     .report
                     .say(Level::Silent, format_args!("{shown}/{name} {what}"));
             }
         }
-    }
-    if outcome == Outcome::Repaired && !run.effects.dry {
-        dir.sync().map_err(|error| format!("cannot write {shown}: {error}"))?;
     }
     Ok(outcome)
 }

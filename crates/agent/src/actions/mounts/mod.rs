@@ -33,11 +33,5 @@ pub use unmount::UNMOUNT;
 
 /// Reports a change: `Adding`, or in a dry run `Need to add`.
 fn tell(run: &mut Run<'_>, need: &str, doing: &str, what: impl Display) {
-    if run.effects.dry {
-        run.effects
-            .report
-            .say(Level::Silent, format_args!("Need to {need} {what}"));
-    } else {
-        run.effects.report.inform(format_args!("{doing} {what}"));
-    }
+    run.effects.say_change(format_args!("{doing} {what}"), format_args!("{need} {what}"));
 }

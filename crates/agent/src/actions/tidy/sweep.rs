@@ -7,6 +7,9 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
+use crate::changes::{At, Operation, Owner};
+use crate::reporting::notice::Notice;
+use crate::run::FileChange;
 use super::{Clock, Empty, Links, Plan, Size};
 use crate::reporting::event::{ChangeKind, program_of};
 use crate::run::Planned;
@@ -83,6 +86,10 @@ pub fn run(run: &mut Run<'_>, job: &Job, plan: Plan, folders: &[PathBuf]) -> Out
         (false, false) => Outcome::Kept,
     }
 }
+
+/// What is removed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind { File, Directory, DeadLink }
 
 struct Sweep<'s, 'r> {
     run: &'s mut Run<'r>,
@@ -191,9 +198,7 @@ impl Sweep<'_, '_> {
         };
         let Some(target) = target else {
             if self.plan.links == Links::Dead || self.run.query.options.delete_stale_links {
-                self.done("Removing dead link", path, |run| {
-                    run.effects.with_undo_if_small((dir, name, path), || dir.unlink(name))
-                });
+                self.discard(At { dir, name, path }, Kind::DeadLink);
                 return false;
             }
             return true;
@@ -250,11 +255,7 @@ impl Sweep<'_, '_> {
             return self.run.effects.report.inform(text);
         }
         let Some(compress) = self.plan.compress.clone() else {
-            return self.done("Deleting file", path, |run| {
-                run.effects.with_undo_if_small((dir, name, path), || dir.unlink(name))?;
-                run.effects.removed_file(path);
-                Ok(())
-            });
+            return self.discard(At { dir, name, path }, Kind::File);
         };
         // Only plain files that are not compressed yet.
         if !meta.is_file()
@@ -269,20 +270,20 @@ impl Sweep<'_, '_> {
         words.push(crate::objects::selection::name_argument(path));
         let mut command = process::Command::new(process::Argv::Direct(words));
         command.chdir = Some(dir.proc_path());
-        self.done("Compressing file", path, |run| {
-            let outcome = process::run(&command, &mut |line| {
-                run.effects.report.say_bytes(crate::Level::Inform, line);
-            })?;
-            if outcome.success() {
-                Ok(())
-            } else {
-                Err(io::Error::other(format!(
-                    "{} ended with status {}",
-                    program_of(&compress.to_str_lossy()),
-                    outcome.status
-                )))
-            }
-        });
+        let (effects, shown) = (&mut self.run.effects, path.display());
+if effects.is_held(path, Intent::Remove) { return; }
+match effects.execute(&command, |report, line| report.say_bytes(crate::Level::Inform, line)) {
+Err(error) => self.trouble(path, &error),
+Ok(Some(outcome)) if !outcome.success() => {
+let why = format!("{} ended with status {}", program_of(&compress.to_str_lossy()), outcome.status);
+self.trouble(path, &io::Error::other(why));
+}
+Ok(_) => {
+effects.changed(&shown, ChangeKind::Changed, "compressed");
+effects.say_change(format_args!("Compressing file {shown}"), format_args!("compress file {shown}"));
+self.count(path);
+}
+}
     }
 
     /// Removes a directory if it is empty, old enough and matches.
@@ -297,46 +298,34 @@ impl Sweep<'_, '_> {
             .enter(dir, name, path)
             .and_then(|inner| self.files.names(&inner, path));
         if is_dir && names.is_ok_and(|names| names.is_empty()) {
-            self.done("Deleting directory", path, |run| {
-                run.effects.with_undo_if_small((dir, name, path), || dir.rmdir(name))
-            });
+            self.discard(At { dir, name, path }, Kind::Directory);
         }
     }
 
-    /// Reports a change and makes it, unless this is a dry run.
-    fn done(&mut self, what: &str, path: &Path, act: impl FnOnce(&mut Run<'_>) -> io::Result<()>) {
-        if self.run.effects.is_held(path, Intent::Remove) {
-            return;
-        }
-        if !self.run.effects.dry
-            && let Err(error) = act(self.run)
-        {
-            return self.trouble(path, &error);
-        }
-        if what.starts_with("Compressing") {
-            self.run
-                .effects
-                .changed(path.display(), ChangeKind::Changed, "compressed");
-        } else {
-            self.run.effects.plan_removal(path);
-        }
-        self.removed += 1;
-        if self.plan.log.is_some() && !self.run.effects.dry {
-            self.deleted.push(path.as_os_str().as_bytes().into());
-        }
-        self.run.effects.mark(self.job, Outcome::Repaired);
-        let shown = path.display();
-        let needed = match what.split_once(' ') {
-            Some(("Deleting", kind)) => format!("delete {kind} {shown}"),
-            Some(("Compressing", kind)) => format!("compress {kind} {shown}"),
-            Some(("Removing", kind)) => format!("remove {kind} {shown}"),
-            _ => format!("tidy {shown}"),
-        };
-        self.run.effects.say_change(format_args!("{what} {shown}"), needed);
-        if let Some(kind) = what.strip_prefix("Deleting ").or(what.strip_prefix("Removing dead ")) {
-            self.run.effects.show(path, [format!("deleted {kind}")]);
-        }
-    }
+fn discard(&mut self, at: At<'_>, object: Kind) {
+let (done, needed, kind) = match object {
+Kind::File => ("Deleting", "delete", "file"),
+Kind::Directory => ("Deleting", "delete", "directory"),
+Kind::DeadLink => ("Removing dead", "remove dead", "link"),
+};
+let (effects, is_dir) = (&mut self.run.effects, object == Kind::Directory);
+match effects.change(FileChange::new(Operation::Discard { at, is_dir })) {
+Ok(true) => {}
+Ok(false) => return,
+Err(error) => return self.trouble(at.path, &error),
+}
+if object == Kind::File { effects.conflicts.removed_file(&mut effects.report, at.path); }
+let shown = at.path.display();
+effects.say_change(format_args!("{done} {kind} {shown}"), format_args!("{needed} {kind} {shown}"));
+effects.show(at.path, [format!("deleted {kind}")]);
+self.count(at.path);
+}
+
+fn count(&mut self, path: &Path) {
+self.removed += 1;
+if self.plan.log.is_some() && !self.run.effects.dry { self.deleted.push(path.as_os_str().as_bytes().into()); }
+self.run.effects.mark(self.job, Outcome::Repaired);
+}
 
     /// Lists the removed files for the owner of a home directory.
     fn log(&mut self, folder: &Path) {

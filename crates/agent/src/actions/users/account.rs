@@ -107,8 +107,7 @@ impl User<'_, '_> {
             self.check_home_removal(database, account)?;
             edit.options.push("--remove".into());
             edit.details.push(format!("including {}", account.home));
-            if !self.warns {
-                self.run.effects.plan_removal(&home);
+            if self.run.effects.dry && !self.warns { let _ = self.run.effects.foresee(&home, None, Default::default());
             }
         }
         let removed = self.apply("userdel", REMOVE, &edit)?;
@@ -177,7 +176,7 @@ impl User<'_, '_> {
         }
         if !self.apply("useradd", CREATE, &edit)? {
             if !self.warns {
-                self.run.effects.plan(&home, None);
+                self.run.effects.files.assume_directory(&home, 0o755);
                 // Later rules may name the user as an owner.
                 self.run.effects.plan_unknown_effects();
             }

@@ -51,10 +51,10 @@ impl Keys {
             }
             let name = BString::from(value.replace("%u", &job.object));
             let path = name.as_path();
-            let content = match run.effects.planned_content(path) {
+            let content = match run.effects.files.planned_content(path) {
                 Some(content) => content.to_vec(),
                 // A dry run that does not know the keys does not know which others would go.
-                None if run.effects.is_planned(path) && !path.exists() => {
+                None if run.effects.files.changed(path).is_some() && !path.exists() => {
                     purge = false;
                     continue;
                 }

@@ -96,7 +96,7 @@ fn conclude(run: &mut Run<'_>, promises: &mut dyn Promises) {
         // In a dry run, later rules would have brought what is missing, or may have removed an obstacle.
         applied
             .errors
-            .retain(|error| !error.missing_path().is_some_and(|path| run.effects.is_planned(path)));
+            .retain(|error| !error.missing_path().is_some_and(|path| run.effects.files.changed(path).is_some()));
         if let Some(access) = &mut applied.expected.access {
             access.is_usable &= !planned.contains(&applied.job.object);
         }

@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
+use crate::changes::{At, Operation, Owner};
+use crate::reporting::notice::Notice;
+use crate::run::FileChange;
 use crate::Run;
 use crate::accounts::database::Account;
 use crate::accounts::key::{Key, is_comment};
@@ -202,11 +205,9 @@ impl<'a> KeyFile<'a> {
             gid: Some(gid),
             ..Wanted::default()
         };
-        let name = self.name.as_bstr();
-        run.effects.remove_stale_temporaries(&dir);
-        let written = run.effects.with_undo((&dir, name, &self.path), || {
-            fsx::write_whole(&dir, name, content, &wanted, None).map(drop)
-        });
+        let (dir, name, path) = (&dir, self.name.as_bstr(), &self.path);
+let write = Operation::write(At { dir, name, path }, content, &wanted, None);
+let written = run.effects.change(FileChange::step(write)).map(drop);
         if let (Err(error), Some(old)) = (&written, old)
             && matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
         {

@@ -97,10 +97,10 @@ fn password(run: &Run<'_>, job: &Job) -> Result<Option<BString>, UserError> {
                 .get(&job.object)
                 .filter(|(file, _)| file == path)
                 .map(|(_, hash)| hash);
-            let content = match run.effects.planned_content(path) {
+            let content = match run.effects.files.planned_content(path) {
                 Some(content) => content,
                 // A dry run does not know the hash.
-                None if run.effects.is_planned(path) && !path.exists() => return Ok(None),
+                None if run.effects.files.changed(path).is_some() && !path.exists() => return Ok(None),
                 // The file may be removed after its use.
                 None if used.is_some() && !path.exists() => return Ok(used.cloned()),
                 None => at::open_plain(path)

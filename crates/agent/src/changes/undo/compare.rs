@@ -4,9 +4,20 @@ use std::io;
 
 use super::hex;
 use super::record::{After, FileState, ObjectChange, ObjectState, Perms, bytes};
-use super::restore::Verdict;
 use crate::rules::owner;
 use dsau_transfer::fsx::{Meta, Place, digest_of};
+
+/// Whether an object can be restored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// It is as before the run.
+    Already,
+    Can,
+    /// Somebody changed it since; the text says how.
+    Changed(String),
+    /// The old content is not available; the text says why.
+    Lost(String),
+}
 
 /// For a change of mode and owner only. The content matters where the object would get another owner or a set-id bit back:
 /// somebody may have put a program into it since.

@@ -1,5 +1,6 @@
 //! A journal is an undo log that a change depends on: it is synced before the change, has no size limit, cannot be switched off,
-//! and stays over any number of runs until it is reverted or cleared. A change that it cannot record is refused.
+//! and stays over any number of runs until it is reverted or cleared. A change that it cannot record is refused, unless it
+//! is the journal of a revision that is not on trial.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,7 +6,7 @@
 //! |---|---|
 //! | `record` | the format of a log, and the changes of a run: [`RunRecord`] |
 //! | `store` | the logs of all runs, and their limits: [`UndoStore`] |
-//! | `recording` | what actions call around a change: [`PendingChange`] |
+//! | `recording` | the entries around a change, and whether it may be made without them: [`PendingChange`] |
 //! | `log` | writing the log of one run |
 //! | `journal` | durable logs of watched paths, which a change depends on: [`Journal`] |
 //! | `scope` | which paths a journal records: [`Scope`] |
@@ -50,8 +50,9 @@ pub use journal::{EarlyLoad, Journal, Reverted};
 pub use net_change::NetChange;
 pub use packaged::PackageOwners;
 pub use record::{After, ExpectedFile, FileState, ObjectChange, ObjectState, OldContent, Perms, RunHeader, RunRecord};
-pub use recording::PendingChange;
-pub use restore::{Restore, Restored, Verdict};
+pub use recording::{MissingLog, PendingChange};
+pub use restore::{Restore, Restored};
+pub use compare::Verdict;
 pub use scope::{Pattern, Scope, expand, is_wildcard, resolve_parent};
 pub use store::{Limits, UndoStore};
 
@@ -68,6 +69,11 @@ struct Inner {
     open: Option<OpenLog>,
     /// Why logging ended, until that is reported.
     trouble: Option<String>,
+/// Logging has ended with an error.
+has_failed: bool,
+missing: Option<MissingLog>,
+/// The number of changes that were made without a record.
+unrecorded: usize,
     /// This is the log of a [`Journal`].
     is_durable: bool,
     /// It is the journal of a revision.
@@ -249,7 +255,7 @@ impl Inner {
     }
 
     fn fail(&mut self, error: &io::Error) {
-        self.state = None;
+        self.state = None; self.has_failed = true;
         self.trouble = Some(error.to_string());
         if self.is_durable {
             // No line may follow one that was cut off.

@@ -1,4 +1,4 @@
-//! What an action calls before and after it changes an object: the entries of the undo log and of the attached journals.
+//! What is logged before and after an object is changed: the entries of the undo log and of the attached journals.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
@@ -22,8 +22,20 @@ pub struct PendingChange {
     was: Option<Box<Meta>>,
     /// The logs of the journals that have it, with its number in each.
     journaled: Vec<(Undo, Option<u32>)>,
-    /// It removes a file to make room, which a full journal of a revision must not prevent.
-    makes_room: bool,
+    /// An error has kept the undo log from saving the old content.
+has_lost_content: bool, }
+
+/// A log that this run should write, and could not open.
+#[derive(Debug)]
+pub enum MissingLog {
+/// Changes are made without it.
+Optional,
+/// It is the journal of a trial, so changes are refused for this reason.
+Required(String),
+}
+
+fn refusal(why: &str) -> io::Error {
+io::Error::other(format!("cannot save the old version for rollback: {why}"))
 }
 
 impl PendingChange {
@@ -32,7 +44,7 @@ impl PendingChange {
             n,
             was: None,
             journaled: Vec::new(),
-            makes_room: false,
+            has_lost_content: false,
         }
     }
 
@@ -40,12 +52,9 @@ impl PendingChange {
     pub fn check(&self) -> io::Result<()> {
         for (log, n) in &self.journaled {
             let inner = log.0.borrow();
-            let is_needed = !(inner.is_optional || inner.is_for_revision && self.makes_room);
-            if is_needed && (n.is_none() || inner.trouble.is_some()) {
+            if !inner.is_optional && (n.is_none() || inner.trouble.is_some()) {
                 let why = inner.trouble.as_deref().unwrap_or("cannot stat it");
-                return Err(io::Error::other(format!(
-                    "cannot save the old version for rollback: {why}"
-                )));
+                return Err(refusal(why));
             }
         }
         Ok(())
@@ -61,6 +70,40 @@ impl PendingChange {
     pub fn seen(&self) -> Option<Option<Meta>> {
         self.n.map(|_| self.was.as_deref().copied())
     }
+}
+
+/// Changes that cannot be recorded.
+impl Undo {
+pub fn set_missing(&self, missing: Option<MissingLog>) { self.0.borrow_mut().missing = missing; }
+
+/// Refuses a change that the journal of a trial or of a service lacks.
+pub fn admit(&self, change: &PendingChange) -> io::Result<()> {
+match &self.0.borrow().missing {
+Some(MissingLog::Required(why)) => Err(refusal(why)),
+_ => change.check(),
+}
+}
+
+/// Whether the old state is in the journals that should have it, or without journals in the undo log.
+pub fn has_recorded(&self, change: &PendingChange) -> bool {
+let inner = self.0.borrow();
+if inner.missing.is_some() { return false; }
+if change.journaled.is_empty() { return !inner.has_failed && !change.has_lost_content; }
+change.journaled.iter().all(|(log, n)| n.is_some() && !log.0.borrow().has_failed)
+}
+
+/// Counts a change that was made without a record. Returns how many there are.
+pub fn count_unrecorded(&self) -> usize {
+let mut inner = self.0.borrow_mut();
+inner.unrecorded += 1;
+inner.unrecorded
+}
+
+/// Whether an error has kept any change of this run from being recorded completely.
+pub fn has_gaps(&self) -> bool {
+let inner = self.0.borrow();
+inner.has_failed || inner.unrecorded > 0
+}
 }
 
 impl Undo {
@@ -87,18 +130,9 @@ impl Undo {
 
     /// As [`Undo::record_replacement`], saving only small files.
     pub fn record_small_replacement(&self, dir: &Dir, name: &BStr, path: &Path) -> PendingChange {
-        let mut begun = self.begin(dir, name, path, KeepMethod::Small, None, true);
-        begun.makes_room = true;
-        begun
+        self.begin(dir, name, path, KeepMethod::Small, None, true)
     }
 
-    /// Before an object is removed for good.
-    pub fn record_removal(&self, dir: &Dir, name: &BStr, path: &Path) -> io::Result<()> {
-        let begun = self.record_replacement(dir, name, path);
-        begun.check()?;
-        self.write_result(&begun, ObjectState::Nothing);
-        Ok(())
-    }
 
     /// As [`Undo::record_replacement`], where the new content is known. For batches: all entries are written by
     /// [`Undo::flush`] before the first change, and need no [`Undo::finish`].
@@ -154,21 +188,6 @@ impl Undo {
         }
     }
 
-    /// After the parents of an object were made.
-    pub fn record_new_dirs(&self, paths: &[PathBuf]) {
-        for path in paths {
-            self.journal(path, KeepMethod::Copy, |log| {
-                log.record_new_dirs(std::slice::from_ref(path));
-                None
-            });
-            let Ok(place) = Place::of(path) else { continue };
-            let Ok(Some(meta)) = place.look() else { continue };
-            let n = self.write(false, |open| {
-                Ok(open.was(path, false, ObjectState::Nothing, OldContent::Whole, None))
-            });
-            self.write_result(&PendingChange::numbered(n), ObjectState::Dir(Perms::of(&meta)));
-        }
-    }
 
     /// After the change: logs what has the name now. `digest` is that of its content, where it is known.
     pub fn finish(&self, begun: &PendingChange, dir: &Dir, name: &BStr, digest: Option<[u8; 32]>) {
@@ -190,7 +209,10 @@ impl Undo {
         }
     }
 
-    /// As [`Undo::finish`], of mode and owner.
+    /// As [`Undo::finish`], of an object that is gone.
+pub fn finish_removal(&self, begun: &PendingChange) { self.write_result(begun, ObjectState::Nothing); }
+
+/// As [`Undo::finish`], of mode and owner.
     pub fn finish_perms(&self, begun: &PendingChange, meta: io::Result<Meta>) {
         match meta {
             Ok(meta) if meta.is_file() => self.write_result(begun, ObjectState::File(FileState::of(&meta))),
@@ -284,13 +306,15 @@ impl Undo {
         let secrets =
             |all: &BTreeSet<String>| !all.is_empty() && all.contains(&key_of(path.as_os_str().as_encoded_bytes()));
         let is_secret = secrets(&self.0.borrow().secrets);
-        let n = self.write(at_once && !is_unsynced, |open| {
+        let mut has_lost_content = false;
+let n = self.write(at_once && !is_unsynced, |open| {
             let keep = match &was {
                 Some(_) if is_secret => OldContent::Lost("it had a secret".into()),
                 Some(meta) => open.keep((dir, name, meta), &state, way, is_unsynced)?,
                 None => OldContent::Whole,
             };
-            let n = open.was(path, false, state, keep, will);
+            has_lost_content = std::mem::take(&mut open.has_lost_content);
+let n = open.was(path, false, state, keep, will);
             if is_unsynced {
                 open.write_out()?;
             }
@@ -298,7 +322,7 @@ impl Undo {
         });
         PendingChange {
             n,
-            was: was.map(Box::new),
+            was: was.map(Box::new), has_lost_content,
             ..nothing
         }
     }

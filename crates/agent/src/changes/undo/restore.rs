@@ -9,23 +9,12 @@ use std::path::Path;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::compare::{differs, judge_rights};
+use super::compare::{Verdict, differs, judge_rights};
 use super::record::{After, FileState, ObjectChange, ObjectState, OldContent, Perms, RunRecord, bytes};
 use super::{Undo, UndoStore, content, path_of};
 use dsau_base::sys::at;
 use dsau_transfer::fsx::{Dir, Meta, Place, digest_of, make_dir, place_symlink};
 
-/// Whether an object can be restored.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// It is as before the run.
-    Already,
-    Can,
-    /// Somebody changed it since; the text says how.
-    Changed(String),
-    /// The old content is not available; the text says why.
-    Lost(String),
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restored {

@@ -8,6 +8,9 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, ByteSlice};
 
+use crate::changes::{At, Operation, Owner};
+use crate::reporting::notice::Notice;
+use crate::run::FileChange;
 use crate::changes::undo::Perms;
 use crate::reporting::diff;
 use crate::reporting::outcome::Outcome;
@@ -15,7 +18,7 @@ use crate::reporting::report::Level;
 use crate::rules::mode::ModeChange;
 use crate::rules::owner;
 use crate::rules::promise::{BadAttr, Job};
-use crate::run::{Effects, Permissions, Run};
+use crate::run::{Effects, Run};
 use crate::services::Intent;
 use acl::DesiredAcl;
 use dsau_transfer::fsx::{Dir, Meta, Object};
@@ -110,27 +113,24 @@ impl Run<'_> {
     }
 }
 
-impl Effects<'_> {
     /// Checks an object and repairs it. True: it differed.
     pub fn check_object(
-        &mut self,
-        dir: &Dir,
-        name: &BStr,
-        path: &Path,
+        effects: &mut Effects<'_>,
+        At { dir, name, path }: At<'_>,
         meta: &Meta,
         desired: &DesiredPerms,
         enforcement: Enforcement,
     ) -> io::Result<bool> {
-        let planned = if self.files.is_empty() {
+        let planned = if effects.files.is_empty() {
             None
         } else {
-            self.files.node(path)?
+            effects.files.node(path)?
         };
         if desired.is_met_by(planned.as_ref().map_or(meta, |node| &node.meta)) {
             return Ok(false);
         }
-        if let Some(node) = self.files.changed(path) {
-            return self.check(None, &node.meta, path, desired, enforcement);
+        if let Some(node) = effects.files.changed(path) {
+            return check(effects, None, &node.meta, path, desired, enforcement);
         }
         // The descriptor refers to the same object from here on, even if another one gets its name.
         let held = dir.object(name)?;
@@ -141,41 +141,39 @@ impl Effects<'_> {
             ));
         }
         let meta = planned.map_or_else(|| held.meta(), |node| Ok(node.meta))?;
-        self.check(Some(&held), &meta, path, desired, enforcement)
+        check(effects, Some(&held), &meta, path, desired, enforcement)
     }
 
-    /// As [`Effects::check_object`], of a directory that is held.
+    /// As [`check_object`], of a directory that is held.
     pub fn check_held(
-        &mut self,
+        effects: &mut Effects<'_>,
         held: &Object,
         path: &Path,
         desired: &DesiredPerms,
         enforcement: Enforcement,
     ) -> io::Result<bool> {
         let on_disk = held.meta()?;
-        let meta = if self.files.is_empty() {
+        let meta = if effects.files.is_empty() {
             on_disk
         } else {
-            self.files.meta(path)?
+            effects.files.meta(path)?
         };
         let held = Some(held).filter(|_| meta.inode() == on_disk.inode());
-        self.check(held, &meta, path, desired, enforcement)
+        check(effects, held, &meta, path, desired, enforcement)
     }
 
     /// Nothing is held of an object that a dry run only plans.
     fn check(
-        &mut self,
+        effects: &mut Effects<'_>,
         held: Option<&Object>,
         meta: &Meta,
         path: &Path,
         desired: &DesiredPerms,
         enforcement: Enforcement,
     ) -> io::Result<bool> {
-        let changed = held.filter(|_| enforcement != Enforcement::Warn && !self.dry);
         // `/dir/.` in messages is `/dir` everywhere else.
         let whole: PathBuf = path.components().collect();
-        let (shown, path) = (path.display(), whole.as_path());
-        let (mut differs, mut noted) = (false, None);
+        let (written, shown, path) = (path, path.display(), whole.as_path());
         let (uid, gid) = (desired.uid_for(meta.uid()), desired.gid_for(meta.gid()));
         let (new_uid, new_gid) = (uid.unwrap_or(meta.uid()), gid.unwrap_or(meta.gid()));
         // A set-id program of one user must not become one of another, unless the rule says so.
@@ -192,115 +190,60 @@ impl Effects<'_> {
             uid: new_uid,
             gid: new_gid,
         };
-        if enforcement != Enforcement::Warn && perms != Perms::of(meta) && self.is_held(path, Intent::Perms(perms)) {
-            return Ok(false);
-        }
-        if uid.is_some() || gid.is_some() {
-            differs = true;
-            self.say_owner(path, meta, uid, gid, enforcement);
-            if enforcement != Enforcement::Warn {
-                let pair = |old: u32, new: Option<u32>, name: fn(u32) -> String| new.map(|new| (name(old), name(new)));
-                let mut lines = diff::old_and_new("owner", pair(meta.uid(), uid, owner::user_name));
-                lines.extend(diff::old_and_new("group", pair(meta.gid(), gid, owner::group_name)));
-                self.show(path, lines);
-            }
-            if let Some(held) = changed {
-                // chown(2) clears them.
-                if self.state.trial.is_open() && matches!(held.attribute("security.capability"), Ok(Some(_))) {
-                    self.state
-                        .trial
-                        .note_irreversible(|| format!("{shown}: the loss of its capabilities"));
-                }
-                let begun = noted.insert(self.undo().record_perms(meta, path));
-                let done = begun.check().and_then(|()| held.chown(uid, gid));
-                self.undo().finish_perms(begun, held.meta());
-                done?;
-            }
-        }
-        if meta.is_link() {
-            if differs && enforcement != Enforcement::Warn {
-                self.attributes_changed(path, meta, Permissions(meta.mode(), new_uid, new_gid));
-            }
-            return Ok(differs);
-        }
-        // chown(2) clears the set-id bits, even if the mode was right.
-        let lost = differs && enforcement != Enforcement::Warn && wanted & 0o6000 != 0 && meta.is_file();
-        if wanted != meta.mode() {
-            differs = true;
-            match enforcement {
-                Enforcement::Warn => {
-                    self.report
-                        .inform(format_args!("{shown} has permission {:o}", meta.mode()));
-                    self.report.inform(format_args!("[should be {wanted:o}]"));
-                }
-                Enforcement::Fix(_) => self.say_set_id(path, meta, wanted),
-            }
-        }
-        if let Some(held) = changed.filter(|_| wanted != meta.mode() || lost) {
-            let begun = noted.get_or_insert_with(|| self.undo().record_perms(meta, path));
-            let done = begun.check().and_then(|()| held.chmod(wanted));
-            self.undo().finish_perms(begun, held.meta());
-            done.map_err(|error| io::Error::new(error.kind(), format!("cannot change its mode: {error}")))?;
-        }
-        if let (Enforcement::Fix(what), true) = (&enforcement, wanted != meta.mode()) {
-            let mode = meta.mode();
-            // A dry run says the same in cfengine 2, and scripts look for it.
-            let text = format!("{what} {shown} had permission {mode:o}, changed it to {wanted:o}");
-            self.report.say(self.doing(), text);
-            self.show(path, diff::mode(mode, wanted));
-        }
-        if differs && enforcement != Enforcement::Warn {
-            self.attributes_changed(path, meta, Permissions(wanted, new_uid, new_gid));
-        }
-        differs |= self.check_acl((held, meta), path, wanted, desired, enforcement)?;
-        Ok(differs)
-    }
+        let mut differs = perms != Perms::of(meta);
+match enforcement {
+_ if !differs => {}
+Enforcement::Warn => warn(effects, written, meta, perms),
+Enforcement::Fix(what) => {
+let operation = Operation::Permissions { object: held, path, old: meta, new: perms };
+let mut change = with_notices(FileChange::new(operation), path, meta, perms);
+let mode = meta.mode();
+if perms.mode != mode {
+// A dry run says the same in cfengine 2, and scripts look for it.
+let text = format!("{what} {shown} had permission {mode:o}, changed it to {wanted:o}");
+let lines = diff::about(path, diff::mode(mode, wanted));
+change = change.after(Notice::Either(text)).after(Notice::Diff(lines));
+}
+if !effects.change(change)? { return Ok(false); }
+}
+}
+if !meta.is_link() { differs |= acl::check_acl(effects, (held, meta), path, wanted, desired, enforcement)?; }
+Ok(differs) }
 
-    pub(crate) fn attributes_changed(&mut self, path: &Path, old: &Meta, new: Permissions) {
-        let Permissions(mode, uid, gid) = new;
-        self.describe_attributes(path, old, (mode, uid, gid));
-        if self.dry {
-            self.files.set_attributes(old, mode, uid, gid);
-            self.state.undo().would_change(path);
-        } else {
-            self.gave_permissions(path, Permissions(old.mode(), old.uid(), old.gid()), new);
-        }
-    }
 
-    fn say_owner(&mut self, path: &Path, meta: &Meta, uid: Option<u32>, gid: Option<u32>, enforcement: Enforcement) {
-        let shown = path.display();
-        if enforcement == Enforcement::Warn {
-            let (user, group) = (owner::user_name(meta.uid()), owner::group_name(meta.gid()));
-            let text = format!("File {shown} is owned by [{user}], group [{group}]");
-            return self.report.say(Level::Silent, text);
-        }
-        if let Some(uid) = uid {
-            let old = meta.uid();
-            let text = format!("Owner of {shown} was {old}, setting to {uid}");
-            self.report.say(self.doing(), text);
-        }
-        if let Some(gid) = gid {
-            let old = meta.gid();
-            let text = format!("Group of {shown} was {old}, setting to {gid}");
-            self.report.say(self.doing(), text);
-        }
-    }
 
-    fn say_set_id(&mut self, path: &Path, meta: &Meta, wanted: u32) {
-        if !meta.is_file() {
-            return;
-        }
-        let shown = path.display();
-        if self.dry {
-            return;
-        }
-        if meta.uid() == 0 && meta.mode() & !wanted & 0o4000 != 0 {
-            self.report
-                .inform(format_args!("Removing setuid (root) flag from {shown}..."));
-        }
-        if meta.gid() == 0 && meta.mode() & !wanted & 0o2000 != 0 {
-            self.report
-                .inform(format_args!("Removing setgid (root) flag from {shown}..."));
-        }
-    }
+
+fn warn(effects: &mut Effects<'_>, path: &Path, old: &Meta, new: Perms) {
+let report = &mut effects.report;
+if (old.uid(), old.gid()) != (new.uid, new.gid) {
+let (user, group) = (owner::user_name(old.uid()), owner::group_name(old.gid()));
+let whole: PathBuf = path.components().collect();
+let text = format!("File {} is owned by [{user}], group [{group}]", whole.display());
+report.say(Level::Silent, text);
+}
+if old.mode() != new.mode {
+report.inform(format_args!("{} has permission {:o}", path.display(), old.mode()));
+report.inform(format_args!("[should be {:o}]", new.mode));
+}
+}
+
+/// Announces a new owner or group, and the loss of a set-id bit of root.
+fn with_notices<'a>(mut change: FileChange<'a>, path: &Path, old: &Meta, new: Perms) -> FileChange<'a> {
+let (shown, mut lines) = (path.display(), Vec::new());
+for (what, old, new, name) in [
+("Owner", old.uid(), new.uid, owner::user_name as fn(u32) -> String),
+("Group", old.gid(), new.gid, owner::group_name),
+] {
+if old != new {
+change = change.before(Notice::Either(format!("{what} of {shown} was {old}, setting to {new}")));
+lines.extend(diff::old_and_new(&what.to_lowercase(), Some((name(old), name(new)))));
+}
+}
+change = change.showing(lines);
+for (flag, id, bit) in [("setuid", old.uid(), 0o4000), ("setgid", old.gid(), 0o2000)] {
+if old.is_file() && id == 0 && old.mode() & !new.mode & bit != 0 {
+change = change.before(Notice::Done(format!("Removing {flag} (root) flag from {shown}...")));
+}
+}
+change
 }

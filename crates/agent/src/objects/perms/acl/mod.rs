@@ -13,6 +13,9 @@ use std::path::Path;
 
 use bstr::ByteSlice;
 
+use crate::changes::{At, Operation, Owner};
+use crate::reporting::notice::Notice;
+use crate::run::FileChange;
 use super::{DesiredPerms, Enforcement};
 use crate::reporting::event::ChangeKind;
 use crate::rules::owner;
@@ -64,10 +67,9 @@ pub fn note_foreign(run: &mut Run<'_>) {
     }
 }
 
-impl Effects<'_> {
     /// Compares the lists of an object that has or will have this mode, and repairs them.
     pub(super) fn check_acl(
-        &mut self,
+        effects: &mut Effects<'_>,
         (held, meta): (Option<&Object>, &Meta),
         path: &Path,
         mode: u32,
@@ -80,28 +82,27 @@ impl Effects<'_> {
         let mut now = list(ACCESS)?.unwrap_or_else(|| Acl::from_mode(mode));
         now.set_mode(mode);
         let wanted = acl.access(&now, &|mode| desired.mode_for(mode, is_dir));
-        let mut differs = self.acl_differs(path, "access list", Some(&now), Some(&wanted), enforcement);
-        let changed = held.filter(|_| enforcement != Enforcement::Warn && !self.dry);
-        if let Some(held) = changed.filter(|_| differs) {
-            held.set_attribute(ACCESS, &wanted.encode()).map_err(unsupported)?;
-        }
+        let mut differs = acl_differs(effects, path, "access list", Some(&now), Some(&wanted), enforcement);
+        let repair = |effects: &mut Effects<'_>, name, list: Option<&Acl>| {
+if enforcement == Enforcement::Warn { return Ok(false); }
+let value = list.map(Acl::encode);
+let operation = Operation::Attribute { object: held, path, name, value: value.as_deref() };
+effects.change(FileChange::new(operation)).map_err(unsupported)
+};
+if differs { repair(effects, ACCESS, Some(&wanted))?; }
         if is_dir {
             let now = list(DEFAULT)?;
             let wanted = acl.inherited(now.as_ref(), &wanted);
-            if self.acl_differs(path, "default access list", now.as_ref(), wanted.as_ref(), enforcement) {
+            if acl_differs(effects, path, "default access list", now.as_ref(), wanted.as_ref(), enforcement) {
                 differs = true;
-                match (changed, wanted) {
-                    (None, _) => {}
-                    (Some(held), Some(wanted)) => held.set_attribute(DEFAULT, &wanted.encode()).map_err(unsupported)?,
-                    (Some(held), None) => held.remove_attribute(DEFAULT).map_err(unsupported)?,
-                }
+                repair(effects, DEFAULT, wanted.as_ref())?;
             }
         }
         Ok(differs)
     }
 
     fn acl_differs(
-        &mut self,
+        effects: &mut Effects<'_>,
         path: &Path,
         what: &str,
         now: Option<&Acl>,
@@ -115,18 +116,17 @@ impl Effects<'_> {
         let (path, now, wanted) = (path.display(), text(now), text(wanted));
         match enforcement {
             Enforcement::Warn => {
-                self.report.inform(format_args!("{path} has {what} {now}"));
-                self.report.inform(format_args!("[should be {wanted}]"));
+                effects.report.inform(format_args!("{path} has {what} {now}"));
+                effects.report.inform(format_args!("[should be {wanted}]"));
             }
             Enforcement::Fix(kind) => {
-                self.report
+                effects.report
                     .inform(format_args!("{kind} {path} had {what} {now}, changed it to {wanted}"));
-                self.changed(path, ChangeKind::Changed, format_args!("{what} changed to {wanted}"));
+                effects.changed(path, ChangeKind::Changed, format_args!("{what} changed to {wanted}"));
             }
         }
         true
     }
-}
 
 /// The attribute for a new file with this mode that replaces `old`.
 pub fn for_new(acl: &DesiredAcl, old: Option<&Object>, mode: u32) -> io::Result<Vec<u8>> {

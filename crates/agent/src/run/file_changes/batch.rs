@@ -176,7 +176,8 @@ impl InstallBatch {
     }
 
     fn commit_each(&mut self, run: &mut Run<'_>, job: &Job) -> io::Result<()> {
-        let backed_up: Vec<io::Result<()>> = self.files.iter_mut().map(BatchFile::back_up).collect();
+        let undo = run.effects.undo();
+let backed_up: Vec<io::Result<()>> = self.files.iter_mut().map(|file| file.back_up(&undo)).collect();
         self.sync_repositories()?;
         let installed = self.rename_all(&backed_up)?;
         for ((file, backed_up), installed) in self.files.drain(..).zip(backed_up).zip(installed) {
@@ -252,7 +253,7 @@ impl InstallBatch {
 
     fn commit_policy(&mut self, run: &mut Run<'_>, job: &Job) -> io::Result<()> {
         for file in &mut self.files {
-            file.back_up()?;
+            file.back_up(&run.effects.undo())?;
         }
         self.sync_repositories()?;
         let mut held = Vec::new();
@@ -312,8 +313,8 @@ impl BatchFile {
     }
 
     /// Keeps the file that is replaced, where the rule says so. After an error it must not be replaced.
-    fn back_up(&mut self) -> io::Result<()> {
-        self.logged.as_ref().map_or(Ok(()), PendingChange::check)?;
+    fn back_up(&mut self, undo: &Undo) -> io::Result<()> {
+        self.logged.iter().try_for_each(|entry| undo.admit(entry))?;
         if let Some(backup) = &self.backup
             && self.is_replacement()
         {
@@ -334,9 +335,9 @@ impl BatchFile {
     }
 
     fn report_installed(self, run: &mut Run<'_>, job: &Job, meta: Option<Meta>) {
-        if let Some(meta) = meta {
-            run.effects
-                .installed(&self.place.path, self.report.old.as_deref(), meta);
+        run.effects.list_if_unrecorded(&self.place.path, self.logged.as_slice());
+if let Some(new) = meta.map(Node::without_target) {
+run.effects.describe(&self.place.path, self.report.old.as_deref(), Some(&new), Default::default());
         }
         for text in self.report.messages {
             run.effects.report.inform(text);
@@ -344,8 +345,7 @@ impl BatchFile {
         if let Some(class) = &self.report.class {
             run.define(class.as_bstr());
         }
-        run.effects
-            .gave_content(&self.place.path, &job.rule.pos, self.report.restores);
+        run.effects.conflicts.gave_content(&mut run.effects.report, &self.place.path, &job.rule.pos, self.report.restores);
         if let Some((before, after)) = self.report.digests {
             let path = self.place.path.as_os_str().as_encoded_bytes();
             run.effects.report.changed(path, before, Some(after));

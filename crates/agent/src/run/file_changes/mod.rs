@@ -1,0 +1,237 @@
+//! [`Effects::change`], the function that changes a file. It describes the result by comparing the object before and after, on the
+//! disk or in the plan, so a preview has the words of the run.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `request` | what an action asks for: [`FileChange`] |
+//! | `batch`, `background_writer` | the files that a copy receives, which take the same steps many at a time |
+
+mod background_writer;
+mod batch;
+mod request;
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use bstr::ByteSlice;
+use nix::libc::{S_IFDIR, S_IFIFO};
+
+use super::effects::Effects;
+use super::findings::ShownDiff;
+use crate::changes::planned::{NewObject, Node};
+use crate::changes::undo::{self, PendingChange, Perms, Undo};
+use crate::changes::{At, Operation};
+use crate::reporting::event::ChangeKind;
+use crate::reporting::notice::Notice;
+use crate::reporting::report::Level;
+use crate::rules::promise::BytesPath;
+use crate::services::Intent;
+use dsau_base::digest::blake3;
+use dsau_base::text::counted;
+use dsau_transfer::fsx::{self, Dir, Place};
+
+pub use batch::{InstallBatch, InstallReport};
+pub use request::FileChange;
+
+/// Levels of directories that a removal enters; each holds a descriptor.
+const MAX_DEPTH: usize = 250;
+/// Unrecorded changes that are listed without `--verbose`.
+const MAX_LISTED: usize = 100;
+
+impl Effects<'_> {
+    /// Changes a file, or plans the change in a dry run, and reports it. Returns false if a service holds the change back; the
+    /// action must not count it then.
+    pub fn change(&mut self, change: FileChange<'_>) -> io::Result<bool> {
+        let (operation, path) = (change.operation, change.operation.path());
+        if change.may_be_held && self.holds_back(operation) {
+            return Ok(false);
+        }
+        change.before.into_iter().for_each(|notice| self.say(notice));
+        let old = operation.written().and_then(|at| self.object_at(at));
+        match operation {
+            Operation::Remove { at, is_dir } if change.is_recursive => self.remove_tree(at, is_dir, 0)?,
+            _ => self.apply_or_plan(operation, change.synced)?,
+        }
+        change.after.into_iter().for_each(|notice| self.say(notice));
+        match operation {
+            Operation::Remove { .. } | Operation::Discard { .. } => self.changed(path.display(), ChangeKind::Removed, ""),
+            Operation::Rename { to, .. } => self.describe_move(path, &to.path),
+            Operation::SetAside { at, backup, .. } => self.describe_move(path, &at.aside(backup)),
+            Operation::Permissions { old, new, .. } => self.describe_attributes(path, old, new),
+            Operation::Touch { .. } => self.changed(path.display(), ChangeKind::Changed, "times updated"),
+            _ => {
+                let new = operation.written().and_then(|at| self.object_at(at));
+                let diff = if self.dry { change.diff } else { ShownDiff::default() };
+                self.describe(path, old.as_ref(), new.as_ref(), diff);
+            }
+        }
+        Ok(true)
+    }
+
+    fn holds_back(&mut self, operation: Operation<'_>) -> bool {
+        let intent = match operation {
+            Operation::Write { content, .. } => Intent::Edit(blake3(content)),
+            Operation::Rotate { .. } => Intent::Edit(blake3(b"")),
+            Operation::Directory { mode, .. } => Intent::Create(S_IFDIR | mode),
+            Operation::Special { mode, .. } => Intent::Create(S_IFIFO | mode),
+            Operation::Link { target, .. } => Intent::Link(target),
+            Operation::HardLink { original, .. } => Intent::Link(original.path.as_os_str().as_encoded_bytes().into()),
+            Operation::Remove { .. } | Operation::Discard { .. } | Operation::SetAside { .. } => Intent::Remove,
+            Operation::Permissions { new, .. } => Intent::Perms(new),
+            Operation::Rename { at, to, old, .. } => {
+                // A service may watch either name, so both are asked.
+                let is_held = self.is_held(at.path, Intent::Remove);
+                return self.is_held(&to.path, Intent::Create(old.mode())) || is_held;
+            }
+            Operation::Duplicate { .. } | Operation::BackUp { .. } | Operation::Attribute { .. } | Operation::Touch { .. } => return false,
+        };
+        self.is_held(operation.path(), intent)
+    }
+
+    /// A change that cannot be recorded is refused under a trial, or if a service watches its path. Otherwise it is applied and listed.
+    fn apply_or_plan(&mut self, operation: Operation<'_>, synced: Option<&Dir>) -> io::Result<()> {
+        let (undo, path) = (self.undo(), operation.path());
+        if self.dry {
+            return operation.plan(&self.files, &undo);
+        }
+        if let Some(dir) = operation.staging_directory() {
+            self.remove_stale_temporaries(dir);
+        }
+        let entries = operation.record(&undo);
+        let result = entries.iter().try_for_each(|entry| undo.admit(entry)).and_then(|()| {
+            if self.state.trial.is_open() && let Some(loss) = operation.loss() {
+                self.state.trial.note_irreversible(|| format!("{}: {loss}", path.display()));
+            }
+            operation.apply()
+        });
+        operation.record_result(&undo, &entries, result.is_ok());
+        if let Some(saved) = result? && let Some(moved) = saved.moved {
+            let text = format_args!("Moved {} to repository location {}", saved.beside.display(), moved.display());
+            self.report.inform(text);
+        }
+        if !matches!(operation, Operation::BackUp { .. }) {
+            self.list_if_unrecorded(path, &entries);
+        }
+        if let Operation::Permissions { old, new, .. } = operation {
+            self.conflicts.gave_permissions(&mut self.report, path, Perms::of(old), new);
+        }
+        synced.map_or(Ok(()), Dir::sync)
+    }
+
+    fn list_if_unrecorded(&mut self, path: &Path, entries: &[PendingChange]) {
+        let undo = self.undo();
+        if entries.iter().all(|entry| undo.has_recorded(entry)) {
+            return;
+        }
+        let count = undo.count_unrecorded();
+        if count == MAX_LISTED + 1 {
+            self.report.say(Level::Silent, "Further changes were not recorded either");
+        }
+        let level = if count > MAX_LISTED { Level::Verbose } else { Level::Silent };
+        self.report.say(level, format_args!("The change of {} was not recorded", path.display()));
+    }
+
+    fn remove_tree(&mut self, at: At<'_>, is_dir: bool, depth: usize) -> io::Result<()> {
+        let shown = at.path.display();
+        if is_dir {
+            if depth >= MAX_DEPTH {
+                return Err(io::Error::other(format!("more than {MAX_DEPTH} levels of directories")));
+            }
+            let dir = &match at.dir.dir_of_same_mount(at.name) {
+                _ if self.files.changed(at.path).is_some() => self.files.open(at.path)?,
+                Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
+                    return Err(io::Error::other(format!("another file system is mounted on {shown}")));
+                }
+                opened => opened?,
+            };
+            for name in self.files.names(dir, at.path)? {
+                let (name, path) = (name.as_bstr(), &at.path.join(name.as_path()));
+                if let Some(meta) = self.files.look(dir, name, path)? {
+                    self.remove_tree(At { dir, name, path }, meta.is_dir(), depth + 1)?;
+                }
+            }
+        } else if depth > 0 {
+            self.say(Notice::Done(format!("Deleting file {shown}")));
+        }
+        self.conflicts.removed_file(&mut self.report, at.path);
+        match self.apply_or_plan(Operation::Remove { at, is_dir }, None) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            other => other,
+        }
+    }
+
+    /// Opens the directory of a path. Each missing directory on the way is a change.
+    pub fn place_with_parents(&mut self, path: &Path) -> io::Result<Place> {
+        let (parent, name) = match (self.files.place(path), path.parent().zip(path.file_name())) {
+            (Err(error), Some(parts)) if error.kind() == io::ErrorKind::NotFound => parts,
+            (place, _) => return place,
+        };
+        let above = self.place_with_parents(parent)?;
+        match self.files.look_at(&above)? {
+            // A link that leads nowhere.
+            Some(meta) if !meta.is_dir() => return Err(nix::Error::ENOTDIR.into()),
+            _ => match self.change(FileChange::step(Operation::directory(At::of(&above), 0o755))) {
+                Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+                _ => {}
+            },
+        }
+        Ok(Place {
+            dir: Arc::new(self.files.enter(&above.dir, above.name(), parent)?),
+            name: name.as_encoded_bytes().into(),
+            path: path.into(),
+        })
+    }
+
+    /// As [`Effects::place_with_parents`]. The directory of backups is private, and is neither reported nor reverted.
+pub fn place_in_repository(&mut self, path: &Path) -> io::Result<Place> {
+if !self.dry { return Ok(Place::with_parents(path, 0o700)?.0); }
+self.files.assume_directory(path.parent().unwrap_or(path), 0o700);
+self.files.place(path)
+}
+
+/// For a dry run: plans and reports what a batch, a revert or another program would leave at a path.
+    pub fn foresee(&mut self, path: &Path, new: Option<NewObject>, diff: ShownDiff) -> io::Result<()> {
+        let old = self.files.node(path)?;
+        match new {
+            Some(new) => self.files.create(path, new)?,
+            None => self.files.put(path, None)?,
+        }
+        self.state.undo().would_change(path);
+        self.describe(path, old.as_ref(), self.files.node(path)?.as_ref(), diff);
+        Ok(())
+    }
+
+    /// The object that has a name now, if somebody reads findings.
+    pub fn object_at(&self, at: At<'_>) -> Option<Node> {
+        if self.report.listens() { self.files.object_at(at) } else { None }
+    }
+
+    /// The undo log. Its failure is reported once.
+    pub fn undo(&mut self) -> Undo {
+        let undo = self.state.undo();
+        if let Some(why) = undo.take_failure() {
+            undo::tell(&mut self.report, &why);
+        }
+        undo
+    }
+
+    /// Removes temporary files of killed runs from a directory. To be called before the first write to it; does it once a
+    /// run.
+    pub fn remove_stale_temporaries(&mut self, dir: &Dir) {
+        if self.dry {
+            return;
+        }
+        if let Ok(meta) = dir.self_meta()
+            && self.swept.insert(meta.inode())
+        {
+            match fsx::sweep(dir) {
+                Ok(0) | Err(_) => {}
+                Ok(count) => self.report.verbose(format_args!(
+                    "Removed {} left by an interrupted run",
+                    counted(count, "temporary file")
+                )),
+            }
+        }
+    }
+}
