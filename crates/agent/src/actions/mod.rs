@@ -31,6 +31,7 @@ mod mounts;
 mod netconfig;
 mod packages;
 mod processes;
+mod removal;
 mod required;
 mod resolve;
 mod services;

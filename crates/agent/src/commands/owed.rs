@@ -29,7 +29,7 @@ fn id_of(query: &Query<'_>, job: &Job) -> CommandId {
 }
 
 fn update(run: &mut Run<'_>, change: impl FnOnce(&mut OwedCommands)) {
-    let Some(store) = run.effects.state.store().filter(|_| !run.effects.dry) else {
+    let Some(store) = run.effects.state.writable_store() else {
         return;
     };
     if let Err(error) = triggers::update(store.dir(), change) {

@@ -100,10 +100,7 @@ pub fn check(run: &mut Run<'_>, dir: &Dir, name: &BStr, path: &Path, algorithms:
 
 /// `ChecksumPurge`: drops and reports the records of files that are gone.
 pub fn purge(run: &mut Run<'_>) {
-    if !run.query.is_on("ChecksumPurge") || run.effects.dry {
-        return;
-    }
-    let Some(store) = run.effects.state.store().cloned() else {
+    if !run.query.is_on("ChecksumPurge") { return; } let Some(store) = run.effects.state.writable_store().cloned() else {
         return;
     };
     let path_of = |key: &str| BString::from(Vec::unescape_bytes(key));
@@ -139,12 +136,8 @@ pub fn purge(run: &mut Run<'_>) {
 /// Sets `checksum_alerts`.
 fn alert(run: &mut Run<'_>) -> io::Result<()> {
     run.define("checksum_alerts".into());
-    if run.effects.dry {
-        return Ok(());
-    }
     let now = run.query.now.timestamp().as_second();
-    if let Some(store) = run.effects.state.store() {
-        store.update(Classes::FILE, |classes: &mut Classes| {
+    if let Some(store) = run.effects.state.writable_store() { store.update(Classes::FILE, |classes: &mut Classes| {
             classes.set("checksum_alerts", now, ALERT_MINUTES, false);
         })?;
     }
@@ -166,9 +159,7 @@ pub fn note_setuid(run: &mut Run<'_>, path: &Path) {
         Level::Silent,
         format_args!("NEW SETUID root PROGRAM {}", path.display()),
     );
-    if run.effects.dry {
-        return;
-    }
+    let Some(store) = run.effects.state.writable_store() else { return };
     let written = store.update("setuid", |seen: &mut Digests| {
         seen.files.entry(key).or_default();
     });

@@ -128,10 +128,7 @@ fn unset_state(run: &mut Run<'_>, args: &[BString]) -> Result<(), String> {
 }
 
 fn change(run: &mut Run<'_>, change: impl FnOnce(&mut Classes)) -> Result<(), String> {
-    if run.effects.dry {
-        return Ok(());
-    }
-    let Some(store) = run.effects.state.store().cloned() else {
+    let Some(store) = run.effects.state.writable_store().cloned() else {
         return Ok(());
     };
     match store.update(Classes::FILE, change) {

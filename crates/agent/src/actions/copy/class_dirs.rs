@@ -8,12 +8,12 @@ use std::rc::Rc;
 
 use bstr::{BStr, BString, ByteSlice, ByteVec};
 
-use super::dropped;
-use super::host_links::HostLinks;
+use super::ledger::dropped;
+use super::destination::host_links::HostLinks;
 use super::options::CopyOptions;
-use super::provider::{self, Provider};
-use super::taken_paths::TakenPaths;
-use super::templates::Rendered;
+use super::ledger::provider::{self, Provider};
+use super::destination::taken_paths::TakenPaths;
+use super::source::templates::Rendered;
 use super::tree::{self, Layers, Listing};
 use crate::{BytesPath, Job, Outcome, Query, Run};
 use dsau_policy::data::Rank;
@@ -121,12 +121,7 @@ pub(super) fn copy(
     if layers.has_errors {
         return Ok(());
     }
-    dropped::remove(
-        run,
-        (job, options, &layers.provider),
-        source,
-        (&layers.taken, &mut layers.links),
-    )
+    dropped::Listed { job, options, provider: &layers.provider, taken: &layers.taken, links: &mut layers.links }.remove_dropped(run, source)
 }
 
 /// Fails the rule for each path that differs between two classes of which neither takes precedence, and leaves it alone. The master

@@ -14,7 +14,7 @@ use crate::changes::{At, Operation, Owner};
 use crate::reporting::notice::Notice;
 use crate::run::FileChange;
 use super::destination::{Destination, LastSwept, PrefetchedMetadata};
-use super::items::Item;
+use super::source::items::{Item, join};
 use super::options::LinkType;
 use super::options::{Compare, CopyOptions};
 use crate::objects::perms::DesiredPerms;
@@ -127,7 +127,7 @@ impl<'c> CopyContext<'c> {
         item.entry.is_secret() || self.options.is_values && item.rel.contains(&b'/')
     }
 
-    /// For [`super::provider`].
+    /// For [`super::ledger::provider`].
     pub fn note_created(&self, item: &Item<'_>) {
         let mut created = self.created.borrow_mut();
         let count = created.len().max(item.number + 1);
@@ -191,7 +191,7 @@ impl<'c> CopyContext<'c> {
             },
             Destination::Tree(dirs, _) => match dirs.parent_of(rel) {
                 Ok(found) => Ok(Some(found)),
-                Err(error) if self.dry && error.kind() == io::ErrorKind::NotFound => Ok(None),
+                Err(error) if self.options.warn && error.kind() == io::ErrorKind::NotFound => Ok(None),
                 Err(error) => Err(error),
             },
             Destination::Missing(_) => Ok(None),
@@ -328,14 +328,6 @@ run.effects.change(creation(Operation::directory(At::of(place), mode))).map(drop
     }
 }
 
-/// A path below a root; the root itself where it is empty.
-pub(super) fn join(root: &Path, rel: &BStr) -> PathBuf {
-    if rel.is_empty() {
-        root.to_path_buf()
-    } else {
-        root.join(rel.as_path())
-    }
-}
 
 fn missing(path: &Path) -> String { format!("Need this: {} wasn't at destination (copying)", path.display()) }
 

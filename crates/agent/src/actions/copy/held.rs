@@ -7,7 +7,7 @@ use nix::libc::{S_IFDIR, S_IFIFO};
 use nix::unistd::{getegid, geteuid};
 
 use super::context::CopyContext;
-use super::items::{Item, Items};
+use super::source::items::{Item, Items};
 use crate::changes::undo::Perms;
 use crate::services::Intent;
 use crate::{BytesPath, Run};

@@ -6,8 +6,8 @@
 //! 1. The client requests the manifest of the tree, which lists paths, owners, modes, times and, if content is compared, digests. An
 //!    unchanged tree costs one short reply, because the client keeps the manifest of the last run. While it waits, the client reads the
 //!    metadata of its own files.
-//! 2. `owners` gives each entry its owner on this host. `plan` then makes directories, links and special files and repairs permissions, and
-//!    `decide` compares each file by time or digest.
+//! 2. `permissions` gives each entry its owner on this host. `compare` then makes directories, links and special files, repairs permissions, and
+//!    compares each file by time or digest.
 //! 3. `install` requests all missing files at once and receives them as one stream. Of a large file, it fetches only the chunks that it
 //!    cannot find in older files. If the server ends the connection, the copy begins again.
 //! 4. Each file is written under a temporary name, verified against its digest, and given its owner, mode and attributes. `InstallBatch`
@@ -18,58 +18,41 @@
 //! is changed.
 //!
 //! A copy from a revision records its paths in the ledger of the host (`crate::records::ledger`). Comparing the ledger with what the copies provide
-//! now shows which files no longer apply. The copy itself removes the files that its own rule has lost, and `actions/former` handles those
+//! now shows which files no longer apply. `actions/removal` gets from the copy the files that its rule has lost, and from `actions/former` those
 //! of groups and rules that are gone. What stays is a leftover, which every report names (`crate::records::leftovers`).
 //!
 //! | file | owns |
 //! |---|---|
 //! | `options` | the attributes of a rule: [`CopyOptions`], and when a file counts as changed |
 //! | `tree` | one copy from its manifest to its purge |
-//! | `class_dirs`, `taken_paths` | `classdirs=true`: a directory for each class, and which of them gave a path |
-//! | `provider` | recording in the ledger what a copy provides |
-//! | `dropped`, `removal` | `classdirs=true`: what the ledger has beyond that; removing one such object |
-//! | `host_links` | `classdirs=true`: the links of the host that stand for directories |
-//! | `type_change` | replacing an object by one of another type |
-//! | `templates` | golden files with values of the host |
+//! | `class_dirs` | `classdirs=true`: a directory for each class |
 //! | `values` | the values that come with the policy |
-//! | `elements` | a file for each element of a list: removing that of a former one |
-//! | `items` | the objects of a copy, over its encoded manifests |
 //! | `context` | what the steps of a copy share |
-//! | `owners`, `exposure` | owners and modes on this host; private files that it would leave readable |
-//! | `destination` | the directories of the destination, each opened once |
-//! | `plan` | from the manifest to the files that are wanted; makes everything that has no content |
-//! | `decide` | whether one file is wanted |
-//! | `special` | links, pipes and devices |
-//! | `install` | fetching files |
-//! | `validate`, `overlay` | `validate=`, and what its command sees in a dry run |
+//! | `source` | the objects of a copy, and templates |
+//! | `destination` | its open directories, the links that stand for directories, and which class gave a path |
+//! | `permissions` | owners and modes on this host |
+//! | `compare` | from the manifest to the files that are wanted; makes everything that has no content |
+//! | `held` | objects that a service has rejected |
+//! | `type_change` | replacing an object by one of another type |
+//! | `install` | fetching and validating files |
 //! | `preview` | diffs and digests of what changes |
 //! | `purge` | removing what the source does not have |
+//! | `ledger` | what a copy provides, and what it no longer does |
 
 mod class_dirs;
+mod compare;
 mod context;
-mod decide;
 mod destination;
-mod dropped;
-mod elements;
-mod exposure;
 mod held;
-mod host_links;
 mod install;
-mod items;
+mod ledger;
 mod options;
-mod overlay;
-mod owners;
-mod plan;
+mod permissions;
 mod preview;
-mod provider;
 mod purge;
-pub(super) mod removal;
-mod special;
-mod taken_paths;
-mod templates;
+mod source;
 mod tree;
 mod type_change;
-mod validate;
 mod values;
 
 use std::path::Path;
@@ -83,7 +66,8 @@ use crate::{Action, BadAttr, BytesPath, Job, Level, OpenOptions, Outcome, Query,
 use dsau_policy::{Phase, Rule, Section};
 use dsau_transfer::fsx::{Local, Revision, Source, SourceError};
 use options::CopyOptions;
-use templates::Rendered;
+use ledger::{elements, provider};
+use source::templates::Rendered;
 
 /// Waits before a server that ended an open connection is tried again. Another node of its cluster answers at once, cfservd
 /// after a restart within seconds.

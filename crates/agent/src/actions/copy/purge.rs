@@ -12,7 +12,7 @@ use crate::reporting::notice::Notice;
 use crate::run::FileChange;
 use super::context::CopyContext;
 use super::destination::Destination;
-use super::items::Items;
+use super::source::items::Items;
 use crate::reporting::event::ChangeKind;
 use crate::services::Intent;
 use crate::sources::is_local;

@@ -7,16 +7,22 @@ use std::rc::Rc;
 use bstr::{BStr, BString, ByteSlice};
 
 use crate::objects::perms::check_held;
-use super::context::{CopyContext, join};
+use super::context::CopyContext;
+use super::source::items::join;
 use super::destination::{Destination, EarlyTop, PrefetchedMetadata};
-use super::host_links::HostLinks;
-use super::items::{Item, Items};
+use super::destination::host_links::HostLinks;
+use super::source::items::{Item, Items};
 use super::options::{CopyOptions, LinkType};
-use super::owners::Refusals;
-use super::plan::plan;
-use super::provider::Provider;
-use super::taken_paths::TakenPaths;
-use super::{exposure, held, install, owners, preview, purge};
+use super::permissions::owners::Refusals;
+use super::compare::plan;
+use super::ledger::provider::Provider;
+use super::destination::taken_paths::TakenPaths;
+use super::permissions::exposure;
+use super::held;
+use super::install;
+use super::permissions::owners;
+use super::preview;
+use super::purge;
 use crate::objects::perms::Enforcement;
 use crate::rules::path_text::normalize;
 use crate::sources::is_local;
@@ -278,7 +284,7 @@ fn note_secrets(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) -> io:
     for item in items.iter().filter(|item| item.entry.kind == Kind::File) {
         let redaction = &run.effects.report.redaction;
         if copy.is_secret(&item) || (is_local && redaction.has_file(&copy.source_path(&item))) {
-            let store = run.effects.state.store().filter(|_| !run.effects.dry);
+            let store = run.effects.state.writable_store();
             let path = copy.target_path(item.rel);
             run.effects.report.redaction.add_file(&path, store)?;
         }

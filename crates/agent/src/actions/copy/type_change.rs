@@ -10,7 +10,7 @@ use crate::changes::{At, Operation, Owner};
 use crate::reporting::notice::Notice;
 use crate::run::FileChange;
 use super::context::CopyContext;
-use super::items::Item;
+use super::source::items::Item;
 use super::purge;
 use crate::Run;
 use crate::records::ledger::Ledger;

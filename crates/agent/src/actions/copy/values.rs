@@ -8,7 +8,8 @@ use crate::changes::{At, Operation, Owner};
 use crate::reporting::notice::Notice;
 use crate::run::FileChange;
 use super::options::CopyOptions;
-use super::{purge, tree};
+use super::purge;
+use super::tree;
 use crate::{BytesPath, Job, Run};
 use dsau_policy::data::values_beside;
 use dsau_policy::{Attr, Attrs, Phase, Rule};
@@ -54,7 +55,7 @@ pub(super) fn fetch(
         Err(SourceError::Missing) => remove(run, job, &to).map_err(SourceError::from),
         Err(error) => Err(error),
         Ok(_) => {
-            if let Some(store) = store.filter(|_| !was_fetched && !run.effects.dry) {
+            if !was_fetched && let Some(store) = run.effects.state.writable_store() {
                 store.update(FETCHED, |fetched: &mut bool| *fetched = true)?;
             }
             copy(run, job, source, (&from, &to))

@@ -216,7 +216,7 @@ fn try_edit_file(
     let files = run.effects.files.clone();
     let missing_dir = path.parent().filter(|dir| files.meta(dir).is_err());
     let is_missing = || missing_dir.is_some() || (!options.auto_create && files.meta(path).is_err());
-    if run.effects.dry && is_missing() && run.effects.may_follow(&shown, "content updated") {
+    if is_missing() && run.effects.may_follow(&shown, "content updated") {
         for list in options.define.iter().chain(&options.else_define) {
             save::classes(list.as_bstr()).for_each(|class| run.may_define(class));
         }

@@ -79,7 +79,7 @@ impl OnDisk<'_> {
         if self.secret_mode.is_none() {
             return Ok(());
         }
-        let (path, store) = (&self.place.path, run.effects.state.store().filter(|_| !run.effects.dry));
+        let (path, store) = (&self.place.path, run.effects.state.writable_store());
         let noted = run.effects.report.redaction.add_file(path, store);
         noted.map_err(|error| format!("Cannot record that {} has a secret: {error}", path.display()))
     }

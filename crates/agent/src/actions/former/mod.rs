@@ -15,7 +15,7 @@ use bstr::ByteSlice;
 use crate::changes::{At, Operation, Owner};
 use crate::reporting::notice::Notice;
 use crate::run::FileChange;
-use super::copy::removal::{Removal, Remover, report_failure};
+use crate::actions::removal::{Candidate, Cause, Remover};
 use crate::action::Promises;
 use crate::records::ledger::{Copied, Promised};
 use crate::records::leftovers::{self, Leftover, Subject};
@@ -89,11 +89,11 @@ fn sweep(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Prom
         .into_iter()
         .partition(|promised| promised::may_return(&outlook, &promised.subject));
     former.retain(|promised| promised::exists(&run.query, &promised.subject));
-    let (mut remover, mut is_settled) = (Remover::default(), true);
+    let mut remover = Remover::default();
     if !files.is_empty() {
         let job = run.query.add_rule(rule(run));
         if promises.begin_unlocked(run, &job) {
-            is_settled = remove_all(run, &job, &mut remover, files, &former);
+            remove_all(run, &job, &mut remover, files, &former);
             promises.end(run, &job);
         }
     }
@@ -115,7 +115,7 @@ fn sweep(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Prom
         .into_iter()
         .for_each(|subject| progress.leave(subject, NO_RULE));
     progress.promised = current.iter().cloned().chain(possible).chain(former).collect();
-    Ok(is_settled)
+    Ok(!remover.has_pending)
 }
 
 /// The copies whose class holds, and that did not run: they lack a value, or are in no action sequence.
@@ -165,8 +165,7 @@ fn remove_all(
     remover: &mut Remover,
     files: Vec<(PathBuf, Copied)>,
     former: &[Promised],
-) -> bool {
-    let mut is_settled = true;
+) {
     for (path, entry) in files {
         let running = former.iter().filter(|promised| !is_stopped(remover, promised));
         let reader = running
@@ -180,47 +179,10 @@ fn remove_all(
         } else {
             reader.map(|name| format!("it configures the service {name}, which still runs"))
         };
-        match remove(run, job, remover, (&path, &entry), obstacle) {
-            Ok(is_pending) => is_settled &= !is_pending,
-            Err(error) => {
-                is_settled = false;
-                report_failure(run, job, &path, &error);
-            }
-        }
-    }
-    is_settled
+        let (place, cause) = (run.effects.files.place(&path), Cause::Former { obstacle });
+remover.remove(run, job, &Candidate { path, entry, cause }, place); }
 }
 
-/// Returns whether a later run must look at it again.
-fn remove(
-    run: &mut Run<'_>,
-    job: &Job,
-    remover: &mut Remover,
-    (path, entry): (&Path, &Copied),
-    obstacle: Option<String>,
-) -> io::Result<bool> {
-    let is_kept = obstacle.is_some();
-    let removal = match run.effects.files.place(path) {
-        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Removal::Gone,
-        Err(error) => return Err(error),
-        Ok(place) => remover.remove(
-            run,
-            job,
-            At::of(&place),
-            entry,
-            ("no longer applies to this host", obstacle),
-        )?,
-    };
-    match removal {
-        Removal::Pending => return Ok(true),
-        // A directory goes when its files have gone.
-        Removal::Gone if is_kept && entry.is_dir => {}
-        Removal::Gone => _ = run.effects.ledger.set(path, None)?,
-        Removal::Managed => {}
-        Removal::Kept(why) => run.effects.ledger.progress().leave(Subject::file(path), &why),
-    }
-    Ok(false)
-}
 
 /// Drops the leftovers that are gone or apply again, and reports the new ones.
 fn list(run: &mut Run<'_>, current: &BTreeSet<Promised>) {

@@ -8,7 +8,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use crate::run::Planned;
 use crate::{BytesPath, Run};
-use dsau_base::hosts::{CfrunHosts, short_name};
+use dsau_base::hosts::{CfrunHosts, HostName};
 use dsau_base::text::wildcard::matches;
 use dsau_policy::data::files_below;
 use dsau_policy::{KnownHost, Membership, Outline, PolicyFiles, Section, canonify, variables_in};
@@ -63,7 +63,7 @@ impl Outlook {
             .hosts
             .iter()
             .flat_map(|host| [&host.name].into_iter().chain(&host.aliases));
-        let hosts = BTreeSet::from_iter(names.flat_map(|name| [canonify(name), canonify(short_name(name))]));
+        let hosts = BTreeSet::from_iter(names.flat_map(|name| [canonify(name), canonify(HostName::new(name).short())]));
         let ([short, full], addresses) = (facts.policy_names(), Vec::from_iter(facts.addresses()));
         let host = match &facts.identity {
             Some(identity) => KnownHost {

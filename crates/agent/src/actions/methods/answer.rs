@@ -127,7 +127,7 @@ fn answer_call(
     .shown();
     if run.effects.dry {
         let text = format!("Method {shown} would be executed for {peer}");
-        run.effects.report.say(run.effects.doing(), text);
+        run.effects.report.say(crate::Level::Silent, text);
         run.effects.mark(job, Outcome::Repaired);
         return Ok(());
     }

@@ -18,14 +18,9 @@ const EXPIRE_AFTER: i64 = 120;
 /// `None` in a dry run if `rpc_in` does not exist yet.
 pub(crate) fn call(run: &mut Run<'_>, asked: &MethodRule) -> Result<Option<Reply>, String> {
     let shown = asked.shown();
-    if run.effects.dry {
-        run.effects.report.inform(format_args!("Need to call method {shown}"))
-    } else {
-        run.effects.report.inform(format_args!("Calling method {shown}"))
-    }
-    if run.effects.dry && !spool::incoming(run.query.paths).exists() {
-        return Ok(None);
-    }
+    if run.effects.dry { run.effects.report.inform(format_args!("Need to call method {shown}"));
+if !spool::incoming(run.query.paths).exists() { return Ok(None); }
+} else { run.effects.report.inform(format_args!("Calling method {shown}")); }
     let chain = run
         .effects
         .called
@@ -60,9 +55,7 @@ pub(crate) fn execute(run: &mut Run<'_>, call: &Call) -> Result<Reply, String> {
         &call.client
     };
     let name = spool::file_name(client, b"localhost", &call.name, &digest);
-    if !run.effects.dry {
-        users::announce_sources(run);
-    }
+    users::announce_sources(run);
     let id = run.agent_id().call(&call.name, &call.args);
     users::note_call(run, &id, true);
     services::note_call(run, id);

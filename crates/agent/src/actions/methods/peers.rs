@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
+use dsau_base::hosts::HostName;
 use crate::method_call::bundle::LIMIT;
 use crate::method_call::{bundle, spool};
 use crate::sources::is_local;
@@ -30,8 +31,8 @@ pub fn listed(query: &Query<'_>) -> Vec<BString> {
 /// In lower case; a name without a domain gets that of this host.
 pub fn whole(query: &Query<'_>, host: &[u8]) -> BString {
     let mut name = BString::from(host.trim().to_ascii_lowercase());
-    let domain = query.machine.host().full.split_once('.');
-    if let (Some((_, domain)), false) = (domain, name.contains_str(".") || name.contains_str(":")) {
+    let domain = HostName::new(&query.machine.host().full).domain();
+    if let (Some(domain), false) = (domain, name.contains_str(".") || name.contains_str(":")) {
         name.push(b'.');
         name.extend_from_slice(domain.to_ascii_lowercase().as_bytes());
     }

@@ -74,7 +74,7 @@ fn publish_call(run: &mut Run<'_>, asked: &MethodRule, host: &BStr) -> Result<()
     let shown = asked.shown();
     if run.effects.dry {
         let text = format!("Need to call method {shown} on {host}");
-        run.effects.report.say(run.effects.doing(), text);
+        run.effects.report.say(crate::Level::Silent, text);
         return Ok(());
     }
     let now = run.query.now.timestamp().as_second();
@@ -131,7 +131,7 @@ fn fetch(run: &mut Run<'_>, asked: &MethodRule, host: &BStr, waiting: &PendingCa
     let shown = asked.shown();
     if run.effects.dry {
         let text = format!("Need to fetch the answer from {host} for method {shown}");
-        run.effects.report.say(run.effects.doing(), text);
+        run.effects.report.say(crate::Level::Silent, text);
         return Ok(None);
     }
     if waiting.until < run.query.now.timestamp().as_second() {

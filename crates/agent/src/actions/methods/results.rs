@@ -168,7 +168,7 @@ pub(crate) fn answered(run: &Run<'_>) -> Result<BTreeMap<String, i64>, String> {
 
 /// As [`write_down`]; an error is only reported.
 fn change(run: &mut Run<'_>, change: impl FnOnce(&mut Methods)) {
-    if run.effects.dry || run.effects.state.store().is_none() {
+    if run.effects.state.writable_store().is_none() {
         return;
     }
     if let Err(why) = write_down(run, change) {
@@ -183,9 +183,7 @@ pub(crate) fn write_down(run: &mut Run<'_>, change: impl FnOnce(&mut Methods)) -
     let store = run
         .effects
         .state
-        .store()
-        .cloned()
-        .ok_or("no state directory is available")?;
+        .writable_store().cloned().ok_or("no state directory is available")?;
     match store.update(Methods::FILE, change) {
         Ok(None) => Ok(()),
         Ok(Some(damage)) => {

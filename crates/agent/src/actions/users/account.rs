@@ -384,7 +384,7 @@ impl User<'_, '_> {
 
     /// The tools only warn about a missing shell, and the user could not log in any more.
     pub(super) fn check_shell(&self, wanted: &Attributes) -> Result<(), UserError> {
-        let exists = |shell: &BString| shell.as_path().is_file() || self.run.effects.is_planned(shell.as_path());
+        let exists = |shell: &BString| shell.as_path().is_file() || self.run.effects.files.changed(shell.as_path()).is_some();
         match wanted.shell.as_ref().filter(|shell| !exists(shell)) {
             Some(shell) => Err(UserError::UnknownShell(shell.clone())),
             None => Ok(()),

@@ -75,7 +75,7 @@ pub(super) fn diagnose(
     if let Some(access) = &mut applied.expected.access
         && (run.effects.dry || warns(run, &applied.job))
     {
-        access.is_usable &= !applied.differs && !run.effects.is_planned(Path::new(sshd::CONFIG));
+        access.is_usable &= !applied.differs && run.effects.files.changed(Path::new(sshd::CONFIG)).is_none();
     }
     accounts::diagnose(host(run), database, sshd, &applied.job.object, &applied.expected)
 }

@@ -27,9 +27,7 @@ pub(super) fn note_key_file(run: &mut Run<'_>, path: &Path) {
 
 pub(super) fn note_revocations(run: &mut Run<'_>, lists: Vec<PathBuf>) {
     for path in lists {
-        if !run.effects.dry {
-            record(run, REVOCATIONS, &path);
-        }
+        record(run, REVOCATIONS, &path);
         run.effects.accounts.revocations.insert(path);
     }
 }
@@ -41,8 +39,7 @@ fn record(run: &mut Run<'_>, list: &str, path: &Path) {
     if let Some(store) = run
         .effects
         .state
-        .store()
-        .filter(|store| !recorded(store, list).contains(path))
+        .writable_store().filter(|store| !recorded(store, list).contains(path))
     {
         // A full disk must not prevent a revocation.
         let _ = store.update(list, |files: &mut BTreeSet<PathBuf>| files.extend([path.into()]));
@@ -53,7 +50,7 @@ fn record(run: &mut Run<'_>, list: &str, path: &Path) {
 pub(super) fn note_sources(run: &mut Run<'_>, job: &Job, inputs: &mut Inputs) {
     inputs.password_file = named_files(&run.query, job, "passwordfile").pop();
     for path in sources(&run.query, job) {
-        if run.has_other_agents() && !run.effects.dry {
+        if run.has_other_agents()  {
             record(run, KEY_FILES, &path);
         }
         inputs.note_file(&path);

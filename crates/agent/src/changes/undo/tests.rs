@@ -243,8 +243,12 @@ fn batch_is_logged_before_its_first_file() {
 fn new_directory_with_other_files_stays() {
     let fixture = UndoFixture::new();
     let undo = fixture.pen();
-    fs::create_dir_all(fixture.path("d/e")).unwrap();
-    undo.record_new_dirs(&[fixture.path("d"), fixture.path("d/e")]);
+    for path in [fixture.path("d"), fixture.path("d/e")] {
+let place = Place::of(&path).unwrap();
+let begun = undo.record_replacement(&place.dir, place.name(), &path);
+fs::create_dir(&path).unwrap();
+undo.finish(&begun, &place.dir, place.name(), None);
+}
     undo.close();
     fixture.put("d/own", "mine", 0o600);
     let back = fixture.open(1);

@@ -168,14 +168,12 @@ impl Effects<'_> {
             (place, _) => return place,
         };
         let above = self.place_with_parents(parent)?;
-        match self.files.look_at(&above)? {
-            // A link that leads nowhere.
-            Some(meta) if !meta.is_dir() => return Err(nix::Error::ENOTDIR.into()),
-            _ => match self.change(FileChange::step(Operation::directory(At::of(&above), 0o755))) {
-                Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-                _ => {}
-            },
-        }
+        if self.files.look_at(&above)?.is_some_and(|meta| !meta.is_dir()) {
+// A link that leads nowhere.
+return Err(nix::Error::ENOTDIR.into());
+}
+// Another process may have made it.
+if let Err(error) = self.change(FileChange::step(Operation::directory(At::of(&above), 0o755))) && error.kind() != io::ErrorKind::AlreadyExists { return Err(error); }
         Ok(Place {
             dir: Arc::new(self.files.enter(&above.dir, above.name(), parent)?),
             name: name.as_encoded_bytes().into(),

@@ -3,8 +3,8 @@
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 
-use super::context::CopyContext;
-use super::items::{Item, Items};
+use crate::actions::copy::context::CopyContext;
+use crate::actions::copy::source::items::{Item, Items};
 use crate::records::ledger::{OF_ELEMENTS, provider_of};
 use crate::{BytesPath, Job, Run};
 use dsau_policy::{Phase, Rule};
@@ -12,7 +12,7 @@ use dsau_transfer::fsx::{Kind, Revision};
 use dsau_transfer::state::key_of;
 
 /// A copy as the ledger knows it.
-pub(super) struct Provider {
+pub struct Provider {
     pub name: String,
     /// The ID of the revision that it copies from. Without one, only the files of elements are ever removed.
     pub revision: Option<String>,
@@ -21,13 +21,13 @@ pub(super) struct Provider {
 }
 
 /// The provider of all elements of a list.
-pub(super) fn name_of_set(rule: &Rule) -> Option<String> {
+pub fn name_of_set(rule: &Rule) -> Option<String> {
     let set = rule.origin.as_ref()?.set.as_ref()?;
     Some(provider_of(&[set]) + OF_ELEMENTS)
 }
 
 /// Other copies go by their destination alone, so that a new source does not make the old files former ones.
-pub(super) fn name_of(job: &Job, is_class_dirs: bool) -> String {
+pub fn name_of(job: &Job, is_class_dirs: bool) -> String {
     if is_class_dirs {
         return provider_of(&[&job.object, &job.other]);
     }

@@ -1,5 +1,8 @@
 //! Fetches the files that are wanted, stages each, and has them installed in batches.
 
+mod overlay;
+mod validate;
+
 use std::fs::File;
 use std::io::{self, Read};
 
@@ -10,12 +13,13 @@ use crate::changes::{At, Operation, Owner};
 use crate::reporting::notice::Notice;
 use crate::run::FileChange;
 use super::context::CopyContext;
-use super::decide::{Fetch, report_needed};
+use super::compare::files::{Fetch, report_needed};
 use crate::run::{InstallBatch, InstallReport};
-use super::items::{Item, Items};
+use super::source::items::{Item, Items};
 use super::options::{Compare, is_in_future};
 use super::preview::{diff_with_old, old_digest, preview};
-use super::{held, type_change, validate};
+use super::held;
+use super::type_change;
 use crate::changes::undo::ExpectedFile;
 use crate::objects::perms::acl;
 use crate::reporting::diff;

@@ -13,7 +13,7 @@ use crate::BytesPath;
 use crate::records::ledger::Ledger;
 use crate::run::Planned;
 
-pub(super) struct HostLinks {
+pub struct HostLinks {
     destination: PathBuf,
     files: Planned,
     ledger: Rc<Ledger>,

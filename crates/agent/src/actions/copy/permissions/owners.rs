@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use bstr::{BStr, BString, ByteSlice};
 use nix::unistd::{Uid, User};
 
-use super::context::CopyContext;
-use super::items::{Item, Items};
-use super::options::CopyOptions;
+use crate::actions::copy::context::CopyContext;
+use crate::actions::copy::source::items::{Item, Items};
+use crate::actions::copy::options::CopyOptions;
 use crate::rules::file_rules::{FileRule, FileRules};
 use crate::rules::owner;
 use crate::sources::is_local;
@@ -19,10 +19,10 @@ use dsau_base::sys::accounts::PersonalIds;
 use dsau_transfer::fsx::{EntryRef, Kind, OwnerNames, PERSON, Source, SourceError};
 
 /// Why objects must not be installed, by their paths below the destination.
-pub(super) type Refusals = HashMap<BString, String>;
+pub type Refusals = HashMap<BString, String>;
 
 /// A copy applies these at once, so that a file never has the mode and owner of its source in between.
-pub(super) fn file_rules(run: &Run<'_>, options: &CopyOptions) -> FileRules {
+pub fn file_rules(run: &Run<'_>, options: &CopyOptions) -> FileRules {
     if options.is_values || !run.query.has_files {
         return FileRules::default();
     }
@@ -117,7 +117,7 @@ impl Accounts {
 }
 
 /// Gives the entries the owners and modes that they are to have here.
-pub(super) fn assign(
+pub fn assign(
     run: &mut Run<'_>,
     copy: &CopyContext<'_>,
     source: &mut dyn Source,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bstr::{BString, ByteSlice};
 
-use super::context::join;
+use super::items::join;
 use crate::{BytesPath, Job};
 use dsau_base::template::{self, GoldenTemplate};
 use dsau_policy::data::{Origin, Rendering, TEMPLATE_SUFFIX, TemplateInput};
@@ -19,7 +19,7 @@ use dsau_transfer::fsx::{
 };
 
 /// A source whose templates are rendered.
-pub(super) struct Rendered<'s> {
+pub struct Rendered<'s> {
     source: &'s mut dyn Source,
     context: Context,
     origin: Option<Arc<Origin>>,

@@ -6,7 +6,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 /// By the path below the destination, without the links that are followed.
 #[derive(Debug, Default)]
-pub(super) struct TakenPaths {
+pub struct TakenPaths {
     is_dir: HashMap<BString, bool>,
     /// The golden paths that lead through such a link.
     aliases: HashMap<BString, BString>,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::context::CopyContext;
+use crate::actions::copy::context::CopyContext;
 use super::overlay;
 use crate::quiet_command::{self, Exit, Failed};
 use crate::{BytesPath, Run};
@@ -17,7 +17,7 @@ use dsau_transfer::fsx::{Dir, Place, StagedFile, Wanted, digest_of};
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Whether the staged file may be installed. If not, that is reported and the file is removed.
-pub(super) fn staged(run: &mut Run<'_>, copy: &CopyContext<'_>, place: &Place, temp: &BStr) -> bool {
+pub fn staged(run: &mut Run<'_>, copy: &CopyContext<'_>, place: &Place, temp: &BStr) -> bool {
     let file = place.path.with_file_name(temp.as_path());
     let Err(failed) = check(validator(copy), &file, &place.path) else {
         return true;
@@ -31,7 +31,7 @@ pub(super) fn staged(run: &mut Run<'_>, copy: &CopyContext<'_>, place: &Place, t
 
 /// In a dry run: checks the content in the directory for temporary files, and returns it if it is valid. A validator may be
 /// confined to the destination's directory, or read other files there, so a refusal is checked again in that place.
-pub(super) fn preview(
+pub fn preview(
     run: &mut Run<'_>,
     copy: &CopyContext<'_>,
     shown: &Path,

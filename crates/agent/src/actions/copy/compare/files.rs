@@ -7,17 +7,20 @@ use bstr::{BStr, BString, ByteSlice};
 
 use crate::changes::At;
 use crate::objects::perms::check_object;
-use super::context::CopyContext;
-use super::items::Item;
-use super::options::Compare;
-use super::{held, preview, special, type_change};
+use crate::actions::copy::context::CopyContext;
+use crate::actions::copy::source::items::Item;
+use crate::actions::copy::options::Compare;
+use crate::actions::copy::held;
+use crate::actions::copy::preview;
+use super::special;
+use crate::actions::copy::type_change;
 use crate::Run;
 use crate::objects::perms::Enforcement;
 use crate::records::triggers::changed_class;
 use dsau_transfer::fsx::{Dir, Meta, any_matches};
 
 /// A file that is to be fetched or linked.
-pub(super) struct Fetch {
+pub struct Fetch {
     /// The index of its item.
     pub item: u32,
     /// The index of the item it is a hard link to.
@@ -38,7 +41,7 @@ impl Fetch {
 }
 
 /// Whether a plain file has to be fetched. If not, its mode and owner are repaired here.
-pub(super) fn decide(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> io::Result<Option<Fetch>> {
+pub fn decide(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> io::Result<Option<Fetch>> {
     let rel = item.rel;
     let name = copy.source_name(item);
     // A closure: most files are as they should be and need no path.
@@ -173,7 +176,7 @@ fn fetch(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, old: Option
 }
 
 /// Reports a file that a dry run would copy, or that a rule only warns about.
-pub(super) fn report_needed(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, is_update: bool) {
+pub fn report_needed(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, is_update: bool) {
     let path = copy.target_path(item.rel);
     if is_update {
         let (source, host) = (copy.source_path(item), &copy.host);

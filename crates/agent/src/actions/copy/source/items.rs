@@ -1,12 +1,15 @@
 //! The objects of one copy: a selection of the entries of its manifests, which stay encoded.
 
+use std::path::{Path, PathBuf};
+
 use bstr::{BStr, BString, ByteSlice};
 
+use crate::BytesPath;
 use dsau_transfer::fsx::{EntryRef, Manifest};
 
 /// An object of the source, and where it goes.
 #[derive(Clone, Copy)]
-pub(super) struct Item<'a> {
+pub struct Item<'a> {
     /// Its index in [`Items`].
     pub number: usize,
     /// Path below the destination; empty for the destination itself.
@@ -18,7 +21,7 @@ pub(super) struct Item<'a> {
 }
 
 /// Parents come before their children.
-pub(super) struct Items {
+pub struct Items {
     /// The rule's source, then the targets of links that are followed.
     roots: Vec<Root>,
     /// For each item the index of its root, and of its entry there.
@@ -123,6 +126,15 @@ impl Items {
             }
         }
         self.selected.extend(&old[next..]);
+    }
+}
+
+/// A path below a root; the root itself where it is empty.
+pub fn join(root: &Path, rel: &BStr) -> PathBuf {
+    if rel.is_empty() {
+        root.to_path_buf()
+    } else {
+        root.join(rel.as_path())
     }
 }
 

@@ -5,13 +5,14 @@ use std::io;
 use bstr::{BStr, ByteSlice};
 
 use crate::objects::perms::check_object;
-use super::context::creation;
+use crate::actions::copy::context::creation;
 use crate::changes::{At, Operation, Owner};
 use crate::reporting::notice::Notice;
 use crate::run::FileChange;
-use super::context::CopyContext;
-use super::items::Item;
-use super::{held, type_change};
+use crate::actions::copy::context::CopyContext;
+use crate::actions::copy::source::items::Item;
+use crate::actions::copy::held;
+use crate::actions::copy::type_change;
 use crate::objects::perms::Enforcement;
 use crate::run::NewObject;
 use crate::services::Intent;
@@ -19,12 +20,12 @@ use crate::{Outcome, Run};
 use dsau_transfer::fsx::{self, Node};
 
 /// A symbolic link of the source.
-pub(super) fn link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> io::Result<()> {
+pub fn link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> io::Result<()> {
     make_link(run, copy, item, copy.link_target(item).as_bstr())
 }
 
 /// Makes a symbolic link where the item goes.
-pub(super) fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, target: &BStr) -> io::Result<()> {
+pub fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, target: &BStr) -> io::Result<()> {
     let shown = copy.target_path(item.rel);
     let place = copy.place_of(item.rel)?;
     let old = match &place {
@@ -69,7 +70,7 @@ run.record(copy.job, Outcome::Repaired);
 }
 
 /// A pipe or device of the source.
-pub(super) fn node(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, node: Node) -> io::Result<()> {
+pub fn node(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, node: Node) -> io::Result<()> {
     let shown = copy.target_path(item.rel);
     let Some(place) = copy.place_of(item.rel)? else {
         return Ok(());

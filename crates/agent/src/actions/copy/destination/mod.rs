@@ -1,5 +1,8 @@
 //! Where a copy goes. Each directory is opened once, by its name in the one above: no path is resolved twice, and only the
-//! links of [`super::host_links`] are followed.
+//! links of [`host_links`] are followed.
+
+pub(super) mod host_links;
+pub(super) mod taken_paths;
 
 use std::cell::{Cell, RefCell};
 use std::io;

@@ -1,6 +1,9 @@
 //! Goes through the manifest: makes directories, links and special files, repairs permissions, and lists the files whose
 //! content is to be fetched.
 
+pub(super) mod files;
+mod special;
+
 use std::collections::HashMap;
 use std::io;
 
@@ -9,9 +12,11 @@ use bstr::BString;
 use crate::changes::At;
 use crate::objects::perms::check_object;
 use super::context::CopyContext;
-use super::decide::{Fetch, decide};
-use super::items::{Item, Items};
-use super::{held, preview, special, type_change};
+use files::{Fetch, decide};
+use super::source::items::{Item, Items};
+use super::held;
+use super::preview;
+use super::type_change;
 use crate::Run;
 use crate::objects::perms::Enforcement;
 use dsau_transfer::fsx::{Kind, Node};

@@ -14,7 +14,7 @@ const SCRATCH: &str = "/sys";
 
 /// Calls `action` in a thread that, like the programs it starts, sees `content` as the file `path`. Missing directories
 /// above the file appear too. Whatever is written below the nearest existing directory is discarded.
-pub(super) fn with_file<T: Send>(
+pub fn with_file<T: Send>(
     path: &Path,
     content: &mut (impl Read + Send),
     action: impl FnOnce() -> T + Send,
