@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::{MetadataExt, symlink};
+use std::io::Write;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::Path;
 
 use proptest::prelude::*;
@@ -45,7 +46,8 @@ fn state(dir: &Path, all: &mut BTreeMap<String, (u32, Vec<u8>)>) {
         let (path, meta) = (entry.path(), entry.metadata().unwrap());
         let content = match fs::read_link(&path) {
             Ok(target) => target.into_os_string().into_encoded_bytes(),
-            Err(_) => fs::read(&path).unwrap_or_default(),
+            Err(_) if meta.is_file() => fs::read(&path).unwrap_or_default(),
+            Err(_) => Vec::new(),
         };
         all.insert(path.display().to_string(), (meta.mode(), content));
         if meta.is_dir() {
@@ -78,6 +80,48 @@ fn machine(present: u8) -> Client {
     client
 }
 
+#[derive(Clone, Debug)]
+enum Object {
+    File(&'static str, u32),
+    Directory(u32),
+    Link(&'static str),
+    HardLink(&'static str),
+    Pipe,
+}
+
+/// Objects of any type, at the places of the rules and among their sources.
+///
+/// Only root can write to the directories. Elsewhere the agent refuses files with several names, and a dry run does not foresee the
+/// names that the undo log adds.
+fn tree() -> impl Strategy<Value = Vec<(&'static str, Object)>> {
+    let others = &["a.1", "a.cfsaved", "moved", "moved/a", "src/tree/e", "src/tree/sub/a"][..];
+    let object = prop_oneof![
+            3 => (select(&["", "key=2\n", "new\n"][..]), select(&[0o600, 0o644, 0o4755][..]))
+                .prop_map(|(content, mode)| Object::File(content, mode)),
+            2 => select(&[0o700, 0o755, 0o2755][..]).prop_map(Object::Directory),
+            2 => select(PLACES).prop_map(Object::Link),
+            2 => select(&["a", "d/a", "src/tree/a"][..]).prop_map(Object::HardLink),
+            1 => Just(Object::Pipe),
+    ];
+    prop::collection::vec((select([PLACES, others].concat()), object), 0..8)
+}
+
+/// Fails if the path is taken.
+fn plant(top: &Path, name: &str, object: &Object) -> std::io::Result<()> {
+    let path = top.join(name);
+    fs::create_dir_all(path.parent().unwrap())?;
+    let chmod = |mode| fs::set_permissions(&path, fs::Permissions::from_mode(mode));
+    match *object {
+        Object::File(content, mode) => fs::File::create_new(&path)?
+            .write_all(content.as_bytes())
+            .and_then(|()| chmod(mode)),
+        Object::Directory(mode) => fs::create_dir(&path).and_then(|()| chmod(mode)),
+        Object::Link(target) => symlink(top.join(target), path),
+        Object::HardLink(original) => fs::hard_link(top.join(original), path),
+        Object::Pipe => Ok(nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU)?),
+    }
+}
+
 /// A rule of any action about any place, so that rules meet, and some undo the work of others.
 fn rule() -> impl Strategy<Value = String> {
     let place = || select(PLACES);
@@ -89,6 +133,9 @@ fn rule() -> impl Strategy<Value = String> {
             "purge=true",
             "mode=600",
             "backup=false",
+            "group=1",
+            "action=warn purge=true",
+            "repository=W/repository",
             "typecheck=false forcedirs=true",
         ][..],
     );
@@ -104,19 +151,23 @@ fn rule() -> impl Strategy<Value = String> {
             "action=fixall",
             "action=fixplain recurse=inf",
             "action=create",
+            "action=touch",
+            "action=fixplain owner=1 group=2 recurse=1",
+            "action=warnall",
             "action=fixall recurse=1 links=tidy",
         ][..],
     );
     let tidying = select(
         &[
             "pattern=a",
+            "pattern=b links=tidy recurse=inf",
             "pattern=* recurse=inf",
             "pattern=* recurse=inf rmdirs=true",
             "pattern=*.cf* recurse=1",
         ][..],
     );
     let disposal = prop_oneof![
-        select(&["", "rotate=2", "rotate=empty"][..]).prop_map(String::from),
+        select(&["", "rotate=2", "rotate=empty", "repository=W/repository"][..]).prop_map(String::from),
         Just("dest=W/moved".to_string()),
     ];
     let rule = prop_oneof![
@@ -125,8 +176,9 @@ fn rule() -> impl Strategy<Value = String> {
             format!("copy: CLASS W/{from} dest=W/{to} type=checksum recurse=inf {options} DEFINE")
         }),
         2 => (place(), edits).prop_map(|(path, edit)| format!("editfiles: CLASS {{ W/{path} {edit} }}")),
-        2 => (place(), select(&["->", "->!"][..]), place())
-            .prop_map(|(path, arrow, to)| format!("links: CLASS W/{path} {arrow} W/{to} DEFINE")),
+        2 => (place(), select(&["->", "->!"][..]), place(), select(&["", "", "type=hard", "type=relative", "nofile=kill"][..]))
+            .prop_map(|(path, arrow, to, how)| format!("links: CLASS W/{path} {arrow} W/{to} {how} DEFINE")),
+        1 => (place(), select(SOURCES)).prop_map(|(path, to)| format!("links: CLASS W/{path} +> W/{to} DEFINE")),
         2 => (prop_oneof![4 => place(), 1 => Just("d/*")], mode(), checks)
             .prop_map(|(path, mode, check)| format!("files: CLASS W/{path} mode={mode} {check} DEFINE")),
         1 => (place(), disposal).prop_map(|(path, how)| format!("disable: CLASS W/{path} {how} DEFINE")),
@@ -174,6 +226,7 @@ proptest! {
     #[test]
     fn preview_equals_the_run(
         present in any::<u8>(),
+        objects in tree(),
         sequence in Just(ACTIONS.to_vec()).prop_shuffle(),
         rules in prop::collection::vec(rule(), 3..12),
     ) {
@@ -182,10 +235,15 @@ proptest! {
             return Ok(());
         }
         let client = machine(present);
+        for (name, object) in &objects {
+            let _ = plant(&client.w(), name, object);
+        }
         let policy = write_policy(&client, &sequence, &rules);
         for _ in 0..2 {
             let before = snapshot(&client);
+            let with_state = support::agent::tree(client.root());
             let preview = run(&client, &["-n"]);
+            prop_assert_eq!(support::agent::tree(client.root()), with_state, "{}", policy);
             prop_assert_eq!(&snapshot(&client), &before, "{}", policy);
             prop_assert_eq!(&preview, &run(&client, &[]), "{}", policy);
             let has_changes = preview.iter().any(|line| !line.starts_with("failed"));

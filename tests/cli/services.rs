@@ -3,6 +3,7 @@
 mod checks;
 mod commands;
 mod held;
+mod io_faults;
 mod kills;
 mod methods;
 mod removal;

@@ -6,19 +6,16 @@ use std::path::{Path, PathBuf};
 use bstr::{BString, ByteSlice};
 use nix::libc::S_IFDIR;
 
-use crate::objects::perms::check_held;
-use crate::objects::perms::check_object;
-use crate::changes::{At, Operation, Owner};
+use crate::changes::{At, Operation};
+use crate::objects::perms::{DesiredPerms, Enforcement, check_held, check_object};
 use crate::reporting::notice::Notice;
-use crate::run::FileChange;
-use crate::objects::perms::{DesiredPerms, Enforcement};
 use crate::rules::mode::ModeChange;
 use crate::rules::owner;
-use crate::run::{NewObject, Planned};
+use crate::run::{FileChange, Planned};
 use crate::services::Intent;
-use crate::{Action, BadAttr, Job, Level, Outcome, Run, Work};
+use crate::{Action, BadAttr, Job, Outcome, Run, Work};
 use dsau_policy::Section;
-use dsau_transfer::fsx::{Dir, make_dir};
+use dsau_transfer::fsx::Dir;
 
 pub static ACTION: Action = Action {
     name: "directories",
@@ -113,7 +110,13 @@ fn ensure_directory(run: &mut Run<'_>, path: &Path, desired: &DesiredPerms) -> i
     if dir.self_meta()?.inode() == Dir::open(Path::new("/"))?.self_meta()?.inode() {
         return Ok(Outcome::Kept);
     }
-    let changed = check_held(&mut run.effects, &dir.as_object()?, path, desired, Enforcement::Fix("Directory"))?;
+    let changed = check_held(
+        &mut run.effects,
+        &dir.as_object()?,
+        path,
+        desired,
+        Enforcement::Fix("Directory"),
+    )?;
     Ok(if changed { Outcome::Repaired } else { Outcome::Kept })
 }
 
@@ -126,9 +129,10 @@ fn create_directory(run: &mut Run<'_>, path: &Path, desired: &DesiredPerms) -> i
     }
     let place = run.effects.place_with_parents(&tidy)?;
     run.effects.remove_stale_temporaries(&place.dir);
-let needed = format!("Directory {shown} is to be made, permission {wanted:o}");
-let change = FileChange::step(Operation::directory(At::of(&place), wanted));
-run.effects.change(change.after(Notice::Needed(needed)).syncing(&place.dir))?;
+    let needed = format!("Directory {shown} is to be made, permission {wanted:o}");
+    let change = FileChange::step(Operation::directory(At::of(&place), wanted));
+    run.effects
+        .change(change.after(Notice::Needed(needed)).syncing(&place.dir))?;
     run.effects.show(path, [format!("new directory mode {wanted:o}")]);
     let meta = run.effects.files.look_at(&place)?.ok_or(io::ErrorKind::NotFound)?;
     let owners = DesiredPerms {
@@ -136,7 +140,13 @@ run.effects.change(change.after(Notice::Needed(needed)).syncing(&place.dir))?;
         rxdirs: false,
         ..desired.clone()
     };
-    check_object(&mut run.effects, At { dir: &place.dir, name: place.name(), path: path },
+    check_object(
+        &mut run.effects,
+        At {
+            dir: &place.dir,
+            name: place.name(),
+            path,
+        },
         &meta,
         &owners,
         Enforcement::Fix("Directory"),

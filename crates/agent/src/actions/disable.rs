@@ -1,20 +1,18 @@
 //! `disable` and `rename`: renames, rotates or empties files.
 
 use std::io;
-use std::path::{Path, PathBuf};
 
-use bstr::{BStr, BString, ByteSlice};
+use bstr::{BString, ByteSlice};
 
-use crate::changes::{At, Operation, Owner};
-use crate::reporting::notice::Notice;
-use crate::run::FileChange;
+use crate::changes::{At, Operation};
 use crate::objects::filters;
 use crate::reporting::diff;
-use crate::run::NewObject;
+use crate::reporting::notice::Notice;
+use crate::run::FileChange;
 use crate::services::Intent;
 use crate::{Action, BytesPath, Job, Level, Outcome, Query, Run, Work};
 use dsau_policy::Section;
-use dsau_transfer::fsx::{Dir, Meta, Place, StagedFile, Wanted};
+use dsau_transfer::fsx::{Meta, Place};
 
 pub static DISABLE: Action = named("disable");
 
@@ -107,23 +105,40 @@ fn disable(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
         run.effects.left(job);
         return Ok(Outcome::Kept);
     }
-    let rotation = |copies| FileChange::new(Operation::Rotate { place: &place, old: &meta, copies });
-let emptied = diff::old_and_new("size", Some((meta.size().to_string(), "0".into())));
-let change = match way {
-Disposal::Rename if meta.is_link() && dest.is_none() => {
-let target = run.effects.files.read_link(&place).map_err(sys)?;
-let link = format!("link {shown} -> {target}");
-FileChange::new(Operation::unlink(At::of(&place))).saying(format!("Deleting {link}"), format!("delete {link}")).showing([format!("deleted link {target}")])
-}
-Disposal::Rename => return rename(run, job, &place, &meta, dest),
-_ if !meta.is_file() && run.effects.awaits_held(&place.path) => return Ok(Outcome::Kept),
-_ if !meta.is_file() => return Err(format!("{shown} is not a plain file and cannot be rotated")),
-Disposal::Empty => rotation(0).saying(format!("Truncating (emptying) {shown}"), format!("truncate (empty) {shown}")).showing(emptied),
-Disposal::Rotate(count) => rotation(count).saying(format!("Rotating files {shown} by {count}"), format!("rotate files {shown} by {count}"))
-.showing([format!("copy to {shown}.1")].into_iter().chain(emptied)),
-};
-let is_changed = run.effects.change(change).map_err(sys)?;
-Ok(if is_changed { Outcome::Repaired } else { Outcome::Kept })
+    let rotation = |copies| {
+        FileChange::new(Operation::Rotate {
+            place: &place,
+            old: &meta,
+            copies,
+        })
+    };
+    let emptied = diff::old_and_new("size", Some((meta.size().to_string(), "0".into())));
+    let change = match way {
+        Disposal::Rename if meta.is_link() && dest.is_none() => {
+            let target = run.effects.files.read_link(&place).map_err(sys)?;
+            let link = format!("link {shown} -> {target}");
+            FileChange::new(Operation::unlink(At::of(&place)))
+                .saying(format!("Deleting {link}"), format!("delete {link}"))
+                .showing([format!("deleted link {target}")])
+        }
+        Disposal::Rename => return rename(run, job, &place, &meta, dest),
+        _ if !meta.is_file() && run.effects.awaits_held(&place.path) => return Ok(Outcome::Kept),
+        _ if !meta.is_file() => return Err(format!("{shown} is not a plain file and cannot be rotated")),
+        Disposal::Empty => rotation(0)
+            .saying(
+                format!("Truncating (emptying) {shown}"),
+                format!("truncate (empty) {shown}"),
+            )
+            .showing(emptied),
+        Disposal::Rotate(count) => rotation(count)
+            .saying(
+                format!("Rotating files {shown} by {count}"),
+                format!("rotate files {shown} by {count}"),
+            )
+            .showing([format!("copy to {shown}.1")].into_iter().chain(emptied)),
+    };
+    let is_changed = run.effects.change(change).map_err(sys)?;
+    Ok(if is_changed { Outcome::Repaired } else { Outcome::Kept })
 }
 
 /// `type=` and `size=`
@@ -176,34 +191,54 @@ fn rename(run: &mut Run<'_>, job: &Job, place: &Place, meta: &Meta, dest: Option
         return Ok(Outcome::Kept);
     }
     let to = &match run.effects.files.place(&target) {
-// A held change would have created its directory.
-Err(_) if run.effects.awaits_held(&target) => {
-run.effects.is_held(&place.path, Intent::Remove);
-return Ok(Outcome::Kept);
-}
-to => to.map_err(sys)?,
-};
-let to_name = target.display();
-let operation = Operation::Rename { at: At::of(place), to, old: meta, mode: 0o600 };
-let change = FileChange::new(operation)
-.saying(format!("Disabling/renaming file {shown} to {to_name} (pending repository move)"), format!("disable/rename file {shown} to {to_name}"))
-.showing([format!("rename to {to_name}")]).after(Notice::Done(format!("Renamed {shown} to {to_name}")));
-if !run.effects.change(change.syncing(&to.dir)).map_err(sys)? { return Ok(Outcome::Kept); }
-run.effects.conflicts.removed_file(&mut run.effects.report, &place.path);
-if meta.is_file() { to_repository(run, job, to).map_err(sys)?; }
-Ok(Outcome::Repaired)
+        // A held change would have created its directory.
+        Err(_) if run.effects.awaits_held(&target) => {
+            run.effects.is_held(&place.path, Intent::Remove);
+            return Ok(Outcome::Kept);
+        }
+        to => to.map_err(sys)?,
+    };
+    let to_name = target.display();
+    let operation = Operation::Rename {
+        at: At::of(place),
+        to,
+        old: meta,
+        mode: 0o600,
+    };
+    let change = FileChange::new(operation)
+        .saying(
+            format!("Disabling/renaming file {shown} to {to_name} (pending repository move)"),
+            format!("disable/rename file {shown} to {to_name}"),
+        )
+        .showing([format!("rename to {to_name}")])
+        .after(Notice::Done(format!("Renamed {shown} to {to_name}")));
+    if !run.effects.change(change.syncing(&to.dir)).map_err(sys)? {
+        return Ok(Outcome::Kept);
+    }
+    run.effects.conflicts.removed_file(&mut run.effects.report, &place.path);
+    if meta.is_file() {
+        to_repository(run, job, to).map_err(sys)?;
+    }
+    Ok(Outcome::Repaired)
 }
 
 /// Moves a disabled file to the repository, where there is one.
 fn to_repository(run: &mut Run<'_>, job: &Job, original: &Place) -> io::Result<()> {
-let own = run.query.value(job, "repository");
-let Some((repository, rep_char)) = run.query.repository(own.as_ref()) else { return Ok(()); };
-let target = repository.join(dsau_transfer::fsx::canonical(&original.path, rep_char).as_path());
-let place = run.effects.place_in_repository(&target)?;
-// Always a copy, so that the undo log has both places.
-let at = At::of(&place);
-run.effects.change(FileChange::step(Operation::Duplicate { at, original }))?;
-let done = format!("Moved {} to repository location {}", original.path.display(), target.display());
-let removal = FileChange::step(Operation::unlink(At::of(original)));
-run.effects.change(removal.after(Notice::Done(done))).map(drop)
+    let own = run.query.value(job, "repository");
+    let Some((repository, rep_char)) = run.query.repository(own.as_ref()) else {
+        return Ok(());
+    };
+    let target = repository.join(dsau_transfer::fsx::canonical(&original.path, rep_char).as_path());
+    let place = run.effects.place_in_repository(&target)?;
+    // Always a copy, so that the undo log has both places.
+    let at = At::of(&place);
+    run.effects
+        .change(FileChange::step(Operation::Duplicate { at, original }))?;
+    let done = format!(
+        "Moved {} to repository location {}",
+        original.path.display(),
+        target.display()
+    );
+    let removal = FileChange::step(Operation::unlink(At::of(original)));
+    run.effects.change(removal.after(Notice::Done(done))).map(drop)
 }

@@ -7,21 +7,19 @@ use std::path::{Path, PathBuf};
 use bstr::{BStr, BString, ByteSlice};
 use nix::libc::{S_IFDIR, S_IFREG};
 
-use crate::objects::perms::check_object;
-use crate::changes::{At, Operation, Owner};
-use crate::reporting::notice::Notice;
-use crate::run::FileChange;
 use super::mounts::servers::LINK_CHILDREN;
-use crate::objects::perms::{DesiredPerms, Enforcement};
+use crate::changes::{At, Operation, Owner};
+use crate::objects::perms::{DesiredPerms, Enforcement, check_object};
 use crate::objects::suspicious::Suspicion;
 use crate::objects::{checksums, filters, selection};
 use crate::reporting::event::ChangeKind;
+use crate::reporting::notice::Notice;
 use crate::rules::mode::ModeChange;
-use crate::run::NewObject;
+use crate::run::FileChange;
 use crate::services::Intent;
 use crate::{Action, BadAttr, BytesPath, Job, Level, Outcome, Run, Work};
 use dsau_policy::Section;
-use dsau_transfer::fsx::{Dir, Meta, Place, StagedFile, Wanted, any_matches, make_dir};
+use dsau_transfer::fsx::{Dir, Meta, Place, Wanted, any_matches};
 
 pub static ACTION: Action = Action {
     name: "files",
@@ -314,10 +312,19 @@ fn absent(run: &mut Run<'_>, job: &Job, path: &Path, as_dir: bool, check: &mut F
         check.desired.groups.first().copied(),
     );
     let (at, owner) = (At::of(&place), Owner { uid, gid });
-let wanted = Wanted { mode, uid, gid, carry: false, ..Wanted::default() };
-run.effects.remove_stale_temporaries(at.dir);
-run.effects.change(if as_dir { FileChange::step(Operation::Directory { at, mode, owner }).syncing(at.dir) }
-else { FileChange::step(Operation::write(at, b"", &wanted, None)) })?;
+    let wanted = Wanted {
+        mode,
+        uid,
+        gid,
+        carry: false,
+        ..Wanted::default()
+    };
+    run.effects.remove_stale_temporaries(at.dir);
+    run.effects.change(if as_dir {
+        FileChange::step(Operation::Directory { at, mode, owner }).syncing(at.dir)
+    } else {
+        FileChange::step(Operation::write(at, b"", &wanted, None))
+    })?;
     listed(run, &place, path, check)?;
     Ok(true)
 }
@@ -326,7 +333,13 @@ else { FileChange::step(Operation::write(at, b"", &wanted, None)) })?;
 fn listed(run: &mut Run<'_>, place: &Place, path: &Path, check: &FileCheck) -> io::Result<()> {
     if check.desired.acl.is_some() {
         let meta = run.effects.files.look_at(place)?.ok_or(io::ErrorKind::NotFound)?;
-        check_object(&mut run.effects, At { dir: &place.dir, name: place.name(), path: path },
+        check_object(
+            &mut run.effects,
+            At {
+                dir: &place.dir,
+                name: place.name(),
+                path,
+            },
             &meta,
             &check.desired,
             Enforcement::Fix("Object"),
@@ -366,7 +379,17 @@ fn object(
                 Enforcement::Warn
             };
             let shown = check.named.take().unwrap_or_else(|| path.to_path_buf());
-            let differs = check_object(&mut run.effects, At { dir: dir, name: name, path: &shown }, meta, &check.desired, enforcement)?;
+            let differs = check_object(
+                &mut run.effects,
+                At {
+                    dir,
+                    name,
+                    path: &shown,
+                },
+                meta,
+                &check.desired,
+                enforcement,
+            )?;
             check.checked(run, differs);
         }
         let other_device = check.device.is_some_and(|device| device != meta.inode().0);
@@ -405,7 +428,13 @@ fn object(
         (true, true) => Enforcement::Fix("Object"),
         (true, false) => Enforcement::Fix("Plain file"),
     };
-    let differs = check_object(&mut run.effects, At { dir: dir, name: name, path: path }, meta, &check.desired, enforcement)?;
+    let differs = check_object(
+        &mut run.effects,
+        At { dir, name, path },
+        meta,
+        &check.desired,
+        enforcement,
+    )?;
     check.checked(run, differs);
     Ok(())
 }
@@ -458,7 +487,9 @@ fn link(
 ) -> io::Result<()> {
     let behind = run.effects.files.look_through(dir, name, path)?;
     if behind.is_none() && check.tidy {
-        if super::links::remove_dead(run, At { dir, name, path }, "deleted link".into())? { check.repaired(run); }
+        if super::links::remove_dead(run, At { dir, name, path }, "deleted link".into())? {
+            check.repaired(run);
+        }
         return Ok(());
     }
     if !check.follow || depth >= check.recurse.min(MAX_DEPTH) {
@@ -489,8 +520,10 @@ fn link(
 fn touch(run: &mut Run<'_>, dir: &Dir, name: &BStr, path: &Path, check: &mut FileCheck<'_>) -> io::Result<()> {
     check.repaired(run);
     let at = At { dir, name, path };
-let needed = Notice::Needed(format!("Need to touch {}", path.display()));
-run.effects.change(FileChange::new(Operation::Touch { at }).before(needed)).map(drop)
+    let needed = Notice::Needed(format!("Need to touch {}", path.display()));
+    run.effects
+        .change(FileChange::new(Operation::Touch { at }).before(needed))
+        .map(drop)
 }
 
 /// `action=compress`
@@ -515,11 +548,13 @@ fn compress(run: &mut Run<'_>, dir: &Dir, path: &Path, check: &mut FileCheck<'_>
     let mut said = Vec::new();
     let mut command = Command::new(Argv::Direct(argv));
     command.chdir = Some(dir.proc_path());
-    let outcome = run.effects.execute(&command, |_, line| said.push(BString::from(line)))?;
-let Some(outcome) = outcome.filter(|outcome| !outcome.success()) else {
-run.effects.changed(shown, ChangeKind::Changed, "compressed");
-return Ok(());
-};
+    let outcome = run
+        .effects
+        .execute(&command, |_, line| said.push(BString::from(line)))?;
+    let Some(outcome) = outcome.filter(|outcome| !outcome.success()) else {
+        run.effects.changed(shown, ChangeKind::Changed, "compressed");
+        return Ok(());
+    };
     Err(io::Error::other(format!(
         "the compressor exited with status {}: {}",
         outcome.status,

@@ -6,17 +6,16 @@ use std::path::Path;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use crate::changes::{At, Operation, Owner};
-use crate::reporting::notice::Notice;
-use crate::run::FileChange;
 use super::mounts::servers;
+use crate::changes::{At, Operation, Owner};
 use crate::objects::{filters, selection};
+use crate::reporting::notice::Notice;
 use crate::rules::path_text::{normalize, relative};
-use crate::run::{NewObject, Planned};
+use crate::run::{FileChange, Planned};
 use crate::services::Intent;
 use crate::{Action, BadAttr, BytesPath, Job, Level, Outcome, Query, Run, Work};
 use dsau_policy::{Body, Rule, Section};
-use dsau_transfer::fsx::{self, Backup, Meta, Place, any_matches};
+use dsau_transfer::fsx::{Backup, Meta, Place, any_matches};
 
 pub static ACTION: Action = Action {
     name: "links",
@@ -310,15 +309,27 @@ fn link_one(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: &Link
             .show(from, old.into_iter().chain([format!("new {kind} {target}")]));
     }
     run.effects.say(Notice::NeededBare(format!("Need to link {arrow}")));
-let hard = options.kind == LinkKind::Hard;
+    let hard = options.kind == LinkKind::Hard;
     // cfengine 2 prints no second message for a single link that replaces a file.
     let moved = old.is_some_and(|old| !old.is_link()) && !options.of_children && !hard;
-    run.effects.say(Notice::DoneAt(if moved { Level::Verbose } else { Level::Inform },
-format!("{} files {arrow}", if hard { "Hardlinking" } else { "Linking" })));
-let place = &run.effects.place_with_parents(from)?;
-let operation = if hard { Operation::HardLink { place, original: &files.place(to)? } } else {
-Operation::Link { at: At::of(place), target: target.as_bstr(), owner: Owner::default() } };
-run.effects.change(FileChange::step(operation))?;
+    run.effects.say(Notice::DoneAt(
+        if moved { Level::Verbose } else { Level::Inform },
+        format!("{} files {arrow}", if hard { "Hardlinking" } else { "Linking" }),
+    ));
+    let place = &run.effects.place_with_parents(from)?;
+    let operation = if hard {
+        Operation::HardLink {
+            place,
+            original: &files.place(to)?,
+        }
+    } else {
+        Operation::Link {
+            at: At::of(place),
+            target: target.as_bstr(),
+            owner: Owner::default(),
+        }
+    };
+    run.effects.change(FileChange::step(operation))?;
     Ok(true)
 }
 
@@ -351,9 +362,12 @@ fn no_target(
 
 /// Removes a link that leads nowhere. `line` is for `--diff`. False: the removal is held.
 pub(super) fn remove_dead(run: &mut Run<'_>, at: At<'_>, line: String) -> io::Result<bool> {
-let shown = at.path.display();
-let change = FileChange::new(Operation::unlink(at)).saying(format!("Removing dead link {shown}"), format!("remove the dead link {shown}"));
-run.effects.change(change.showing([line]).syncing(at.dir))
+    let shown = at.path.display();
+    let change = FileChange::new(Operation::unlink(at)).saying(
+        format!("Removing dead link {shown}"),
+        format!("remove the dead link {shown}"),
+    );
+    run.effects.change(change.showing([line]).syncing(at.dir))
 }
 
 /// Moves what has the name of the link aside, if the rule allows it. An old link stays: the new one replaces it. False: the
@@ -403,17 +417,23 @@ fn clear_name(
         return Ok(false);
     }
     // The message names the plain backup, as in cfengine 2; the file has a time stamp.
-    run.effects.say_change(format_args!("Moving {shown} to {shown}.cfsaved"), format_args!("move {shown} to {shown}.cfsaved"));
-let mut keep = Backup::beside(&place.path);
+    run.effects.say_change(
+        format_args!("Moving {shown} to {shown}.cfsaved"),
+        format_args!("move {shown} to {shown}.cfsaved"),
+    );
+    let mut keep = Backup::beside(&place.path);
     keep.stamp = Some(run.query.now.clone());
     keep.made = run.effects.backups_made.clone();
     let saved = keep.name_of(place.name());
     run.effects.report.verbose(format_args!("The backup is {saved}"));
     let (at, backup, is_dir) = (At::of(place), &keep, old.is_dir());
-if is_dir { run.effects.change(FileChange::step(Operation::SetAside { at, backup, is_dir }))?; }
-else if !run.effects.state.undo().is_watched(at.path) {
-// A service would read a backup beside its files, and has the old one in its journal.
-run.effects.change(FileChange::step(Operation::BackUp { at, backup }))?; }
+    if is_dir {
+        run.effects
+            .change(FileChange::step(Operation::SetAside { at, backup, is_dir }))?;
+    } else if !run.effects.state.undo().is_watched(at.path) {
+        // A service would read a backup beside its files, and has the old one in its journal.
+        run.effects.change(FileChange::step(Operation::BackUp { at, backup }))?;
+    }
     Ok(true)
 }
 

@@ -1,19 +1,17 @@
 //! `resolve`: the name servers in `/etc/resolv.conf`.
 
 use std::io::{self, Read};
-use std::path::Path;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use crate::changes::{At, Operation, Owner};
-use crate::reporting::notice::Notice;
-use crate::run::{FileChange, Planned};
+use crate::changes::{At, Operation};
 use crate::reporting::diff;
 use crate::reporting::event::Digest;
-use crate::services::Intent;
+use crate::reporting::notice::Notice;
+use crate::run::{FileChange, Planned};
 use crate::{Action, Job, Outcome, Promises, Run, Work};
 use dsau_policy::Section;
-use dsau_transfer::fsx::{Place, Wanted, write_whole};
+use dsau_transfer::fsx::{Place, Wanted};
 
 pub static ACTION: Action = Action {
     name: "resolve",
@@ -51,8 +49,9 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
 
 fn rewrite(run: &mut Run<'_>, jobs: &[Job]) -> io::Result<Outcome> {
     let files = run.effects.files.clone();
-let link = run.query.paths.at("/etc/resolv.conf");
-    let real = match files.follow(&link) { Ok((real, _)) => real,
+    let link = run.query.paths.at("/etc/resolv.conf");
+    let real = match files.follow(&link) {
+        Ok((real, _)) => real,
         Err(error) if error.kind() == io::ErrorKind::NotFound => link.clone(),
         Err(error) => return Err(error),
     };
@@ -78,12 +77,19 @@ let link = run.query.paths.at("/etc/resolv.conf");
         return Ok(Outcome::Kept);
     }
     let shown = path.display();
-let wanted = Wanted { mode: 0o644, ..Wanted::default() };
-let change = FileChange::new(Operation::write(At::of(&place), &new, &wanted, None))
-.saying(format!("Saving edit changes to file {shown}"), format!("edit file {shown}"));
-let lines = diff::unified(&path, old.as_deref().unwrap_or_default(), &new);
-if !run.effects.change(change.before(Notice::Diff(lines)))? { return Ok(Outcome::Kept); }
-if run.effects.report.wants_digests() {
+    let wanted = Wanted {
+        mode: 0o644,
+        ..Wanted::default()
+    };
+    let change = FileChange::new(Operation::write(At::of(&place), &new, &wanted, None)).saying(
+        format!("Saving edit changes to file {shown}"),
+        format!("edit file {shown}"),
+    );
+    let lines = diff::unified(&path, old.as_deref().unwrap_or_default(), &new);
+    if !run.effects.change(change.before(Notice::Diff(lines)))? {
+        return Ok(Outcome::Kept);
+    }
+    if run.effects.report.wants_digests() {
         let name = path.as_os_str().as_encoded_bytes();
         run.effects
             .report
@@ -92,13 +98,14 @@ if run.effects.report.wants_digests() {
     Ok(Outcome::Repaired)
 }
 
-
 fn read(files: &Planned, place: &Place) -> io::Result<Option<Vec<u8>>> {
     // A link that still exists here is dangling, such as that of a service which is switched off. The file replaces it.
     if files.look_at(place)?.is_none_or(|meta| meta.is_link()) {
         return Ok(None);
     }
-    let Some(file) = files.read(place)? else { return Ok(None) };
+    let Some(file) = files.read(place)? else {
+        return Ok(None);
+    };
     let mut content = Vec::new();
     file.take(MAX_BYTES + 1).read_to_end(&mut content)?;
     if content.len() as u64 > MAX_BYTES {

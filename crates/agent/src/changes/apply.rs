@@ -15,12 +15,21 @@ impl Operation<'_> {
         let replacement = |at: At<'_>| undo.record_replacement(at.dir, at.name, at.path);
         let mut entries = Vec::new();
         let own = match *self {
-            Self::Write { at, backup: Some(backup), .. } | Self::BackUp { at, backup } => {
+            Self::Write {
+                at,
+                backup: Some(backup),
+                ..
+            }
+            | Self::BackUp { at, backup } => {
                 undo.record_backup(at.dir, backup);
                 replacement(at)
             }
-            Self::Write { at, .. } | Self::Duplicate { at, .. } | Self::Directory { at, .. } | Self::Link { at, .. }
-            | Self::Special { at, .. } | Self::Remove { at, .. } => replacement(at),
+            Self::Write { at, .. }
+            | Self::Duplicate { at, .. }
+            | Self::Directory { at, .. }
+            | Self::Link { at, .. }
+            | Self::Special { at, .. }
+            | Self::Remove { at, .. } => replacement(at),
             Self::HardLink { place, .. } => replacement(At::of(place)),
             Self::Discard { at, .. } => undo.record_small_replacement(at.dir, at.name, at.path),
             Self::Rename { at, to, old, .. } => {
@@ -45,7 +54,9 @@ impl Operation<'_> {
 
     /// Completes the entries of [`Operation::record`], also after a failure.
     pub(crate) fn record_result(&self, undo: &Undo, entries: &[PendingChange], is_applied: bool) {
-        let Some((own, others)) = entries.split_last() else { return };
+        let Some((own, others)) = entries.split_last() else {
+            return;
+        };
         let finish = |entry, at: At<'_>| undo.finish(entry, at.dir, at.name, None);
         match *self {
             Self::Write { at, content, .. } if is_applied => {
@@ -66,11 +77,19 @@ impl Operation<'_> {
     /// Returns the backup of a file that was written.
     pub(crate) fn apply(&self) -> io::Result<Option<Saved>> {
         match *self {
-            Self::Write { at, content, wanted, backup } => return fsx::write_whole(at.dir, at.name, content, wanted, backup),
+            Self::Write {
+                at,
+                content,
+                wanted,
+                backup,
+            } => return fsx::write_whole(at.dir, at.name, content, wanted, backup),
             Self::Duplicate { at, original } => {
                 let mut staged = StagedFile::new(at.dir)?;
                 staged.fill(&mut original.dir.read(original.name())?)?;
-                let wanted = Wanted { carry: false, ..Wanted::default() };
+                let wanted = Wanted {
+                    carry: false,
+                    ..Wanted::default()
+                };
                 staged.commit(at.name, &wanted, None)?;
             }
             Self::Directory { at, mode, owner } => {
@@ -89,7 +108,10 @@ impl Operation<'_> {
                 let object = at.dir.object(at.name)?;
                 let meta = object.meta()?;
                 // The logs have added hard links since `old` was read.
-                if at.dir.may_be_planted(if meta.is_same_file(old) { old } else { &meta })? {
+                if at
+                    .dir
+                    .may_be_planted(if meta.is_same_file(old) { old } else { &meta })?
+                {
                     return Err(rotation::planted());
                 }
                 at.dir.rename(at.name, &to.dir, to.name())?;
@@ -101,7 +123,9 @@ impl Operation<'_> {
             Self::BackUp { at, backup } => _ = fsx::save(at.dir, at.name, backup)?,
             Self::Rotate { place, old, copies } => rotation::rotate(place, old, copies)?,
             Self::Permissions { object, old, new, .. } => set_permissions(opened(object)?, old, new)?,
-            Self::Attribute { object, name, value, .. } => match value {
+            Self::Attribute {
+                object, name, value, ..
+            } => match value {
                 Some(value) => opened(object)?.set_attribute(name, value)?,
                 None => opened(object)?.remove_attribute(name)?,
             },

@@ -10,11 +10,19 @@ use dsau_transfer::fsx::{self, Backup, Dir, Meta, Object, Place, Wanted};
 
 /// A name in an open directory, and the path of both.
 #[derive(Clone, Copy)]
-pub struct At<'a> { pub dir: &'a Dir, pub name: &'a BStr, pub path: &'a Path }
+pub struct At<'a> {
+    pub dir: &'a Dir,
+    pub name: &'a BStr,
+    pub path: &'a Path,
+}
 
 impl<'a> At<'a> {
     pub fn of(place: &'a Place) -> Self {
-        At { dir: &place.dir, name: place.name(), path: &place.path }
+        At {
+            dir: &place.dir,
+            name: place.name(),
+            path: &place.path,
+        }
     }
 
     /// The path of its backup in the same directory.
@@ -25,43 +33,108 @@ impl<'a> At<'a> {
 
 /// Of a new object. `None` stands for what it gets by itself.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub struct Owner { pub uid: Option<u32>, pub gid: Option<u32> }
+pub struct Owner {
+    pub uid: Option<u32>,
+    pub gid: Option<u32>,
+}
 
 #[derive(Clone, Copy)]
 pub enum Operation<'a> {
     /// Creates or replaces a file atomically.
-    Write { at: At<'a>, content: &'a [u8], wanted: &'a Wanted, backup: Option<&'a Backup> },
+    Write {
+        at: At<'a>,
+        content: &'a [u8],
+        wanted: &'a Wanted,
+        backup: Option<&'a Backup>,
+    },
     /// Makes a private copy of a file.
-    Duplicate { at: At<'a>, original: &'a Place },
-    Directory { at: At<'a>, mode: u32, owner: Owner },
+    Duplicate {
+        at: At<'a>,
+        original: &'a Place,
+    },
+    Directory {
+        at: At<'a>,
+        mode: u32,
+        owner: Owner,
+    },
     /// Replaces anything but a directory.
-    Link { at: At<'a>, target: &'a BStr, owner: Owner },
-    HardLink { place: &'a Place, original: &'a Place },
+    Link {
+        at: At<'a>,
+        target: &'a BStr,
+        owner: Owner,
+    },
+    HardLink {
+        place: &'a Place,
+        original: &'a Place,
+    },
     /// Creates a pipe or a device.
-    Special { at: At<'a>, node: fsx::Node, mode: u32 },
+    Special {
+        at: At<'a>,
+        node: fsx::Node,
+        mode: u32,
+    },
     /// A directory must be empty.
-    Remove { at: At<'a>, is_dir: bool },
+    Remove {
+        at: At<'a>,
+        is_dir: bool,
+    },
     /// Removes an object to make room, so only a small file is saved.
-    Discard { at: At<'a>, is_dir: bool },
+    Discard {
+        at: At<'a>,
+        is_dir: bool,
+    },
     /// Renames an object, and gives it a mode unless it is a link.
-    Rename { at: At<'a>, to: &'a Place, old: &'a Meta, mode: u32 },
+    Rename {
+        at: At<'a>,
+        to: &'a Place,
+        old: &'a Meta,
+        mode: u32,
+    },
     /// Renames an object to its backup.
-    SetAside { at: At<'a>, backup: &'a Backup, is_dir: bool },
+    SetAside {
+        at: At<'a>,
+        backup: &'a Backup,
+        is_dir: bool,
+    },
     /// Gives a second name to an object that is about to be replaced.
-    BackUp { at: At<'a>, backup: &'a Backup },
+    BackUp {
+        at: At<'a>,
+        backup: &'a Backup,
+    },
     /// Empties a file in place, and keeps that many numbered copies.
-    Rotate { place: &'a Place, old: &'a Meta, copies: u32 },
+    Rotate {
+        place: &'a Place,
+        old: &'a Meta,
+        copies: u32,
+    },
     /// `object` is `None` if it exists only in the plan of a dry run.
-    Permissions { object: Option<&'a Object>, path: &'a Path, old: &'a Meta, new: Perms },
+    Permissions {
+        object: Option<&'a Object>,
+        path: &'a Path,
+        old: &'a Meta,
+        new: Perms,
+    },
     /// Sets or removes an extended attribute. No log can restore that.
-    Attribute { object: Option<&'a Object>, path: &'a Path, name: &'static str, value: Option<&'a [u8]> },
+    Attribute {
+        object: Option<&'a Object>,
+        path: &'a Path,
+        name: &'static str,
+        value: Option<&'a [u8]>,
+    },
     /// Sets the times to the present. No log can restore that.
-    Touch { at: At<'a> },
+    Touch {
+        at: At<'a>,
+    },
 }
 
 impl<'a> Operation<'a> {
     pub fn write(at: At<'a>, content: &'a [u8], wanted: &'a Wanted, backup: Option<&'a Backup>) -> Self {
-        Self::Write { at, content, wanted, backup }
+        Self::Write {
+            at,
+            content,
+            wanted,
+            backup,
+        }
     }
 
     pub fn directory(at: At<'a>, mode: u32) -> Self {
@@ -76,9 +149,17 @@ impl<'a> Operation<'a> {
 
     pub fn path(&self) -> &'a Path {
         match *self {
-            Self::Write { at, .. } | Self::Duplicate { at, .. } | Self::Directory { at, .. } | Self::Link { at, .. }
-            | Self::Special { at, .. } | Self::Remove { at, .. } | Self::Discard { at, .. } | Self::Rename { at, .. }
-            | Self::SetAside { at, .. } | Self::BackUp { at, .. } | Self::Touch { at } => at.path,
+            Self::Write { at, .. }
+            | Self::Duplicate { at, .. }
+            | Self::Directory { at, .. }
+            | Self::Link { at, .. }
+            | Self::Special { at, .. }
+            | Self::Remove { at, .. }
+            | Self::Discard { at, .. }
+            | Self::Rename { at, .. }
+            | Self::SetAside { at, .. }
+            | Self::BackUp { at, .. }
+            | Self::Touch { at } => at.path,
             Self::HardLink { place, .. } | Self::Rotate { place, .. } => &place.path,
             Self::Permissions { path, .. } | Self::Attribute { path, .. } => path,
         }
@@ -87,7 +168,10 @@ impl<'a> Operation<'a> {
     /// The name that gets a new object or new content.
     pub fn written(&self) -> Option<At<'a>> {
         match *self {
-            Self::Write { at, .. } | Self::Duplicate { at, .. } | Self::Directory { at, .. } | Self::Link { at, .. }
+            Self::Write { at, .. }
+            | Self::Duplicate { at, .. }
+            | Self::Directory { at, .. }
+            | Self::Link { at, .. }
             | Self::Special { at, .. } => Some(at),
             Self::HardLink { place, .. } | Self::Rotate { place, .. } => Some(At::of(place)),
             _ => None,

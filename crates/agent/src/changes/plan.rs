@@ -4,7 +4,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use bstr::BStr;
-use nix::Error::{EEXIST, EISDIR, ENOENT, EPERM};
+use nix::errno::Errno::{EEXIST, EISDIR, ENOENT, EPERM};
 use nix::libc::{S_IFBLK, S_IFCHR, S_IFDIR, S_IFIFO, S_IFLNK, S_IFREG, S_IFSOCK};
 
 use super::operation::{At, Operation};
@@ -18,8 +18,15 @@ impl Operation<'_> {
         let path = self.path();
         match *self {
             Self::Directory { .. } | Self::Special { .. } if files.node(path)?.is_some() => return Err(EEXIST.into()),
-            _ if self.written().is_some() && files.node(path)?.is_some_and(|old| old.meta.is_dir()) => return Err(EISDIR.into()),
-            Self::Write { content, wanted, backup, .. } => {
+            _ if self.written().is_some() && files.node(path)?.is_some_and(|old| old.meta.is_dir()) => {
+                return Err(EISDIR.into());
+            }
+            Self::Write {
+                content,
+                wanted,
+                backup,
+                ..
+            } => {
                 if let Some(backup) = backup {
                     files.back_up(path, backup);
                 }
@@ -27,8 +34,12 @@ impl Operation<'_> {
                 files.create(path, new.owned_by(wanted.uid, wanted.gid))?;
             }
             Self::Duplicate { original, .. } => files.copy(&original.path, path, NewObject::file(0o600, Vec::new()))?,
-            Self::Directory { mode, owner, .. } => files.create(path, NewObject::directory(mode).owned_by(owner.uid, owner.gid))?,
-            Self::Link { target, owner, .. } => files.create(path, NewObject::link(target).owned_by(owner.uid, owner.gid))?,
+            Self::Directory { mode, owner, .. } => {
+                files.create(path, NewObject::directory(mode).owned_by(owner.uid, owner.gid))?
+            }
+            Self::Link { target, owner, .. } => {
+                files.create(path, NewObject::link(target).owned_by(owner.uid, owner.gid))?
+            }
             Self::HardLink { original, .. } => match files.node(&original.path)?.ok_or(ENOENT)? {
                 node if node.meta.is_dir() => return Err(EPERM.into()),
                 node => files.put(path, Some(node))?,
@@ -127,13 +138,20 @@ impl NewObject {
         }
     }
 
-fn special(node: fsx::Node, mode: u32) -> NewObject {
-let kind = match node { fsx::Node::Fifo => S_IFIFO, fsx::Node::Socket => S_IFSOCK, fsx::Node::Char(_) => S_IFCHR, fsx::Node::Block(_) => S_IFBLK };
-NewObject { mode: kind | mode, ..NewObject::default() }
-}
+    fn special(node: fsx::Node, mode: u32) -> NewObject {
+        let kind = match node {
+            fsx::Node::Fifo => S_IFIFO,
+            fsx::Node::Socket => S_IFSOCK,
+            fsx::Node::Char(_) => S_IFCHR,
+            fsx::Node::Block(_) => S_IFBLK,
+        };
+        NewObject {
+            mode: kind | mode,
+            ..NewObject::default()
+        }
+    }
 
-pub fn owned_by(self, uid: Option<u32>, gid: Option<u32>) -> NewObject {
+    pub fn owned_by(self, uid: Option<u32>, gid: Option<u32>) -> NewObject {
         NewObject { uid, gid, ..self }
     }
 }
-

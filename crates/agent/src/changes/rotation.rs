@@ -43,7 +43,9 @@ pub(super) fn rotate(place: &Place, meta: &Meta, count: u32) -> io::Result<()> {
     for n in (1..count).rev() {
         move_on(&place.dir, numbered(n).as_bstr(), numbered(n + 1).as_bstr())?;
     }
-if count > 0 { copy(&place.dir, place.name(), numbered(1).as_bstr(), meta)?; }
+    if count > 0 {
+        copy(&place.dir, place.name(), numbered(1).as_bstr(), meta)?;
+    }
     empty(place, meta)
 }
 

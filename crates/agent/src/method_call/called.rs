@@ -11,13 +11,12 @@ use bstr::{BString, ByteSlice};
 use super::agent_id::AgentId;
 use super::bundle::{self, Call, Reply, meant};
 use super::spool::{self, SpoolDir};
-use crate::changes::undo::Undo;
 use crate::reporting::outcome::Counts;
 use crate::rules::promise::BytesPath;
 use dsau_base::sys::{Paths, identity};
 use dsau_base::text::read_to_limit;
 use dsau_policy::{Body, Context, Rule, Section};
-use dsau_transfer::fsx::{Meta, Place, Wanted, write_whole};
+use dsau_transfer::fsx::{Meta, Place};
 
 /// Bytes of the largest policy file of a method.
 const LARGEST: u64 = 32 << 20;
@@ -127,15 +126,17 @@ impl Called {
         Ok(())
     }
 
-/// The arguments that are files and must be written: the path and the content of each.
+    /// The arguments that are files and must be written: the path and the content of each.
     pub(crate) fn outdated_files(&self, context: &Context) -> Vec<(BString, Vec<u8>)> {
         let words = context.list("MethodParameters");
         let files = words
             .iter()
             .zip(&self.call.args)
             .filter(|(word, _)| word.starts_with(b"/"));
-        files.filter(|(path, content)| !Place::of(path.as_path()).is_ok_and(|place| has_content(&place, content)))
-.map(|(path, content)| (path.to_vec().into(), content.to_vec())).collect()
+        files
+            .filter(|(path, content)| !Place::of(path.as_path()).is_ok_and(|place| has_content(&place, content)))
+            .map(|(path, content)| (path.to_vec().into(), content.to_vec()))
+            .collect()
     }
 
     /// The methods that led here, with this one.

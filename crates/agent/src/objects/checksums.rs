@@ -100,7 +100,10 @@ pub fn check(run: &mut Run<'_>, dir: &Dir, name: &BStr, path: &Path, algorithms:
 
 /// `ChecksumPurge`: drops and reports the records of files that are gone.
 pub fn purge(run: &mut Run<'_>) {
-    if !run.query.is_on("ChecksumPurge") { return; } let Some(store) = run.effects.state.writable_store().cloned() else {
+    if !run.query.is_on("ChecksumPurge") {
+        return;
+    }
+    let Some(store) = run.effects.state.writable_store().cloned() else {
         return;
     };
     let path_of = |key: &str| BString::from(Vec::unescape_bytes(key));
@@ -137,7 +140,8 @@ pub fn purge(run: &mut Run<'_>) {
 fn alert(run: &mut Run<'_>) -> io::Result<()> {
     run.define("checksum_alerts".into());
     let now = run.query.now.timestamp().as_second();
-    if let Some(store) = run.effects.state.writable_store() { store.update(Classes::FILE, |classes: &mut Classes| {
+    if let Some(store) = run.effects.state.writable_store() {
+        store.update(Classes::FILE, |classes: &mut Classes| {
             classes.set("checksum_alerts", now, ALERT_MINUTES, false);
         })?;
     }
@@ -159,7 +163,9 @@ pub fn note_setuid(run: &mut Run<'_>, path: &Path) {
         Level::Silent,
         format_args!("NEW SETUID root PROGRAM {}", path.display()),
     );
-    let Some(store) = run.effects.state.writable_store() else { return };
+    let Some(store) = run.effects.state.writable_store() else {
+        return;
+    };
     let written = store.update("setuid", |seen: &mut Digests| {
         seen.files.entry(key).or_default();
     });

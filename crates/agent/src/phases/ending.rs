@@ -81,6 +81,26 @@ pub(super) struct Results {
 }
 
 impl AgentRun<'_> {
+    /// Completes the journal of the revision and the undo log. A run with a gap in either has a failure.
+    pub(super) fn close_logs(&mut self) {
+        let is_whole = self.results.end == End::Whole && !self.results.dry;
+        let Ok(parts) = self.parts() else { return };
+        let undo = parts.state.undo();
+        let finished = parts.state.trial.finish(parts.paths, &undo, is_whole);
+        if let Err(error) = &finished {
+            parts.report.error(format_args!(
+                "Cannot record the changes of this revision, so it cannot be reverted exactly: {error}"
+            ));
+        }
+        undo.close();
+        if let Some(why) = undo.take_failure() {
+            undo::tell(&mut parts.report, &why);
+        }
+        if undo.has_gaps() || finished.is_err() && undo.changes() > 0 {
+            self.results.counts.failed = self.results.counts.failed.max(1);
+        }
+    }
+
     /// Reports and records the run as a whole.
     pub(super) fn conclude(&mut self, status: u8, began: Instant) {
         let Counts {
@@ -93,16 +113,6 @@ impl AgentRun<'_> {
         let is_whole = self.results.end == End::Whole && !dry;
         let keeps = self.duties.keeps_summary && self.results.end != End::Busy && self.results.pause.is_none();
         let Ok(parts) = self.parts() else { return };
-        let undo = parts.state.undo();
-        if let Err(error) = parts.state.trial.finish(parts.paths, &undo, is_whole) {
-            parts.report.error(format_args!(
-                "Cannot record the changes of this revision, so it cannot be reverted exactly: {error}"
-            ));
-        }
-        undo.close();
-        if let Some(why) = undo.take_failure() {
-            undo::tell(&mut parts.report, &why);
-        }
         let run = RunSummary {
             began: parts.now.timestamp().as_second(),
             millis: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),

@@ -52,6 +52,8 @@ impl AgentRun<'_> {
             watched.give_back(&dir).map_err(|why| self.fail_method(&why))?;
         }
         result?;
+        // The caller must learn of changes that were not recorded.
+        self.close_logs();
         let counts = self.results.counts;
         if let Some(Err(error)) = self.called.take().map(|called| called.finish(counts)) {
             let report = &mut self.parts()?.report;

@@ -79,6 +79,9 @@ pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> (Ending, V
         Ok(()) => whole.results.status,
         Err(EarlyExit(status)) => status,
     };
+    if !options.keep_text {
+        whole.close_logs();
+    }
     let status = match status {
         0 if options.exit_status && whole.results.counts.failed > 0 => 1,
         status => status,

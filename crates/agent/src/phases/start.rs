@@ -72,10 +72,11 @@ impl AgentRun<'_> {
                     parts.report.error(text);
                 }
             }
-            Err(error) => parts.report.error(format_args!(
-                "Cannot open the state directory {}: {error}",
-                dir.display()
-            )),
+            Err(error) => {
+                parts.state.undo().set_unavailable();
+                let text = format_args!("Cannot open the state directory {}: {error}", dir.display());
+                parts.report.error(text);
+            }
         }
         Ok(())
     }

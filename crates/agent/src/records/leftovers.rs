@@ -52,6 +52,9 @@ pub struct Leftover {
     /// This run has found it.
     #[serde(skip)]
     pub is_new: bool,
+    /// What is left behind and why, if this run has found it.
+    #[serde(skip)]
+    pub detail: String,
 }
 
 impl Leftover {
@@ -64,10 +67,11 @@ impl Leftover {
             Subject::Member(user, group) => membership(user, group),
             Subject::Other => String::new(),
         };
-        let text = format!("left behind: {name}: {why}");
+        let detail = format!("{name}: {why}");
         Leftover {
             subject,
-            text,
+            text: format!("left behind: {detail}"),
+            detail,
             is_unreverted: false,
             is_new: false,
         }
@@ -85,6 +89,7 @@ impl Leftover {
         Leftover {
             subject,
             text: format!("not undone: {remnant}"),
+            detail: String::new(),
             is_unreverted,
             is_new: false,
         }

@@ -13,7 +13,7 @@
 pub mod diff;
 pub mod event;
 pub(crate) mod level;
+pub(crate) mod notice;
 pub(crate) mod outcome;
 pub(crate) mod redaction;
 pub mod report;
-pub(crate) mod notice;

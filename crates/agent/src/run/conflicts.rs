@@ -33,8 +33,6 @@ struct PermissionRule {
     before: Perms,
 }
 
-
-
 impl Conflicts {
     /// Sets the rule that is carried out from now on.
     pub fn enter(&mut self, rule: &Pos) {
@@ -91,24 +89,23 @@ impl Conflicts {
             None => _ = self.removed.insert(path.to_path_buf(), pos),
         }
     }
-
 }
 
 fn is_same(one: &Pos, other: &Pos) -> bool {
     (&one.file, one.line) == (&other.file, other.line)
 }
 
-    fn tell_conflict(report: &mut Report<'_>, path: &Path, old: &Pos, new: &Pos) {
-        if is_same(old, new) {
-            return;
-        }
-        let text = format_args!(
-            "{} is changed by two rules, {}:{} and {}:{}: both changes are made on every run. Remove one of the rules",
-            path.display(),
-            old.file,
-            old.line,
-            new.file,
-            new.line
-        );
-        report.say(Level::Silent, text);
+fn tell_conflict(report: &mut Report<'_>, path: &Path, old: &Pos, new: &Pos) {
+    if is_same(old, new) {
+        return;
     }
+    let text = format_args!(
+        "{} is changed by two rules, {}:{} and {}:{}: both changes are made on every run. Remove one of the rules",
+        path.display(),
+        old.file,
+        old.line,
+        new.file,
+        new.line
+    );
+    report.say(Level::Silent, text);
+}

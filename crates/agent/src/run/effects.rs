@@ -7,23 +7,21 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Instant;
 
-use bstr::{BStr, BString};
+use bstr::BString;
 
-use dsau_base::sys::process::{self, Command};
-use crate::reporting::notice::Notice;
 use super::conflicts::Conflicts;
 use crate::changes::planned::Planned;
-use crate::changes::undo::{self, PendingChange, Undo};
 use crate::method_call::Called;
 use crate::records::ledger::Ledger;
 use crate::reporting::diff;
 use crate::reporting::event::PromiseLog;
+use crate::reporting::notice::Notice;
 use crate::reporting::outcome::{Counts, Outcome, PromiseOutcome, Tally};
 use crate::reporting::report::{Level, Report};
 use crate::rules::promise::{BadAttr, Job};
 use crate::run::state::RunState;
-use dsau_base::text::counted;
-use dsau_transfer::fsx::{self, Backup, BackupsMade, Dir, Place, Sync};
+use dsau_base::sys::process::{self, Command};
+use dsau_transfer::fsx::{BackupsMade, Sync};
 
 /// Why a run ends early.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -140,26 +138,34 @@ impl OpenPromise {
 
 /// Commands.
 impl Effects<'_> {
-/// Runs a command that changes the machine, and passes on each line of its output. A dry run starts nothing, and has no outcome.
-pub fn execute(&mut self, command: &Command, mut on_line: impl FnMut(&mut Report<'_>, &[u8])) -> io::Result<Option<process::Outcome>> {
-if self.dry { return Ok(None); }
-process::run(command, &mut |line| on_line(&mut self.report, line)).map(Some)
-}
+    /// Runs a command that changes the machine, and passes on each line of its output. A dry run starts nothing, and has no outcome.
+    pub fn execute(
+        &mut self,
+        command: &Command,
+        mut on_line: impl FnMut(&mut Report<'_>, &[u8]),
+    ) -> io::Result<Option<process::Outcome>> {
+        if self.dry {
+            return Ok(None);
+        }
+        process::run(command, &mut |line| on_line(&mut self.report, line)).map(Some)
+    }
 }
 
 /// Messages.
 impl Effects<'_> {
-/// Prints a notice, if it is for this kind of run.
-pub fn say(&mut self, notice: Notice) {
-match (notice, self.dry) {
-(Notice::Done(text) | Notice::Either(text), false) => self.report.inform(text),
-(Notice::DoneAt(level, text), false) => self.report.say(level, text),
-(Notice::Needed(text) | Notice::Either(text), true) => self.report.say(Level::Silent, text),
-(Notice::NeededBare(text), true) => self.report.bare(Level::Silent, dsau_base::log::clean(&text).as_bytes()),
-(Notice::Diff(lines), _) if self.shows_diffs => self.report.diff(&lines),
-_ => {}
-}
-}
+    /// Prints a notice, if it is for this kind of run.
+    pub fn say(&mut self, notice: Notice) {
+        match (notice, self.dry) {
+            (Notice::Done(text) | Notice::Either(text), false) => self.report.inform(text),
+            (Notice::DoneAt(level, text), false) => self.report.say(level, text),
+            (Notice::Needed(text) | Notice::Either(text), true) => self.report.say(Level::Silent, text),
+            (Notice::NeededBare(text), true) => {
+                self.report.bare(Level::Silent, dsau_base::log::clean(&text).as_bytes())
+            }
+            (Notice::Diff(lines), _) if self.shows_diffs => self.report.diff(&lines),
+            _ => {}
+        }
+    }
 
     /// Reports a change: what is done, or in a dry run what would be, as in `Need to delete file F`.
     pub fn say_change(&mut self, done: impl Display, needed: impl Display) {

@@ -5,14 +5,14 @@ use std::path::Path;
 
 use bstr::{BString, ByteSlice};
 
+use super::Effects;
 use crate::changes::planned::Node;
 use crate::changes::undo::Perms;
 use crate::reporting::diff;
+use crate::reporting::event::{Change, ChangeKind, Finding, What};
 use crate::reporting::report::Level;
 use crate::rules::owner::{group_name, user_name};
 use dsau_transfer::fsx::Meta;
-use super::Effects;
-use crate::reporting::event::{Change, ChangeKind, Finding, What};
 
 /// Lines that are kept of the output of a failed program.
 const OUTPUT_LINES: usize = 5;
@@ -100,11 +100,10 @@ impl Effects<'_> {
         self.found(object, || What::AwaitsOwner(why));
     }
 
-        /// In a dry run: any file or user may exist from here on.
+    /// In a dry run: any file or user may exist from here on.
     pub fn plan_unknown_effects(&mut self) {
         self.has_unknown_effects = true;
     }
-
 
     /// As [`super::Run::may_follow`], without counting the promise.
     pub fn may_follow(&mut self, object: impl Display, change: impl Display) -> bool {
@@ -183,7 +182,7 @@ impl Effects<'_> {
         }
     }
 
-fn found(&mut self, object: impl Display, what: impl FnOnce() -> What) {
+    fn found(&mut self, object: impl Display, what: impl FnOnce() -> What) {
         if !self.report.listens() {
             return;
         }

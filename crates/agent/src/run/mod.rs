@@ -36,7 +36,7 @@ use dsau_base::sys::Paths;
 use dsau_policy::data::ElementSet;
 use dsau_policy::facts::Machine;
 use dsau_policy::{Context, Phase, Program};
-use dsau_transfer::fsx::{BackupsMade, Place, Wanted, Source, SourceError, Sync};
+use dsau_transfer::fsx::{BackupsMade, Place, Source, SourceError, Sync, Wanted};
 use dsau_transfer::sync::Compress;
 use resources::Resources;
 use state::RunState;
@@ -241,19 +241,25 @@ impl<'a> Run<'a> {
         let Some(called) = self.effects.called.as_ref().filter(|_| !self.effects.dry) else {
             return true;
         };
-        let wanted = Wanted { carry: false, ..Wanted::default() };
-for (path, content) in called.outdated_files(&self.query.context) {
-let written = Place::of(path.as_path()).and_then(|place| {
-let write = Operation::write(At::of(&place), &content, &wanted, None);
-self.effects.change(FileChange::step(write))
-});
-if let Err(error) = written {
-self.effects.report.error(format_args!("the argument cannot be written to {path}: {error}"));
-self.effects.count(Outcome::Failed);
-return false;
-}
-}
-true }
+        let wanted = Wanted {
+            carry: false,
+            ..Wanted::default()
+        };
+        for (path, content) in called.outdated_files(&self.query.context) {
+            let written = Place::of(path.as_path()).and_then(|place| {
+                let write = Operation::write(At::of(&place), &content, &wanted, None);
+                self.effects.change(FileChange::step(write))
+            });
+            if let Err(error) = written {
+                self.effects
+                    .report
+                    .error(format_args!("the argument cannot be written to {path}: {error}"));
+                self.effects.count(Outcome::Failed);
+                return false;
+            }
+        }
+        true
+    }
 }
 
 /// Classes and variables that an action sets.

@@ -3,10 +3,10 @@
 
 use std::path::Path;
 
-use crate::services::Intent;
 use super::Effects;
 use crate::changes::undo::Scope;
 use crate::quiet_command::Failed;
+use crate::services::Intent;
 use crate::services::links::with_links;
 use crate::services::{self, Activated, Change, Failure, Files, Retiring, Spec, Status, Step};
 use dsau_base::sys::Paths;
@@ -16,7 +16,7 @@ const BACKGROUND_ACTIONS: [&str; 3] = ["shellcommands", "packages", "methods"];
 
 impl Effects<'_> {
     /// [`Effects::change`] asks this itself. An action asks ahead for a change of several steps, which is held as a whole.
-/// True: the action must leave the path
+    /// True: the action must leave the path
     /// alone, and must not count or report it. The promise of the service reports the rejection.
     pub fn is_held(&mut self, path: &Path, intent: Intent<'_>) -> bool {
         self.hold(path, Some(intent))
@@ -55,7 +55,6 @@ impl Effects<'_> {
         }
         true
     }
-
 
     /// In a dry run, returns what would happen.
     pub(crate) fn activate(&mut self, spec: &Spec, paths: &Paths, change: Option<Change>, files: Files) -> Activated {

@@ -16,14 +16,14 @@ pub(super) fn apply(run: &mut Run<'_>) {
     query.abort_classes = query.context.list("AbortClasses");
     effects.dry |= query.is_on("DryRun");
     effects.state.is_read_only = effects.dry;
-if effects.dry {
+    if effects.dry {
         query.context.define("opt_dry_run");
     }
     effects.report.levels.syslog = query.is_on("Syslog") && effects.may_log();
-let report = &mut effects.report;
+    let report = &mut effects.report;
     report.levels.inform |= query.is_on("Inform");
     report.levels.verbose |= query.is_on("Verbose");
-    
+
     report.show_actions = query.is_on("ShowActions");
     if let Some(prefix) = query.setting("OutputPrefix") {
         report.set_prefix(&prefix.to_str_lossy());

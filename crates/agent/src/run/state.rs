@@ -30,8 +30,8 @@ const FORGET: i64 = 90 * 24 * 3600;
 #[derive(Debug)]
 pub struct RunState {
     store: Option<Store>,
-/// This phase is a dry run, which leaves nothing for the next run.
-pub(super) is_read_only: bool,
+    /// This phase is a dry run, which leaves nothing for the next run.
+    pub(super) is_read_only: bool,
     known: Promises,
     fresh: Promises,
     /// The highest durability that one of the fresh locks needs.
@@ -72,7 +72,8 @@ impl RunState {
     /// Without a state directory.
     pub fn none() -> RunState {
         RunState {
-            store: None, is_read_only: false,
+            store: None,
+            is_read_only: false,
             known: Promises::default(),
             fresh: Promises::default(),
             durability: Durability::Unsynced,
@@ -178,9 +179,11 @@ impl RunState {
     }
 
     /// The store for what this run leaves behind. A dry run has none.
-pub fn writable_store(&self) -> Option<&Store> { if self.is_read_only { None } else { self.store() } }
+    pub fn writable_store(&self) -> Option<&Store> {
+        if self.is_read_only { None } else { self.store() }
+    }
 
-/// The lock of a promise: phase, action and objects for a reader, and a digest of the attributes, so that two rules for
+    /// The lock of a promise: phase, action and objects for a reader, and a digest of the attributes, so that two rules for
     /// one object have two locks.
     pub fn key(phase: Phase, operator: &str, job: &Job) -> String {
         let mut hasher = blake3::Hasher::new();

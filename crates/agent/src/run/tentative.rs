@@ -5,10 +5,8 @@ use std::fmt::Display;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::{Effects, Query, Run};
-use crate::reporting::event::ChangeKind;
+use super::{Query, Run};
 use crate::reporting::outcome::Outcome;
-use crate::reporting::report::Level;
 use crate::rules::promise::Job;
 use dsau_policy::ClassExpr;
 
@@ -86,4 +84,3 @@ impl Run<'_> {
         true
     }
 }
-

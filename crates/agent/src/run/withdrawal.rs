@@ -5,8 +5,8 @@ use std::io::{self, Read};
 
 use bstr::{ByteSlice, ByteVec};
 
+use super::{Effects, FileChange, NewObject, Run, ShownDiff};
 use crate::changes::Operation;
-use super::{Effects, FileChange, ShownDiff, NewObject, Run};
 use crate::changes::undo::{NetChange, ObjectState};
 use crate::reporting::diff;
 use crate::reporting::event::ChangeKind;
@@ -81,40 +81,45 @@ impl Run<'_> {
     }
 }
 
-    fn plan_revert(effects: &mut Effects<'_>, change: &NetChange) -> io::Result<()> {
-        let path = change.path();
-        let Some(was) = change.was().rights() else {
-            let _ = effects.foresee(&path, None, ShownDiff::default());
-            return Ok(());
-        };
-        let owned = |new: NewObject| new.owned_by(Some(was.uid), Some(was.gid));
-        let now = effects.files.node(&path)?;
-        match (change.was(), now) {
-            (kind, Some(now))
-                if change.is_of_permissions() || matches!(kind, ObjectState::Dir(_)) && now.meta.is_dir() =>
-            {
-                let operation = Operation::Permissions { object: None, path: &path, old: &now.meta, new: was };
-effects.change(FileChange::step(operation)).map(drop)
-            }
-            (ObjectState::File(file), now) => {
-                let old = || change.old_content().ok_or(io::ErrorKind::NotFound);
-                let mut content = Vec::new();
-                old()?.take(diff::MAX_SIZE + 1).read_to_end(&mut content)?;
-                let modes = [was.mode, now.as_ref().map_or(was.mode, |now| now.meta.mode())];
-                let current = now.and_then(|now| now.open().ok().flatten());
-                let lines = if effects.shows_diffs {
-                    diff::with_file(&path, current, &content)
-                } else {
-                    Vec::new()
-                };
-                let shown = effects.show_diff(&path, lines, &modes);
-                let mut new = owned(NewObject::file(was.mode, content));
-                new.content.take_if(|content| content.len() as u64 != file.size);
-                (new.size, new.digest, new.mtime) = (file.size, Some(digest_of(old()?)?), Some(file.mtime()));
-                effects.foresee(&path, Some(new), shown)
-            }
-            (ObjectState::Link { target, .. }, _) => { let link = NewObject::link(Vec::unescape_bytes(target).as_slice().into());
-effects.foresee(&path, Some(owned(link)), ShownDiff::default()) }
-_ => effects.foresee(&path, Some(owned(NewObject::directory(was.mode))), ShownDiff::default()),
+fn plan_revert(effects: &mut Effects<'_>, change: &NetChange) -> io::Result<()> {
+    let path = change.path();
+    let Some(was) = change.was().rights() else {
+        let _ = effects.foresee(&path, None, ShownDiff::default());
+        return Ok(());
+    };
+    let owned = |new: NewObject| new.owned_by(Some(was.uid), Some(was.gid));
+    let now = effects.files.node(&path)?;
+    match (change.was(), now) {
+        (kind, Some(now)) if change.is_of_permissions() || matches!(kind, ObjectState::Dir(_)) && now.meta.is_dir() => {
+            let operation = Operation::Permissions {
+                object: None,
+                path: &path,
+                old: &now.meta,
+                new: was,
+            };
+            effects.change(FileChange::step(operation)).map(drop)
         }
+        (ObjectState::File(file), now) => {
+            let old = || change.old_content().ok_or(io::ErrorKind::NotFound);
+            let mut content = Vec::new();
+            old()?.take(diff::MAX_SIZE + 1).read_to_end(&mut content)?;
+            let modes = [was.mode, now.as_ref().map_or(was.mode, |now| now.meta.mode())];
+            let current = now.and_then(|now| now.open().ok().flatten());
+            let lines = if effects.shows_diffs {
+                diff::with_file(&path, current, &content)
+            } else {
+                Vec::new()
+            };
+            let shown = effects.show_diff(&path, lines, &modes);
+            let mut new = owned(NewObject::file(was.mode, content));
+            new.content.take_if(|content| content.len() as u64 != file.size);
+            (new.size, new.digest, new.mtime) = (file.size, Some(digest_of(old()?)?), Some(file.mtime()));
+            effects.foresee(&path, Some(new), shown)
+        }
+        (ObjectState::Link { target, .. }, _) => {
+            let link = NewObject::link(Vec::unescape_bytes(target).as_slice().into());
+            effects.foresee(&path, Some(owned(link)), ShownDiff::default())
+        }
+        _ => effects.foresee(&path, Some(owned(NewObject::directory(was.mode))), ShownDiff::default()),
     }
+}

@@ -8,11 +8,11 @@ use std::rc::Rc;
 
 use bstr::{BStr, BString, ByteSlice, ByteVec};
 
-use super::ledger::dropped;
 use super::destination::host_links::HostLinks;
-use super::options::CopyOptions;
-use super::ledger::provider::{self, Provider};
 use super::destination::taken_paths::TakenPaths;
+use super::ledger::dropped;
+use super::ledger::provider::{self, Provider};
+use super::options::CopyOptions;
 use super::source::templates::Rendered;
 use super::tree::{self, Layers, Listing};
 use crate::{BytesPath, Job, Outcome, Query, Run};
@@ -121,7 +121,14 @@ pub(super) fn copy(
     if layers.has_errors {
         return Ok(());
     }
-    dropped::Listed { job, options, provider: &layers.provider, taken: &layers.taken, links: &mut layers.links }.remove_dropped(run, source)
+    dropped::Listed {
+        job,
+        options,
+        provider: &layers.provider,
+        taken: &layers.taken,
+        links: &mut layers.links,
+    }
+    .remove_dropped(run, source)
 }
 
 /// Fails the rule for each path that differs between two classes of which neither takes precedence, and leaves it alone. The master

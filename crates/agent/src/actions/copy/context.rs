@@ -10,17 +10,15 @@ use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use crate::changes::{At, Operation, Owner};
-use crate::reporting::notice::Notice;
-use crate::run::FileChange;
 use super::destination::{Destination, LastSwept, PrefetchedMetadata};
+use super::options::{Compare, CopyOptions, LinkType};
 use super::source::items::{Item, join};
-use super::options::LinkType;
-use super::options::{Compare, CopyOptions};
+use crate::changes::{At, Operation};
 use crate::objects::perms::DesiredPerms;
 use crate::records::ledger::Ledger;
+use crate::reporting::notice::Notice;
 use crate::rules::path_text::{normalize, relative};
-use crate::run::Planned;
+use crate::run::{FileChange, Planned};
 use crate::{BytesPath, Job, Level, Outcome, Run};
 use dsau_policy::{ClassExpr, Phase};
 use dsau_transfer::fsx::{self, Backup, Digests, Dir, EntryRef, Kind, Meta, Place, Source};
@@ -240,11 +238,12 @@ impl<'c> CopyContext<'c> {
             .report
             .bare(Level::Silent, dsau_base::log::clean(text).as_bytes());
         self.record_needed(run);
-}
+    }
 
-/// Counts an object that differs and is left as it is.
-pub fn record_needed(&self, run: &mut Run<'_>) {
-if run.effects.dry { self.record_repaired(run)
+    /// Counts an object that differs and is left as it is.
+    pub fn record_needed(&self, run: &mut Run<'_>) {
+        if run.effects.dry {
+            self.record_repaired(run)
         } else {
             run.effects.left(self.job)
         }
@@ -313,25 +312,34 @@ if run.effects.dry { self.record_repaired(run)
         backup.made = run.effects.backups_made.clone();
         self.destination.close();
         let (at, backup) = (At::of(place), &backup);
-let done = format!("Moving {} to {}", at.path.display(), at.aside(backup).display());
-run.effects.say(Notice::Done(done));
-let is_dir = self.files.look_at(place)?.ok_or(nix::Error::ENOENT)?.is_dir();
-if is_dir || !replaced_by_rename { run.effects.change(FileChange::step(Operation::SetAside { at, backup, is_dir }))?; }
-else if !run.effects.state.undo().is_watched(at.path) { run.effects.change(FileChange::step(Operation::BackUp { at, backup }))?; }
-Ok(())
-}
+        let done = format!("Moving {} to {}", at.path.display(), at.aside(backup).display());
+        run.effects.say(Notice::Done(done));
+        let is_dir = self.files.look_at(place)?.ok_or(nix::Error::ENOENT)?.is_dir();
+        if is_dir || !replaced_by_rename {
+            run.effects
+                .change(FileChange::step(Operation::SetAside { at, backup, is_dir }))?;
+        } else if !run.effects.state.undo().is_watched(at.path) {
+            run.effects.change(FileChange::step(Operation::BackUp { at, backup }))?;
+        }
+        Ok(())
+    }
 
-/// Makes a directory of the tree. By itself that defines no class.
-pub fn make_directory(&self, run: &mut Run<'_>, place: &Place, mode: u32) -> io::Result<()> {
-if run.effects.dry { run.effects.mark(self.job, Outcome::Repaired); }
-run.effects.change(creation(Operation::directory(At::of(place), mode))).map(drop)
+    /// Makes a directory of the tree. By itself that defines no class.
+    pub fn make_directory(&self, run: &mut Run<'_>, place: &Place, mode: u32) -> io::Result<()> {
+        if run.effects.dry {
+            run.effects.mark(self.job, Outcome::Repaired);
+        }
+        run.effects
+            .change(creation(Operation::directory(At::of(place), mode)))
+            .map(drop)
     }
 }
 
-
-fn missing(path: &Path) -> String { format!("Need this: {} wasn't at destination (copying)", path.display()) }
+fn missing(path: &Path) -> String {
+    format!("Need this: {} wasn't at destination (copying)", path.display())
+}
 
 /// The change that creates an item which is not held.
 pub(super) fn creation(operation: Operation<'_>) -> FileChange<'_> {
-FileChange::step(operation).before(Notice::NeededBare(missing(operation.path())))
+    FileChange::step(operation).before(Notice::NeededBare(missing(operation.path())))
 }

@@ -65,8 +65,8 @@ use crate::run::{PlannedSource, StopReason};
 use crate::{Action, BadAttr, BytesPath, Job, Level, OpenOptions, Outcome, Query, Run, Work};
 use dsau_policy::{Phase, Rule, Section};
 use dsau_transfer::fsx::{Local, Revision, Source, SourceError};
-use options::CopyOptions;
 use ledger::{elements, provider};
+use options::CopyOptions;
 use source::templates::Rendered;
 
 /// Waits before a server that ended an open connection is tried again. Another node of its cluster answers at once, cfservd

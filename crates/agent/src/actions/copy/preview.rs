@@ -6,17 +6,14 @@ use std::path::Path;
 
 use bstr::ByteSlice;
 
-use crate::changes::{At, Operation, Owner};
-use crate::reporting::notice::Notice;
-use crate::run::FileChange;
 use super::context::CopyContext;
 use super::source::items::Item;
 use super::type_change;
+use crate::Run;
 use crate::reporting::diff;
 use crate::reporting::event::Digest;
 use crate::run::{NewObject, ShownDiff};
-use crate::{Level, Outcome, Run};
-use dsau_transfer::fsx::{self, Meta, Place, make_dir};
+use dsau_transfer::fsx::{self, Meta, Place};
 
 /// Bytes of the largest file that a dry run keeps for the main phase, or for later rules.
 const CONTENT_LIMIT: u64 = 16 << 20;
@@ -127,4 +124,3 @@ pub(super) fn plan_file(
     let new = new.owned_by(desired.owners.first().copied(), desired.groups.first().copied());
     run.effects.foresee(&place.path, Some(new), diff)
 }
-

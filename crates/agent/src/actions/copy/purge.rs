@@ -7,14 +7,11 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
-use crate::changes::{At, Operation, Owner};
-use crate::reporting::notice::Notice;
-use crate::run::FileChange;
 use super::context::CopyContext;
 use super::destination::Destination;
 use super::source::items::Items;
-use crate::reporting::event::ChangeKind;
-use crate::services::Intent;
+use crate::changes::At;
+use crate::run::FileChange;
 use crate::sources::is_local;
 use crate::{BytesPath, Level, Outcome, Run};
 use dsau_base::sys::unix_sockets;
@@ -148,8 +145,11 @@ fn level(run: &mut Run<'_>, copy: &CopyContext<'_>, source: &SourcePaths<'_>, di
             );
             run.effects.report.inform(text);
             Ok(())
-        } else { let (name, path) = (name.as_bstr(), &path); remove(run, copy, At { dir, name, path }) };
-if let Err(error) = result {
+        } else {
+            let (name, path) = (name.as_bstr(), &path);
+            remove(run, copy, At { dir, name, path })
+        };
+        if let Err(error) = result {
             run.effects
                 .report
                 .error(format_args!("Cannot purge {}: {error}", path.display()));
@@ -159,20 +159,25 @@ if let Err(error) = result {
 }
 
 fn remove(run: &mut Run<'_>, copy: &CopyContext<'_>, at: At<'_>) -> io::Result<()> {
-let Some(meta) = copy.files.look(at.dir, at.name, at.path)? else { return Ok(()) };
-let shown = at.path.display();
-let needed = format!("purge {shown}: it does not exist in the source");
-if copy.options.warn {
-run.effects.report.say(Level::Silent, format_args!("Need to {needed}"));
-run.effects.show(at.path, ["deleted".into()]);
-copy.record_needed(run);
-return Ok(());
-}
-let change = FileChange::remove_tree(at, meta.is_dir()).saying(format!("Purging {shown} in copy dest directory"), needed);
-let result = run.effects.change(change.showing(["deleted".into()]));
-// After an error, a part of the tree may be gone.
-if !matches!(result, Ok(false)) { copy.record_repaired(run); }
-result.map(drop)
+    let Some(meta) = copy.files.look(at.dir, at.name, at.path)? else {
+        return Ok(());
+    };
+    let shown = at.path.display();
+    let needed = format!("purge {shown}: it does not exist in the source");
+    if copy.options.warn {
+        run.effects.report.say(Level::Silent, format_args!("Need to {needed}"));
+        run.effects.show(at.path, ["deleted".into()]);
+        copy.record_needed(run);
+        return Ok(());
+    }
+    let change =
+        FileChange::remove_tree(at, meta.is_dir()).saying(format!("Purging {shown} in copy dest directory"), needed);
+    let result = run.effects.change(change.showing(["deleted".into()]));
+    // After an error, a part of the tree may be gone.
+    if !matches!(result, Ok(false)) {
+        copy.record_repaired(run);
+    }
+    result.map(drop)
 }
 
 /// Backups of files that the source has, and directories that `exclude=` names. Excluded files are purged, as in cfengine 2;

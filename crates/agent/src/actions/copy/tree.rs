@@ -6,24 +6,20 @@ use std::rc::Rc;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use crate::objects::perms::check_held;
-use super::context::CopyContext;
-use super::source::items::join;
-use super::destination::{Destination, EarlyTop, PrefetchedMetadata};
-use super::destination::host_links::HostLinks;
-use super::source::items::{Item, Items};
-use super::options::{CopyOptions, LinkType};
-use super::permissions::owners::Refusals;
 use super::compare::plan;
-use super::ledger::provider::Provider;
+use super::context::CopyContext;
+use super::destination::host_links::HostLinks;
 use super::destination::taken_paths::TakenPaths;
-use super::permissions::exposure;
+use super::destination::{Destination, EarlyTop, PrefetchedMetadata};
 use super::held;
 use super::install;
-use super::permissions::owners;
-use super::preview;
+use super::ledger::provider::Provider;
+use super::options::{CopyOptions, LinkType};
+use super::permissions::owners::Refusals;
+use super::permissions::{exposure, owners};
 use super::purge;
-use crate::objects::perms::Enforcement;
+use super::source::items::{Item, Items, join};
+use crate::objects::perms::{Enforcement, check_held};
 use crate::rules::path_text::normalize;
 use crate::sources::is_local;
 use crate::{BytesPath, Job, Level, Outcome, Run};
@@ -360,12 +356,24 @@ fn open_destination(
             let mode = desired.mode_for(top.entry.mode, true);
             copy.make_directory(run, &place, mode)?;
             let dir = copy.files.enter(&place.dir, place.name(), &to)?;
-            check_held(&mut run.effects, &dir.as_object()?, &to, &desired, Enforcement::Fix("Object"))?;
+            check_held(
+                &mut run.effects,
+                &dir.as_object()?,
+                &to,
+                &desired,
+                Enforcement::Fix("Object"),
+            )?;
             dir
         }
     };
     if copy.options.checkroot && copy.files.look_at(&place)?.is_some_and(|meta| meta.is_dir()) {
-        check_held(&mut run.effects, &dir.as_object()?, &to, &desired, Enforcement::Fix("Object"))?;
+        check_held(
+            &mut run.effects,
+            &dir.as_object()?,
+            &to,
+            &desired,
+            Enforcement::Fix("Object"),
+        )?;
     }
     copy.destination = Destination::tree(dir, to, copy.followed.clone());
     Ok(true)

@@ -6,15 +6,13 @@ use std::path::PathBuf;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use crate::changes::{At, Operation, Owner};
-use crate::reporting::notice::Notice;
-use crate::run::FileChange;
 use super::context::CopyContext;
-use super::source::items::Item;
 use super::purge;
+use super::source::items::Item;
 use crate::Run;
+use crate::changes::{At, Operation};
 use crate::records::ledger::Ledger;
-use crate::reporting::event::ChangeKind;
+use crate::run::FileChange;
 use dsau_transfer::fsx::{Dir, Kind, Meta, Place};
 
 /// Whether the attributes of the rule have the old object moved aside, whatever it is.
@@ -114,10 +112,16 @@ pub(super) fn make_way(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_
     }
     let old = copy.files.look_at(place)?.ok_or(io::ErrorKind::NotFound)?;
     let at = At::of(place);
-if old.is_file() && let Some(backup) = &copy.backup_of(run, at.path) { run.effects.change(FileChange::step(Operation::BackUp { at, backup }))?; }
+    if old.is_file()
+        && let Some(backup) = &copy.backup_of(run, at.path)
+    {
+        run.effects.change(FileChange::step(Operation::BackUp { at, backup }))?;
+    }
     if is_renamed && !old.is_dir() {
         return Ok(());
     }
     copy.destination.close();
-run.effects.change(FileChange::remove_tree(at, old.is_dir()).never_held()).map(drop)
+    run.effects
+        .change(FileChange::remove_tree(at, old.is_dir()).never_held())
+        .map(drop)
 }

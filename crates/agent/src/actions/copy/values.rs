@@ -4,12 +4,11 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
-use crate::changes::{At, Operation, Owner};
+use super::options::CopyOptions;
+use super::tree;
+use crate::changes::At;
 use crate::reporting::notice::Notice;
 use crate::run::FileChange;
-use super::options::CopyOptions;
-use super::purge;
-use super::tree;
 use crate::{BytesPath, Job, Run};
 use dsau_policy::data::values_beside;
 use dsau_policy::{Attr, Attrs, Phase, Rule};
@@ -113,10 +112,12 @@ fn copy(run: &mut Run<'_>, job: &Job, source: &mut dyn Source, (from, to): (&Pat
 /// The master no longer has values.
 fn remove(run: &mut Run<'_>, job: &Job, dir: &Path) -> io::Result<()> {
     let place = run.effects.files.place(dir)?;
-    let Some(meta) = run.effects.files.look_at(&place)? else { return Ok(()); };
-let done = format!("Removing {}: it is no longer on the master", dir.display());
-let change = FileChange::remove_tree(At::of(&place), meta.is_dir()).never_held();
-run.effects.change(change.before(Notice::Done(done)))?;
+    let Some(meta) = run.effects.files.look_at(&place)? else {
+        return Ok(());
+    };
+    let done = format!("Removing {}: it is no longer on the master", dir.display());
+    let change = FileChange::remove_tree(At::of(&place), meta.is_dir()).never_held();
+    run.effects.change(change.before(Notice::Done(done)))?;
     run.record(job, crate::Outcome::Repaired);
     Ok(())
 }

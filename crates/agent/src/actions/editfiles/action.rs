@@ -13,7 +13,7 @@ use super::{Block, EditOptions, Edited, edit, held, warn_missing};
 use crate::action::whole;
 use crate::objects::filters;
 use crate::rules::path_text::is_absolute_or_home;
-use crate::run::{NewObject, Planned, PlannedSource};
+use crate::run::{Planned, PlannedSource};
 use crate::{Action, BytesPath, Job, Outcome, Promises, Query, RuleSwitches, Run, Work};
 use dsau_policy::{Body, Section};
 use dsau_transfer::fsx::{Kind, Local, Meta, Place, Select, Source};
@@ -316,7 +316,9 @@ fn try_edit_file(
         && repaired
         && !run.effects.dry
     {
-        run.effects.conflicts.gave_content(&mut run.effects.report, &place.path, &command.pos, false);
+        run.effects
+            .conflicts
+            .gave_content(&mut run.effects.report, &place.path, &command.pos, false);
     }
     let classes = if repaired {
         &options.define

@@ -4,9 +4,9 @@ use std::collections::HashSet;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::file_text::without_cr;
 use super::MessageLevel;
 use super::file_text::lines_of_file;
+use super::file_text::without_cr;
 use super::flow::items;
 use super::table::Add;
 use super::text::{EditError, EditResult, Text};

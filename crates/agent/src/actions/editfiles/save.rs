@@ -7,18 +7,17 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
-use crate::changes::{At, Operation, Owner};
-use crate::reporting::notice::Notice;
-use crate::run::FileChange;
 use super::{EditBackup, EditOptions, EditWorld, MessageLevel};
+use crate::changes::{At, Operation};
 use crate::commands::launch::{environment, label};
 use crate::reporting::diff;
 use crate::reporting::event::{ChangeKind, Digest, program_of};
-use crate::run::ShownDiff;
+use crate::reporting::notice::Notice;
+use crate::run::{FileChange, ShownDiff};
 use crate::{BytesPath, Level, Run};
 use dsau_base::sys::process::{Argv, Command};
 use dsau_policy::{ClassExpr, Section};
-use dsau_transfer::fsx::{Backup, Meta, Place, Wanted, write_whole};
+use dsau_transfer::fsx::{Backup, Meta, Place, Wanted};
 
 /// Bytes of the largest file that is read.
 pub const MAX_BYTES: u64 = 256 * 1024 * 1024;
@@ -41,14 +40,13 @@ pub fn define_list(run: &mut Run<'_>, list: &BStr) {
 
 /// For `AutoCreate`.
 pub fn create(run: &mut Run<'_>, place: &Place, mode: u32) -> io::Result<()> {
-    
     let wanted = Wanted {
         mode,
         carry: false,
         ..Wanted::default()
     };
     let write = Operation::write(At::of(place), b"", &wanted, None);
-run.effects.change(FileChange::step(write)).map(drop)
+    run.effects.change(FileChange::step(write)).map(drop)
 }
 
 /// Removes the file that `AutoCreate` made for an edit that failed.
@@ -58,7 +56,6 @@ pub fn take_back(run: &mut Run<'_>, place: &Place) {
         run.effects.report.error(format_args!("Cannot remove {shown}: {error}"));
     }
 }
-
 
 /// The edited file.
 pub struct OnDisk<'a> {
@@ -93,8 +90,11 @@ impl OnDisk<'_> {
     /// Saves the content atomically, with a backup; mode and owner stay.
     pub(crate) fn save(&mut self, run: &mut Run<'_>, options: &EditOptions, content: &[u8]) -> Result<(), String> {
         let shown = self.place.path.display().to_string();
-        run.effects.say_change(format_args!("Saving edit changes to file {shown}"), format_args!("edit file {shown}"));
-let path = &self.place.path;
+        run.effects.say_change(
+            format_args!("Saving edit changes to file {shown}"),
+            format_args!("edit file {shown}"),
+        );
+        let path = &self.place.path;
         self.note_secret(run)?;
         let lines = run
             .query
@@ -104,10 +104,12 @@ let path = &self.place.path;
         let diff = run
             .effects
             .show_diff(path, lines.unwrap_or_default(), &[self.meta.mode()]);
-        self.write(run, options, content, diff).map_err(|error| format!("Cannot save {shown}: {error}"))?;
-self.saved = true;
-run.effects.say(Notice::DoneAt(Level::Verbose, format!("Edited file {shown} ")));
-if run.effects.report.wants_digests() {
+        self.write(run, options, content, diff)
+            .map_err(|error| format!("Cannot save {shown}: {error}"))?;
+        self.saved = true;
+        run.effects
+            .say(Notice::DoneAt(Level::Verbose, format!("Edited file {shown} ")));
+        if run.effects.report.wants_digests() {
             // None for a new file.
             let before = (!self.made).then(|| Digest::of(&self.content));
             let name = name_of(&self.place.path);
@@ -117,7 +119,8 @@ if run.effects.report.wants_digests() {
         Ok(())
     }
 
-    fn write(&self, run: &mut Run<'_>, options: &EditOptions, content: &[u8], diff: ShownDiff) -> io::Result<()> { let old = run.effects.files.look_at(self.place)?;
+    fn write(&self, run: &mut Run<'_>, options: &EditOptions, content: &[u8], diff: ShownDiff) -> io::Result<()> {
+        let old = run.effects.files.look_at(self.place)?;
         let root = nix::unistd::geteuid().is_root();
         let wanted = Wanted {
             mode: self.new_mode(old.unwrap_or(self.meta).mode()),
@@ -128,14 +131,14 @@ if run.effects.report.wants_digests() {
         if old.is_some_and(|old| old.nlink() > 1) {
             let shown = self.place.path.display();
             let text = format!("File {shown} has other hard links, which still point to the old content");
-run.effects.say(Notice::DoneAt(Level::Silent, text));
+            run.effects.say(Notice::DoneAt(Level::Silent, text));
         }
         if self.secret_mode.is_some() {
             run.effects.state.trial.note_secret(&self.place.path);
         }
         let keep = self.backup(run, options);
         let write = Operation::write(At::of(self.place), content, &wanted, keep.as_ref());
-run.effects.change(FileChange::step(write).with_diff(diff)).map(drop)
+        run.effects.change(FileChange::step(write).with_diff(diff)).map(drop)
     }
 
     fn backup(&self, run: &Run<'_>, options: &EditOptions) -> Option<Backup> {

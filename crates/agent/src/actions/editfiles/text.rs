@@ -71,8 +71,6 @@ pub struct Text<'w> {
     pub world: &'w mut dyn EditWorld,
 }
 
-
-
 /// Each line ends in a line feed.
 pub fn content_of(lines: &[BString]) -> Vec<u8> {
     let mut content = Vec::with_capacity(lines.iter().map(|line| line.len() + 1).sum());

@@ -8,15 +8,12 @@ mod promised;
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use bstr::ByteSlice;
 
-use crate::changes::{At, Operation, Owner};
-use crate::reporting::notice::Notice;
-use crate::run::FileChange;
-use crate::actions::removal::{Candidate, Cause, Remover};
 use crate::action::Promises;
+use crate::actions::removal::{Candidate, Cause, Remover};
 use crate::records::ledger::{Copied, Promised};
 use crate::records::leftovers::{self, Leftover, Subject};
 use crate::reporting::event::ChangeKind;
@@ -159,13 +156,7 @@ fn is_stopped(remover: &Remover, promised: &Promised) -> bool {
 }
 
 /// `former` are the services, packages and accounts that are still there without a rule.
-fn remove_all(
-    run: &mut Run<'_>,
-    job: &Job,
-    remover: &mut Remover,
-    files: Vec<(PathBuf, Copied)>,
-    former: &[Promised],
-) {
+fn remove_all(run: &mut Run<'_>, job: &Job, remover: &mut Remover, files: Vec<(PathBuf, Copied)>, former: &[Promised]) {
     for (path, entry) in files {
         let running = former.iter().filter(|promised| !is_stopped(remover, promised));
         let reader = running
@@ -180,9 +171,9 @@ fn remove_all(
             reader.map(|name| format!("it configures the service {name}, which still runs"))
         };
         let (place, cause) = (run.effects.files.place(&path), Cause::Former { obstacle });
-remover.remove(run, job, &Candidate { path, entry, cause }, place); }
+        remover.remove(run, job, &Candidate { path, entry, cause }, place);
+    }
 }
-
 
 /// Drops the leftovers that are gone or apply again, and reports the new ones.
 fn list(run: &mut Run<'_>, current: &BTreeSet<Promised>) {
@@ -203,13 +194,13 @@ fn list(run: &mut Run<'_>, current: &BTreeSet<Promised>) {
         let _ = leftovers::forget_not_undone(&state, &gone);
     }
     let all = [ledger.progress().leftovers.clone(), not_undone].concat();
-    for Leftover { text, .. } in all.iter().filter(|leftover| leftover.is_new) {
-        // cfrun lists them at the end of a push.
-        if run.effects.dry || !run.query.options.pushed {
+    for Leftover { text, detail, .. } in all.iter().filter(|leftover| leftover.is_new) {
+        if run.effects.dry {
             run.effects.report.say(Level::Inform, text);
-        }
-        if let Some((what, line)) = text.split_once(": ").filter(|_| run.effects.dry) {
-            run.effects.changed(what, ChangeKind::Changed, line);
+            run.effects.changed("left behind", ChangeKind::Changed, detail);
+        } else if !run.query.options.pushed {
+            // cfrun lists them at the end of a push.
+            run.effects.report.say(Level::Inform, text);
         }
     }
     run.effects.state.leftovers = Some(all);

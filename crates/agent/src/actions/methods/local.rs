@@ -18,9 +18,14 @@ const EXPIRE_AFTER: i64 = 120;
 /// `None` in a dry run if `rpc_in` does not exist yet.
 pub(crate) fn call(run: &mut Run<'_>, asked: &MethodRule) -> Result<Option<Reply>, String> {
     let shown = asked.shown();
-    if run.effects.dry { run.effects.report.inform(format_args!("Need to call method {shown}"));
-if !spool::incoming(run.query.paths).exists() { return Ok(None); }
-} else { run.effects.report.inform(format_args!("Calling method {shown}")); }
+    if run.effects.dry {
+        run.effects.report.inform(format_args!("Need to call method {shown}"));
+        if !spool::incoming(run.query.paths).exists() {
+            return Ok(None);
+        }
+    } else {
+        run.effects.report.inform(format_args!("Calling method {shown}"));
+    }
     let chain = run
         .effects
         .called

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
-use dsau_base::hosts::HostName;
 use crate::method_call::bundle::LIMIT;
 use crate::method_call::{bundle, spool};
 use crate::sources::is_local;
 use crate::{BytesPath, Query, Run};
+use dsau_base::hosts::HostName;
 use dsau_transfer::fsx::{Entry, Kind, Select, Source, SourceError};
 
 /// Files that are fetched from one host for one rule in a run.

@@ -183,7 +183,9 @@ pub(crate) fn write_down(run: &mut Run<'_>, change: impl FnOnce(&mut Methods)) -
     let store = run
         .effects
         .state
-        .writable_store().cloned().ok_or("no state directory is available")?;
+        .writable_store()
+        .cloned()
+        .ok_or("no state directory is available")?;
     match store.update(Methods::FILE, change) {
         Ok(None) => Ok(()),
         Ok(Some(damage)) => {

@@ -6,14 +6,13 @@ use std::path::PathBuf;
 
 use bstr::{BString, ByteSlice};
 
-use crate::changes::{At, Operation, Owner};
-use crate::reporting::notice::Notice;
-use crate::run::FileChange;
 use super::fstab::Fstab;
 use super::time_limit;
+use crate::changes::{At, Operation};
 use crate::reporting::diff;
-use crate::{BytesPath, Level, Query, Run};
-use dsau_transfer::fsx::{Backup, Place, Wanted, write_whole};
+use crate::run::FileChange;
+use crate::{BytesPath, Query, Run};
+use dsau_transfer::fsx::{Backup, Wanted};
 
 /// Bytes of the largest table that is read.
 const MAX_BYTES: u64 = 1024 * 1024;
@@ -43,7 +42,9 @@ impl FstabFile {
             Err(error) => return Err(error),
         };
         let files = &run.effects.files;
-let old = match files.place(&path).and_then(|place| files.read(&place)) { Ok(None) => None, Ok(Some(file)) => {
+        let old = match files.place(&path).and_then(|place| files.read(&place)) {
+            Ok(None) => None,
+            Ok(Some(file)) => {
                 let mut content = Vec::new();
                 file.take(MAX_BYTES + 1).read_to_end(&mut content)?;
                 if content.len() as u64 > MAX_BYTES {
@@ -76,7 +77,7 @@ let old = match files.place(&path).and_then(|place| files.read(&place)) { Ok(Non
             run.effects.report.diff(&lines);
         }
         let place = run.effects.place_with_parents(&self.path)?;
-let meta = run.effects.files.look_at(&place)?;
+        let meta = run.effects.files.look_at(&place)?;
         let root = nix::unistd::geteuid().is_root();
         let wanted = Wanted {
             mode: meta.map_or(0o644, |meta| meta.mode()),
@@ -90,9 +91,11 @@ let meta = run.effects.files.look_at(&place)?;
             repository: run.query.repository(None),
             ..Backup::beside(&self.path)
         });
-        let change = FileChange::step(Operation::write(At::of(&place), &new, &wanted, keep.as_ref()))
-.saying(format!("Saving edit changes to file {shown}"), format!("edit file {shown}"));
-run.effects.change(change).map(drop)
+        let change = FileChange::step(Operation::write(At::of(&place), &new, &wanted, keep.as_ref())).saying(
+            format!("Saving edit changes to file {shown}"),
+            format!("edit file {shown}"),
+        );
+        run.effects.change(change).map(drop)
     }
 }
 

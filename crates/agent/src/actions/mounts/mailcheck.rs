@@ -9,9 +9,6 @@ use std::path::Path;
 use bstr::{BStr, BString, ByteSlice};
 use nix::unistd::{Uid, User};
 
-use crate::changes::{At, Operation, Owner};
-use crate::reporting::notice::Notice;
-use crate::run::FileChange;
 use super::addmounts::{line, mount_point};
 use super::fstab::FstabEntry;
 use super::fstab_file::{self, FstabFile};
@@ -20,6 +17,8 @@ use super::mountall::{MountState, find, mount_one};
 use super::tell;
 use super::time_limit;
 use crate::action::whole;
+use crate::changes::{At, Operation};
+use crate::run::FileChange;
 use crate::{Action, BytesPath, Job, Level, Outcome, Promises, Query, RuleSwitches, Run, Work};
 use dsau_base::sys::mount_table::Mounts;
 use dsau_policy::Section;
@@ -250,9 +249,10 @@ fn look_through(run: &mut Run<'_>, path: &Path, care: &FileChecks) -> Result<Out
                 tell(run, "delete", "Deleting", format_args!("{shown}/{name}, which {what}"));
                 outcome = Outcome::Repaired;
                 let (dir, path) = (&dir, &std::path::PathBuf::from(shown.to_string()).join(name.as_path()));
-let at = At { dir, name, path };
-run.effects.change(FileChange::step(Operation::Discard { at, is_dir: false }).syncing(dir))
-.map_err(|error| format!("cannot delete {shown}/{name}: {error}"))?;
+                let at = At { dir, name, path };
+                run.effects
+                    .change(FileChange::step(Operation::Discard { at, is_dir: false }).syncing(dir))
+                    .map_err(|error| format!("cannot delete {shown}/{name}: {error}"))?;
             } else if warn {
                 run.effects
                     .report

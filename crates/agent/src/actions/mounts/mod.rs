@@ -24,7 +24,7 @@ mod unmount;
 
 use std::fmt::Display;
 
-use crate::{Level, Run};
+use crate::Run;
 
 pub use addmounts::ADDMOUNTS;
 pub use mailcheck::MAILCHECK;
@@ -33,5 +33,6 @@ pub use unmount::UNMOUNT;
 
 /// Reports a change: `Adding`, or in a dry run `Need to add`.
 fn tell(run: &mut Run<'_>, need: &str, doing: &str, what: impl Display) {
-    run.effects.say_change(format_args!("{doing} {what}"), format_args!("{need} {what}"));
+    run.effects
+        .say_change(format_args!("{doing} {what}"), format_args!("{need} {what}"));
 }

@@ -6,44 +6,52 @@ mod verdict;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 
-use bstr::{BStr, BString, ByteSlice};
-use nix::unistd::User;
+use bstr::ByteSlice;
 
-use verdict::{Verdict, decide, is_destination};
-use crate::changes::{At, Operation, Owner};
-use crate::reporting::notice::Notice;
-use crate::run::FileChange;
 use crate::changes::undo::PackageOwners;
+use crate::changes::{At, Operation};
 use crate::records::ledger::Copied;
 use crate::records::leftovers::Subject;
 use crate::records::triggers::changed_class;
+use crate::run::FileChange;
 use crate::services::{self, Intent, Spec, Step};
 use crate::{BytesPath, Job, Level, Outcome, Run};
 use dsau_policy::{Rule, Section};
-use dsau_transfer::fsx::{Place, Backup, Dir, Meta, canonical};
+use dsau_transfer::fsx::{Backup, Place, canonical};
+use verdict::{Verdict, decide, is_destination};
 
 /// An object of the ledger that no copy provides any more.
-pub struct Candidate { pub path: PathBuf, pub entry: Copied, pub cause: Cause }
+pub struct Candidate {
+    pub path: PathBuf,
+    pub entry: Copied,
+    pub cause: Cause,
+}
 
 pub enum Cause {
-/// Its class directory no longer has it. If an object of another type covers it, its entry stays.
-Dropped { is_covered: bool },
-/// Its element has left a list. Its entry outlasts the file, which a rollback may bring back.
-Unlisted,
-/// Its group or its rule is gone. The obstacle is a reason to keep it all the same.
-Former { obstacle: Option<String> },
+    /// Its class directory no longer has it. If an object of another type covers it, its entry stays.
+    Dropped { is_covered: bool },
+    /// Its element has left a list. Its entry outlasts the file, which a rollback may bring back.
+    Unlisted,
+    /// Its group or its rule is gone. The obstacle is a reason to keep it all the same.
+    Former { obstacle: Option<String> },
 }
 
 impl Cause {
-fn text(&self) -> &'static str { match self {
-Cause::Dropped { .. } => "is no longer on the master",
-Cause::Unlisted => "is no longer in the list of its rule",
-Cause::Former { .. } => "no longer applies to this host",
-} }
+    fn text(&self) -> &'static str {
+        match self {
+            Cause::Dropped { .. } => "is no longer on the master",
+            Cause::Unlisted => "is no longer in the list of its rule",
+            Cause::Former { .. } => "no longer applies to this host",
+        }
+    }
 
-fn obstacle(&self) -> Option<&str> { match self { Cause::Former { obstacle } => obstacle.as_deref(), _ => None } }
+    fn obstacle(&self) -> Option<&str> {
+        match self {
+            Cause::Former { obstacle } => obstacle.as_deref(),
+            _ => None,
+        }
+    }
 }
 
 /// Removes the objects of one promise.
@@ -52,59 +60,68 @@ pub struct Remover {
     packages: PackageOwners,
     /// The keys of the services whose units were removed, or would be.
     pub stopped: BTreeSet<String>,
-/// A later run must look at a candidate again.
-pub has_pending: bool,
+    /// A later run must look at a candidate again.
+    pub has_pending: bool,
 }
-
-
 
 impl Remover {
     /// `place` is the result of opening the directory of the candidate. An error fails the promise.
-pub fn remove(&mut self, run: &mut Run<'_>, job: &Job, candidate: &Candidate, place: io::Result<Place>) {
-let result = match place {
-Ok(place) => self.remove_at(run, job, candidate, At::of(&place)),
-Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(Verdict::Gone),
-Err(error) => Err(error),
-};
-if let Err(error) = result.and_then(|verdict| self.update_ledger(run, candidate, verdict)) {
-self.has_pending = true;
-let text = format_args!("Cannot remove {}: {error}", candidate.path.display());
-run.effects.report.error(text);
-run.record(job, Outcome::Failed);
-}
-}
+    pub fn remove(&mut self, run: &mut Run<'_>, job: &Job, candidate: &Candidate, place: io::Result<Place>) {
+        let result = match place {
+            Ok(place) => self.remove_at(run, job, candidate, At::of(&place)),
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+                Ok(Verdict::Gone)
+            }
+            Err(error) => Err(error),
+        };
+        if let Err(error) = result.and_then(|verdict| self.update_ledger(run, candidate, verdict)) {
+            self.has_pending = true;
+            let text = format_args!("Cannot remove {}: {error}", candidate.path.display());
+            run.effects.report.error(text);
+            run.record(job, Outcome::Failed);
+        }
+    }
 
-fn remove_at(&mut self, run: &mut Run<'_>, job: &Job, candidate: &Candidate, at: At<'_>) -> io::Result<Verdict> {
-let Candidate { path, entry, cause } = candidate;
-let verdict = decide(run, &self.packages, at, entry, cause.obstacle())?;
-let Verdict::Remove { is_dir } = verdict else { report_spared(run, candidate, &verdict); return Ok(verdict); };
-if run.effects.is_held(path, Intent::Remove) { return Ok(verdict); }
-if run.query.site_rules().removes_former && !is_dir { self.stop_unit(run, path)?; remove_backups(run, path, entry)?; }
-let what = format!("{}: it {}", path.display(), cause.text());
-let change = FileChange::step(Operation::Remove { at, is_dir }).saying(format!("Removing {what}"), format!("remove {what}"));
-run.effects.change(change.showing(["deleted".into()]))?;
-run.define(changed_class(path).as_bstr());
-run.record(job, Outcome::Repaired);
-Ok(verdict)
-}
+    fn remove_at(&mut self, run: &mut Run<'_>, job: &Job, candidate: &Candidate, at: At<'_>) -> io::Result<Verdict> {
+        let Candidate { path, entry, cause } = candidate;
+        let verdict = decide(run, &self.packages, at, entry, cause.obstacle())?;
+        let Verdict::Remove { is_dir } = verdict else {
+            report_spared(run, candidate, &verdict);
+            return Ok(verdict);
+        };
+        if run.effects.is_held(path, Intent::Remove) {
+            return Ok(verdict);
+        }
+        if run.query.site_rules().removes_former && !is_dir {
+            self.stop_unit(run, path)?;
+            remove_backups(run, path, entry)?;
+        }
+        let what = format!("{}: it {}", path.display(), cause.text());
+        let change = FileChange::step(Operation::Remove { at, is_dir })
+            .saying(format!("Removing {what}"), format!("remove {what}"));
+        run.effects.change(change.showing(["deleted".into()]))?;
+        run.define(changed_class(path).as_bstr());
+        run.record(job, Outcome::Repaired);
+        Ok(verdict)
+    }
 
-fn update_ledger(&mut self, run: &Run<'_>, candidate: &Candidate, verdict: Verdict) -> io::Result<()> {
-let (Candidate { path, entry, cause }, ledger) = (candidate, &run.effects.ledger);
-match (verdict, cause) {
-// The entry stays until a later run finds the object gone: a service may still revert the removal.
-(Verdict::Remove { .. } | Verdict::Pending, _) => self.has_pending = true,
-(_, Cause::Dropped { is_covered: true }) | (Verdict::Gone, Cause::Unlisted) => {}
-(Verdict::Managed | Verdict::Kept(_), Cause::Former { .. }) => {}
-// A directory goes when its files have gone.
-(Verdict::Gone, _) if entry.is_dir && cause.obstacle().is_some() => {}
-// It stays known that dsau has created it.
-(Verdict::Managed, _) => _ = ledger.set(path, Some(entry.clone().without_provider()))?,
-(Verdict::Gone | Verdict::Kept(_), _) => _ = ledger.set(path, None)?,
-}
-Ok(())
-}
+    fn update_ledger(&mut self, run: &Run<'_>, candidate: &Candidate, verdict: Verdict) -> io::Result<()> {
+        let (Candidate { path, entry, cause }, ledger) = (candidate, &run.effects.ledger);
+        match (verdict, cause) {
+            // The entry stays until a later run finds the object gone: a service may still revert the removal.
+            (Verdict::Remove { .. } | Verdict::Pending, _) => self.has_pending = true,
+            (_, Cause::Dropped { is_covered: true }) | (Verdict::Gone, Cause::Unlisted) => {}
+            (Verdict::Managed | Verdict::Kept(_), Cause::Former { .. }) => {}
+            // A directory goes when its files have gone.
+            (Verdict::Gone, _) if entry.is_dir && cause.obstacle().is_some() => {}
+            // It stays known that dsau has created it.
+            (Verdict::Managed, _) => _ = ledger.set(path, Some(entry.clone().without_provider()))?,
+            (Verdict::Gone | Verdict::Kept(_), _) => _ = ledger.set(path, None)?,
+        }
+        Ok(())
+    }
 
-/// Stops and disables the unit that a file defines. One that still has a rule is left to that.
+    /// Stops and disables the unit that a file defines. One that still has a rule is left to that.
     fn stop_unit(&mut self, run: &mut Run<'_>, path: &Path) -> io::Result<()> {
         let Some(spec) = Spec::of_unit_file(path) else {
             return Ok(());
@@ -151,17 +168,20 @@ Ok(())
 
 /// A file that stays although its rule has lost it is reported once. With staging, it is listed as a leftover.
 fn report_spared(run: &mut Run<'_>, Candidate { path, cause, .. }: &Candidate, verdict: &Verdict) {
-let why = match verdict { Verdict::Managed => "another rule manages it", Verdict::Kept(why) => why, _ => return };
-let is_of_element = |rule: &Rule| rule.origin.as_ref().is_some_and(|origin| origin.set.is_some());
-if !matches!(cause, Cause::Former { .. }) && !is_destination(run, path, is_of_element) {
-let text = format_args!("{} {}, but was not removed: {why}", path.display(), cause.text());
-run.effects.report.say(Level::Silent, text);
+    let why = match verdict {
+        Verdict::Managed => "another rule manages it",
+        Verdict::Kept(why) => why,
+        _ => return,
+    };
+    let is_of_element = |rule: &Rule| rule.origin.as_ref().is_some_and(|origin| origin.set.is_some());
+    if !matches!(cause, Cause::Former { .. }) && !is_destination(run, path, is_of_element) {
+        let text = format_args!("{} {}, but was not removed: {why}", path.display(), cause.text());
+        run.effects.report.say(Level::Silent, text);
+    }
+    if *verdict != Verdict::Managed && run.effects.state.trial.revision().is_some() {
+        run.effects.ledger.progress().leave(Subject::file(path), why);
+    }
 }
-if *verdict != Verdict::Managed && run.effects.state.trial.revision().is_some() {
-run.effects.ledger.progress().leave(Subject::file(path), why);
-}
-}
-
 
 /// An earlier version of a file would keep what the host is to lose.
 fn remove_backups(run: &mut Run<'_>, path: &Path, entry: &Copied) -> io::Result<()> {
@@ -172,12 +192,12 @@ fn remove_backups(run: &mut Run<'_>, path: &Path, entry: &Copied) -> io::Result<
         // The repository may not exist, or the name may be too long for it.
         if let Ok(place) = run.effects.files.place(backup)
             && (run.effects.files.is_empty() || run.effects.files.look_at(&place).is_ok_and(|meta| meta.is_some()))
-&& let Ok(Some(meta)) = place.dir.look(place.name())
+            && let Ok(Some(meta)) = place.dir.look(place.name())
             && entry.is_unchanged(&place.dir, place.name(), &meta)?
         {
-            run.effects.change(FileChange::step(Operation::unlink(At::of(&place))))?;
+            run.effects
+                .change(FileChange::step(Operation::unlink(At::of(&place))))?;
         }
     }
     Ok(())
 }
-

@@ -1,90 +1,91 @@
 //! Decides whether an object of the ledger may be removed. Nothing is changed here.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
-use bstr::{BStr, BString, ByteSlice};
+use bstr::{BString, ByteSlice};
 use nix::unistd::User;
 
-use crate::changes::{At, Operation, Owner};
-use crate::reporting::notice::Notice;
-use crate::run::FileChange;
+use crate::changes::At;
 use crate::changes::undo::PackageOwners;
 use crate::records::ledger::Copied;
-use crate::records::leftovers::Subject;
-use crate::records::triggers::changed_class;
-use crate::services::{self, Intent, Spec, Step};
-use crate::{BytesPath, Job, Level, Outcome, Run};
+use crate::{BytesPath, Run};
 use dsau_policy::{Rule, Section};
-use dsau_transfer::fsx::{Backup, Dir, Meta, canonical};
+use dsau_transfer::fsx::Meta;
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
-/// It is an unchanged copy, or an empty directory.
-Remove { is_dir: bool },
-/// It does not exist, is a directory that has other uses, or now belongs to another action.
-Gone,
-/// It is a directory with a file whose removal is held.
-Pending,
-/// Another rule manages it.
-Managed,
-/// With the reason.
-Kept(String),
+    /// It is an unchanged copy, or an empty directory.
+    Remove { is_dir: bool },
+    /// It does not exist, is a directory that has other uses, or now belongs to another action.
+    Gone,
+    /// It is a directory with a file whose removal is held.
+    Pending,
+    /// Another rule manages it.
+    Managed,
+    /// With the reason.
+    Kept(String),
 }
 
 /// `obstacle` is a reason to keep a file that has no other.
-pub fn decide(run: &Run<'_>, packages: &PackageOwners, at: At<'_>, entry: &Copied, obstacle: Option<&str>) -> io::Result<Verdict> {
-let At { dir, name, path } = at;
-let Some(meta) = run.effects.files.look(dir, name, path)? else {
+pub fn decide(
+    run: &Run<'_>,
+    packages: &PackageOwners,
+    at: At<'_>,
+    entry: &Copied,
+    obstacle: Option<&str>,
+) -> io::Result<Verdict> {
+    let At { dir, name, path } = at;
+    let Some(meta) = run.effects.files.look(dir, name, path)? else {
+        return Ok(Verdict::Gone);
+    };
+    if meta.is_dir() {
+        let files = &run.effects.files;
+        let names = || files.enter(dir, name, path).and_then(|dir| files.names(&dir, path));
+        if !entry.created || !(entry.is_dir || entry.is_blank()) || obstacle.is_some() {
             return Ok(Verdict::Gone);
-        };
-        if meta.is_dir() {
-            let files = &run.effects.files;
-            let names = || files.enter(dir, name, path).and_then(|dir| files.names(&dir, path));
-            if !entry.created || !(entry.is_dir || entry.is_blank()) || obstacle.is_some() {
-                return Ok(Verdict::Gone);
-            }
-            if !names().is_ok_and(|names| names.is_empty()) {
-                let is_held = run.effects.state.services.has_held_below(path);
-                return Ok(if is_held { Verdict::Pending } else { Verdict::Gone });
-            }
-            if run.query.site_rules().removes_former && packages.of(path).is_some() {
-                return Ok(Verdict::Gone);
-            }
-        } else if is_taken_over(run, path) {
-            return Ok(Verdict::Gone);
-        } else if is_managed(run, path) {
-            return Ok(Verdict::Managed);
-        } else if let Some(why) = reason_to_keep(packages, run, at, &meta, entry)?.or(obstacle.map(String::from)) {
-            return Ok(Verdict::Kept(why));
         }
-        Ok(Verdict::Remove { is_dir: meta.is_dir() })
+        if !names().is_ok_and(|names| names.is_empty()) {
+            let is_held = run.effects.state.services.has_held_below(path);
+            return Ok(if is_held { Verdict::Pending } else { Verdict::Gone });
+        }
+        if run.query.site_rules().removes_former && packages.of(path).is_some() {
+            return Ok(Verdict::Gone);
+        }
+    } else if is_taken_over(run, path) {
+        return Ok(Verdict::Gone);
+    } else if is_managed(run, path) {
+        return Ok(Verdict::Managed);
+    } else if let Some(why) = reason_to_keep(packages, run, at, &meta, entry)?.or(obstacle.map(String::from)) {
+        return Ok(Verdict::Kept(why));
+    }
+    Ok(Verdict::Remove { is_dir: meta.is_dir() })
 }
 
-    fn reason_to_keep(
-        packages: &PackageOwners,
-        run: &Run<'_>,
-        at: At<'_>,
-        meta: &Meta,
-        entry: &Copied,
-    ) -> io::Result<Option<String>> {
-        let At { dir, name, path } = at;
-if !entry.created { return Ok(Some("it existed before it was first copied".into()));
-        }
-        // The preview of a rollback may have brought it back.
-        if dir.look(name)?.is_some() && !entry.is_unchanged(dir, name, meta)? {
-            return Ok(Some("it was changed on this host".into()));
-        }
-        let package = run
-            .query
-            .site_rules()
-            .removes_former
-            .then(|| packages.of(path))
-            .flatten();
-        Ok(package.map(|package| format!("it belongs to the package {package}")))
+fn reason_to_keep(
+    packages: &PackageOwners,
+    run: &Run<'_>,
+    at: At<'_>,
+    meta: &Meta,
+    entry: &Copied,
+) -> io::Result<Option<String>> {
+    let At { dir, name, path } = at;
+    if !entry.created {
+        return Ok(Some("it existed before it was first copied".into()));
     }
+    // The preview of a rollback may have brought it back.
+    if dir.look(name)?.is_some() && !entry.is_unchanged(dir, name, meta)? {
+        return Ok(Some("it was changed on this host".into()));
+    }
+    let package = run
+        .query
+        .site_rules()
+        .removes_former
+        .then(|| packages.of(path))
+        .flatten();
+    Ok(package.map(|package| format!("it belongs to the package {package}")))
+}
 
 pub fn is_destination(run: &Run<'_>, path: &Path, counts: impl Fn(&Rule) -> bool) -> bool {
     let query = &run.query;

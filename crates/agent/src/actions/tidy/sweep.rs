@@ -7,12 +7,10 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
-use crate::changes::{At, Operation, Owner};
-use crate::reporting::notice::Notice;
-use crate::run::FileChange;
 use super::{Clock, Empty, Links, Plan, Size};
+use crate::changes::{At, Operation};
 use crate::reporting::event::{ChangeKind, program_of};
-use crate::run::Planned;
+use crate::run::{FileChange, Planned};
 use crate::services::Intent;
 use crate::{BytesPath, Job, Outcome, Run};
 use dsau_base::sys::{at, process, unix_sockets};
@@ -89,7 +87,11 @@ pub fn run(run: &mut Run<'_>, job: &Job, plan: Plan, folders: &[PathBuf]) -> Out
 
 /// What is removed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind { File, Directory, DeadLink }
+enum Kind {
+    File,
+    Directory,
+    DeadLink,
+}
 
 struct Sweep<'s, 'r> {
     run: &'s mut Run<'r>,
@@ -271,19 +273,28 @@ impl Sweep<'_, '_> {
         let mut command = process::Command::new(process::Argv::Direct(words));
         command.chdir = Some(dir.proc_path());
         let (effects, shown) = (&mut self.run.effects, path.display());
-if effects.is_held(path, Intent::Remove) { return; }
-match effects.execute(&command, |report, line| report.say_bytes(crate::Level::Inform, line)) {
-Err(error) => self.trouble(path, &error),
-Ok(Some(outcome)) if !outcome.success() => {
-let why = format!("{} ended with status {}", program_of(&compress.to_str_lossy()), outcome.status);
-self.trouble(path, &io::Error::other(why));
-}
-Ok(_) => {
-effects.changed(&shown, ChangeKind::Changed, "compressed");
-effects.say_change(format_args!("Compressing file {shown}"), format_args!("compress file {shown}"));
-self.count(path);
-}
-}
+        if effects.is_held(path, Intent::Remove) {
+            return;
+        }
+        match effects.execute(&command, |report, line| report.say_bytes(crate::Level::Inform, line)) {
+            Err(error) => self.trouble(path, &error),
+            Ok(Some(outcome)) if !outcome.success() => {
+                let why = format!(
+                    "{} ended with status {}",
+                    program_of(&compress.to_str_lossy()),
+                    outcome.status
+                );
+                self.trouble(path, &io::Error::other(why));
+            }
+            Ok(_) => {
+                effects.changed(&shown, ChangeKind::Changed, "compressed");
+                effects.say_change(
+                    format_args!("Compressing file {shown}"),
+                    format_args!("compress file {shown}"),
+                );
+                self.count(path);
+            }
+        }
     }
 
     /// Removes a directory if it is empty, old enough and matches.
@@ -302,30 +313,37 @@ self.count(path);
         }
     }
 
-fn discard(&mut self, at: At<'_>, object: Kind) {
-let (done, needed, kind) = match object {
-Kind::File => ("Deleting", "delete", "file"),
-Kind::Directory => ("Deleting", "delete", "directory"),
-Kind::DeadLink => ("Removing dead", "remove dead", "link"),
-};
-let (effects, is_dir) = (&mut self.run.effects, object == Kind::Directory);
-match effects.change(FileChange::new(Operation::Discard { at, is_dir })) {
-Ok(true) => {}
-Ok(false) => return,
-Err(error) => return self.trouble(at.path, &error),
-}
-if object == Kind::File { effects.conflicts.removed_file(&mut effects.report, at.path); }
-let shown = at.path.display();
-effects.say_change(format_args!("{done} {kind} {shown}"), format_args!("{needed} {kind} {shown}"));
-effects.show(at.path, [format!("deleted {kind}")]);
-self.count(at.path);
-}
+    fn discard(&mut self, at: At<'_>, object: Kind) {
+        let (done, needed, kind) = match object {
+            Kind::File => ("Deleting", "delete", "file"),
+            Kind::Directory => ("Deleting", "delete", "directory"),
+            Kind::DeadLink => ("Removing dead", "remove dead", "link"),
+        };
+        let (effects, is_dir) = (&mut self.run.effects, object == Kind::Directory);
+        match effects.change(FileChange::new(Operation::Discard { at, is_dir })) {
+            Ok(true) => {}
+            Ok(false) => return,
+            Err(error) => return self.trouble(at.path, &error),
+        }
+        if object == Kind::File {
+            effects.conflicts.removed_file(&mut effects.report, at.path);
+        }
+        let shown = at.path.display();
+        effects.say_change(
+            format_args!("{done} {kind} {shown}"),
+            format_args!("{needed} {kind} {shown}"),
+        );
+        effects.show(at.path, [format!("deleted {kind}")]);
+        self.count(at.path);
+    }
 
-fn count(&mut self, path: &Path) {
-self.removed += 1;
-if self.plan.log.is_some() && !self.run.effects.dry { self.deleted.push(path.as_os_str().as_bytes().into()); }
-self.run.effects.mark(self.job, Outcome::Repaired);
-}
+    fn count(&mut self, path: &Path) {
+        self.removed += 1;
+        if self.plan.log.is_some() && !self.run.effects.dry {
+            self.deleted.push(path.as_os_str().as_bytes().into());
+        }
+        self.run.effects.mark(self.job, Outcome::Repaired);
+    }
 
     /// Lists the removed files for the owner of a home directory.
     fn log(&mut self, folder: &Path) {

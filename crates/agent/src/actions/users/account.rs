@@ -107,7 +107,8 @@ impl User<'_, '_> {
             self.check_home_removal(database, account)?;
             edit.options.push("--remove".into());
             edit.details.push(format!("including {}", account.home));
-            if self.run.effects.dry && !self.warns { let _ = self.run.effects.foresee(&home, None, Default::default());
+            if self.run.effects.dry && !self.warns {
+                let _ = self.run.effects.foresee(&home, None, Default::default());
             }
         }
         let removed = self.apply("userdel", REMOVE, &edit)?;
@@ -384,7 +385,8 @@ impl User<'_, '_> {
 
     /// The tools only warn about a missing shell, and the user could not log in any more.
     pub(super) fn check_shell(&self, wanted: &Attributes) -> Result<(), UserError> {
-        let exists = |shell: &BString| shell.as_path().is_file() || self.run.effects.files.changed(shell.as_path()).is_some();
+        let exists =
+            |shell: &BString| shell.as_path().is_file() || self.run.effects.files.changed(shell.as_path()).is_some();
         match wanted.shell.as_ref().filter(|shell| !exists(shell)) {
             Some(shell) => Err(UserError::UnknownShell(shell.clone())),
             None => Ok(()),

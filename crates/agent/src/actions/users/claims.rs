@@ -58,8 +58,10 @@ pub(super) struct Claims {
 impl Claims {
     /// `None` if no other agent can read them.
     pub fn read(run: &Run<'_>) -> Option<Claims> {
-        if !run.has_other_agents() { return None; }
-let store = run.effects.state.writable_store()?;
+        if !run.has_other_agents() {
+            return None;
+        }
+        let store = run.effects.state.writable_store()?;
         Some(Store::peek(&store.dir().join(FILE)).ok().flatten().unwrap_or_default())
     }
 

@@ -138,9 +138,11 @@ impl Directory {
 
     pub fn remember(&mut self, run: &Run<'_>, entry: Entry<'_>) -> Result<(), UserError> {
         let is_new = self.known.insert(line(entry));
-        match run.effects.state.writable_store() { Some(store) if is_new => store
+        match run.effects.state.writable_store() {
+            Some(store) if is_new => store
                 .keep(FILE, &[&bstr::join("\n", &self.known), b"\n"])
-                .map_err(UserError::file(&self.path)), _ => Ok(()),
+                .map_err(UserError::file(&self.path)),
+            _ => Ok(()),
         }
     }
 

@@ -48,7 +48,8 @@ impl User<'_, '_> {
             let home = wanted.home.unwrap_or_else(|| database::default_home(name));
             self.run
                 .effects
-                .files.assume_directory(&database::below(self.run.query.paths, &home), 0o755);
+                .files
+                .assume_directory(&database::below(self.run.query.paths, &home), 0o755);
             self.run.effects.plan_unknown_effects();
             return Ok(());
         }

@@ -6,14 +6,13 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
-use crate::changes::{At, Operation, Owner};
-use crate::reporting::notice::Notice;
-use crate::run::FileChange;
 use crate::Run;
 use crate::accounts::database::Account;
 use crate::accounts::key::{Key, is_comment};
 use crate::accounts::key_labels;
 use crate::accounts::key_sources::read;
+use crate::changes::{At, Operation};
+use crate::run::FileChange;
 use dsau_base::sys::selinux::{self, Label};
 use dsau_base::sys::{Paths, at};
 use dsau_transfer::fsx::{self, Dir, Meta, Object, Wanted};
@@ -206,8 +205,8 @@ impl<'a> KeyFile<'a> {
             ..Wanted::default()
         };
         let (dir, name, path) = (&dir, self.name.as_bstr(), &self.path);
-let write = Operation::write(At { dir, name, path }, content, &wanted, None);
-let written = run.effects.change(FileChange::step(write)).map(drop);
+        let write = Operation::write(At { dir, name, path }, content, &wanted, None);
+        let written = run.effects.change(FileChange::step(write)).map(drop);
         if let (Err(error), Some(old)) = (&written, old)
             && matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
         {

@@ -39,7 +39,8 @@ fn record(run: &mut Run<'_>, list: &str, path: &Path) {
     if let Some(store) = run
         .effects
         .state
-        .writable_store().filter(|store| !recorded(store, list).contains(path))
+        .writable_store()
+        .filter(|store| !recorded(store, list).contains(path))
     {
         // A full disk must not prevent a revocation.
         let _ = store.update(list, |files: &mut BTreeSet<PathBuf>| files.extend([path.into()]));
@@ -50,7 +51,7 @@ fn record(run: &mut Run<'_>, list: &str, path: &Path) {
 pub(super) fn note_sources(run: &mut Run<'_>, job: &Job, inputs: &mut Inputs) {
     inputs.password_file = named_files(&run.query, job, "passwordfile").pop();
     for path in sources(&run.query, job) {
-        if run.has_other_agents()  {
+        if run.has_other_agents() {
             record(run, KEY_FILES, &path);
         }
         inputs.note_file(&path);

@@ -151,9 +151,9 @@ impl Overlay {
             && let Some(meta) = self.attributes.get(&node.meta.inode())
         {
             if meta.is_file() && meta.size() == 0 && node.meta.size() > 0 {
-(node.disk, node.content, node.digest) = (None, Some(Rc::default()), None);
-}
-node.meta = *meta;
+                (node.disk, node.content, node.digest) = (None, Some(Rc::default()), None);
+            }
+            node.meta = *meta;
         }
         Ok(node)
     }
@@ -415,24 +415,28 @@ impl Planned {
         })
     }
 
-    /// Gives the path to this object, or removes it. 
-pub(crate) fn put(&self, path: &Path, node: Option<Node>) -> io::Result<()> {
-let mut overlay = self.0.borrow_mut();
-let (key, _) = overlay.find(path)?;
-overlay.put(key, node);
-Ok(())
+    /// Gives the path to this object, or removes it.
+    pub(crate) fn put(&self, path: &Path, node: Option<Node>) -> io::Result<()> {
+        let mut overlay = self.0.borrow_mut();
+        let (key, _) = overlay.find(path)?;
+        overlay.put(key, node);
+        Ok(())
     }
 
     pub(crate) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-let is_occupied = self.open(to).and_then(|dir| self.names(&dir, to)).is_ok_and(|names| !names.is_empty());
-let mut overlay = self.0.borrow_mut(); let ((from, node), (to, old)) = (overlay.find(from)?, overlay.find(to)?);
+        let is_occupied = self
+            .open(to)
+            .and_then(|dir| self.names(&dir, to))
+            .is_ok_and(|names| !names.is_empty());
+        let mut overlay = self.0.borrow_mut();
+        let ((from, node), (to, old)) = (overlay.find(from)?, overlay.find(to)?);
         let is_dir = |node: &Option<Node>| node.as_ref().map(|node| node.meta.is_dir());
         match (is_dir(&node), is_dir(&old)) {
             (None, _) => return Err(error(ENOENT)),
             (Some(false), Some(true)) => return Err(error(nix::libc::EISDIR)),
             (Some(true), Some(false)) => return Err(error(ENOTDIR)),
             (Some(true), Some(true)) if is_occupied => return Err(error(nix::libc::ENOTEMPTY)),
-_ if to.starts_with(&from) => return Err(error(nix::libc::EINVAL)),
+            _ if to.starts_with(&from) => return Err(error(nix::libc::EINVAL)),
             _ => {}
         }
         let below = overlay.put(from.clone(), None);
@@ -457,29 +461,33 @@ _ if to.starts_with(&from) => return Err(error(nix::libc::EINVAL)),
         overlay.last.take_if(|(.., node)| node.meta.inode() == meta.inode());
     }
 
-/// As [`Planned::create`], with the content of another file.
-pub(crate) fn copy(&self, from: &Path, to: &Path, mut new: NewObject) -> io::Result<()> {
-let mut node = self.node(from)?.ok_or_else(|| error(ENOENT))?;
-new.size = node.meta.size();
-node.meta = self.new_node(to, new)?.meta;
-self.put(to, Some(node))
-}
+    /// As [`Planned::create`], with the content of another file.
+    pub(crate) fn copy(&self, from: &Path, to: &Path, mut new: NewObject) -> io::Result<()> {
+        let mut node = self.node(from)?.ok_or_else(|| error(ENOENT))?;
+        new.size = node.meta.size();
+        node.meta = self.new_node(to, new)?.meta;
+        self.put(to, Some(node))
+    }
 
-/// Empties a file under all its names.
-pub(crate) fn truncate(&self, meta: &Meta) {
-let now = jiff::Timestamp::now();
-let emptied = meta.edited(|stat| {
-stat.st_size = 0;
-(stat.st_mtime, stat.st_mtime_nsec) = (now.as_second() as _, now.subsec_nanosecond().into());
-});
-self.set_attributes(&emptied, meta.mode(), meta.uid(), meta.gid());
-}
+    /// Empties a file under all its names.
+    pub(crate) fn truncate(&self, meta: &Meta) {
+        let now = jiff::Timestamp::now();
+        let emptied = meta.edited(|stat| {
+            stat.st_size = 0;
+            (stat.st_mtime, stat.st_mtime_nsec) = (now.as_second() as _, now.subsec_nanosecond().into());
+        });
+        self.set_attributes(&emptied, meta.mode(), meta.uid(), meta.gid());
+    }
 
     /// Gives a file the second name that its backup would have. Of several changes in a run, the first makes the backup.
     pub fn back_up(&self, path: &Path, backup: &fsx::Backup) {
         let name = backup.name_of(path.file_name().unwrap_or_default().as_encoded_bytes().into());
         let saved = path.with_file_name(name.as_path());
-        if backup.repository.is_none() && self.0.borrow_mut().backups.insert(saved.clone()) && let Ok(Some(node)) = self.node(path) { let _ = self.put(&saved, Some(node));
+        if backup.repository.is_none()
+            && self.0.borrow_mut().backups.insert(saved.clone())
+            && let Ok(Some(node)) = self.node(path)
+        {
+            let _ = self.put(&saved, Some(node));
         }
     }
 

@@ -31,8 +31,8 @@ pub(super) struct OpenLog {
     is_durable: bool,
     /// See [`super::ObjectChange::real`].
     pub notes_real_paths: bool,
-/// An error has kept the content of the last entry from being saved.
-pub has_lost_content: bool,
+    /// An error has kept the content of the last entry from being saved.
+    pub has_lost_content: bool,
     /// Saved contents that are not synced yet.
     unsynced: Vec<BString>,
     /// Its directory has names that are not synced yet.
@@ -63,7 +63,8 @@ impl OpenLog {
             bytes: 0,
             most_bytes: limits.bytes / 2,
             is_durable,
-            notes_real_paths: false, has_lost_content: false,
+            notes_real_paths: false,
+            has_lost_content: false,
             unsynced: Vec::new(),
             has_new_names: true,
             unsynced_parents,
@@ -165,7 +166,10 @@ impl OpenLog {
                 "its size ({size} bytes) exceeds the size limit"
             ))),
             Err(error) if self.is_durable || error.kind() == io::ErrorKind::StorageFull => Err(error),
-            Err(error) => { self.has_lost_content = true; Ok(OldContent::Lost(error.to_string())) }
+            Err(error) => {
+                self.has_lost_content = true;
+                Ok(OldContent::Lost(error.to_string()))
+            }
         }
     }
 

@@ -46,13 +46,13 @@ use log::OpenLog;
 use record::LogLine;
 
 pub use command::{Progress, Refusal, UndoError, Undone, undo_run};
+pub use compare::Verdict;
 pub use journal::{EarlyLoad, Journal, Reverted};
 pub use net_change::NetChange;
 pub use packaged::PackageOwners;
 pub use record::{After, ExpectedFile, FileState, ObjectChange, ObjectState, OldContent, Perms, RunHeader, RunRecord};
-pub use recording::{MissingLog, PendingChange};
+pub use recording::{MissingJournal, PendingChange};
 pub use restore::{Restore, Restored};
-pub use compare::Verdict;
 pub use scope::{Pattern, Scope, expand, is_wildcard, resolve_parent};
 pub use store::{Limits, UndoStore};
 
@@ -69,11 +69,11 @@ struct Inner {
     open: Option<OpenLog>,
     /// Why logging ended, until that is reported.
     trouble: Option<String>,
-/// Logging has ended with an error.
-has_failed: bool,
-missing: Option<MissingLog>,
-/// The number of changes that were made without a record.
-unrecorded: usize,
+    /// Logging has ended with an error.
+    has_failed: bool,
+    missing: Option<MissingJournal>,
+    /// The number of changes that were made without a record.
+    unrecorded: usize,
     /// This is the log of a [`Journal`].
     is_durable: bool,
     /// It is the journal of a revision.
@@ -255,7 +255,8 @@ impl Inner {
     }
 
     fn fail(&mut self, error: &io::Error) {
-        self.state = None; self.has_failed = true;
+        self.state = None;
+        self.has_failed = true;
         self.trouble = Some(error.to_string());
         if self.is_durable {
             // No line may follow one that was cut off.

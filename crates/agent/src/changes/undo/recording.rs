@@ -3,14 +3,14 @@
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use bstr::BStr;
 
 use super::content::{self, KeepMethod};
 use super::record::LogLine;
 use super::{ExpectedFile, FileState, Journal, ObjectState, OldContent, Perms, Scope, Undo, hex};
-use dsau_transfer::fsx::{Backup, Dir, Meta, Place, Wanted};
+use dsau_transfer::fsx::{Backup, Dir, Meta, Wanted};
 use dsau_transfer::state::key_of;
 
 /// A change that was logged and is about to be made.
@@ -23,19 +23,20 @@ pub struct PendingChange {
     /// The logs of the journals that have it, with its number in each.
     journaled: Vec<(Undo, Option<u32>)>,
     /// An error has kept the undo log from saving the old content.
-has_lost_content: bool, }
+    has_lost_content: bool,
+}
 
-/// A log that this run should write, and could not open.
+/// The journal of a revision that could not be opened.
 #[derive(Debug)]
-pub enum MissingLog {
-/// Changes are made without it.
-Optional,
-/// It is the journal of a trial, so changes are refused for this reason.
-Required(String),
+pub enum MissingJournal {
+    /// Changes are made without it.
+    Optional,
+    /// It is the journal of a trial, so changes are refused for this reason.
+    Required(String),
 }
 
 fn refusal(why: &str) -> io::Error {
-io::Error::other(format!("cannot save the old version for rollback: {why}"))
+    io::Error::other(format!("cannot save the old version for rollback: {why}"))
 }
 
 impl PendingChange {
@@ -74,36 +75,50 @@ impl PendingChange {
 
 /// Changes that cannot be recorded.
 impl Undo {
-pub fn set_missing(&self, missing: Option<MissingLog>) { self.0.borrow_mut().missing = missing; }
+    /// The undo log has no directory.
+    pub fn set_unavailable(&self) {
+        self.0.borrow_mut().has_failed = true;
+    }
 
-/// Refuses a change that the journal of a trial or of a service lacks.
-pub fn admit(&self, change: &PendingChange) -> io::Result<()> {
-match &self.0.borrow().missing {
-Some(MissingLog::Required(why)) => Err(refusal(why)),
-_ => change.check(),
-}
-}
+    pub fn set_missing(&self, missing: Option<MissingJournal>) {
+        self.0.borrow_mut().missing = missing;
+    }
 
-/// Whether the old state is in the journals that should have it, or without journals in the undo log.
-pub fn has_recorded(&self, change: &PendingChange) -> bool {
-let inner = self.0.borrow();
-if inner.missing.is_some() { return false; }
-if change.journaled.is_empty() { return !inner.has_failed && !change.has_lost_content; }
-change.journaled.iter().all(|(log, n)| n.is_some() && !log.0.borrow().has_failed)
-}
+    /// Refuses a change that the journal of a trial or of a service lacks.
+    pub fn admit(&self, change: &PendingChange) -> io::Result<()> {
+        match &self.0.borrow().missing {
+            Some(MissingJournal::Required(why)) => Err(refusal(why)),
+            _ => change.check(),
+        }
+    }
 
-/// Counts a change that was made without a record. Returns how many there are.
-pub fn count_unrecorded(&self) -> usize {
-let mut inner = self.0.borrow_mut();
-inner.unrecorded += 1;
-inner.unrecorded
-}
+    /// Whether the old state is in the journals that should have it, or without journals in the undo log.
+    pub fn has_recorded(&self, change: &PendingChange) -> bool {
+        let inner = self.0.borrow();
+        if inner.missing.is_some() {
+            return false;
+        }
+        if change.journaled.is_empty() {
+            return !inner.has_failed && !change.has_lost_content;
+        }
+        change
+            .journaled
+            .iter()
+            .all(|(log, n)| n.is_some() && !log.0.borrow().has_failed)
+    }
 
-/// Whether an error has kept any change of this run from being recorded completely.
-pub fn has_gaps(&self) -> bool {
-let inner = self.0.borrow();
-inner.has_failed || inner.unrecorded > 0
-}
+    /// Counts a change that was made without a record. Returns how many there are.
+    pub fn count_unrecorded(&self) -> usize {
+        let mut inner = self.0.borrow_mut();
+        inner.unrecorded += 1;
+        inner.unrecorded
+    }
+
+    /// Whether an error has kept any change of this run from being recorded completely.
+    pub fn has_gaps(&self) -> bool {
+        let inner = self.0.borrow();
+        inner.has_failed && inner.changes > 0 || inner.unrecorded > 0
+    }
 }
 
 impl Undo {
@@ -132,7 +147,6 @@ impl Undo {
     pub fn record_small_replacement(&self, dir: &Dir, name: &BStr, path: &Path) -> PendingChange {
         self.begin(dir, name, path, KeepMethod::Small, None, true)
     }
-
 
     /// As [`Undo::record_replacement`], where the new content is known. For batches: all entries are written by
     /// [`Undo::flush`] before the first change, and need no [`Undo::finish`].
@@ -188,7 +202,6 @@ impl Undo {
         }
     }
 
-
     /// After the change: logs what has the name now. `digest` is that of its content, where it is known.
     pub fn finish(&self, begun: &PendingChange, dir: &Dir, name: &BStr, digest: Option<[u8; 32]>) {
         if begun.n.is_none() && begun.journaled.is_empty() {
@@ -210,9 +223,11 @@ impl Undo {
     }
 
     /// As [`Undo::finish`], of an object that is gone.
-pub fn finish_removal(&self, begun: &PendingChange) { self.write_result(begun, ObjectState::Nothing); }
+    pub fn finish_removal(&self, begun: &PendingChange) {
+        self.write_result(begun, ObjectState::Nothing);
+    }
 
-/// As [`Undo::finish`], of mode and owner.
+    /// As [`Undo::finish`], of mode and owner.
     pub fn finish_perms(&self, begun: &PendingChange, meta: io::Result<Meta>) {
         match meta {
             Ok(meta) if meta.is_file() => self.write_result(begun, ObjectState::File(FileState::of(&meta))),
@@ -307,14 +322,14 @@ pub fn finish_removal(&self, begun: &PendingChange) { self.write_result(begun, O
             |all: &BTreeSet<String>| !all.is_empty() && all.contains(&key_of(path.as_os_str().as_encoded_bytes()));
         let is_secret = secrets(&self.0.borrow().secrets);
         let mut has_lost_content = false;
-let n = self.write(at_once && !is_unsynced, |open| {
+        let n = self.write(at_once && !is_unsynced, |open| {
             let keep = match &was {
                 Some(_) if is_secret => OldContent::Lost("it had a secret".into()),
                 Some(meta) => open.keep((dir, name, meta), &state, way, is_unsynced)?,
                 None => OldContent::Whole,
             };
             has_lost_content = std::mem::take(&mut open.has_lost_content);
-let n = open.was(path, false, state, keep, will);
+            let n = open.was(path, false, state, keep, will);
             if is_unsynced {
                 open.write_out()?;
             }
@@ -322,7 +337,8 @@ let n = open.was(path, false, state, keep, will);
         });
         PendingChange {
             n,
-            was: was.map(Box::new), has_lost_content,
+            was: was.map(Box::new),
+            has_lost_content,
             ..nothing
         }
     }

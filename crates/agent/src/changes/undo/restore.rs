@@ -15,7 +15,6 @@ use super::{Undo, UndoStore, content, path_of};
 use dsau_base::sys::at;
 use dsau_transfer::fsx::{Dir, Meta, Place, digest_of, make_dir, place_symlink};
 
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restored {
     /// Nothing had to be done.

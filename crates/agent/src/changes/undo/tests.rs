@@ -244,11 +244,11 @@ fn new_directory_with_other_files_stays() {
     let fixture = UndoFixture::new();
     let undo = fixture.pen();
     for path in [fixture.path("d"), fixture.path("d/e")] {
-let place = Place::of(&path).unwrap();
-let begun = undo.record_replacement(&place.dir, place.name(), &path);
-fs::create_dir(&path).unwrap();
-undo.finish(&begun, &place.dir, place.name(), None);
-}
+        let place = Place::of(&path).unwrap();
+        let begun = undo.record_replacement(&place.dir, place.name(), &path);
+        fs::create_dir(&path).unwrap();
+        undo.finish(&begun, &place.dir, place.name(), None);
+    }
     undo.close();
     fixture.put("d/own", "mine", 0o600);
     let back = fixture.open(1);

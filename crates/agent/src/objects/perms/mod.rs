@@ -8,20 +8,18 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, ByteSlice};
 
-use crate::changes::{At, Operation, Owner};
-use crate::reporting::notice::Notice;
-use crate::run::FileChange;
 use crate::changes::undo::Perms;
+use crate::changes::{At, Operation};
 use crate::reporting::diff;
+use crate::reporting::notice::Notice;
 use crate::reporting::outcome::Outcome;
 use crate::reporting::report::Level;
 use crate::rules::mode::ModeChange;
 use crate::rules::owner;
 use crate::rules::promise::{BadAttr, Job};
-use crate::run::{Effects, Run};
-use crate::services::Intent;
+use crate::run::{Effects, FileChange, Run};
 use acl::DesiredAcl;
-use dsau_transfer::fsx::{Dir, Meta, Object};
+use dsau_transfer::fsx::{Meta, Object};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DesiredPerms {
@@ -113,137 +111,144 @@ impl Run<'_> {
     }
 }
 
-    /// Checks an object and repairs it. True: it differed.
-    pub fn check_object(
-        effects: &mut Effects<'_>,
-        At { dir, name, path }: At<'_>,
-        meta: &Meta,
-        desired: &DesiredPerms,
-        enforcement: Enforcement,
-    ) -> io::Result<bool> {
-        let planned = if effects.files.is_empty() {
-            None
-        } else {
-            effects.files.node(path)?
-        };
-        if desired.is_met_by(planned.as_ref().map_or(meta, |node| &node.meta)) {
-            return Ok(false);
-        }
-        if let Some(node) = effects.files.changed(path) {
-            return check(effects, None, &node.meta, path, desired, enforcement);
-        }
-        // The descriptor refers to the same object from here on, even if another one gets its name.
-        let held = dir.object(name)?;
-        if enforcement != Enforcement::Warn && dir.may_be_planted(&held.meta()?)? {
-            return Err(io::Error::new(
-                io::ErrorKind::PermissionDenied,
-                "refusing to change mode or owner: it has other hard links, and other users can write to its directory",
-            ));
-        }
-        let meta = planned.map_or_else(|| held.meta(), |node| Ok(node.meta))?;
-        check(effects, Some(&held), &meta, path, desired, enforcement)
+/// Checks an object and repairs it. True: it differed.
+pub fn check_object(
+    effects: &mut Effects<'_>,
+    At { dir, name, path }: At<'_>,
+    meta: &Meta,
+    desired: &DesiredPerms,
+    enforcement: Enforcement,
+) -> io::Result<bool> {
+    let planned = if effects.files.is_empty() {
+        None
+    } else {
+        effects.files.node(path)?
+    };
+    if desired.is_met_by(planned.as_ref().map_or(meta, |node| &node.meta)) {
+        return Ok(false);
     }
-
-    /// As [`check_object`], of a directory that is held.
-    pub fn check_held(
-        effects: &mut Effects<'_>,
-        held: &Object,
-        path: &Path,
-        desired: &DesiredPerms,
-        enforcement: Enforcement,
-    ) -> io::Result<bool> {
-        let on_disk = held.meta()?;
-        let meta = if effects.files.is_empty() {
-            on_disk
-        } else {
-            effects.files.meta(path)?
-        };
-        let held = Some(held).filter(|_| meta.inode() == on_disk.inode());
-        check(effects, held, &meta, path, desired, enforcement)
+    if let Some(node) = effects.files.changed(path) {
+        return check(effects, None, &node.meta, path, desired, enforcement);
     }
+    // The descriptor refers to the same object from here on, even if another one gets its name.
+    let held = dir.object(name)?;
+    if enforcement != Enforcement::Warn && dir.may_be_planted(&held.meta()?)? {
+        return Err(io::Error::new(
+            io::ErrorKind::PermissionDenied,
+            "refusing to change mode or owner: it has other hard links, and other users can write to its directory",
+        ));
+    }
+    let meta = planned.map_or_else(|| held.meta(), |node| Ok(node.meta))?;
+    check(effects, Some(&held), &meta, path, desired, enforcement)
+}
 
-    /// Nothing is held of an object that a dry run only plans.
-    fn check(
-        effects: &mut Effects<'_>,
-        held: Option<&Object>,
-        meta: &Meta,
-        path: &Path,
-        desired: &DesiredPerms,
-        enforcement: Enforcement,
-    ) -> io::Result<bool> {
-        // `/dir/.` in messages is `/dir` everywhere else.
-        let whole: PathBuf = path.components().collect();
-        let (written, shown, path) = (path, path.display(), whole.as_path());
-        let (uid, gid) = (desired.uid_for(meta.uid()), desired.gid_for(meta.gid()));
-        let (new_uid, new_gid) = (uid.unwrap_or(meta.uid()), gid.unwrap_or(meta.gid()));
-        // A set-id program of one user must not become one of another, unless the rule says so.
-        let mut lost_bits = 0;
-        if meta.is_file() && uid.is_some() {
-            lost_bits |= 0o4000;
+/// As [`check_object`], of a directory that is held.
+pub fn check_held(
+    effects: &mut Effects<'_>,
+    held: &Object,
+    path: &Path,
+    desired: &DesiredPerms,
+    enforcement: Enforcement,
+) -> io::Result<bool> {
+    let on_disk = held.meta()?;
+    let meta = if effects.files.is_empty() {
+        on_disk
+    } else {
+        effects.files.meta(path)?
+    };
+    let held = Some(held).filter(|_| meta.inode() == on_disk.inode());
+    check(effects, held, &meta, path, desired, enforcement)
+}
+
+/// Nothing is held of an object that a dry run only plans.
+fn check(
+    effects: &mut Effects<'_>,
+    held: Option<&Object>,
+    meta: &Meta,
+    path: &Path,
+    desired: &DesiredPerms,
+    enforcement: Enforcement,
+) -> io::Result<bool> {
+    // `/dir/.` in messages is `/dir` everywhere else.
+    let whole: PathBuf = path.components().collect();
+    let (written, shown, path) = (path, path.display(), whole.as_path());
+    let (uid, gid) = (desired.uid_for(meta.uid()), desired.gid_for(meta.gid()));
+    let (new_uid, new_gid) = (uid.unwrap_or(meta.uid()), gid.unwrap_or(meta.gid()));
+    // A set-id program of one user must not become one of another, unless the rule says so.
+    let mut lost_bits = 0;
+    if meta.is_file() && uid.is_some() {
+        lost_bits |= 0o4000;
+    }
+    if meta.is_file() && gid.is_some() {
+        lost_bits |= 0o2000;
+    }
+    let wanted = desired.mode_for(meta.mode() & !lost_bits, meta.is_dir());
+    let perms = Perms {
+        mode: if meta.is_link() { meta.mode() } else { wanted },
+        uid: new_uid,
+        gid: new_gid,
+    };
+    let mut differs = perms != Perms::of(meta);
+    match enforcement {
+        _ if !differs => {}
+        Enforcement::Warn => warn(effects, written, meta, perms),
+        Enforcement::Fix(what) => {
+            let operation = Operation::Permissions {
+                object: held,
+                path,
+                old: meta,
+                new: perms,
+            };
+            let mut change = with_notices(FileChange::new(operation), path, meta, perms);
+            let mode = meta.mode();
+            if perms.mode != mode {
+                // A dry run says the same in cfengine 2, and scripts look for it.
+                let text = format!("{what} {shown} had permission {mode:o}, changed it to {wanted:o}");
+                let lines = diff::about(path, diff::mode(mode, wanted));
+                change = change.after(Notice::Either(text)).after(Notice::Diff(lines));
+            }
+            if !effects.change(change)? {
+                return Ok(false);
+            }
         }
-        if meta.is_file() && gid.is_some() {
-            lost_bits |= 0o2000;
-        }
-        let wanted = desired.mode_for(meta.mode() & !lost_bits, meta.is_dir());
-        let perms = Perms {
-            mode: if meta.is_link() { meta.mode() } else { wanted },
-            uid: new_uid,
-            gid: new_gid,
-        };
-        let mut differs = perms != Perms::of(meta);
-match enforcement {
-_ if !differs => {}
-Enforcement::Warn => warn(effects, written, meta, perms),
-Enforcement::Fix(what) => {
-let operation = Operation::Permissions { object: held, path, old: meta, new: perms };
-let mut change = with_notices(FileChange::new(operation), path, meta, perms);
-let mode = meta.mode();
-if perms.mode != mode {
-// A dry run says the same in cfengine 2, and scripts look for it.
-let text = format!("{what} {shown} had permission {mode:o}, changed it to {wanted:o}");
-let lines = diff::about(path, diff::mode(mode, wanted));
-change = change.after(Notice::Either(text)).after(Notice::Diff(lines));
+    }
+    if !meta.is_link() {
+        differs |= acl::check_acl(effects, (held, meta), path, wanted, desired, enforcement)?;
+    }
+    Ok(differs)
 }
-if !effects.change(change)? { return Ok(false); }
-}
-}
-if !meta.is_link() { differs |= acl::check_acl(effects, (held, meta), path, wanted, desired, enforcement)?; }
-Ok(differs) }
-
-
-
 
 fn warn(effects: &mut Effects<'_>, path: &Path, old: &Meta, new: Perms) {
-let report = &mut effects.report;
-if (old.uid(), old.gid()) != (new.uid, new.gid) {
-let (user, group) = (owner::user_name(old.uid()), owner::group_name(old.gid()));
-let whole: PathBuf = path.components().collect();
-let text = format!("File {} is owned by [{user}], group [{group}]", whole.display());
-report.say(Level::Silent, text);
-}
-if old.mode() != new.mode {
-report.inform(format_args!("{} has permission {:o}", path.display(), old.mode()));
-report.inform(format_args!("[should be {:o}]", new.mode));
-}
+    let report = &mut effects.report;
+    if (old.uid(), old.gid()) != (new.uid, new.gid) {
+        let (user, group) = (owner::user_name(old.uid()), owner::group_name(old.gid()));
+        let whole: PathBuf = path.components().collect();
+        let text = format!("File {} is owned by [{user}], group [{group}]", whole.display());
+        report.say(Level::Silent, text);
+    }
+    if old.mode() != new.mode {
+        report.inform(format_args!("{} has permission {:o}", path.display(), old.mode()));
+        report.inform(format_args!("[should be {:o}]", new.mode));
+    }
 }
 
 /// Announces a new owner or group, and the loss of a set-id bit of root.
 fn with_notices<'a>(mut change: FileChange<'a>, path: &Path, old: &Meta, new: Perms) -> FileChange<'a> {
-let (shown, mut lines) = (path.display(), Vec::new());
-for (what, old, new, name) in [
-("Owner", old.uid(), new.uid, owner::user_name as fn(u32) -> String),
-("Group", old.gid(), new.gid, owner::group_name),
-] {
-if old != new {
-change = change.before(Notice::Either(format!("{what} of {shown} was {old}, setting to {new}")));
-lines.extend(diff::old_and_new(&what.to_lowercase(), Some((name(old), name(new)))));
-}
-}
-change = change.showing(lines);
-for (flag, id, bit) in [("setuid", old.uid(), 0o4000), ("setgid", old.gid(), 0o2000)] {
-if old.is_file() && id == 0 && old.mode() & !new.mode & bit != 0 {
-change = change.before(Notice::Done(format!("Removing {flag} (root) flag from {shown}...")));
-}
-}
-change
+    let (shown, mut lines) = (path.display(), Vec::new());
+    for (what, old, new, name) in [
+        ("Owner", old.uid(), new.uid, owner::user_name as fn(u32) -> String),
+        ("Group", old.gid(), new.gid, owner::group_name),
+    ] {
+        if old != new {
+            change = change.before(Notice::Either(format!("{what} of {shown} was {old}, setting to {new}")));
+            lines.extend(diff::old_and_new(&what.to_lowercase(), Some((name(old), name(new)))));
+        }
+    }
+    change = change.showing(lines);
+    for (flag, id, bit) in [("setuid", old.uid(), 0o4000), ("setgid", old.gid(), 0o2000)] {
+        if old.is_file() && id == 0 && old.mode() & !new.mode & bit != 0 {
+            change = change.before(Notice::Done(format!("Removing {flag} (root) flag from {shown}...")));
+        }
+    }
+    change
 }

@@ -72,6 +72,7 @@ impl Progress {
         let mut new = Leftover::behind(subject, why);
         let has_room = self.leftovers.len() < MAX_LEFTOVERS;
         match self.leftovers.iter_mut().find(|old| old.subject == new.subject) {
+            Some(old) if old.is_new => (old.text, old.detail) = (new.text, new.detail),
             Some(old) => old.text = new.text,
             None if has_room => {
                 new.is_new = true;

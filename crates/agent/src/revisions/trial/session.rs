@@ -11,7 +11,7 @@ use super::open::Open;
 use super::record::{SavedCommand, Service};
 use super::shortcut::Promised;
 use super::stack::{FollowUp, Generations, Leftovers};
-use crate::changes::undo::Undo;
+use crate::changes::undo::{MissingJournal, Undo};
 use crate::options::RunOptions;
 use crate::quiet_command::Failed;
 use crate::services::{Neighbours, Spec, Status, Survey, manager_of};
@@ -103,7 +103,10 @@ impl Trial {
             Ok(None) => Entered::WithdrawFirst,
             // Only a trial depends on the journal.
             Err(error) if revision.confirm_timeout.is_none() => {
-                Generations::of(state).set_incomplete(None);
+                let generations = Generations::of(state);
+                // The generation may have begun before the error, or in an earlier run.
+                generations.set_incomplete(generations.peek().generations.last().filter(|top| top.is(revision)));
+                undo.set_missing(Some(MissingJournal::Optional));
                 Entered::ApplyUnrecorded(error)
             }
             Err(error) => return Err(error),
@@ -113,6 +116,7 @@ impl Trial {
     }
 
     fn attach(&mut self, mut open: Open, undo: &Undo) {
+        undo.set_missing(None);
         for spec in &self.watched {
             open.watch(spec.clone());
         }
@@ -126,11 +130,21 @@ impl Trial {
 
     /// For a main phase that has not reached the master: its policy is that of the last generation.
     pub fn continue_last(&mut self, state: &Path, undo: &Undo, options: &RunOptions) -> io::Result<()> {
+        let generations = Generations::of(state);
         if self.revision.is_none()
-            && let Some(last) = Generations::of(state).peek().generations.last()
-            && let Some(open) = Open::begin(state, &last.revision(), options)?
+            && let Some(last) = generations.peek().generations.last()
         {
-            self.attach(open, undo);
+            let begun = Open::begin(state, &last.revision(), options).inspect_err(|error| {
+                if last.state.is_on_trial() {
+                    undo.set_missing(Some(MissingJournal::Required(error.to_string())));
+                } else {
+                    generations.set_incomplete(Some(last));
+                    undo.set_missing(Some(MissingJournal::Optional));
+                }
+            });
+            if let Some(open) = begun? {
+                self.attach(open, undo);
+            }
         }
         Ok(())
     }

@@ -177,7 +177,7 @@ impl InstallBatch {
 
     fn commit_each(&mut self, run: &mut Run<'_>, job: &Job) -> io::Result<()> {
         let undo = run.effects.undo();
-let backed_up: Vec<io::Result<()>> = self.files.iter_mut().map(|file| file.back_up(&undo)).collect();
+        let backed_up: Vec<io::Result<()>> = self.files.iter_mut().map(|file| file.back_up(&undo)).collect();
         self.sync_repositories()?;
         let installed = self.rename_all(&backed_up)?;
         for ((file, backed_up), installed) in self.files.drain(..).zip(backed_up).zip(installed) {
@@ -336,8 +336,13 @@ impl BatchFile {
 
     fn report_installed(self, run: &mut Run<'_>, job: &Job, meta: Option<Meta>) {
         run.effects.list_if_unrecorded(&self.place.path, self.logged.as_slice());
-if let Some(new) = meta.map(Node::without_target) {
-run.effects.describe(&self.place.path, self.report.old.as_deref(), Some(&new), Default::default());
+        if let Some(new) = meta.map(Node::without_target) {
+            run.effects.describe(
+                &self.place.path,
+                self.report.old.as_deref(),
+                Some(&new),
+                Default::default(),
+            );
         }
         for text in self.report.messages {
             run.effects.report.inform(text);
@@ -345,7 +350,12 @@ run.effects.describe(&self.place.path, self.report.old.as_deref(), Some(&new), D
         if let Some(class) = &self.report.class {
             run.define(class.as_bstr());
         }
-        run.effects.conflicts.gave_content(&mut run.effects.report, &self.place.path, &job.rule.pos, self.report.restores);
+        run.effects.conflicts.gave_content(
+            &mut run.effects.report,
+            &self.place.path,
+            &job.rule.pos,
+            self.report.restores,
+        );
         if let Some((before, after)) = self.report.digests {
             let path = self.place.path.as_os_str().as_encoded_bytes();
             run.effects.report.changed(path, before, Some(after));

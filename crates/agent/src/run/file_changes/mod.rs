@@ -55,7 +55,9 @@ impl Effects<'_> {
         }
         change.after.into_iter().for_each(|notice| self.say(notice));
         match operation {
-            Operation::Remove { .. } | Operation::Discard { .. } => self.changed(path.display(), ChangeKind::Removed, ""),
+            Operation::Remove { .. } | Operation::Discard { .. } => {
+                self.changed(path.display(), ChangeKind::Removed, "")
+            }
             Operation::Rename { to, .. } => self.describe_move(path, &to.path),
             Operation::SetAside { at, backup, .. } => self.describe_move(path, &at.aside(backup)),
             Operation::Permissions { old, new, .. } => self.describe_attributes(path, old, new),
@@ -84,7 +86,10 @@ impl Effects<'_> {
                 let is_held = self.is_held(at.path, Intent::Remove);
                 return self.is_held(&to.path, Intent::Create(old.mode())) || is_held;
             }
-            Operation::Duplicate { .. } | Operation::BackUp { .. } | Operation::Attribute { .. } | Operation::Touch { .. } => return false,
+            Operation::Duplicate { .. }
+            | Operation::BackUp { .. }
+            | Operation::Attribute { .. }
+            | Operation::Touch { .. } => return false,
         };
         self.is_held(operation.path(), intent)
     }
@@ -100,36 +105,54 @@ impl Effects<'_> {
         }
         let entries = operation.record(&undo);
         let result = entries.iter().try_for_each(|entry| undo.admit(entry)).and_then(|()| {
-            if self.state.trial.is_open() && let Some(loss) = operation.loss() {
-                self.state.trial.note_irreversible(|| format!("{}: {loss}", path.display()));
+            if self.state.trial.is_open()
+                && let Some(loss) = operation.loss()
+            {
+                self.state
+                    .trial
+                    .note_irreversible(|| format!("{}: {loss}", path.display()));
             }
             operation.apply()
         });
         operation.record_result(&undo, &entries, result.is_ok());
-        if let Some(saved) = result? && let Some(moved) = saved.moved {
-            let text = format_args!("Moved {} to repository location {}", saved.beside.display(), moved.display());
+        if let Some(saved) = result?
+            && let Some(moved) = saved.moved
+        {
+            let text = format_args!(
+                "Moved {} to repository location {}",
+                saved.beside.display(),
+                moved.display()
+            );
             self.report.inform(text);
         }
         if !matches!(operation, Operation::BackUp { .. }) {
             self.list_if_unrecorded(path, &entries);
         }
         if let Operation::Permissions { old, new, .. } = operation {
-            self.conflicts.gave_permissions(&mut self.report, path, Perms::of(old), new);
+            self.conflicts
+                .gave_permissions(&mut self.report, path, Perms::of(old), new);
         }
         synced.map_or(Ok(()), Dir::sync)
     }
 
+    /// The run fails, but not the promise: what depends on the change must still follow.
     fn list_if_unrecorded(&mut self, path: &Path, entries: &[PendingChange]) {
         let undo = self.undo();
         if entries.iter().all(|entry| undo.has_recorded(entry)) {
             return;
         }
-        let count = undo.count_unrecorded();
-        if count == MAX_LISTED + 1 {
-            self.report.say(Level::Silent, "Further changes were not recorded either");
+        let (count, shown) = (undo.count_unrecorded(), path.display());
+        let text = format_args!("The change of {shown} was not recorded");
+        if count <= MAX_LISTED {
+            self.report.say(Level::Silent, text);
+            self.failed(&shown, "its change was not recorded", &[] as &[&str]);
+        } else {
+            self.report.verbose(text);
         }
-        let level = if count > MAX_LISTED { Level::Verbose } else { Level::Silent };
-        self.report.say(level, format_args!("The change of {} was not recorded", path.display()));
+        if count == MAX_LISTED + 1 {
+            self.report
+                .say(Level::Silent, "Further changes were not recorded either");
+        }
     }
 
     fn remove_tree(&mut self, at: At<'_>, is_dir: bool, depth: usize) -> io::Result<()> {
@@ -169,11 +192,15 @@ impl Effects<'_> {
         };
         let above = self.place_with_parents(parent)?;
         if self.files.look_at(&above)?.is_some_and(|meta| !meta.is_dir()) {
-// A link that leads nowhere.
-return Err(nix::Error::ENOTDIR.into());
-}
-// Another process may have made it.
-if let Err(error) = self.change(FileChange::step(Operation::directory(At::of(&above), 0o755))) && error.kind() != io::ErrorKind::AlreadyExists { return Err(error); }
+            // A link that leads nowhere.
+            return Err(nix::Error::ENOTDIR.into());
+        }
+        // Another process may have made it.
+        if let Err(error) = self.change(FileChange::step(Operation::directory(At::of(&above), 0o755)))
+            && error.kind() != io::ErrorKind::AlreadyExists
+        {
+            return Err(error);
+        }
         Ok(Place {
             dir: Arc::new(self.files.enter(&above.dir, above.name(), parent)?),
             name: name.as_encoded_bytes().into(),
@@ -182,13 +209,15 @@ if let Err(error) = self.change(FileChange::step(Operation::directory(At::of(&ab
     }
 
     /// As [`Effects::place_with_parents`]. The directory of backups is private, and is neither reported nor reverted.
-pub fn place_in_repository(&mut self, path: &Path) -> io::Result<Place> {
-if !self.dry { return Ok(Place::with_parents(path, 0o700)?.0); }
-self.files.assume_directory(path.parent().unwrap_or(path), 0o700);
-self.files.place(path)
-}
+    pub fn place_in_repository(&mut self, path: &Path) -> io::Result<Place> {
+        if !self.dry {
+            return Ok(Place::with_parents(path, 0o700)?.0);
+        }
+        self.files.assume_directory(path.parent().unwrap_or(path), 0o700);
+        self.files.place(path)
+    }
 
-/// For a dry run: plans and reports what a batch, a revert or another program would leave at a path.
+    /// For a dry run: plans and reports what a batch, a revert or another program would leave at a path.
     pub fn foresee(&mut self, path: &Path, new: Option<NewObject>, diff: ShownDiff) -> io::Result<()> {
         let old = self.files.node(path)?;
         match new {
@@ -202,7 +231,11 @@ self.files.place(path)
 
     /// The object that has a name now, if somebody reads findings.
     pub fn object_at(&self, at: At<'_>) -> Option<Node> {
-        if self.report.listens() { self.files.object_at(at) } else { None }
+        if self.report.listens() {
+            self.files.object_at(at)
+        } else {
+            None
+        }
     }
 
     /// The undo log. Its failure is reported once.

@@ -21,7 +21,15 @@ pub struct FileChange<'a> {
 
 impl<'a> FileChange<'a> {
     pub fn new(operation: Operation<'a>) -> Self {
-        FileChange { operation, may_be_held: true, is_recursive: false, before: Vec::new(), after: Vec::new(), diff: ShownDiff::default(), synced: None }
+        FileChange {
+            operation,
+            may_be_held: true,
+            is_recursive: false,
+            before: Vec::new(),
+            after: Vec::new(),
+            diff: ShownDiff::default(),
+            synced: None,
+        }
     }
 
     /// A step of a larger change, which must not stop half way. It is never held.
@@ -31,7 +39,10 @@ impl<'a> FileChange<'a> {
 
     /// Removes an object with everything in it. No link is followed, and no mount point entered.
     pub fn remove_tree(at: At<'a>, is_dir: bool) -> Self {
-        FileChange { is_recursive: true, ..FileChange::new(Operation::Remove { at, is_dir }) }
+        FileChange {
+            is_recursive: true,
+            ..FileChange::new(Operation::Remove { at, is_dir })
+        }
     }
 
     pub fn never_held(mut self) -> Self {
@@ -53,7 +64,8 @@ impl<'a> FileChange<'a> {
 
     /// The usual pair of notices: `Deleting F`, and `delete F` for `Need to delete F`.
     pub fn saying(self, done: String, needed: impl Display) -> Self {
-        self.before(Notice::Done(done)).before(Notice::Needed(format!("Need to {needed}")))
+        self.before(Notice::Done(done))
+            .before(Notice::Needed(format!("Need to {needed}")))
     }
 
     /// What `--diff` shows besides the content.

@@ -5,17 +5,17 @@ use std::path::Path;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use crate::changes::At;
-use crate::objects::perms::check_object;
-use crate::actions::copy::context::CopyContext;
-use crate::actions::copy::source::items::Item;
-use crate::actions::copy::options::Compare;
-use crate::actions::copy::held;
-use crate::actions::copy::preview;
 use super::special;
-use crate::actions::copy::type_change;
 use crate::Run;
+use crate::actions::copy::context::CopyContext;
+use crate::actions::copy::held;
+use crate::actions::copy::options::Compare;
+use crate::actions::copy::preview;
+use crate::actions::copy::source::items::Item;
+use crate::actions::copy::type_change;
+use crate::changes::At;
 use crate::objects::perms::Enforcement;
+use crate::objects::perms::check_object;
 use crate::records::triggers::changed_class;
 use dsau_transfer::fsx::{Dir, Meta, any_matches};
 
@@ -107,7 +107,17 @@ pub fn decide(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> io:
             let enforcement = Enforcement::Fix("Object");
             if !copy.options.warn
                 && !desired.is_met_by(&meta)
-                && check_object(&mut run.effects, At { dir: &dir, name: name, path: &shown() }, &meta, &desired, enforcement)?
+                && check_object(
+                    &mut run.effects,
+                    At {
+                        dir: &dir,
+                        name,
+                        path: &shown(),
+                    },
+                    &meta,
+                    &desired,
+                    enforcement,
+                )?
             {
                 copy.record_repaired(run);
             } else {

@@ -9,17 +9,15 @@ use std::io;
 
 use bstr::BString;
 
-use crate::changes::At;
-use crate::objects::perms::check_object;
 use super::context::CopyContext;
-use files::{Fetch, decide};
-use super::source::items::{Item, Items};
 use super::held;
-use super::preview;
+use super::source::items::{Item, Items};
 use super::type_change;
 use crate::Run;
-use crate::objects::perms::Enforcement;
+use crate::changes::At;
+use crate::objects::perms::{Enforcement, check_object};
 use dsau_transfer::fsx::{Kind, Node};
+use files::{Fetch, decide};
 
 /// The files to be fetched, in the order of the manifest.
 pub(super) fn plan(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) -> Vec<Fetch> {
@@ -100,7 +98,13 @@ fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, items: 
         Some(meta) if meta.is_dir() && copy.options.class_dirs => Ok(Directory::Open),
         Some(meta) if meta.is_dir() => {
             if !copy.options.warn
-                && check_object(&mut run.effects, At::of(&place), &meta, &desired, Enforcement::Fix("Object"))?
+                && check_object(
+                    &mut run.effects,
+                    At::of(&place),
+                    &meta,
+                    &desired,
+                    Enforcement::Fix("Object"),
+                )?
             {
                 copy.record_repaired(run);
             }
@@ -122,7 +126,13 @@ fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, items: 
             let mode = desired.mode_for(item.entry.mode, true);
             copy.make_directory(run, &place, mode)?;
             let meta = copy.files.look_at(&place)?.ok_or(io::ErrorKind::NotFound)?;
-            check_object(&mut run.effects, At::of(&place), &meta, &desired, Enforcement::Fix("Object"))?;
+            check_object(
+                &mut run.effects,
+                At::of(&place),
+                &meta,
+                &desired,
+                Enforcement::Fix("Object"),
+            )?;
             Ok(Directory::Open)
         }
     }

@@ -4,20 +4,16 @@ use std::io;
 
 use bstr::{BStr, ByteSlice};
 
-use crate::objects::perms::check_object;
-use crate::actions::copy::context::creation;
+use crate::actions::copy::context::{CopyContext, creation};
+use crate::actions::copy::source::items::Item;
+use crate::actions::copy::{held, type_change};
 use crate::changes::{At, Operation, Owner};
+use crate::objects::perms::{Enforcement, check_object};
 use crate::reporting::notice::Notice;
 use crate::run::FileChange;
-use crate::actions::copy::context::CopyContext;
-use crate::actions::copy::source::items::Item;
-use crate::actions::copy::held;
-use crate::actions::copy::type_change;
-use crate::objects::perms::Enforcement;
-use crate::run::NewObject;
 use crate::services::Intent;
 use crate::{Outcome, Run};
-use dsau_transfer::fsx::{self, Node};
+use dsau_transfer::fsx::Node;
 
 /// A symbolic link of the source.
 pub fn link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> io::Result<()> {
@@ -55,17 +51,24 @@ pub fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, tar
         copy.note_created(item);
     }
     let needed = format!("Need to link {} -> {target}", shown.display());
-let (Some(place), false) = (place, copy.options.warn) else { copy.report_needed(run, &needed); return Ok(()); };
-run.effects.say(Notice::NeededBare(needed));
+    let (Some(place), false) = (place, copy.options.warn) else {
+        copy.report_needed(run, &needed);
+        return Ok(());
+    };
+    run.effects.say(Notice::NeededBare(needed));
     if old.is_some_and(|old| !old.is_link()) {
         type_change::make_way(run, copy, item, &place)?;
     }
     let desired = copy.options.desired_perms(&item.entry);
     let choose = |allowed: &[u32], own: u32| allowed.iter().find(|id| **id == own).or(allowed.first()).copied();
-let owner = Owner { uid: choose(&desired.owners, nix::unistd::geteuid().as_raw()), gid: choose(&desired.groups, nix::unistd::getegid().as_raw()) };
-let (at, done) = (At::of(&place), format!("Linking files {} -> {target}", shown.display()));
-run.effects.change(FileChange::step(Operation::Link { at, target, owner }).before(Notice::Done(done)))?;
-run.record(copy.job, Outcome::Repaired);
+    let owner = Owner {
+        uid: choose(&desired.owners, nix::unistd::geteuid().as_raw()),
+        gid: choose(&desired.groups, nix::unistd::getegid().as_raw()),
+    };
+    let (at, done) = (At::of(&place), format!("Linking files {} -> {target}", shown.display()));
+    run.effects
+        .change(FileChange::step(Operation::Link { at, target, owner }).before(Notice::Done(done)))?;
+    run.record(copy.job, Outcome::Repaired);
     Ok(())
 }
 
@@ -86,7 +89,13 @@ pub fn node(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, node: No
         };
         if same {
             if !copy.options.warn {
-                check_object(&mut run.effects, At::of(&place), &meta, &desired, Enforcement::Fix("Object"))?;
+                check_object(
+                    &mut run.effects,
+                    At::of(&place),
+                    &meta,
+                    &desired,
+                    Enforcement::Fix("Object"),
+                )?;
             }
             copy.record_kept(run);
             return Ok(());
@@ -104,12 +113,22 @@ pub fn node(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, node: No
         return Ok(());
     }
     let source = copy.source_path(item);
-    if copy.options.warn { copy.report_missing(run, item, &shown); return Ok(()); }
-let (at, mode) = (At::of(&place), desired.mode_for(item.entry.mode, false));
-let done = Notice::Done(format!("Copying from {}:{}", copy.host, source.display()));
-run.effects.change(creation(Operation::Special { at, node, mode }).before(done))?;
-let meta = copy.files.look_at(&place)?.ok_or(nix::Error::ENOENT)?;
-    check_object(&mut run.effects, At::of(&place), &meta, &desired, Enforcement::Fix("Object"))?;
+    if copy.options.warn {
+        copy.report_missing(run, item, &shown);
+        return Ok(());
+    }
+    let (at, mode) = (At::of(&place), desired.mode_for(item.entry.mode, false));
+    let done = Notice::Done(format!("Copying from {}:{}", copy.host, source.display()));
+    run.effects
+        .change(creation(Operation::Special { at, node, mode }).before(done))?;
+    let meta = copy.files.look_at(&place)?.ok_or(nix::Error::ENOENT)?;
+    check_object(
+        &mut run.effects,
+        At::of(&place),
+        &meta,
+        &desired,
+        Enforcement::Fix("Object"),
+    )?;
     run.record(copy.job, Outcome::Repaired);
     Ok(())
 }

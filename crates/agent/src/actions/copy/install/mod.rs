@@ -8,26 +8,23 @@ use std::io::{self, Read};
 
 use bstr::ByteSlice;
 
-use super::context::creation;
-use crate::changes::{At, Operation, Owner};
-use crate::reporting::notice::Notice;
-use crate::run::FileChange;
-use super::context::CopyContext;
 use super::compare::files::{Fetch, report_needed};
-use crate::run::{InstallBatch, InstallReport};
-use super::source::items::{Item, Items};
+use super::context::{CopyContext, creation};
+use super::held;
 use super::options::{Compare, is_in_future};
 use super::preview::{diff_with_old, old_digest, preview};
-use super::held;
+use super::source::items::{Item, Items};
 use super::type_change;
 use crate::changes::undo::ExpectedFile;
+use crate::changes::{At, Operation};
 use crate::objects::perms::acl;
 use crate::reporting::diff;
 use crate::reporting::event::Digest;
+use crate::reporting::notice::Notice;
+use crate::run::{InstallBatch, InstallReport};
 use crate::{Level, Outcome, Run};
 use dsau_transfer::fsx::{
     self, ContentReader, FileList, LARGE, Meta, Place, RefetchWhole, Source, SourceError, StagedFile, Wanted,
-    place_hard_link,
 };
 use dsau_transfer::sync::is_disconnect;
 
@@ -360,10 +357,16 @@ fn hard_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, first: 
     if held::is_held(run, copy, item) {
         return Ok(());
     }
-    if copy.options.warn { copy.report_missing(run, item, &to.path); return Ok(()); }
-let done = format!("Hardlinking files {} -> {}", to.path.display(), from.path.display());
-let change = creation(Operation::HardLink { place: &to, original: &from });
-run.effects.change(change.before(Notice::Done(done)))?;
+    if copy.options.warn {
+        copy.report_missing(run, item, &to.path);
+        return Ok(());
+    }
+    let done = format!("Hardlinking files {} -> {}", to.path.display(), from.path.display());
+    let change = creation(Operation::HardLink {
+        place: &to,
+        original: &from,
+    });
+    run.effects.change(change.before(Notice::Done(done)))?;
     run.record(copy.job, Outcome::Repaired);
     Ok(())
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use crate::actions::copy::context::CopyContext;
 use super::overlay;
+use crate::actions::copy::context::CopyContext;
 use crate::quiet_command::{self, Exit, Failed};
 use crate::{BytesPath, Run};
 use dsau_transfer::fsx::{Dir, Place, StagedFile, Wanted, digest_of};

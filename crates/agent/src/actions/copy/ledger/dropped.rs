@@ -8,21 +8,18 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice, ByteVec};
 
-use crate::run::Planned;
-use crate::changes::{At, Operation, Owner};
-use crate::reporting::notice::Notice;
-use crate::run::FileChange;
+use super::provider::Provider;
 use crate::actions::copy::destination::OpenDirs;
 use crate::actions::copy::destination::host_links::HostLinks;
-use crate::actions::copy::options::CopyOptions;
-use super::provider::Provider;
-use crate::actions::removal::{Candidate, Cause, Remover};
 use crate::actions::copy::destination::taken_paths::TakenPaths;
+use crate::actions::copy::options::CopyOptions;
+use crate::actions::removal::{Candidate, Cause, Remover};
 use crate::records::ledger::Copied;
+use crate::run::Planned;
 use crate::{BytesPath, Job, Query, Run};
 use dsau_policy::canonify;
 use dsau_policy::data::TEMPLATE_SUFFIX;
-use dsau_transfer::fsx::{Place, Dir, Select, Source, SourceError};
+use dsau_transfer::fsx::{Dir, Place, Select, Source, SourceError};
 
 #[derive(Clone, Copy, PartialEq)]
 enum AtSource {
@@ -49,84 +46,133 @@ fn is_missing(source: &mut dyn Source, path: &Path) -> Result<bool, SourceError>
 
 /// What has become of an entry of the ledger that the listing lacks.
 enum Fate {
-/// It has moved, as from `lib` to `usr/lib`, and is still the same object here.
-Moved(PathBuf),
-/// The host has left its class.
-Unwanted,
-/// The source still has it. The rule may exclude it now.
-Excluded,
-Dropped { is_covered: bool },
+    /// It has moved, as from `lib` to `usr/lib`, and is still the same object here.
+    Moved(PathBuf),
+    /// The host has left its class.
+    Unwanted,
+    /// The source still has it. The rule may exclude it now.
+    Excluded,
+    Dropped {
+        is_covered: bool,
+    },
 }
 
 /// The class directories of a rule, listed without errors.
 pub struct Listed<'a> {
-pub job: &'a Job, pub options: &'a CopyOptions, pub provider: &'a Provider, pub taken: &'a TakenPaths, pub links: &'a mut HostLinks,
+    pub job: &'a Job,
+    pub options: &'a CopyOptions,
+    pub provider: &'a Provider,
+    pub taken: &'a TakenPaths,
+    pub links: &'a mut HostLinks,
 }
 
 impl Listed<'_> {
-/// The source is asked about all entries before any is changed.
-pub fn remove_dropped(mut self, run: &mut Run<'_>, source: &mut dyn Source) -> Result<(), SourceError> {
-let (provider, ledger) = (self.provider, run.effects.ledger.clone());
-let Some(revision) = &provider.revision else { return Ok(()) };
-if provider.is_current || self.options.warn { return Ok(()); }
-let unlisted = ledger.select(|path, entry| entry.provider == provider.name && self.lacks(path))?;
-let mut classes = HashMap::new();
-let fates = unlisted.iter().map(|(path, entry)| self.fate(&run.query, source, &mut classes, path, entry));
-let fates = fates.collect::<Result<Vec<_>, _>>()?;
-let mut remover = Remover::default();
-for ((path, entry), fate) in unlisted.into_iter().zip(fates) {
-match fate {
-Fate::Moved(new_path) => {
-let created = entry.created;
-let mut moved = ledger.get(&new_path)?.unwrap_or(entry);
-moved.note(created, None);
-ledger.set(&path, None)?;
-ledger.set(&new_path, Some(moved))?;
-}
-Fate::Unwanted => _ = ledger.observed.borrow_mut().unwanted.insert(path),
-Fate::Excluded => {}
-Fate::Dropped { is_covered } => {
-let (place, cause) = (self.open(&run.effects.files, &path), Cause::Dropped { is_covered });
-remover.remove(run, self.job, &Candidate { path, entry, cause }, place);
-}
-}
-}
-if !self.options.only_prerequisites { ledger.progress().of(revision).set_settled(&provider.name, !remover.has_pending); }
-Ok(())
-}
+    /// The source is asked about all entries before any is changed.
+    pub fn remove_dropped(mut self, run: &mut Run<'_>, source: &mut dyn Source) -> Result<(), SourceError> {
+        let (provider, ledger) = (self.provider, run.effects.ledger.clone());
+        let Some(revision) = &provider.revision else {
+            return Ok(());
+        };
+        if provider.is_current || self.options.warn {
+            return Ok(());
+        }
+        let unlisted = ledger.select(|path, entry| entry.provider == provider.name && self.lacks(path))?;
+        let mut classes = HashMap::new();
+        let fates = unlisted
+            .iter()
+            .map(|(path, entry)| self.fate(&run.query, source, &mut classes, path, entry));
+        let fates = fates.collect::<Result<Vec<_>, _>>()?;
+        let mut remover = Remover::default();
+        for ((path, entry), fate) in unlisted.into_iter().zip(fates) {
+            match fate {
+                Fate::Moved(new_path) => {
+                    let created = entry.created;
+                    let mut moved = ledger.get(&new_path)?.unwrap_or(entry);
+                    moved.note(created, None);
+                    ledger.set(&path, None)?;
+                    ledger.set(&new_path, Some(moved))?;
+                }
+                Fate::Unwanted => _ = ledger.observed.borrow_mut().unwanted.insert(path),
+                Fate::Excluded => {}
+                Fate::Dropped { is_covered } => {
+                    let (place, cause) = (self.open(&run.effects.files, &path), Cause::Dropped { is_covered });
+                    remover.remove(run, self.job, &Candidate { path, entry, cause }, place);
+                }
+            }
+        }
+        if !self.options.only_prerequisites {
+            ledger
+                .progress()
+                .of(revision)
+                .set_settled(&provider.name, !remover.has_pending);
+        }
+        Ok(())
+    }
 
-fn top(&self) -> &Path { self.job.other.as_path() }
+    fn top(&self) -> &Path {
+        self.job.other.as_path()
+    }
 
-fn relative<'p>(&self, path: &'p Path) -> &'p BStr { path.strip_prefix(self.top()).unwrap_or(path).as_os_str().as_bytes().as_bstr() }
+    fn relative<'p>(&self, path: &'p Path) -> &'p BStr {
+        path.strip_prefix(self.top())
+            .unwrap_or(path)
+            .as_os_str()
+            .as_bytes()
+            .as_bstr()
+    }
 
-fn lacks(&self, path: &Path) -> bool {
-let rel = self.relative(path);
-self.taken.provider(&self.links.resolve(rel)) != Some(rel) && self.options.has_turn(self.top(), rel)
-}
+    fn lacks(&self, path: &Path) -> bool {
+        let rel = self.relative(path);
+        self.taken.provider(&self.links.resolve(rel)) != Some(rel) && self.options.has_turn(self.top(), rel)
+    }
 
-/// `classes` keeps the answers of the source about class directories.
-fn fate(&mut self, query: &Query<'_>, source: &mut dyn Source, classes: &mut HashMap<BString, AtSource>, path: &Path, entry: &Copied) -> Result<Fate, SourceError> {
-let rel = self.relative(path);
-self.links.inspect_above(rel)?;
-if let Some(golden) = self.taken.provider(&self.links.resolve(rel)) { return Ok(Fate::Moved(self.top().join(golden.as_path()))); }
-if self.taken.is_covered(rel) { return Ok(Fate::Dropped { is_covered: true }); }
-let class = BString::from(Vec::unescape_bytes(&entry.from));
-let directory = self.job.path().join(class.as_path());
-if class != "all" && !query.has(canonify(&class)) && !self.links.is_behind_other_link(rel) {
-let found = match classes.get(&class) { Some(found) => *found, None => look_up(source, &directory)? };
-classes.insert(class, found);
-// A class that the master cannot decide, such as one of time, may hold again.
-if found == AtSource::Refused || found == AtSource::Missing && query.site_rules().removes_former { return Ok(Fate::Unwanted); }
-}
-if is_missing(source, &directory.join(rel.as_path()))? { return Ok(Fate::Dropped { is_covered: false }); }
-Ok(Fate::Excluded)
-}
+    /// `classes` keeps the answers of the source about class directories.
+    fn fate(
+        &mut self,
+        query: &Query<'_>,
+        source: &mut dyn Source,
+        classes: &mut HashMap<BString, AtSource>,
+        path: &Path,
+        entry: &Copied,
+    ) -> Result<Fate, SourceError> {
+        let rel = self.relative(path);
+        self.links.inspect_above(rel)?;
+        if let Some(golden) = self.taken.provider(&self.links.resolve(rel)) {
+            return Ok(Fate::Moved(self.top().join(golden.as_path())));
+        }
+        if self.taken.is_covered(rel) {
+            return Ok(Fate::Dropped { is_covered: true });
+        }
+        let class = BString::from(Vec::unescape_bytes(&entry.from));
+        let directory = self.job.path().join(class.as_path());
+        if class != "all" && !query.has(canonify(&class)) && !self.links.is_behind_other_link(rel) {
+            let found = match classes.get(&class) {
+                Some(found) => *found,
+                None => look_up(source, &directory)?,
+            };
+            classes.insert(class, found);
+            // A class that the master cannot decide, such as one of time, may hold again.
+            if found == AtSource::Refused || found == AtSource::Missing && query.site_rules().removes_former {
+                return Ok(Fate::Unwanted);
+            }
+        }
+        if is_missing(source, &directory.join(rel.as_path()))? {
+            return Ok(Fate::Dropped { is_covered: false });
+        }
+        Ok(Fate::Excluded)
+    }
 
-/// Follows only the links that the copy follows. An object behind another one counts as gone.
-fn open(&self, files: &Planned, path: &Path) -> io::Result<Place> {
-let rel = self.relative(path);
-if self.links.is_behind_other_link(rel) || !files.is_empty() && !matches!(files.node(path), Ok(Some(_))) { return Err(io::ErrorKind::NotFound.into()); }
-let (dir, name) = OpenDirs::following(Dir::open(self.top())?, self.links.followed()).parent_of(rel)?;
-Ok(Place { dir, name: name.into(), path: path.into() })
-}
+    /// Follows only the links that the copy follows. An object behind another one counts as gone.
+    fn open(&self, files: &Planned, path: &Path) -> io::Result<Place> {
+        let rel = self.relative(path);
+        if self.links.is_behind_other_link(rel) || !files.is_empty() && !matches!(files.node(path), Ok(Some(_))) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        let (dir, name) = OpenDirs::following(Dir::open(self.top())?, self.links.followed()).parent_of(rel)?;
+        Ok(Place {
+            dir,
+            name: name.into(),
+            path: path.into(),
+        })
+    }
 }

@@ -1,18 +1,14 @@
 //! A copy with a destination for each element of a list of values. A file that it created is removed with its element.
 
 use std::collections::HashSet;
-use std::io;
 use std::path::Path;
 
 use bstr::ByteSlice;
 
-use crate::changes::{At, Operation, Owner};
-use crate::reporting::notice::Notice;
-use crate::run::FileChange;
 use super::provider::name_of_set;
 use crate::actions::removal::{Candidate, Cause, Remover};
 use crate::records::ledger::Copied;
-use crate::{BytesPath, Job, Outcome, Run};
+use crate::{BytesPath, Job, Run};
 use dsau_policy::Section;
 use dsau_transfer::fsx::Place;
 
@@ -30,4 +26,6 @@ pub fn remove_dropped(run: &mut Run<'_>, job: &Job) {
     let (dropped, mut remover) = (run.effects.ledger.select(is_dropped), Remover::default());
     for (path, entry) in dropped.unwrap_or_default() {
         let (place, cause) = (Place::of(&path), Cause::Unlisted);
-remover.remove(run, job, &Candidate { path, entry, cause }, place); } }
+        remover.remove(run, job, &Candidate { path, entry, cause }, place);
+    }
+}

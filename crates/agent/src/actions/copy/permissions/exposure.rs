@@ -6,21 +6,15 @@ use std::path::Path;
 
 use bstr::{BStr, ByteSlice};
 
+use super::owners::Refusals;
 use crate::actions::copy::context::CopyContext;
 use crate::actions::copy::source::items::Items;
-use super::owners::Refusals;
 use crate::rules::file_rules::FileRules;
 use crate::{Level, Run};
 use dsau_transfer::fsx::Kind;
 
 /// A strict site refuses these files. Other sites get a warning when one is new, and in every push.
-pub fn check(
-    run: &mut Run<'_>,
-    copy: &CopyContext<'_>,
-    rules: &FileRules,
-    items: &Items,
-    refusals: &mut Refusals,
-) {
+pub fn check(run: &mut Run<'_>, copy: &CopyContext<'_>, rules: &FileRules, items: &Items, refusals: &mut Refusals) {
     let is_open_here = |dir: &Path| {
         let is_open = |dir: &Path| {
             copy.files

@@ -9,8 +9,8 @@ use bstr::{BStr, BString, ByteSlice};
 use nix::unistd::{Uid, User};
 
 use crate::actions::copy::context::CopyContext;
-use crate::actions::copy::source::items::{Item, Items};
 use crate::actions::copy::options::CopyOptions;
+use crate::actions::copy::source::items::{Item, Items};
 use crate::rules::file_rules::{FileRule, FileRules};
 use crate::rules::owner;
 use crate::sources::is_local;

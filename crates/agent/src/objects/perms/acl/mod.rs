@@ -13,14 +13,12 @@ use std::path::Path;
 
 use bstr::ByteSlice;
 
-use crate::changes::{At, Operation, Owner};
-use crate::reporting::notice::Notice;
-use crate::run::FileChange;
 use super::{DesiredPerms, Enforcement};
+use crate::changes::Operation;
 use crate::reporting::event::ChangeKind;
 use crate::rules::owner;
 use crate::rules::promise::{BadAttr, Job};
-use crate::run::{Effects, Query, Run};
+use crate::run::{Effects, FileChange, Query, Run};
 pub use codec::Acl;
 pub use desired::DesiredAcl;
 use dsau_policy::{Body, Section};
@@ -67,66 +65,83 @@ pub fn note_foreign(run: &mut Run<'_>) {
     }
 }
 
-    /// Compares the lists of an object that has or will have this mode, and repairs them.
-    pub(super) fn check_acl(
-        effects: &mut Effects<'_>,
-        (held, meta): (Option<&Object>, &Meta),
-        path: &Path,
-        mode: u32,
-        desired: &DesiredPerms,
-        enforcement: Enforcement,
-    ) -> io::Result<bool> {
-        let Some(acl) = &desired.acl else { return Ok(false) };
-        let is_dir = meta.is_dir();
-        let list = |attribute| held.map_or(Ok(None), |held| read(held, attribute));
-        let mut now = list(ACCESS)?.unwrap_or_else(|| Acl::from_mode(mode));
-        now.set_mode(mode);
-        let wanted = acl.access(&now, &|mode| desired.mode_for(mode, is_dir));
-        let mut differs = acl_differs(effects, path, "access list", Some(&now), Some(&wanted), enforcement);
-        let repair = |effects: &mut Effects<'_>, name, list: Option<&Acl>| {
-if enforcement == Enforcement::Warn { return Ok(false); }
-let value = list.map(Acl::encode);
-let operation = Operation::Attribute { object: held, path, name, value: value.as_deref() };
-effects.change(FileChange::new(operation)).map_err(unsupported)
-};
-if differs { repair(effects, ACCESS, Some(&wanted))?; }
-        if is_dir {
-            let now = list(DEFAULT)?;
-            let wanted = acl.inherited(now.as_ref(), &wanted);
-            if acl_differs(effects, path, "default access list", now.as_ref(), wanted.as_ref(), enforcement) {
-                differs = true;
-                repair(effects, DEFAULT, wanted.as_ref())?;
-            }
+/// Compares the lists of an object that has or will have this mode, and repairs them.
+pub(super) fn check_acl(
+    effects: &mut Effects<'_>,
+    (held, meta): (Option<&Object>, &Meta),
+    path: &Path,
+    mode: u32,
+    desired: &DesiredPerms,
+    enforcement: Enforcement,
+) -> io::Result<bool> {
+    let Some(acl) = &desired.acl else { return Ok(false) };
+    let is_dir = meta.is_dir();
+    let list = |attribute| held.map_or(Ok(None), |held| read(held, attribute));
+    let mut now = list(ACCESS)?.unwrap_or_else(|| Acl::from_mode(mode));
+    now.set_mode(mode);
+    let wanted = acl.access(&now, &|mode| desired.mode_for(mode, is_dir));
+    let mut differs = acl_differs(effects, path, "access list", Some(&now), Some(&wanted), enforcement);
+    let repair = |effects: &mut Effects<'_>, name, list: Option<&Acl>| {
+        if enforcement == Enforcement::Warn {
+            return Ok(false);
         }
-        Ok(differs)
+        let value = list.map(Acl::encode);
+        let operation = Operation::Attribute {
+            object: held,
+            path,
+            name,
+            value: value.as_deref(),
+        };
+        effects.change(FileChange::new(operation)).map_err(unsupported)
+    };
+    if differs {
+        repair(effects, ACCESS, Some(&wanted))?;
     }
+    if is_dir {
+        let now = list(DEFAULT)?;
+        let wanted = acl.inherited(now.as_ref(), &wanted);
+        if acl_differs(
+            effects,
+            path,
+            "default access list",
+            now.as_ref(),
+            wanted.as_ref(),
+            enforcement,
+        ) {
+            differs = true;
+            repair(effects, DEFAULT, wanted.as_ref())?;
+        }
+    }
+    Ok(differs)
+}
 
-    fn acl_differs(
-        effects: &mut Effects<'_>,
-        path: &Path,
-        what: &str,
-        now: Option<&Acl>,
-        wanted: Option<&Acl>,
-        enforcement: Enforcement,
-    ) -> bool {
-        if now == wanted {
-            return false;
-        }
-        let text = |acl: Option<&Acl>| acl.map_or("none".into(), shown);
-        let (path, now, wanted) = (path.display(), text(now), text(wanted));
-        match enforcement {
-            Enforcement::Warn => {
-                effects.report.inform(format_args!("{path} has {what} {now}"));
-                effects.report.inform(format_args!("[should be {wanted}]"));
-            }
-            Enforcement::Fix(kind) => {
-                effects.report
-                    .inform(format_args!("{kind} {path} had {what} {now}, changed it to {wanted}"));
-                effects.changed(path, ChangeKind::Changed, format_args!("{what} changed to {wanted}"));
-            }
-        }
-        true
+fn acl_differs(
+    effects: &mut Effects<'_>,
+    path: &Path,
+    what: &str,
+    now: Option<&Acl>,
+    wanted: Option<&Acl>,
+    enforcement: Enforcement,
+) -> bool {
+    if now == wanted {
+        return false;
     }
+    let text = |acl: Option<&Acl>| acl.map_or("none".into(), shown);
+    let (path, now, wanted) = (path.display(), text(now), text(wanted));
+    match enforcement {
+        Enforcement::Warn => {
+            effects.report.inform(format_args!("{path} has {what} {now}"));
+            effects.report.inform(format_args!("[should be {wanted}]"));
+        }
+        Enforcement::Fix(kind) => {
+            effects
+                .report
+                .inform(format_args!("{kind} {path} had {what} {now}, changed it to {wanted}"));
+            effects.changed(path, ChangeKind::Changed, format_args!("{what} changed to {wanted}"));
+        }
+    }
+    true
+}
 
 /// The attribute for a new file with this mode that replaces `old`.
 pub fn for_new(acl: &DesiredAcl, old: Option<&Object>, mode: u32) -> io::Result<Vec<u8>> {
