@@ -62,6 +62,13 @@ fn snapshot(client: &Client) -> BTreeMap<String, (u32, Vec<u8>)> {
     all
 }
 
+/// Whether the next run wants the same name would depend on the clock.
+fn remove_stamped_backups(client: &Client) {
+    for path in snapshot(client).keys().filter(|path| path.ends_with("_.cfsaved")) {
+        let _ = fs::remove_file(path).or_else(|_| fs::remove_dir_all(path));
+    }
+}
+
 /// A machine with the sources, and with those of the other objects whose bit is set.
 fn machine(present: u8) -> Client {
     let client = Client::new();
@@ -248,6 +255,7 @@ proptest! {
             prop_assert_eq!(&preview, &run(&client, &[]), "{}", policy);
             let has_changes = preview.iter().any(|line| !line.starts_with("failed"));
             prop_assert!(has_changes || snapshot(&client) == before, "{}", policy);
+            remove_stamped_backups(&client);
         }
     }
 
@@ -347,4 +355,22 @@ fn main_phase_sees_the_updated_inputs() {
         assert!(preview.iter().any(|line| line.starts_with(object)), "{preview:#?}");
     }
     assert_eq!(preview, run(&client, &[]));
+}
+
+#[test]
+fn impossible_change_is_foreseen() {
+    for rule in [
+        "links: W/a ->! W/d type=hard",
+        "editfiles: { W/a AppendIfNoSuchLine \"new\" }",
+        "copy: W/src/one dest=W/a type=checksum",
+        "disable: W/d dest=W/src",
+    ] {
+        let client = machine(3);
+        client.file("a.cfsaved/occupied", "", 0o644);
+        write_policy(&client, &ACTIONS, &[rule.into()]);
+        let before = snapshot(&client);
+        assert_eq!(run(&client, &["-n"]), ["failed: line 2"], "{rule}");
+        assert_eq!(run(&client, &[]), ["failed: line 2"], "{rule}");
+        assert_eq!(snapshot(&client), before, "{rule}");
+    }
 }

@@ -12,11 +12,11 @@
 //! | `commands` | the commands and modules that a policy starts |
 //! | `run` | what an action gets: [`Run`], with a part to ask, [`Query`], and a part that changes the machine, `Effects` |
 //! | `revisions` | trials and withdrawal, the last policy that parsed, the journal of a policy update |
-//! | `records` | the ledger of copied files, leftovers, triggered commands that have not succeeded |
 //! | `services` | service managers; owed reloads and rejected content |
+//! | `records` | the ledger of copied files, leftovers, triggered commands that have not succeeded |
 //! | `accounts` | the account database, keys, the settings of sshd, and whether a key can log in |
 //! | `method_call` | the files of calls of methods, and the side that is called |
-//! | `changes` | the files that a dry run plans; the undo log and its journals |
+//! | `changes` | operations on files, applied or planned; the undo log and its journals |
 //! | `quiet_command` | running a validator, a health check or the service manager |
 //! | `reporting` | messages, outcomes, `--json`, `--diff`, the redaction of secrets |
 //! | `options` | the command line, [`RunOptions`] |

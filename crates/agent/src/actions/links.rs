@@ -416,6 +416,16 @@ fn clear_name(
         run.effects.mark(job, Outcome::Failed);
         return Ok(false);
     }
+    // Each attempt would leave one more backup.
+    if options.kind == LinkKind::Hard
+        && run
+            .effects
+            .files
+            .node(target.as_path())?
+            .is_some_and(|node| node.meta.is_dir())
+    {
+        return Err(nix::Error::EPERM.into());
+    }
     // The message names the plain backup, as in cfengine 2; the file has a time stamp.
     run.effects.say_change(
         format_args!("Moving {shown} to {shown}.cfsaved"),

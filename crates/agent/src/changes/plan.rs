@@ -3,14 +3,12 @@
 use std::io::{self, Read};
 use std::path::Path;
 
-use bstr::BStr;
 use nix::errno::Errno::{EEXIST, EISDIR, ENOENT, EPERM};
-use nix::libc::{S_IFBLK, S_IFCHR, S_IFDIR, S_IFIFO, S_IFLNK, S_IFREG, S_IFSOCK};
 
 use super::operation::{At, Operation};
 use super::planned::{NewObject, Node, Planned};
 use super::undo::Undo;
-use dsau_transfer::fsx::{self, Meta, Place};
+use dsau_transfer::fsx::{Meta, Place};
 
 impl Operation<'_> {
     /// Also tells the journals which paths would change.
@@ -28,7 +26,7 @@ impl Operation<'_> {
                 ..
             } => {
                 if let Some(backup) = backup {
-                    files.back_up(path, backup);
+                    files.back_up(path, backup)?;
                 }
                 let new = NewObject::file(wanted.mode, content.to_vec());
                 files.create(path, new.owned_by(wanted.uid, wanted.gid))?;
@@ -57,7 +55,7 @@ impl Operation<'_> {
                 files.rename(path, &at.aside(backup))?;
                 undo.would_change(&at.aside(backup));
             }
-            Self::BackUp { backup, .. } => files.back_up(path, backup),
+            Self::BackUp { backup, .. } => files.back_up(path, backup)?,
             Self::Rotate { place, old, copies } => rotate(files, place, old, copies)?,
             Self::Permissions { old, new, .. } => files.set_attributes(old, new.mode, new.uid, new.gid),
             Self::Attribute { .. } | Self::Touch { .. } => return Ok(()),
@@ -109,49 +107,5 @@ impl Planned {
         let mut content = Vec::new();
         self.changed(path)?.open().ok()??.read_to_end(&mut content).ok()?;
         Some(content)
-    }
-}
-
-impl NewObject {
-    pub fn directory(mode: u32) -> NewObject {
-        NewObject {
-            mode: S_IFDIR | mode,
-            ..NewObject::default()
-        }
-    }
-
-    pub fn file(mode: u32, content: Vec<u8>) -> NewObject {
-        NewObject {
-            mode: S_IFREG | mode,
-            size: content.len() as u64,
-            content: Some(content),
-            ..NewObject::default()
-        }
-    }
-
-    pub fn link(target: &BStr) -> NewObject {
-        NewObject {
-            mode: S_IFLNK | 0o777,
-            size: target.len() as u64,
-            target: target.to_owned(),
-            ..NewObject::default()
-        }
-    }
-
-    fn special(node: fsx::Node, mode: u32) -> NewObject {
-        let kind = match node {
-            fsx::Node::Fifo => S_IFIFO,
-            fsx::Node::Socket => S_IFSOCK,
-            fsx::Node::Char(_) => S_IFCHR,
-            fsx::Node::Block(_) => S_IFBLK,
-        };
-        NewObject {
-            mode: kind | mode,
-            ..NewObject::default()
-        }
-    }
-
-    pub fn owned_by(self, uid: Option<u32>, gid: Option<u32>) -> NewObject {
-        NewObject { uid, gid, ..self }
     }
 }

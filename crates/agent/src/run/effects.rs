@@ -169,11 +169,8 @@ impl Effects<'_> {
 
     /// Reports a change: what is done, or in a dry run what would be, as in `Need to delete file F`.
     pub fn say_change(&mut self, done: impl Display, needed: impl Display) {
-        if self.dry {
-            self.report.say(Level::Silent, format_args!("Need to {needed}"))
-        } else {
-            self.report.say(Level::Inform, done)
-        }
+        self.say(Notice::Done(done.to_string()));
+        self.say(Notice::Needed(format!("Need to {needed}")));
     }
 
     /// `--diff`: shows a change besides the content.

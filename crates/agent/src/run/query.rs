@@ -179,11 +179,6 @@ impl Query<'_> {
         }
     }
 
-    /// Whether this is the main phase on a strict site.
-    pub fn is_strict(&self) -> bool {
-        self.phase == Phase::Main && self.context.is_strict()
-    }
-
     /// The order of the class directories.
     pub fn precedence(&self) -> Precedence<'_> {
         Precedence::of(&self.context)

@@ -116,7 +116,7 @@ impl Schedule {
         self.end_unfinished(run);
         owed::report(run);
         (self.actions.unwatch)(run);
-        if let (false, Some(_)) = (run.effects.dry, run.effects.state.store())
+        if run.effects.state.writable_store().is_some()
             && let Err(error) = run.effects.ledger.save()
         {
             run.effects

@@ -212,7 +212,7 @@ fn add_withheld(
         }
     }
     let current: BTreeSet<String> = names.iter().map(|name| key_of(name)).collect();
-    if current != known && !run.effects.dry {
+    if current != known && run.effects.state.writable_store().is_some() {
         // With a full disk the copy still repairs what it can.
         let saved =
             Store::open(&dir).and_then(|store| store.update(&file, |old: &mut BTreeSet<String>| *old = current));

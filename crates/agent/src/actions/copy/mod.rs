@@ -6,8 +6,8 @@
 //! 1. The client requests the manifest of the tree, which lists paths, owners, modes, times and, if content is compared, digests. An
 //!    unchanged tree costs one short reply, because the client keeps the manifest of the last run. While it waits, the client reads the
 //!    metadata of its own files.
-//! 2. `permissions` gives each entry its owner on this host. `compare` then makes directories, links and special files, repairs permissions, and
-//!    compares each file by time or digest.
+//! 2. `permissions` gives each entry its owner on this host. `compare` then makes directories, links and special files, repairs
+//!    permissions, and compares each file by time or digest.
 //! 3. `install` requests all missing files at once and receives them as one stream. Of a large file, it fetches only the chunks that it
 //!    cannot find in older files. If the server ends the connection, the copy begins again.
 //! 4. Each file is written under a temporary name, verified against its digest, and given its owner, mode and attributes. `InstallBatch`
@@ -18,8 +18,8 @@
 //! is changed.
 //!
 //! A copy from a revision records its paths in the ledger of the host (`crate::records::ledger`). Comparing the ledger with what the copies provide
-//! now shows which files no longer apply. `actions/removal` gets from the copy the files that its rule has lost, and from `actions/former` those
-//! of groups and rules that are gone. What stays is a leftover, which every report names (`crate::records::leftovers`).
+//! now shows which files no longer apply. `actions/removal` gets from the copy the files that its rule has lost, and from
+//! `actions/former` those of groups and rules that are gone. What stays is a leftover, which every report names.
 //!
 //! | file | owns |
 //! |---|---|

@@ -110,7 +110,7 @@ pub(super) fn plan_file(
     let backup = copy.backup_of(run, &place.path);
     match (run.effects.files.look_at(&place)?, backup) {
         (Some(old), _) if old.is_dir() => type_change::make_way(run, copy, item, &place)?,
-        (Some(_), Some(backup)) => run.effects.files.back_up(&place.path, &backup),
+        (Some(_), Some(backup)) => run.effects.files.back_up(&place.path, &backup)?,
         _ => {}
     }
     let desired = copy.desired_perms(&item.entry);

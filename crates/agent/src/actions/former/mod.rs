@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use bstr::ByteSlice;
 
 use crate::action::Promises;
-use crate::actions::removal::{Candidate, Cause, Remover};
+use crate::actions::removal::{self, Candidate, Cause, Remover};
 use crate::records::ledger::{Copied, Promised};
 use crate::records::leftovers::{self, Leftover, Subject};
 use crate::reporting::event::ChangeKind;
@@ -72,7 +72,7 @@ fn sweep(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Prom
             .iter()
             .filter_map(|number| run.query.all_rules().get(*number)?.attrs.get("destination"));
         let failed = Vec::from_iter(failed.flat_map(|to| run.query.iterate(to.value.as_bstr())));
-        ledger.select(|path, entry| {
+        removal::select(&ledger, |path, entry| {
             let is_orphan =
                 || !observed.providers.contains(&entry.provider) && !outlook.may_copy(path, !entry.from.is_empty());
             !observed.provided.contains(path)
@@ -189,9 +189,9 @@ fn list(run: &mut Run<'_>, current: &BTreeSet<Promised>) {
     };
     ledger.progress().leftovers.retain(stays);
     let (not_undone, gone): (Vec<_>, Vec<_>) = leftovers::not_undone(&state).into_iter().partition(stays);
-    if !run.effects.dry {
+    if let Some(store) = run.effects.state.writable_store() {
         // The next run tries again.
-        let _ = leftovers::forget_not_undone(&state, &gone);
+        let _ = leftovers::forget_not_undone(store.dir(), &gone);
     }
     let all = [ledger.progress().leftovers.clone(), not_undone].concat();
     for Leftover { text, detail, .. } in all.iter().filter(|leftover| leftover.is_new) {

@@ -11,7 +11,7 @@ use bstr::ByteSlice;
 
 use crate::changes::undo::PackageOwners;
 use crate::changes::{At, Operation};
-use crate::records::ledger::Copied;
+use crate::records::ledger::{Copied, Ledger};
 use crate::records::leftovers::Subject;
 use crate::records::triggers::changed_class;
 use crate::run::FileChange;
@@ -52,6 +52,13 @@ impl Cause {
             _ => None,
         }
     }
+}
+
+/// Entries in the order for their removal. Unit files come first: a service ends with its unit, and may need its other files to stop.
+pub fn select(ledger: &Ledger, is_wanted: impl FnMut(&Path, &Copied) -> bool) -> io::Result<Vec<(PathBuf, Copied)>> {
+    let mut selected = ledger.select(is_wanted)?;
+    selected.sort_by_cached_key(|(path, _)| Spec::of_unit_file(path).is_none());
+    Ok(selected)
 }
 
 /// Removes the objects of one promise.

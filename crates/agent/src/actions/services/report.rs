@@ -22,7 +22,7 @@ pub(super) fn say(run: &mut Run<'_>, spec: &Spec, watch: &Watch, report: Report)
             return Some(Outcome::Kept);
         }
         Report::Failure(Failure::NotInstalled)
-            if effects.dry && !spec.optional && effects.may_follow(name, "start once it is installed") =>
+            if !spec.optional && effects.may_follow(name, "start once it is installed") =>
         {
             return Some(Outcome::Repaired);
         }

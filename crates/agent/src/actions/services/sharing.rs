@@ -17,7 +17,7 @@ use crate::{Outcome, Run};
 
 /// Whether this agent keeps its rules in the state directory, for the others to read.
 fn records_rules(run: &Run<'_>) -> bool {
-    run.has_other_agents() && !run.effects.dry && run.effects.state.store().is_some()
+    run.has_other_agents() && run.effects.state.writable_store().is_some()
 }
 
 /// Makes the rules that apply now known to the other agents.

@@ -1,6 +1,7 @@
 //! The file system as an action sees it. In a dry run that is the disk overlaid with what earlier rules would have done, so
 //! that later rules are evaluated as in a real run. Otherwise every call goes straight to the open directory.
 
+mod new_object;
 mod source;
 mod world;
 
@@ -18,6 +19,7 @@ use nix::libc::{ELOOP, ENOENT, ENOTDIR, S_IFDIR, S_IFMT};
 
 use crate::rules::promise::BytesPath;
 use dsau_transfer::fsx::{self, Dir, Meta, Place};
+pub use new_object::NewObject;
 pub use source::PlannedSource;
 
 /// Links that one path may lead through, as in the kernel.
@@ -37,23 +39,6 @@ pub struct Node {
     disk: Option<PathBuf>,
     content: Option<Rc<[u8]>>,
     digest: Option<[u8; 32]>,
-}
-
-/// What a dry run would create.
-#[derive(Clone, Debug, Default)]
-pub struct NewObject {
-    /// With the bits of its type.
-    pub mode: u32,
-    /// `None`: those that a new object gets by itself.
-    pub uid: Option<u32>,
-    pub gid: Option<u32>,
-    pub target: BString,
-    pub size: u64,
-    /// `None` where it was not read.
-    pub content: Option<Vec<u8>>,
-    pub digest: Option<[u8; 32]>,
-    /// In nanoseconds since the epoch; `None`: now.
-    pub mtime: Option<i128>,
 }
 
 /// Clones share their state.
@@ -480,15 +465,27 @@ impl Planned {
     }
 
     /// Gives a file the second name that its backup would have. Of several changes in a run, the first makes the backup.
-    pub fn back_up(&self, path: &Path, backup: &fsx::Backup) {
+    pub fn back_up(&self, path: &Path, backup: &fsx::Backup) -> io::Result<()> {
         let name = backup.name_of(path.file_name().unwrap_or_default().as_encoded_bytes().into());
         let saved = path.with_file_name(name.as_path());
         if backup.repository.is_none()
-            && self.0.borrow_mut().backups.insert(saved.clone())
-            && let Ok(Some(node)) = self.node(path)
+            && !self.0.borrow().backups.contains(&saved)
+            && let Some(node) = self.node(path)?
         {
-            let _ = self.put(&saved, Some(node));
+            if self.node(&saved)?.is_some_and(|old| old.meta.is_dir()) {
+                return Err(error(nix::libc::EISDIR));
+            }
+            let meta = node.meta;
+            if meta.is_file() && meta.mode() & 0o6000 != 0 {
+                // The backup of a set-id program is a copy without those bits.
+                let new = NewObject::file(meta.mode() & !0o6000, Vec::new());
+                self.copy(path, &saved, new.owned_by(Some(meta.uid()), Some(meta.gid())))?;
+            } else {
+                self.put(&saved, Some(node))?;
+            }
+            self.0.borrow_mut().backups.insert(saved);
         }
+        Ok(())
     }
 
     /// Whether anything is planned at, above or below this path.

@@ -187,15 +187,12 @@ impl Ledger {
         Ok(self.loaded()?.set(key(path), entry))
     }
 
-    /// In the order for their removal: files before their directories, and unit files first of all. A service ends with its unit,
-    /// and may need its other files to stop.
+    /// Files come before their directories.
     pub fn select(&self, mut is_wanted: impl FnMut(&Path, &Copied) -> bool) -> io::Result<Vec<(PathBuf, Copied)>> {
         let loaded = self.loaded()?;
         let all = loaded.entries.iter().rev().map(|(key, entry)| (path_of(key), entry));
         let wanted = all.filter(|(path, entry)| is_wanted(path, entry));
-        let mut selected = Vec::from_iter(wanted.map(|(path, entry)| (path, entry.clone())));
-        selected.sort_by_cached_key(|(path, _)| crate::services::Spec::of_unit_file(path).is_none());
-        Ok(selected)
+        Ok(wanted.map(|(path, entry)| (path, entry.clone())).collect())
     }
 
     pub fn progress(&self) -> RefMut<'_, Progress> {

@@ -13,7 +13,7 @@ use crate::actions::copy::destination::OpenDirs;
 use crate::actions::copy::destination::host_links::HostLinks;
 use crate::actions::copy::destination::taken_paths::TakenPaths;
 use crate::actions::copy::options::CopyOptions;
-use crate::actions::removal::{Candidate, Cause, Remover};
+use crate::actions::removal::{self, Candidate, Cause, Remover};
 use crate::records::ledger::Copied;
 use crate::run::Planned;
 use crate::{BytesPath, Job, Query, Run};
@@ -76,7 +76,9 @@ impl Listed<'_> {
         if provider.is_current || self.options.warn {
             return Ok(());
         }
-        let unlisted = ledger.select(|path, entry| entry.provider == provider.name && self.lacks(path))?;
+        let unlisted = removal::select(&ledger, |path, entry| {
+            entry.provider == provider.name && self.lacks(path)
+        })?;
         let mut classes = HashMap::new();
         let fates = unlisted
             .iter()

@@ -6,7 +6,7 @@ use std::path::Path;
 use bstr::ByteSlice;
 
 use super::provider::name_of_set;
-use crate::actions::removal::{Candidate, Cause, Remover};
+use crate::actions::removal::{self, Candidate, Cause, Remover};
 use crate::records::ledger::Copied;
 use crate::{BytesPath, Job, Run};
 use dsau_policy::Section;
@@ -23,7 +23,7 @@ pub fn remove_dropped(run: &mut Run<'_>, job: &Job) {
     let destinations = destinations.flat_map(|attr| run.query.iterate(attr.value.as_bstr()));
     let wanted: HashSet<_> = destinations.map(|path| path.as_path().to_path_buf()).collect();
     let is_dropped = |path: &Path, entry: &Copied| entry.provider == provider && !wanted.contains(path);
-    let (dropped, mut remover) = (run.effects.ledger.select(is_dropped), Remover::default());
+    let (dropped, mut remover) = (removal::select(&run.effects.ledger, is_dropped), Remover::default());
     for (path, entry) in dropped.unwrap_or_default() {
         let (place, cause) = (Place::of(&path), Cause::Unlisted);
         remover.remove(run, job, &Candidate { path, entry, cause }, place);
