@@ -256,8 +256,10 @@ impl Inner {
 
     fn fail(&mut self, error: &io::Error) {
         self.state = None;
+        if self.is_durable || !self.has_failed {
+            self.trouble = Some(error.to_string());
+        }
         self.has_failed = true;
-        self.trouble = Some(error.to_string());
         if self.is_durable {
             // No line may follow one that was cut off.
             self.open = None;
