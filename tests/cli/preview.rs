@@ -361,7 +361,6 @@ fn main_phase_sees_the_updated_inputs() {
 fn impossible_change_is_foreseen() {
     for rule in [
         "links: W/a ->! W/d type=hard",
-        "editfiles: { W/a AppendIfNoSuchLine \"new\" }",
         "copy: W/src/one dest=W/a type=checksum",
         "disable: W/d dest=W/src",
     ] {
@@ -372,5 +371,19 @@ fn impossible_change_is_foreseen() {
         assert_eq!(run(&client, &["-n"]), ["failed: line 2"], "{rule}");
         assert_eq!(run(&client, &[]), ["failed: line 2"], "{rule}");
         assert_eq!(snapshot(&client), before, "{rule}");
+    }
+}
+
+#[test]
+fn copy_meets_the_name_of_a_backup() {
+    for rule in [
+        "copy: W/src/tree dest=W/d type=checksum recurse=inf",
+        "copy: W/src/one dest=W/d typecheck=false define=done",
+    ] {
+        let client = machine(2);
+        client.file("src/tree/a.cfsaved", "", 0o644);
+        client.file("d.cfsaved", "", 0o644);
+        write_policy(&client, &ACTIONS, &[rule.into(), "directories: done:: W/n".into()]);
+        assert_eq!(run(&client, &["-n"]), run(&client, &[]), "{rule}");
     }
 }

@@ -110,6 +110,8 @@ pub(super) fn plan_file(
     let backup = copy.backup_of(run, &place.path);
     match (run.effects.files.look_at(&place)?, backup) {
         (Some(old), _) if old.is_dir() => type_change::make_way(run, copy, item, &place)?,
+        // The backup of another file has taken the name. A batch looks at all names before it makes any backup.
+        (Some(_), _) if copy.created.borrow().get(item.number) == Some(&true) => copy.files.put(&place.path, None)?,
         (Some(_), Some(backup)) => run.effects.files.back_up(&place.path, &backup)?,
         _ => {}
     }

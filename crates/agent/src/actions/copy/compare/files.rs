@@ -165,6 +165,13 @@ fn fetch(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, old: Option
     }
     copy.auto_define(run, &path);
     if copy.dry && !copy.validates_preview(run) {
+        // If this fails, the classes of a repair are not defined.
+        if !copy.options.warn
+            && old.is_some_and(|old| old.is_dir())
+            && let Some(place) = copy.place_of(item.rel)?
+        {
+            type_change::make_way(run, copy, item, &place)?;
+        }
         report_needed(run, copy, item, is_update);
     }
     let is_read = |run: &Run<'_>| {
