@@ -361,7 +361,7 @@ fn main_phase_sees_the_updated_inputs() {
 fn impossible_change_is_foreseen() {
     for rule in [
         "links: W/a ->! W/d type=hard",
-        "copy: W/src/one dest=W/a type=checksum",
+        "copy: W/src/one dest=W/a type=checksum define=done directories: done:: W/n",
         "disable: W/d dest=W/src",
     ] {
         let client = machine(3);

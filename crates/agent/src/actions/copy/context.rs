@@ -335,7 +335,7 @@ impl<'c> CopyContext<'c> {
     }
 }
 
-fn missing(path: &Path) -> String {
+pub(super) fn missing(path: &Path) -> String {
     format!("Need this: {} wasn't at destination (copying)", path.display())
 }
 

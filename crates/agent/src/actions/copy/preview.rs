@@ -9,10 +9,11 @@ use bstr::ByteSlice;
 use super::context::CopyContext;
 use super::source::items::Item;
 use super::type_change;
-use crate::Run;
+use crate::records::triggers::changed_class;
 use crate::reporting::diff;
 use crate::reporting::event::Digest;
 use crate::run::{NewObject, ShownDiff};
+use crate::{Outcome, Run};
 use dsau_transfer::fsx::{self, Meta, Place};
 
 /// Bytes of the largest file that a dry run keeps for the main phase, or for later rules.
@@ -96,7 +97,7 @@ pub(super) fn diff_with_old(
         .show_diff(&shown, diff::with_file(&shown, content, new), &modes)
 }
 
-/// Plans the file, and the backup of the one that it replaces. Does nothing for a rule that only warns.
+/// Plans and counts the file, with the backup of the one that it replaces. Does nothing for a rule that only warns.
 pub(super) fn plan_file(
     run: &mut Run<'_>,
     copy: &CopyContext<'_>,
@@ -124,5 +125,10 @@ pub(super) fn plan_file(
         ..NewObject::file(new_mode(copy, item), Vec::new())
     };
     let new = new.owned_by(desired.owners.first().copied(), desired.groups.first().copied());
-    run.effects.foresee(&place.path, Some(new), diff)
+    run.effects.foresee(&place.path, Some(new), diff)?;
+    run.record(copy.job, Outcome::Repaired);
+    if copy.options.class_dirs {
+        run.define(changed_class(&place.path).as_bstr());
+    }
+    Ok(())
 }

@@ -7,7 +7,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::special;
 use crate::Run;
-use crate::actions::copy::context::CopyContext;
+use crate::actions::copy::context::{CopyContext, missing};
 use crate::actions::copy::held;
 use crate::actions::copy::options::Compare;
 use crate::actions::copy::preview;
@@ -16,7 +16,7 @@ use crate::actions::copy::type_change;
 use crate::changes::At;
 use crate::objects::perms::Enforcement;
 use crate::objects::perms::check_object;
-use crate::records::triggers::changed_class;
+use crate::reporting::notice::Notice;
 use dsau_transfer::fsx::{Dir, Meta, any_matches};
 
 /// A file that is to be fetched or linked.
@@ -165,13 +165,6 @@ fn fetch(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, old: Option
     }
     copy.auto_define(run, &path);
     if copy.dry && !copy.validates_preview(run) {
-        // If this fails, the classes of a repair are not defined.
-        if !copy.options.warn
-            && old.is_some_and(|old| old.is_dir())
-            && let Some(place) = copy.place_of(item.rel)?
-        {
-            type_change::make_way(run, copy, item, &place)?;
-        }
         report_needed(run, copy, item, is_update);
     }
     let is_read = |run: &Run<'_>| {
@@ -195,18 +188,22 @@ fn fetch(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, old: Option
 /// Reports a file that a dry run would copy, or that a rule only warns about.
 pub fn report_needed(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, is_update: bool) {
     let path = copy.target_path(item.rel);
-    if is_update {
+    let text = if is_update {
         let (source, host) = (copy.source_path(item), &copy.host);
-        let text = format!(
+        format!(
             "Need this: update of image {} from master {} on {host}",
             path.display(),
             source.display()
-        );
+        )
+    } else {
+        missing(&path)
+    };
+    if !copy.options.warn {
+        // It counts as repaired once it is planned.
+        run.effects.say(Notice::NeededBare(text));
+    } else if is_update {
         copy.report_needed(run, &text);
     } else {
         copy.report_missing(run, item, &path);
-    }
-    if copy.plans(run) && copy.options.class_dirs {
-        run.define(changed_class(&path).as_bstr());
     }
 }
