@@ -387,3 +387,12 @@ fn copy_meets_the_name_of_a_backup() {
         assert_eq!(run(&client, &["-n"]), run(&client, &[]), "{rule}");
     }
 }
+
+#[test]
+fn copy_replaces_a_planned_pipe() {
+    let client = machine(0);
+    plant(&client.w(), "b", &Object::Pipe).unwrap();
+    let rules = "links: W/a -> W/b type=hard copy: W/src/one dest=W/a typecheck=false";
+    write_policy(&client, &["links", "copy"], &[rules.into()]);
+    assert_eq!(run(&client, &["-n"]), run(&client, &[]));
+}

@@ -62,7 +62,7 @@ pub(super) fn preview(
     if run.effects.report.wants_digests() {
         let after = fsx::digest_of(new.as_slice().chain(reader)).map(Digest)?;
         let before = match files.changed(shown) {
-            Some(planned) => planned.digest()?.map(Digest),
+            Some(planned) => planned.digest().ok().flatten().map(Digest),
             None => old_digest(place.filter(|place| matches!(files.look_at(place), Ok(Some(_))))),
         };
         let name = shown.as_os_str().as_encoded_bytes();
