@@ -74,8 +74,8 @@ impl Sources {
         Sources(modules)
     }
 
-    /// The module that defines what a path names in `from`. Re-exports are followed.
-    fn resolve(&self, from: &[String], path: &[String]) -> Module {
+    /// The module that defines what a path names in `from`. It follows at most `hops` re-exports, because two items may have one name.
+    fn resolve(&self, from: &[String], path: &[String], hops: usize) -> Module {
         let mut module = from.to_vec();
         for (index, part) in path.iter().enumerate() {
             let child = [&module[..], std::slice::from_ref(part)].concat();
@@ -87,7 +87,9 @@ impl Sources {
                 _ => {
                     let mut imports = self.0.get(&module).into_iter().flatten();
                     return match imports.find(|import| import.last() == Some(part)) {
-                        Some(import) if module != from => self.resolve(&module, &[import, &path[index + 1..]].concat()),
+                        Some(import) if module != from && hops > 0 => {
+                            self.resolve(&module, &[import, &path[index + 1..]].concat(), hops - 1)
+                        }
                         _ => module,
                     };
                 }
@@ -100,7 +102,7 @@ impl Sources {
     fn graph(&self) -> Graph {
         let mut graph = Graph::new();
         for (module, paths) in &self.0 {
-            for target in paths.iter().map(|path| self.resolve(module, path)) {
+            for target in paths.iter().map(|path| self.resolve(module, path, 6)) {
                 if let Some(fork) = module.iter().zip(&target).position(|(one, other)| one != other) {
                     graph
                         .entry(module[..=fork].join("/"))
