@@ -3,9 +3,27 @@
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 
-use dsau_base::hosts::HostName;
+use dsau_base::hosts::{HostName, ThisMachine};
+use dsau_base::sys::Paths;
 use dsau_base::text::{normalized_host_name, same_host};
+use dsau_policy::facts::HostFacts;
+use dsau_transfer::keys::KeyStore;
 use dsau_transfer::sync;
+
+/// The name, addresses and key by which this machine finds itself in a list.
+pub fn this_machine(host: &HostFacts) -> ThisMachine {
+    ThisMachine {
+        name: host.full.clone(),
+        addresses: host.interfaces.iter().map(|interface| interface.address).collect(),
+        has_own_key: Some(has_own_key),
+    }
+}
+
+/// `None` if no key is pinned for the host, or if the keys cannot be read.
+pub fn has_own_key(host: &str, addresses: &[IpAddr]) -> Option<bool> {
+    let store = KeyStore::at(Paths::from_env().ppkeys());
+    Some(store.key_of(host, addresses)? == store.load_local().ok()?.public())
+}
 
 /// Empty if the name does not resolve.
 pub(crate) fn addresses_of(host: &str) -> Vec<IpAddr> {

@@ -221,10 +221,11 @@ impl SshRemote {
             let Some(name) = canonical_name(HostName::new(host).short()) else {
                 return false;
             };
+            if HostName::new(&name).domain().is_none() || same_host(&name, host) {
+                return false;
+            }
             let addresses = addresses_of(&name);
-            HostName::new(&name).domain().is_some()
-                && !same_host(&name, host)
-                && !addresses_of(host).iter().any(|address| addresses.contains(address))
+            !addresses_of(host).iter().any(|address| addresses.contains(address))
         };
         *self.namesakes.borrow_mut().entry(host.into()).or_insert_with(look_up)
     }

@@ -9,6 +9,7 @@ use dsau_base::hosts::{
 };
 use dsau_base::sys::Paths;
 use dsau_base::text;
+use dsau_master::names::this_machine;
 use dsau_policy::facts::HostFacts;
 
 /// The groups `all`, `up` and `down` of the source `cluster`.
@@ -37,7 +38,7 @@ fn policy_group(paths: &Paths, inputs: Option<&Path>, name: &str) -> Option<Resu
     let mut hosts: Vec<String> = clients.into_iter().map(|host| host.name).collect();
     // A master that the wizard has set up manages itself too.
     if paths.wizard_answers().exists() {
-        let machine = HostFacts::detect().this_machine();
+        let machine = this_machine(&HostFacts::detect());
         if !hosts.iter().any(|host| HostName::new(host).is_this_machine(&machine)) {
             // The short name would also select a namesake in another domain.
             let own = kernel_host_name();

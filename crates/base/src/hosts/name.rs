@@ -23,7 +23,12 @@ pub struct ThisMachine {
     pub name: String,
     /// Those of its interfaces. Loopback addresses need not be among them.
     pub addresses: Vec<IpAddr>,
+    /// A master also knows itself by its key, behind NAT and without DNS.
+    pub has_own_key: Option<KeyTest>,
 }
+
+/// Whether the key that is pinned for a name or its addresses is that of this machine. `None`: no key is pinned.
+pub type KeyTest = fn(&str, &[IpAddr]) -> Option<bool>;
 
 /// The name that hostname(1) prints. It is empty if the kernel has none.
 pub fn kernel_host_name() -> String {
@@ -111,8 +116,8 @@ impl<'a> HostName<'a> {
 
     /// Whether this is an address, the full name or the short name of this machine.
     ///
-    /// Its short name in another domain may be a second name of this machine, or a namesake in another data centre. Only then is the
-    /// resolver asked, so a long list of hosts causes few look-ups.
+    /// Its short name in another domain may be a second name of this machine, or a namesake in another data centre. Only then are the
+    /// resolver and the keys asked, so a long list of hosts causes few look-ups.
     pub fn is_this_machine(self, machine: &ThisMachine) -> bool {
         self.is_machine(machine, &addresses_of)
     }
@@ -133,13 +138,17 @@ impl<'a> HostName<'a> {
             return true;
         }
         let addresses = resolve(self.0);
-        if addresses.is_empty() {
-            // Installers write `localdomain` where they know no domain.
-            return own.domain().is_none_or(|domain| domain == "localdomain");
-        }
-        addresses
+        if addresses
             .iter()
             .any(|address| address.is_loopback() || machine.addresses.contains(address))
+        {
+            return true;
+        }
+        if let Some(has_own_key) = machine.has_own_key.and_then(|test| test(self.0, &addresses)) {
+            return has_own_key;
+        }
+        // Installers write `localdomain` where they know no domain.
+        addresses.is_empty() && own.domain().is_none_or(|domain| domain == "localdomain")
     }
 }
 
@@ -202,9 +211,9 @@ mod tests {
     fn namesake_is_another_machine() {
         let resolve = |name: &str| match name {
             "admin.dc1" | "admin.backup" => vec![IpAddr::from([192, 0, 2, 1])],
-            "admin.dc2" => vec![IpAddr::from([192, 0, 2, 2])],
+            "admin.dc2" | "admin.nat" => vec![IpAddr::from([192, 0, 2, 2])],
             "admin.lan" => vec![IpAddr::from([127, 0, 1, 1])],
-            "admin.unknown" => Vec::new(),
+            "admin.unknown" | "admin.roaming" => Vec::new(),
             _ => panic!("{name} was looked up"),
         };
         for (own, name, is_own) in [
@@ -218,6 +227,8 @@ mod tests {
             ("admin.dc1", "admin.unknown", false),
             ("admin.dc1", "web.dc1", false),
             ("admin.dc1", "192.0.2.2", false),
+            ("admin.dc1", "admin.nat", true),
+            ("admin", "admin.roaming", false),
             ("admin", "admin.dc1", true),
             ("admin", "admin.dc2", false),
             ("admin", "admin.unknown", true),
@@ -225,6 +236,11 @@ mod tests {
         ] {
             let machine = ThisMachine {
                 name: own.into(),
+                has_own_key: Some(|name, _| match name {
+                    "admin.nat" => Some(true),
+                    "admin.roaming" => Some(false),
+                    _ => None,
+                }),
                 addresses: vec![IpAddr::from([192, 0, 2, 1])],
             };
             assert_eq!(

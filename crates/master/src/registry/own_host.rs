@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::names::is_address;
 use super::{Listed, Record, Registry, lines};
 use crate::Master;
-use crate::names::{addresses_of, single};
+use crate::names::{addresses_of, single, this_machine};
 use dsau_base::hosts::{HostName, ThisMachine};
 use dsau_base::text::{FileError, normalized_host_name, same_host};
 use dsau_policy::KnownHost;
@@ -37,7 +37,7 @@ impl Registry {
 
     /// The listed hosts that are this master: by their names, or by the key that the members of a cluster share.
     pub(crate) fn masters(&self) -> BTreeSet<&str> {
-        let machine = HostFacts::detect().this_machine();
+        let machine = this_machine(&HostFacts::detect());
         let own = Vec::from_iter(self.identities.iter().filter(|(name, _)| self.is_own(name, &machine)));
         let is_master = |(name, record): &(&String, &Record)| {
             own.iter()
@@ -52,7 +52,7 @@ impl Registry {
 
     /// The hosts of `cfrun.hosts`, and the master itself.
     pub(crate) fn listed_hosts(&self, master: &Master) -> Result<Listed, FileError> {
-        let (mut listed, machine) = (lines(master)?, HostFacts::detect().this_machine());
+        let (mut listed, machine) = (lines(master)?, this_machine(&HostFacts::detect()));
         if !listed.keys().any(|name| self.is_own(name, &machine)) {
             // Under the name that cfrun has given it.
             let known = self.identities.keys().find(|name| self.is_own(name, &machine));

@@ -11,7 +11,7 @@ use super::targets::{Targets, is_active};
 use super::value_index::ValueIndex;
 use crate::Master;
 use crate::history::FileStamp;
-use crate::names::single;
+use crate::names::{single, this_machine};
 use crate::registry::Record;
 use crate::registry::access::Site;
 use dsau_policy::facts::HostFacts;
@@ -108,7 +108,7 @@ impl Snapshot {
                     .or_else(|| single(self.by_key.names(key.into())))
                     .map(String::as_str)
             }
-            Client::Local(host) => self.targets.registry.own_name(&host.this_machine()),
+            Client::Local(host) => self.targets.registry.own_name(&this_machine(host)),
             Client::Unknown => None,
         }
     }

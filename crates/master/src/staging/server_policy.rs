@@ -7,6 +7,7 @@ use bstr::{BString, ByteSlice};
 
 use crate::Master;
 use crate::history::{Contents, Inputs, TreeState, file_of};
+use crate::names::this_machine;
 use crate::staging::{StagingError, Targets};
 use dsau_policy::Outline;
 use dsau_policy::facts::HostFacts;
@@ -28,7 +29,7 @@ impl Master {
             }
             Err(error) => return Err(error),
         };
-        let own = targets.registry.own_name(&HostFacts::detect().this_machine());
+        let own = targets.registry.own_name(&this_machine(&HostFacts::detect()));
         let own = targets.revision_of(own.unwrap_or_default()).number;
         let pushes = self.history_dir();
         // If its own revision is lost, the node still serves the others.

@@ -10,7 +10,7 @@ use nix::sys::utsname::uname;
 
 use super::{Identity, LANGUAGE_VERSION, distribution};
 use crate::canonify;
-use dsau_base::hosts::{HostName, ThisMachine};
+use dsau_base::hosts::HostName;
 use dsau_base::sys::time_limit::DetachedCall;
 use dsau_base::sys::{Paths, names, replace};
 
@@ -74,14 +74,6 @@ impl HostFacts {
         HostFacts {
             identity: Identity::read(&paths.inputs()),
             ..HostFacts::detect()
-        }
-    }
-
-    /// Its own name and addresses, whatever its master calls it.
-    pub fn this_machine(&self) -> ThisMachine {
-        ThisMachine {
-            name: self.full.clone(),
-            addresses: self.interfaces.iter().map(|interface| interface.address).collect(),
         }
     }
 

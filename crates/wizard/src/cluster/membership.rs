@@ -103,7 +103,8 @@ impl Cluster {
         self.node_named(names, name) == Some(self.here.as_str())
     }
 
-    /// The member that a name means. Its short name in another domain means it only if that resolves to one of its addresses.
+    /// The member that a name means. Its short name in another domain means it only if that has one of its addresses, or the key
+    /// that the members of a master share.
     fn node_named(&self, names: &dyn NameService, name: &str) -> Option<&str> {
         let name = HostName::new(name);
         let node = self
@@ -118,7 +119,11 @@ impl Cluster {
         if is_here {
             addresses.extend(names.interfaces());
         }
-        let machine = ThisMachine { name: full, addresses };
+        let machine = ThisMachine {
+            name: full,
+            addresses,
+            has_own_key: Some(dsau_master::names::has_own_key),
+        };
         name.is_machine(&machine, &|name| names.addresses(name))
             .then_some(node.name.as_str())
     }

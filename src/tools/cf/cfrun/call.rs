@@ -299,6 +299,7 @@ impl<'a> Call<'a> {
             }
             if let Err(error) = concluded {
                 stderr_line(&format!("cfrun: {error}"));
+                self.is_unrecorded.set(true);
             }
             results.is_repeatable = push.is_repeatable();
         }

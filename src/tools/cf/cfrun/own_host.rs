@@ -7,6 +7,7 @@ use bstr::BString;
 use crate::tools::cf::policy_check;
 use dsau_base::hosts::{CfrunHost, CfrunHosts, HostName, ThisMachine};
 use dsau_base::sys::Paths;
+use dsau_master::names::{has_own_key, this_machine};
 use dsau_policy::facts::HostFacts;
 use dsau_transfer::keys::KeyStore;
 use dsau_wizard::names::{self, NameService, ResolvedHost, SystemNameService};
@@ -31,6 +32,7 @@ fn unlisted_master(list: &CfrunHosts, paths: &Paths) -> Option<CfrunHost> {
     let machine = ThisMachine {
         name: own.name.clone(),
         addresses: names.interfaces(),
+        has_own_key: Some(has_own_key),
     };
     let is_loopback = |host: &CfrunHost| host.name.parse().is_ok_and(|address: IpAddr| address.is_loopback());
     if list
@@ -57,7 +59,7 @@ fn unlisted_master(list: &CfrunHosts, paths: &Paths) -> Option<CfrunHost> {
 pub fn position(hosts: &[&CfrunHost]) -> Option<usize> {
     let added = hosts.iter().position(|host| host.own_address.is_some());
     added.or_else(|| {
-        let machine = HostFacts::detect().this_machine();
+        let machine = this_machine(&HostFacts::detect());
         hosts
             .iter()
             .position(|host| HostName::new(&host.name).is_this_machine(&machine))

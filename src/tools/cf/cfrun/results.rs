@@ -224,7 +224,12 @@ impl<'a> Results<'a> {
         if let Some(records) = self.records.filter(|_| !unsaved.is_empty())
             && let Err(error) = attempts::record(records, unsaved)
         {
-            ::log::info!("cannot record this run for --retry: {error}");
+            let message = format!("cannot record this run for --retry: {error}");
+            if error.kind() == std::io::ErrorKind::PermissionDenied {
+                ::log::info!("{message}");
+            } else {
+                stderr_line(&format!("cfrun: warning: {message}"));
+            }
         }
     }
 

@@ -15,6 +15,7 @@ use dsau_base::sys::Paths;
 use dsau_base::text::{normalized_host_name, same_host};
 use dsau_master::Master;
 use dsau_master::groups::Groups;
+use dsau_master::names::this_machine;
 use dsau_policy::facts::HostFacts;
 
 /// What the arguments select.
@@ -127,7 +128,7 @@ fn named(text: &str, all: &[&CfrunHost], source: &mut SystemSources) -> Result<H
 fn keep_named(selection: &mut Selection<'_>, named: &HostSet, file: &Path) {
     let written = |host: &CfrunHost, name: &str| same_host(&host.name, name) || same_host(&host.written, name);
     // The master may be listed by its short name, which must not make it answer for a namesake.
-    let machine = LazyCell::new(|| HostFacts::detect().this_machine());
+    let machine = LazyCell::new(|| this_machine(&HostFacts::detect()));
     let is_own = |name: &str| HostName::new(name).is_this_machine(&machine);
     let is_alike = |host: &CfrunHost, name: &str| {
         let typed = HostName::new(name);

@@ -12,7 +12,7 @@ use dsau_master::fleet::{
     Archive, ExpectedHost, HostRole, HostState, HostView, MasterTree, Overview, ReportedRevision, Revisions, Sources,
     StoredReport,
 };
-use dsau_master::names::find_listed;
+use dsau_master::names::{find_listed, this_machine};
 use dsau_master::staging::Targets;
 use dsau_master::{Master, attempts};
 use dsau_policy::facts::HostFacts;
@@ -41,7 +41,7 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
         let Revision { number, id, .. } = targets.as_ref()?.revision_of(name);
         Some(ReportedRevision { number, id })
     };
-    let expected = expected(master, &host.this_machine(), &listed, &reports, &target);
+    let expected = expected(master, &this_machine(&host), &listed, &reports, &target);
     let is_foreign =
         |stored: &&StoredReport| !stored.receiver.is_empty() && !HostName::new(&stored.receiver).is_alike(&host.full);
     let former_owners: BTreeSet<&str> = reports

@@ -25,6 +25,7 @@ use dsau_base::hosts::{BatchSizes, Host, HostName};
 use dsau_fanout::fan::history::{HostFilter, OpenReport, RunReport};
 use dsau_fanout::fan::reboot::{Access, Controller, Entry, Phase, Plan, upgrade_script, wait_until_idle};
 use dsau_fanout::fan::{Report, State};
+use dsau_master::names::this_machine;
 use dsau_policy::facts::HostFacts;
 
 /// Refuses a `--retry` that could reboot a host twice, or whose options do not fit its report.
@@ -141,7 +142,7 @@ pub fn run(
     let all = earlier_run.and_then(|run| run.select(HostFilter::All).ok());
     let sizes = options.batch.clone().unwrap_or_else(|| BatchSizes::of(1));
     let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").map_err(cannot_run)?;
-    let machine = LazyCell::new(|| HostFacts::detect().this_machine());
+    let machine = LazyCell::new(|| this_machine(&HostFacts::detect()));
     let controller = Controller {
         boot_id: boot_id.trim().into(),
         is_named_by: &|host| {
