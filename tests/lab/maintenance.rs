@@ -256,13 +256,14 @@ fn reboot_replaces_old_code_and_loses_nothing() {
         "app.service runs an old app",
         "/srv/data is no longer mounted",
         "app.socket",
+        "loop.service",
     ] {
         assert!(messages.contains(text), "{text}: {messages}");
     }
 
     lab.ok(
         "a",
-        "mount -t tmpfs data /srv/data && touch /run/ready && systemctl start app.socket",
+        "mount -t tmpfs data /srv/data && touch /run/ready && systemctl stop loop && systemctl start app.socket loop",
     );
     let ran = lab.sh("master", "cexec --reboot --retry unfinished --health-timeout 60");
     assert!(ran.code == 0 && ran.err.contains("job.service"), "{}", ran.all());

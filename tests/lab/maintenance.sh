@@ -19,5 +19,13 @@ printf '[Timer]\nOnStartupSec=1\nAccuracySec=1ms\n[Install]\nWantedBy=timers.tar
 systemctl enable --now app.socket
 systemctl enable job.timer
 
-# A backup that ends when the test allows it.
-systemd-run systemd-inhibit --what=shutdown --why=backup sh -c 'until [ -e /root/go ]; do sleep 0.1; done; touch /root/saved'
+# A service that crashes again and again after the next boot, too slowly for the start limit.
+printf '[Service]\nExecStart=/bin/sh -c "test -e /run/ready && exec sleep 7777; test -e /run/crashed && sleep 4; touch /run/crashed; exit 1"
+Restart=always\n[Install]\nWantedBy=multi-user.target\n' >loop.service
+systemctl enable --now loop
+
+# A backup with a mount of its own, which ends when the test allows it.
+mkdir /srv/snapshot
+mount -t tmpfs snapshot /srv/snapshot
+systemd-run systemd-inhibit --what=shutdown --why=backup \
+    sh -c 'until [ -e /root/go ]; do sleep 0.1; done; umount /srv/snapshot; touch /root/saved'

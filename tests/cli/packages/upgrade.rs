@@ -72,6 +72,17 @@ fn dnf5_upgrades_and_counts() {
 }
 
 #[test]
+fn upgrade_outlives_its_terminal() {
+    let script = r#"use_apt; package tool 1; index; refresh; install_now tool
+        deb tool 2-1 '' "touch $work/began; until [ -e $work/go ]; do sleep 0.1; done"; index
+        "$work/cexec" --local -N -w localhost --upgrade & until [ -e $work/began ]; do sleep 0.1; done
+        kill -s HUP $!; wait $! || touch $work/go
+        cexec_upgrade; installed"#;
+    run(&["apt-get", "dpkg-deb"], &format!("{TOOLS}\n{script}"))
+        .inspect(|said| said.has(&["status 0\ninstalled: tool=2"]));
+}
+
+#[test]
 fn apt_waits_for_the_lock_keeps_edits_and_removes_nothing() {
     let script = r#"use_apt; configured_package app; package old 1; index; refresh; install_now app old; echo mine >/etc/app/main.conf
         cp -r "$work/app_1" "$work/app_2"; echo new >"$work/app_2/etc/app/main.conf"; deb app 2; index

@@ -3,7 +3,7 @@
 use clap::builder::NonEmptyStringValueParser;
 
 use dsau_base::text::parse_duration;
-use dsau_fanout::fan::reboot::{Settings, When, upgrade_script};
+use dsau_fanout::fan::reboot::{Settings, When, local_upgrade_script};
 
 /// Seconds. The firmware of a server may take many minutes.
 pub const REBOOT_TIMEOUT: u64 = 900;
@@ -69,7 +69,7 @@ impl RebootOptions {
 
     /// For `--local`, which takes no turns.
     pub fn upgrade_script(&self) -> Option<Vec<u8>> {
-        self.upgrade.then(|| upgrade_script(self.local_timeout()))
+        self.upgrade.then(|| local_upgrade_script(self.local_timeout()))
     }
 
     /// How many seconds this machine may be busy.

@@ -35,7 +35,13 @@ pub struct Condition {
     failed_units: Vec<String>,
     /// The failed units that a timer has started.
     failed_jobs: Vec<String>,
+    /// The services that systemd has restarted within the last half minute.
+    restarting: Vec<String>,
     mounts: Vec<String>,
+    /// The mount points that a boot mounts.
+    fstab: Vec<String>,
+    /// Which packages are half installed, and what to do.
+    unfinished: Option<String>,
     /// The units that are not started on demand: those that are active, and those that are enabled and are not.
     running_services: Vec<String>,
     stopped_services: Vec<String>,
@@ -72,6 +78,12 @@ impl Condition {
                 "job" => condition.jobs.push(value),
                 "failed-job" => condition.failed_jobs.push(value),
                 "mount" if !condition.mounts.contains(&value) => condition.mounts.push(value),
+                "fstab" => condition.fstab.push(value),
+                "restarting" => condition.restarting.push(value),
+                "unfinished" => {
+                    condition.unhealthy.push(value.clone());
+                    condition.unfinished = Some(value);
+                }
                 "pause" => condition.pause = Some(value),
                 "unit" => condition.failed_units.push(value),
                 "running" => condition.running_services.push(value),
@@ -127,9 +139,35 @@ impl Condition {
         }
     }
 
+    /// A half installed kernel may not boot. That is waited for like a lock, because somebody may repair it meanwhile.
+    pub(super) fn can_reboot(&self) -> Result<(), Obstacle> {
+        self.is_idle(true)?;
+        match &self.unfinished {
+            Some(cause) => Err(Obstacle::Transient(cause.clone())),
+            None => Ok(()),
+        }
+    }
+
+    /// The mounts that have ended without a reboot and are not in fstab(5), such as the snapshot of a backup.
+    pub(super) fn temporary_mounts(&self, before: &Baseline) -> Vec<String> {
+        let mut points = self.lost_mounts(before);
+        points.retain(|point| self.boot_id == before.boot_id && !self.fstab.contains(point));
+        points
+    }
+
+    pub(super) fn lost_mounts(&self, before: &Baseline) -> Vec<String> {
+        before
+            .mounts
+            .iter()
+            .filter(|point| !self.mounts.contains(point))
+            .cloned()
+            .collect()
+    }
+
     pub(super) fn baseline(&self) -> Baseline {
         Baseline {
-            failed_units: [&self.failed_units[..], &self.failed_jobs].concat(),
+            boot_id: self.boot_id.clone(),
+            failed_units: [&self.failed_units[..], &self.failed_jobs, &self.restarting].concat(),
             mounts: self.mounts.clone(),
             running_services: self.running_services.clone(),
             was_booting: self.is_booting,
@@ -164,10 +202,16 @@ impl Condition {
             .iter()
             .filter(|unit| before.running_services.contains(unit));
         let stopped = stopped.map(|unit| format!("unit {unit} is enabled, and no longer runs"));
-        let unmounted = before.mounts.iter().filter(|point| !self.mounts.contains(point));
+        let restarting = self
+            .restarting
+            .iter()
+            .filter(|unit| !before.failed_units.contains(unit));
+        let restarting = restarting.map(|unit| format!("unit {unit} was restarted, and has not lasted 30 s since"));
+        let unmounted = self.lost_mounts(before).into_iter();
         let unmounted = unmounted.map(|point| format!("{point} is no longer mounted, and must be mounted again"));
         unmounted
             .chain(failed)
+            .chain(restarting)
             .chain(stopped)
             .chain(self.unhealthy.iter().cloned())
             .collect()

@@ -28,10 +28,15 @@ failed_units() {
 lasting_units() {
     units=$(systemctl list-units --type=service,socket,timer,path,mount,automount,swap,target --all --plain --full --no-legend | cut -d ' ' -f 1)
     properties=Id,Type,TriggeredBy,WantedBy,RequiredBy,UnitFileState,ActiveState,SubState,ConditionResult,ConditionTimestampMonotonic
+    properties=$properties,NRestarts,ExecMainStartTimestampMonotonic
+    IFS=. read -r now _ </proc/uptime
     # shellcheck disable=SC2086 # a list of names
     { systemctl show -p $properties -- $units; echo; } | while IFS='=' read -r key value; do
         case $key=$value in
-        Type=idle | TriggeredBy=?* | Id=corosync* | Id=cmcluster.service | Id=sbd.service) is_ignored=yes ;;
+        Type=idle | Id=corosync* | Id=cmcluster.service | Id=sbd.service) is_ignored=yes ;;
+        TriggeredBy=?*) is_triggered=yes ;;
+        NRestarts=[1-9]*) was_restarted=yes ;;
+        ExecMainStartTimestampMonotonic=[1-9]*) age=$((now + 1 - value / 1000000)) ;;
         Id=*) unit=$value ;;
         Type=*) type=$value ;;
         WantedBy=?* | RequiredBy=?*) is_wanted=yes ;;
@@ -41,6 +46,10 @@ lasting_units() {
         ConditionResult=no) is_unmet=yes ;;
         ConditionTimestampMonotonic=[1-9]*) is_tested=yes ;;
         =)
+            # A service that crashes every few seconds is active at almost every look, so it has to last half a minute.
+            case ${is_ignored-}:${was_restarted-}:${active-}:${age-} in :yes:activ*:? | :yes:activ*:[12]?) say restarting "$unit" ;; esac
+            # A service with a socket may exit when it is idle, so it never counts as stopped.
+            case ${is_triggered-}:${file-}:${state-} in yes:enabled*:running) ;; yes:*) is_ignored=yes ;; esac
             # The bus starts the first kind on demand. The second is a job for some boots only, such as the first.
             case ${type-}:${is_wanted-}:${is_unmet-}:${is_tested-} in dbus::* | oneshot:*:yes:yes) is_ignored=yes ;; esac
             case ${unit-}:${file-} in *.swap:generated) file=enabled ;; esac
@@ -50,6 +59,7 @@ lasting_units() {
             :enabled*:inactive:* | :enabled*:activating:*) say stopped "$unit" ;;
             esac
             unit='' is_ignored='' type='' is_wanted='' file='' active='' state='' is_unmet='' is_tested=''
+            is_triggered='' was_restarted='' age=''
             ;;
         esac
     done
@@ -64,17 +74,18 @@ mount_points() {
         overlay | squashfs | nsfs | rpc_pipefs | fuse.gvfsd-fuse | fuse.portal | fuse.lxcfs) continue ;;
         esac
         case $point/ in
-        /proc/* | /sys/* | /dev/* | /run/* | /tmp/?* | /var/tmp/?* | /snap/?* | /var/snap/?*) continue ;;
+        /proc/* | /sys/* | /dev/* | /run/* | /tmp/?* | /var/tmp/?* | /snap/?* | /var/snap/?* | */.zfs/snapshot/*) continue ;;
         /var/lib/docker/?* | /var/lib/containers/storage/?* | /var/lib/containerd/?* | /var/lib/kubelet/?* | /var/lib/lx[cd]/?*) continue ;;
         esac
         for top in $on_demand; do case $point/ in "$top"/*) continue 2 ;; esac; done
         say mount "$point"
     done </proc/1/mounts
+    grep -sv -e '^ *#' -e noauto /etc/fstab | while read -r _ point _; do say fstab "${point%/}"; done
 }
 
 unfinished_packages() {
     names=$(dpkg-query -W -f '${db:Status-Status} ${Package}\n' 2>/dev/null | sed -nE 's/^(half-[a-z]*|unpacked) / /p' | head -n 5 | tr -d '\n')
-    [ -z "$names" ] || say unhealthy "dpkg has not finished with$names; run 'dpkg --configure -a'"
+    [ -z "$names" ] || say unfinished "dpkg has not finished with$names; run 'dpkg --configure -a'"
 }
 
 # The programs that block a shutdown. Before version 257, systemd lets root pass them.
@@ -128,6 +139,7 @@ look() {
             esac
         fi
         for task in "$TASKS"/*; do ! is_running "$task" || say task "${task##*/}"; done
+        [ "$1" = boot ] || unfinished_packages
         if [ "$1" = upkeep ] || [ "$1" = preview ]; then
             find_manager
             [ -z "$manager" ] || say upgrade "${refresh:+$refresh && }$install"
@@ -137,7 +149,6 @@ look() {
         if [ "$1" != boot ] && [ "$1" != upkeep ]; then
             ! has_systemd || { failed_units; lasting_units; }
             mount_points
-            unfinished_packages
             ! has_policy || policy_services
             [ ! -e /etc/cmcluster/cmclconfig ] || cluster "$1"
             eval "$PAUSE" 2>/dev/null | grep '^paused' | say_each pause
@@ -178,6 +189,16 @@ run_command() {
     [ "$1" = "$boot_id" ] || { echo 'dsau: the host has rebooted before the result of the command was known' >&2; exit 1; }
     shift
     task "$@"
+}
+
+# upgrade_here SCRIPT: the upgrade of the own machine outlives its terminal.
+upgrade_here() {
+    [ "$(id -u)" = 0 ] || exec /bin/sh -c "$1"
+    name=local-$$-$(date +%s)
+    (task "$name" '/bin/sh /dev/fd/9' "$1")
+    result=$?
+    rm -rf "${TASKS:?}/$name"
+    exit $result
 }
 
 # kill_task NAME

@@ -57,7 +57,7 @@ fn check() -> Result<(), NotIdle> {
         return Err(NotIdle::Paused(pause));
     }
     condition
-        .is_idle(true)
+        .can_reboot()
         .map_err(Obstacle::into_text)
         .map_err(NotIdle::Busy)
 }

@@ -31,7 +31,7 @@ pub use idle::wait_until_idle;
 pub use plan::{Controller, Entry, Plan};
 pub use record::{Phase, Progress, Settings, When};
 pub use remote::{Access, Event};
-pub use scripts::upgrade_script;
+pub use scripts::{local_upgrade_script, upgrade_script};
 pub use turn::Ending;
 pub use workers::run_batch;
 

@@ -77,6 +77,8 @@ impl Phase {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Baseline {
+    /// The boot in which it was taken.
+    pub boot_id: String,
     pub failed_units: Vec<String>,
     /// The active units of all types.
     pub running_services: Vec<String>,
@@ -99,6 +101,9 @@ pub struct Progress {
     pub baseline: Option<Baseline>,
     /// The services that ran before, and no longer do.
     pub lost_services: Vec<String>,
+    /// With `--health`, a host is done without these.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lost_mounts: Vec<String>,
     /// The jobs of timers that have newly failed.
     pub failed_jobs: Vec<String>,
     /// Why the host needs a reboot at the end of its turn.

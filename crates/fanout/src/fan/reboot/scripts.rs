@@ -16,3 +16,8 @@ pub(super) fn host_script(call: &[&[u8]]) -> Vec<u8> {
 pub fn upgrade_script(seconds: u64) -> Vec<u8> {
     format!("#!/bin/sh\n{}upgrade {seconds}\n", ssh::without_comments(PACKAGES)).into_bytes()
 }
+
+/// As [`upgrade_script`], for this machine. The upgrade goes on if the script is killed.
+pub fn local_upgrade_script(seconds: u64) -> Vec<u8> {
+    host_script(&[b"upgrade_here", &upgrade_script(seconds)])
+}

@@ -210,6 +210,24 @@ fn only_a_certain_no_spares_the_reboot() {
 }
 
 #[test]
+fn half_installed_host_is_not_rebooted() {
+    let mut fake = Fake {
+        after_command: "unfinished linux-image",
+        ..Fake::default()
+    };
+    assert!(fake.failure().contains("linux-image"));
+    assert_eq!((fake.boots, fake.is_halted), (0, false));
+}
+
+#[test]
+fn only_a_mount_that_ends_by_itself_is_temporary() {
+    let before = condition("boot b0\nmount /data\nmount /snapshot").baseline();
+    let temporary = |lines| condition(lines).temporary_mounts(&before);
+    assert_eq!(temporary("boot b0\nfstab /data"), ["/snapshot"]);
+    assert!(temporary("boot b1\nfstab /data").is_empty());
+}
+
+#[test]
 fn busy_node_stays_in_its_cluster() {
     for line in ["installer dpkg (process 7)", "inhibitor backup"] {
         for (seconds, boots) in [(20, 1), (999, 0)] {

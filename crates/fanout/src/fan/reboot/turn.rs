@@ -283,7 +283,11 @@ impl<M: Machine> Turn<'_, M> {
                 return Ok(Ok(true));
             }
             let is_due = turn.settings.when == When::Always || condition.reboot_needed != Some(false);
-            let verdict = condition.is_idle(is_due);
+            let verdict = if is_due {
+                condition.can_reboot()
+            } else {
+                condition.is_idle(false)
+            };
             if let Some(reason) = condition.reboot_reason().filter(|_| is_due && verdict.is_ok()) {
                 turn.machine.say(&format!("it needs a reboot: {reason}"));
             }
@@ -315,7 +319,8 @@ impl<M: Machine> Turn<'_, M> {
             }
             if !is_requested && !condition.is_stopping {
                 // Since the command began, another node may have failed, or somebody may have started this one.
-                turn.take_out()?;
+                let condition = turn.take_out()?;
+                turn.forget_temporary_mounts(&condition)?;
                 turn.machine.say("rebooting");
                 match turn.machine.act(Action::Reboot, &turn.progress) {
                     Err(State::Exited(BUSY)) => _ = turn.prepare_reboot()?,
@@ -324,6 +329,22 @@ impl<M: Machine> Turn<'_, M> {
             }
             Ok(Err(Obstacle::Transient("it has not gone down".into())))
         })
+    }
+
+    fn forget_temporary_mounts(&mut self, condition: &Condition) -> Result<(), State> {
+        let Some(before) = &mut self.progress.baseline else {
+            return Ok(());
+        };
+        let points = condition.temporary_mounts(before);
+        if points.is_empty() {
+            return Ok(());
+        }
+        before.mounts.retain(|point| !points.contains(point));
+        self.machine.say(&format!(
+            "warning: unmounted meanwhile, and not in /etc/fstab: {}",
+            points.join(", ")
+        ));
+        self.machine.record(&self.progress)
     }
 
     fn join(&mut self) -> Result<(), State> {
@@ -371,7 +392,9 @@ impl<M: Machine> Turn<'_, M> {
             .cluster
             .as_ref()
             .is_some_and(|cluster| cluster.is_node_halted());
+        self.forget_temporary_mounts(&condition)?;
         let before = self.progress.baseline.clone().unwrap_or_default();
+        self.progress.lost_mounts = condition.lost_mounts(&before);
         self.progress.lost_services = condition.lost_services(&before);
         self.progress.failed_jobs = condition.newly_failed_jobs(&before);
         if self.settings.health.is_some() {

@@ -229,6 +229,10 @@ fn warn_of_leftovers(Entry { host, progress, .. }: &Entry) {
             progress.lost_services.join(", ")
         ));
     }
+    if !progress.lost_mounts.is_empty() {
+        let points = progress.lost_mounts.join(", ");
+        stderr_line(&format!("cexec: warning: no longer mounted on {}: {points}", host.name));
+    }
     if !progress.failed_jobs.is_empty() {
         let jobs = progress.failed_jobs.join(", ");
         stderr_line(&format!(
