@@ -67,17 +67,11 @@ pub use services::{cluster, dismiss_rejections, owe_reloads};
 pub use sources::servers::Servers;
 pub use sources::{OpenOptions, Sources};
 
-// SHIM: dsau_agent::undo -> dsau_agent::changes::undo
 pub use changes::undo;
-// SHIM: dsau_agent::event -> dsau_agent::reporting::event
 pub use reporting::event;
-// SHIM: dsau_agent::report -> dsau_agent::reporting::report
 pub use reporting::report;
-// SHIM: dsau_agent::lastgood -> dsau_agent::revisions::last_good
-pub use revisions::last_good as lastgood;
-// SHIM: dsau_agent::trial -> dsau_agent::revisions::trial
+pub use revisions::last_good;
 pub use revisions::trial;
-// SHIM: dsau_agent::owner -> dsau_agent::rules::owner
 pub use rules::owner;
 
 /// Runs the agent.

@@ -45,11 +45,6 @@ impl Groups {
         self.0.site_rules()
     }
 
-    // SHIM: is_strict() -> site_rules().FIELD
-    pub fn is_strict(&self) -> bool {
-        self.site_rules().is_strict()
-    }
-
     pub fn names(&self) -> BTreeSet<String> {
         self.0.groups()
     }

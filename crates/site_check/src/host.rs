@@ -15,7 +15,7 @@ use std::rc::Rc;
 use bstr::{BStr, BString, ByteSlice};
 
 use crate::Site;
-use crate::policy::{Loaded, PolicyKey, UNKNOWN, host_variable};
+use crate::policy::{Loaded, PolicyKey, UNKNOWN};
 use crate::tree::ClassNames;
 use dsau_base::hosts::HostName;
 use dsau_base::template::GoldenTemplate;
@@ -218,7 +218,7 @@ impl<'s> Host<'s> {
     }
 
     fn precedence(&self) -> Precedence<'_> {
-        Precedence::in_site(self.site.outline.site_rules(), self.classes.subgroups())
+        Precedence::new(self.site.outline.site_rules(), self.classes.subgroups())
     }
 
     /// The names in a directory that may be classes of this host, in order.
@@ -314,7 +314,7 @@ impl<'s> Host<'s> {
             for class in own_classes(self.name).iter().filter(|class| is_host(class)) {
                 context.define(class);
             }
-            context.set("host", host_variable(self.name));
+            context.set("host", dsau_base::hosts::HostName::new(self.name).short());
             context.set("fqhost", self.name);
         }
     }

@@ -46,11 +46,6 @@ pub(super) struct Policies {
     system: OnceCell<HostFacts>,
 }
 
-/// `$(host)`. Unlike [`dsau_base::hosts::HostName::short`], it cuts an address too.
-pub(super) fn host_variable(name: &str) -> &str {
-    name.split('.').next().unwrap_or_default()
-}
-
 impl Site {
     pub(super) fn policy(&self, key: &PolicyKey, name: &str) -> Loaded {
         let mut loaded = self.policies.loaded.borrow_mut();
@@ -82,7 +77,7 @@ impl Site {
         read: Reader<'_>,
     ) -> Result<[Program; 3], Vec<PolicyError>> {
         let host = HostFacts {
-            short: host_variable(name).into(),
+            short: dsau_base::hosts::HostName::new(name).short().into(),
             full: name.into(),
             ..self.policies.system.get_or_init(HostFacts::of_system).clone()
         };

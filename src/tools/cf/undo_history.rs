@@ -9,7 +9,7 @@ use jiff::{Timestamp, Zoned};
 use serde_json::{Value, json};
 
 use crate::tools::cf::policy_check;
-use dsau_agent::lastgood::{MAIN, PolicySnapshot};
+use dsau_agent::last_good::{MAIN, PolicySnapshot};
 use dsau_agent::undo::describe::{changed_properties, counts, described, json_of, name, shown};
 use dsau_agent::undo::{ObjectChange, Progress, Refusal, UndoError, UndoStore, undo_run};
 use dsau_base::diag::{Exit, Fail, Out, harmless, plain, stderr_line};

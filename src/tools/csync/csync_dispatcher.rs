@@ -11,7 +11,7 @@ use dsau_base::hosts::{HostName, kernel_host_name};
 use dsau_base::sys::Paths;
 use dsau_cluster::applied::Applied;
 use dsau_cluster::configuration::Configuration;
-use dsau_cluster::control::running_on;
+use dsau_cluster::engine::running_on;
 use dsau_cluster::engine::{Engine, LocalRunner};
 use dsau_cluster::model::{ClusterConfig, Node};
 use dsau_setup::remote::SshRemote;

@@ -46,7 +46,7 @@ fn policy_group(paths: &Paths, inputs: Option<&Path>, name: &str) -> Option<Resu
             hosts.push(if is_ambiguous { machine.name } else { own });
         }
     }
-    Some(dsau_master::staging::group_members(paths, &groups, name, &hosts).map_err(ListError::new))
+    Some(dsau_master::groups::group_members(paths, &groups, name, &hosts).map_err(ListError::new))
 }
 
 /// The groups that host lists can name.

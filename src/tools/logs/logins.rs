@@ -6,9 +6,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use dsau_base::hosts::Host;
+use dsau_base::hosts::HostName;
 use dsau_base::sys::{self, Paths};
 use dsau_fanout::ssh::user_config;
-use dsau_master::fleet::same_name;
 use dsau_setup::process::ScriptOutput;
 use dsau_setup::remote::{RemoteError, ScriptCall, ScriptRunner, SshRemote};
 use dsau_wizard::remembered_logins;
@@ -34,7 +34,7 @@ struct LoginFile {
 fn find<'a>(hosts: &'a [Host], name: &str) -> Option<&'a Host> {
     hosts
         .iter()
-        .rfind(|host| host.user.is_some() && same_name(&host.name, name))
+        .rfind(|host| host.user.is_some() && HostName::new(&host.name).is_alike(name))
 }
 
 /// Lines that are not logins are skipped.
@@ -72,7 +72,7 @@ impl LoginFile {
         // Another run may have added logins, and a file that cannot be read must not be replaced.
         *stored = read_file(&self.path)?;
         for login in new {
-            stored.retain(|old| !same_name(&old.name, &login.name));
+            stored.retain(|old| !HostName::new(&old.name).is_alike(&login.name));
             stored.push(login.clone());
         }
         let text: String = stored.iter().map(|login| login.to_string() + "\n").collect();
@@ -113,7 +113,10 @@ impl Logins {
             .iter_mut()
             .filter(|host| host.port.is_none() && !config.sets("port", &host.name))
         {
-            let client = self.of_csync.iter().rfind(|client| same_name(&client.name, &host.name));
+            let client = self
+                .of_csync
+                .iter()
+                .rfind(|client| HostName::new(&client.name).is_alike(&host.name));
             host.port = client.and_then(|client| client.port);
         }
         hosts

@@ -12,10 +12,9 @@ use std::path::{Path, PathBuf};
 use bstr::{BStr, BString, ByteVec};
 use serde::{Deserialize, Serialize};
 
-// SHIM: lastgood::PolicyFile -> reporting::report::PolicyFile (keep this line as a private import)
 use crate::changes::planned::Planned;
 use crate::reporting::redaction;
-pub use crate::reporting::report::PolicyFile;
+use crate::reporting::report::PolicyFile;
 use crate::rules::path_text::absolute_paths;
 use crate::rules::promise::BytesPath;
 use dsau_policy::facts::{HostFacts, Machine};

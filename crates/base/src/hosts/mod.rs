@@ -39,7 +39,7 @@ pub use nodeset::{exact_set, expand_nodeset, expand_rangeset, written};
 pub use range::indices;
 pub use set::HostSet;
 pub use sources::{GroupName, GroupText, ListNote, ListSources};
-pub use spelling::{merge_spellings, short_name, spelled_alike, symmetric_difference};
+pub use spelling::{merge_spellings, symmetric_difference};
 pub use unfold::{in_fold_order, unfolded};
 
 #[cfg(test)]

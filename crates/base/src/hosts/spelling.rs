@@ -8,16 +8,6 @@ use super::set::HostSet;
 use super::sources::ListSources;
 use crate::text::normalized_host_name;
 
-// SHIM: short_name(name) -> HostName::new(name).short()
-pub fn short_name(name: &str) -> &str {
-    HostName::new(name).short()
-}
-
-// SHIM: spelled_alike(one, other) -> HostName::new(one).is_alike(other)
-pub fn spelled_alike(one: &str, other: &str) -> bool {
-    HostName::new(one).is_alike(other)
-}
-
 fn kind(name: &str) -> NameKind {
     HostName::new(name).kind()
 }

@@ -53,8 +53,5 @@ pub use probe::presence;
 pub use survey::{Presence, Running, Survey, detached_packages, unrecorded};
 pub use upkeep::keep_votes;
 
-// SHIM: dsau_cluster::control::running_on -> dsau_cluster::engine::running_on
-pub use crate::engine::running_on;
-
 /// Told what is being done, for `-v`.
 pub type Progress<'a> = &'a dyn Fn(&str);

@@ -54,8 +54,3 @@ pub use report::{Leftover, MAX_NOTES, MAX_REPORT, PolicyCopy, ReportedRevision, 
 pub use revisions::Revisions;
 pub use source::SourceDigest;
 pub use state::HostState;
-
-// SHIM: fleet::same_name(one, other) -> HostName::new(one).is_alike(other)
-pub fn same_name(one: &str, other: &str) -> bool {
-    dsau_base::hosts::HostName::new(one).is_alike(other)
-}

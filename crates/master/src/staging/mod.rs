@@ -61,13 +61,11 @@ pub use crate::registry::Conflict;
 pub use assignment::{Assignment, Client};
 pub use catalog::Catalog;
 pub use departures::Departures;
+pub use listing::RegisteredHost;
 pub use local::LocalRevision;
 pub(crate) use mark::unmark;
 pub use new_hosts::NewHosts;
 pub use plan::Plan;
-// SHIM: staging::group_members -> groups::group_members
-pub use crate::groups::group_members;
-pub use listing::RegisteredHost;
 pub use review::{PrivateFiles, Review, Warning};
 pub use rollback::{Rollback, RollbackError};
 pub use setup::{amend, disable, enable, is_enabled, read, refresh_hosts};

@@ -446,6 +446,6 @@ fn qualified(name: &[u8]) -> Option<(Scope, &[u8])> {
 
 impl<'a> Precedence<'a> {
     pub fn of(context: &'a Context) -> Self {
-        Precedence::in_site(context.site_rules(), &context.subgroups)
+        Precedence::new(context.site_rules(), &context.subgroups)
     }
 }

@@ -23,9 +23,4 @@ impl Context {
             SiteRules::default()
         }
     }
-
-    // SHIM: is_strict() -> site_rules().FIELD
-    pub fn is_strict(&self) -> bool {
-        self.site_rules().is_strict()
-    }
 }

@@ -187,11 +187,6 @@ impl Outline {
         self.constants.site_rules()
     }
 
-    // SHIM: is_strict() -> site_rules().FIELD
-    pub fn is_strict(&self) -> bool {
-        self.constants.is_strict()
-    }
-
     /// An assignment of `StrictSite` that only hosts can evaluate.
     pub fn undecided_strict(&self) -> Option<&Pos> {
         self.undecided_strict.as_ref()

@@ -68,27 +68,12 @@ pub struct Precedence<'a> {
 }
 
 impl<'a> Precedence<'a> {
-    pub fn in_site(site_rules: SiteRules, subgroups: &'a Subgroups) -> Self {
+    pub fn new(site_rules: SiteRules, subgroups: &'a Subgroups) -> Self {
         Precedence { site_rules, subgroups }
-    }
-
-    // SHIM: Precedence::new(is_strict, subgroups) -> Precedence::in_site(site_rules, subgroups)
-    pub fn new(is_strict: bool, subgroups: &'a Subgroups) -> Self {
-        let site_rules = if is_strict {
-            SiteRules::STRICT
-        } else {
-            SiteRules::default()
-        };
-        Precedence::in_site(site_rules, subgroups)
     }
 
     pub fn site_rules(&self) -> SiteRules {
         self.site_rules
-    }
-
-    // SHIM: is_strict() -> site_rules().subgroups_win
-    pub fn is_strict(&self) -> bool {
-        self.site_rules.subgroups_win
     }
 
     pub(super) fn overrides(&self, one: Ranked<'_>, other: Ranked<'_>) -> bool {
@@ -171,7 +156,7 @@ mod tests {
             subgroups_win,
             ..SiteRules::default()
         };
-        let precedence = Precedence::in_site(site_rules, &subgroups);
+        let precedence = Precedence::new(site_rules, &subgroups);
         let mut items = Vec::from_iter(names.split(' ').map(|name| (rank, name)));
         precedence.sort(&mut items, |(rank, name)| (*rank, name.as_bytes()));
         let rivals = precedence.rivals(&items, |(rank, name)| (*rank, name.as_bytes()));

@@ -9,8 +9,8 @@ use std::time::Instant;
 use bstr::ByteSlice;
 
 use dsau_agent::event::{Finding, PromiseEvent};
-use dsau_agent::lastgood::PolicyFile;
 use dsau_agent::report::Listing;
+use dsau_agent::report::PolicyFile;
 use dsau_agent::{Ending, Event, RunOptions, Servers};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::PUSHED;

@@ -10,8 +10,8 @@ use serde::Serialize;
 
 use super::recorder::Recorder;
 use dsau_agent::event::{Finding, PromiseEvent, What};
-use dsau_agent::lastgood::PolicyFile;
 use dsau_agent::report::ListingObserver;
+use dsau_agent::report::PolicyFile;
 use dsau_agent::{Event, Sink};
 use dsau_base::diag::{Exit, Fail, harmless};
 use dsau_master::calls::events::{AgentEvent, Change};

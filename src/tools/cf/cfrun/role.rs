@@ -7,7 +7,7 @@ use crate::tools::cf::policy_check;
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::PUSHED;
-use dsau_cluster::control::running_on;
+use dsau_cluster::engine::running_on;
 use dsau_cluster::engine::{Engine, LocalRunner};
 use dsau_master::staging::{self, StagingError};
 use dsau_master::{Master, NotMaster, PushLock};

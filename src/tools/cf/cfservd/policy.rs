@@ -9,7 +9,7 @@ use bstr::BString;
 use jiff::Zoned;
 use log::{error, info, warn};
 
-use dsau_agent::lastgood::{PolicySnapshot, Reader};
+use dsau_agent::last_good::{PolicySnapshot, Reader};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::split;
 use dsau_policy::facts::{HostFacts, Machine, initial_context};

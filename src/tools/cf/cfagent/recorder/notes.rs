@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use super::results::{LOCK_MARK, Results};
 use dsau_agent::PromiseOutcome;
 use dsau_agent::event::{Finding, PolicyFault, PromiseEvent, What, program_of};
-use dsau_agent::lastgood::PolicyFile;
 use dsau_agent::report::Listing;
+use dsau_agent::report::PolicyFile;
 use dsau_master::fleet::{PolicyCopy, PromiseNote, ReportedRevision, RunReport, SourceDigest, file_digest};
 use dsau_policy::Phase;
 
