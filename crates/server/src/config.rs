@@ -210,6 +210,7 @@ fn policy_error(pos: Pos, message: String) -> PolicyError {
         message,
         hint: None,
         excerpt: None,
+        kind: None,
     }
 }
 

@@ -11,6 +11,7 @@ use crate::problem::possible_error;
 use crate::tree::{GOLDEN, Tree};
 use crate::{Former, Purpose, Site};
 use dsau_agent::BytesPath;
+use dsau_base::text::DiagnosticKind;
 use dsau_base::{template, text};
 use dsau_policy::data::{Audit, Changes, TEMPLATE_SUFFIX, ValueFile};
 use dsau_policy::{self as policy, ClassExpr, Finding, Membership, Program, Rule, Section, Severity, SiteNames};
@@ -133,7 +134,8 @@ impl Site {
     fn raise_misspelled_condition(&self, template: &template::GoldenTemplate, finding: &mut Finding) {
         let what = &mut finding.what;
         let is_its = |(name, line): &(&str, usize)| {
-            *line == what.pos.line as usize && what.message == Audit::unset_message(name)
+            *line == what.pos.line as usize
+                && matches!(what.kind.as_deref(), Some(DiagnosticKind::UnsetName(unset)) if unset == name)
         };
         let name = template
             .conditions()

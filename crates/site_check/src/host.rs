@@ -314,7 +314,7 @@ impl<'s> Host<'s> {
             for class in own_classes(self.name).iter().filter(|class| is_host(class)) {
                 context.define(class);
             }
-            context.set("host", dsau_base::hosts::HostName::new(self.name).short());
+            context.set("host", HostName::new(self.name).short());
             context.set("fqhost", self.name);
         }
     }

@@ -186,6 +186,7 @@ fn check_files(program: Program) -> Result<Program, Vec<PolicyError>> {
             message: format!("SecureInput: {error}"),
             hint: None,
             excerpt: None,
+            kind: None,
         })
     };
     let errors: Vec<PolicyError> = program.files.iter().filter_map(wrong).collect();

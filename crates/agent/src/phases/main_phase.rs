@@ -148,6 +148,7 @@ impl AgentRun<'_> {
             message,
             hint,
             excerpt: None,
+            kind: None,
         };
         parts.report.fault(&error, Event::Error);
         Ok(EarlyExit(1))

@@ -5,6 +5,7 @@ use bstr::{BStr, BString, ByteSlice};
 use crate::reporting::event::{Event, SummaryEvent};
 use crate::reporting::report::{Level, Report};
 use crate::run::{Run, RunParts};
+use dsau_base::text::DiagnosticKind;
 use dsau_policy::{self as policy, Context, PolicyError};
 use dsau_transfer::state::{Durability, RunSummary, Runs};
 
@@ -29,7 +30,7 @@ pub(super) fn say_warnings(report: &mut Report<'_>, warnings: &[PolicyError]) {
         if !report.levels.no_warnings {
             report.fault(warning, Event::Warning);
         }
-        if words.starts_with("Could not open ") {
+        if warning.kind.as_deref() == Some(&DiagnosticKind::UnreadableFile) {
             // About the machine, not the policy: printed on all levels, in the two lines of cfengine 2.
             report.error(words);
             report.error(detail.unwrap_or_default());
@@ -119,6 +120,7 @@ mod tests {
             message: "Illegal switch value: preview=y (true/false or on/off)".into(),
             hint: Some("write on".into()),
             excerpt: Some("  \"/x\"  preview=y".into()),
+            kind: Some(Box::new(DiagnosticKind::InvalidSwitch("preview"))),
         };
         let first = [
             "! cf:p:/i/cf.main:4: Illegal switch value",

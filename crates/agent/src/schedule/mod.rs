@@ -472,6 +472,7 @@ fn unknown_action(run: &mut Run<'_>, entry: &SequenceEntry, word: &[u8]) {
         message,
         hint: None,
         excerpt: None,
+        kind: None,
     };
     report.fault(&error, Event::Error);
     run.effects.stop = Some(StopReason::Fatal);

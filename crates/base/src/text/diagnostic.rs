@@ -33,6 +33,20 @@ pub struct Diagnostic {
     pub hint: Option<String>,
     /// The source line, for the excerpt on a terminal.
     pub excerpt: Option<BString>,
+    /// Few diagnostics have one, and many results carry a diagnostic, so it is boxed.
+    pub kind: Option<Box<DiagnosticKind>>,
+}
+
+/// The diagnostics that a caller treats specially.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DiagnosticKind {
+    UnknownSection,
+    /// The value of this attribute is neither on nor off.
+    InvalidSwitch(&'static str),
+    /// The text refers to a file that cannot be opened.
+    UnreadableFile,
+    /// Nothing sets this name.
+    UnsetName(String),
 }
 
 impl fmt::Display for Diagnostic {
@@ -51,7 +65,14 @@ impl Diagnostic {
             message: message.into(),
             hint: None,
             excerpt: None,
+            kind: None,
         }
+    }
+
+    #[must_use]
+    pub fn with_kind(mut self, kind: Option<DiagnosticKind>) -> Self {
+        self.kind = kind.map(Box::new);
+        self
     }
 
     /// Replaces the hint.

@@ -40,7 +40,7 @@ pub mod wildcard;
 
 pub use characters::{Kind, LookAlike, blanks, hint, look_alike, plain, visible, whole_chars};
 pub use columns::{Align, columns};
-pub use diagnostic::{Diagnostic, Pos, format_error};
+pub use diagnostic::{Diagnostic, DiagnosticKind, Pos, format_error};
 pub use duration::{duration_text, parse_duration};
 pub use file::{FILE_LIMIT, FileError, error_text, read_file, read_to_limit};
 pub use format::{TextError, TextFormat, line_break, read, read_lines};

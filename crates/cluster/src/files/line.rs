@@ -48,6 +48,7 @@ pub(super) fn problem(pos: &Pos, message: impl Into<String>) -> Problem {
         message: message.into(),
         hint: None,
         excerpt: None,
+        kind: None,
     }
 }
 

@@ -240,5 +240,6 @@ fn file_error(name: &BString, message: &str) -> PolicyError {
         message: message.into(),
         hint: None,
         excerpt: None,
+        kind: None,
     }
 }

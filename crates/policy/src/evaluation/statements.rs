@@ -204,8 +204,11 @@ impl<'a> Evaluation<'a> {
             warnings: Vec::new(),
         };
         let result = work(&mut env);
-        for warning in env.warnings {
-            self.warn(pos.clone(), warning);
+        let room = MAX_WARNINGS.saturating_sub(self.program.warnings.len());
+        for (message, kind) in env.warnings.into_iter().take(room) {
+            self.program
+                .warnings
+                .push(self.source.error_at(pos.clone(), message).with_kind(kind));
         }
         match result {
             Ok(value) => Some(value),
@@ -220,9 +223,10 @@ impl<'a> Evaluation<'a> {
         let source = self.source;
         let mut errors = late;
         if errors.is_empty() || rule.section != Section::EditFiles {
-            validate::rule(&rule, &self.program.context, &mut |pos, message, hint| {
-                errors.push(validate::error(source, pos, message, hint));
-            });
+            for mut error in validate::rule(&rule, &self.program.context) {
+                error.excerpt = Some(source.line(&error.pos));
+                errors.push(error);
+            }
         }
         if !errors.is_empty() {
             return self.refuse(&rule.class, errors);

@@ -83,6 +83,7 @@ impl Program {
                 message,
                 hint: None,
                 excerpt: None,
+                kind: None,
             },
         }
     }

@@ -66,12 +66,7 @@ pub fn instantiate(program: &Program, rules: Vec<Rule>, context: &Context) -> In
 }
 
 fn checked(rules: Vec<Rule>, context: &Context) -> Result<Vec<Rule>, PolicyError> {
-    let mut first = None;
-    for rule in &rules {
-        validate::rule(rule, context, &mut |pos, message, hint| {
-            first.get_or_insert_with(|| PolicyError::new(&pos, message).with_hint(hint.map(String::from)));
-        });
-    }
+    let mut first = rules.iter().flat_map(|rule| validate::rule(rule, context)).next();
     let mut destinations = std::collections::HashSet::new();
     for rule in rules.iter().filter(|rule| rule.attrs.get("recurse").is_none()) {
         let is_set = rule.origin.as_ref().is_some_and(|origin| origin.set.is_some());

@@ -21,6 +21,7 @@ pub(crate) fn source(file: &Arc<str>, bytes: Vec<u8>) -> Result<(Source, Vec<Pol
         message: why.to_string(),
         hint: None,
         excerpt: None,
+        kind: None,
     })?;
     if text.is_ascii() {
         return Ok((Source::new(Arc::clone(file), text.into_owned()), Vec::new()));

@@ -5,9 +5,7 @@ use std::sync::Arc;
 use bstr::{BString, ByteSlice};
 
 use crate::{PolicyError, Pos};
-
-/// Start of the detail for an unknown section.
-pub(crate) const NO_SECTION: &str = "there is no section";
+use dsau_base::text::DiagnosticKind;
 
 /// A policy file that is being parsed.
 #[derive(Debug)]
@@ -73,7 +71,7 @@ impl Source {
     }
 
     /// The source line of a position, cut at 200 bytes.
-    fn line(&self, pos: &Pos) -> BString {
+    pub fn line(&self, pos: &Pos) -> BString {
         let marked = self.marks.iter().rev().find_map(|(from, number, file)| {
             (*file == pos.file && *number <= pos.line).then(|| from + (pos.line - number))
         });
@@ -87,6 +85,7 @@ impl Source {
     pub fn error_at(&self, pos: Pos, message: impl Into<String>) -> PolicyError {
         PolicyError {
             excerpt: Some(self.line(&pos)),
+            kind: None,
             pos,
             message: message.into(),
             hint: None,
@@ -117,12 +116,9 @@ pub fn wording(error: &PolicyError) -> (&str, Option<&str>) {
 
 /// An extra line that cfengine 2 prints for some errors, for scripts that search for it.
 pub fn aside(error: &PolicyError) -> Option<String> {
-    match wording(error) {
-        ("Illegal switch value", Some(detail)) => {
-            let name = detail.split('=').next().unwrap_or(detail);
-            Some(format!("Switch {name}=(true/false)|(on/off)"))
-        }
-        ("syntax error", Some(detail)) if detail.starts_with(NO_SECTION) => Some("Stray character (:)".into()),
+    match error.kind.as_deref()? {
+        DiagnosticKind::InvalidSwitch(name) => Some(format!("Switch {name}=(true/false)|(on/off)")),
+        DiagnosticKind::UnknownSection => Some("Stray character (:)".into()),
         _ => None,
     }
 }

@@ -3,18 +3,23 @@
 use bstr::{BStr, ByteSlice};
 
 use crate::{Attr, Section};
-use dsau_base::text::did_you_mean;
+use dsau_base::text::{DiagnosticKind, did_you_mean};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ValueError {
     pub message: String,
     /// The most similar valid keyword.
     pub hint: Option<String>,
+    pub kind: Option<DiagnosticKind>,
 }
 
 impl From<String> for ValueError {
     fn from(message: String) -> ValueError {
-        ValueError { message, hint: None }
+        ValueError {
+            message,
+            hint: None,
+            kind: None,
+        }
     }
 }
 
@@ -29,6 +34,7 @@ fn one_of(value: &BStr, words: &[&str], message: impl FnOnce() -> String) -> Res
         return Ok(());
     }
     Err(ValueError {
+        kind: None,
         message: message(),
         hint: did_you_mean(value, words.iter().copied()),
     })
@@ -67,6 +73,10 @@ pub(super) fn attribute(section: Section, attr: &Attr, value: &BStr) -> Result<(
         | "compress" | "enabled" | "optional" | "system" | "purgegroups" | "purgekeys" | "deletehome"
         | "allowremove" | "containers" | "hold" => one_of(value, SWITCH, || {
             format!("Illegal switch value: {}={value} (true/false or on/off)", attr.name)
+        })
+        .map_err(|error| ValueError {
+            kind: Some(DiagnosticKind::InvalidSwitch(attr.name)),
+            ..error
         }),
         "useshell" => one_of(value, SHELL, || {
             format!("Illegal attribute for useshell=: {value} (true, false or dumb)")
@@ -132,14 +142,17 @@ pub(super) fn attribute(section: Section, attr: &Attr, value: &BStr) -> Result<(
             format!("{}={value} is not a valid number", attr.name),
         ),
         "validate" if section == Section::Copy && !value.contains_str("%s") => Err(ValueError {
+            kind: None,
             message: "validate= must contain %s as a placeholder for the new file".into(),
             hint: Some("for example validate=\"/usr/sbin/visudo -cf %s\"".into()),
         }),
         "validate" if section == Section::Services && value.contains_str(" %s") => Err(ValueError {
+            kind: None,
             message: "validate= on a service checks the installed files and does not accept %s".into(),
             hint: Some("to check one file before it is installed, use validate= on its copy rule".into()),
         }),
         "password" if !is_password_hash(value) => Err(ValueError {
+            kind: None,
             message: "password= must be a password hash".into(),
             hint: Some("create one with 'openssl passwd -6'".into()),
         }),

@@ -14,16 +14,30 @@ pub use attributes::is_password_hash;
 pub(crate) use attributes::{COPY_TYPES, SWITCH, is_one_of};
 pub(crate) use undefined::{undefined, undefined_in_rules};
 
-pub(crate) fn rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String, Option<&str>)) {
-    unclosed(rule, report);
+/// The errors of a rule, without excerpts.
+pub(crate) fn rule(rule: &Rule, context: &Context) -> Vec<PolicyError> {
+    let error = |pos, message, hint: Option<&str>| PolicyError::new(&pos, message).with_hint(hint.map(String::from));
+    let mut errors = Vec::new();
+    unclosed(rule, &mut |pos, message, hint| errors.push(error(pos, message, hint)));
     for attr in &rule.attrs.0 {
         let Some(value) = known(context, attr.value.as_ref()) else {
             continue;
         };
         if let Err(wrong) = attributes::attribute(rule.section, attr, &value) {
-            report(attr.pos.clone(), wrong.message, wrong.hint.as_deref());
+            errors.push(
+                PolicyError::new(&attr.pos, wrong.message)
+                    .with_hint(wrong.hint)
+                    .with_kind(wrong.kind),
+            );
         }
     }
+    whole_rule(rule, context, &mut |pos, message, hint| {
+        errors.push(error(pos, message, hint))
+    });
+    errors
+}
+
+fn whole_rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String, Option<&str>)) {
     if iterates(rule.section) && context.too_many(rule.promiser.as_ref()) {
         let text = format!(
             "the lists in this string expand to more than {} combinations",

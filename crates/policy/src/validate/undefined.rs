@@ -46,6 +46,7 @@ pub(crate) fn undefined_in_rules(program: &Program) -> Vec<PolicyError> {
                     message,
                     hint: Some("it is set in control:".into()),
                     excerpt: None,
+                    kind: None,
                 });
             }
         };

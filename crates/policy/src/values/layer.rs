@@ -145,6 +145,7 @@ impl Layer {
             PolicyError {
                 hint: text::hint(line.as_bytes()),
                 excerpt: Some(text::whole_chars(line.as_bytes(), 0, 200).into()),
+                kind: None,
                 ..PolicyError::new(&pos, format!("invalid TOML: {}", wrong.message()))
             }
         })?;

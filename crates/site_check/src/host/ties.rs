@@ -72,6 +72,7 @@ impl Host<'_> {
                         format!("{other} wins by the alphabet; after 'csync_wizard --enable strict' a subgroup wins over its parent")
                     }),
                     excerpt: None,
+kind: None,
                 });
             }
         }

@@ -118,6 +118,7 @@ impl Host<'_> {
                 message,
                 hint,
                 excerpt,
+                kind: None,
             });
         }
         let unknown = dsau_policy::unknown_references(rule, &prepared.context)
@@ -136,6 +137,7 @@ impl Host<'_> {
             message: unknown.message(),
             hint: self.hint_for(&unknown.name).or(Some(unknown.hint())),
             excerpt: None,
+            kind: None,
         })
     }
 

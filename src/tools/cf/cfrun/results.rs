@@ -225,7 +225,7 @@ impl<'a> Results<'a> {
             && let Err(error) = attempts::record(records, unsaved)
         {
             let message = format!("cannot record this run for --retry: {error}");
-            if error.kind() == std::io::ErrorKind::PermissionDenied {
+            if error.kind() == io::ErrorKind::PermissionDenied {
                 ::log::info!("{message}");
             } else {
                 stderr_line(&format!("cfrun: warning: {message}"));

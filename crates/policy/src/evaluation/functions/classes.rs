@@ -149,17 +149,16 @@ pub(super) fn prep_module(call: &Call, env: &mut Env) -> Result<bool, String> {
     }
     match env.world.run_module(name.as_ref(), args.as_ref(), classes.as_ref()) {
         None => {
-            env.warnings
-                .push(format!("PrepModule found no module {name} in ModuleDirectory"));
+            env.warn(format!("PrepModule found no module {name} in ModuleDirectory"));
             Ok(false)
         }
         Some(Err(error)) => {
-            env.warnings.push(format!("cannot run module {name}: {error}"));
+            env.warn(format!("cannot run module {name}: {error}"));
             Ok(false)
         }
         Some(Ok(output)) => {
             for line in env.context.apply_module_output(output.text.as_ref()) {
-                env.warnings.push(format!("module:{name}: {line}"));
+                env.warn(format!("module:{name}: {line}"));
             }
             Ok(true)
         }

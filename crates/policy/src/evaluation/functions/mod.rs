@@ -9,6 +9,7 @@ use bstr::{BStr, BString, ByteSlice};
 use crate::syntax::ast::Call;
 use crate::syntax::call::MAX_ARGS;
 use crate::{Context, World};
+use dsau_base::text::DiagnosticKind;
 use dsau_base::text::counted;
 
 pub(crate) struct Function {
@@ -84,10 +85,14 @@ pub(crate) struct Env<'a> {
     pub context: &'a mut Context,
     pub world: &'a mut dyn World,
     /// Problems that are not errors of the policy.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<(String, Option<DiagnosticKind>)>,
 }
 
 impl Env<'_> {
+    fn warn(&mut self, message: String) {
+        self.warnings.push((message, None));
+    }
+
     pub fn expand(&self, text: &BString) -> BString {
         self.context.expand(text.as_ref())
     }
@@ -125,7 +130,7 @@ impl Env<'_> {
                 Ok(output.status == 0)
             }
             Err(error) => {
-                self.warnings.push(format!("cannot run {command}: {error}"));
+                self.warn(format!("cannot run {command}: {error}"));
                 Ok(false)
             }
         }

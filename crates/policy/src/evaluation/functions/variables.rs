@@ -6,6 +6,7 @@ use bstr::{BString, ByteSlice};
 use super::{Env, absolute};
 use crate::context::arguments::inert;
 use crate::syntax::ast::Call;
+use dsau_base::text::DiagnosticKind;
 
 /// Limit for data from a file or connection.
 const MAX_BYTES: usize = 16 << 20;
@@ -88,13 +89,13 @@ fn exec(call: &Call, env: &mut Env, shell: bool) -> Result<BString, String> {
         Ok(output) => {
             if output.cut {
                 let why = format!("the output of {command} is truncated after {} bytes", output.text.len());
-                env.warnings.push(why);
+                env.warn(why);
             }
             let text = output.text.trim_end_with(|c| c == '\n' || c == '\r');
             Ok(inert(&text.replace("\n", " "), false))
         }
         Err(error) => {
-            env.warnings.push(format!("cannot run {command}: {error}"));
+            env.warn(format!("cannot run {command}: {error}"));
             Ok(BString::default())
         }
     }
@@ -126,14 +127,15 @@ fn read(env: &mut Env, path: &BString, limit: &BString, what: &str) -> Result<Op
             match dsau_base::text::read(&text) {
                 Ok(text) => Ok(Some(text.into_owned().into())),
                 Err(why) => {
-                    env.warnings.push(format!("{what}({path}), line {}: {why}", why.line()));
+                    env.warn(format!("{what}({path}), line {}: {why}", why.line()));
                     Ok(None)
                 }
             }
         }
         Err(error) => {
             let why = format!("Could not open {what}({path}): fopen: {error}");
-            env.warnings.push(dsau_base::diag::plain(&why));
+            env.warnings
+                .push((dsau_base::diag::plain(&why), Some(DiagnosticKind::UnreadableFile)));
             Ok(None)
         }
     }
@@ -217,7 +219,7 @@ fn tcp(call: &Call, env: &mut Env) -> Result<BString, String> {
             Ok(inert(&text, false))
         }
         Err(error) => {
-            env.warnings.push(format!("ReadTCP({}:{port}): {error}", args[0]));
+            env.warn(format!("ReadTCP({}:{port}): {error}", args[0]));
             Ok(BString::default())
         }
     }
@@ -254,8 +256,7 @@ fn partition(call: &Call, env: &mut Env) -> Result<Group, String> {
             others: group.iter().filter(|name| !is_self(name)).cloned().collect(),
         },
         None => {
-            env.warnings
-                .push(format!("{}: this host is not in {}", call.name, args[0]));
+            env.warn(format!("{}: this host is not in {}", call.name, args[0]));
             Group {
                 leader: BString::default(),
                 others: Vec::new(),

@@ -20,6 +20,7 @@ use crate::{Finding, Outline, Pos, Program};
 use catalog::{ELEMENT, Key, Missing, resolve};
 use dsau_base::hosts::HostName;
 use dsau_base::template::{Access, Operand, Step, Usage, is_helper};
+use dsau_base::text::DiagnosticKind;
 use dsau_base::text::{did_you_mean, is_typo};
 pub use unused::Changes;
 
@@ -141,10 +142,6 @@ impl<'l> Audit<'l> {
         self.root.children.contains_key(top) || self.outline.assigns(top) || ["host", "fqhost", "domain"].contains(&top)
     }
 
-    pub fn unset_message(word: &str) -> String {
-        format!("nothing sets '{word}'")
-    }
-
     /// A name that nothing sets may be optional, so it is a mistake only if the site has one that was probably meant.
     fn unknown_name(&self, missing: &Missing<'_, 'l>, pos: &Pos) -> Option<Finding> {
         let word = missing.word.as_str();
@@ -199,11 +196,13 @@ impl<'l> Audit<'l> {
             )));
         }
         let hint = hint.or_else(|| is_typo(word, "this").then(|| "did you mean 'this'?".into()));
-        let message = Audit::unset_message(word);
-        Some(match hint {
+        let message = format!("nothing sets '{word}'");
+        let mut finding = match hint {
             Some(_) => Finding::warning("unknown-name", pos, message, hint),
             None => Finding::note("unknown-name", pos, message),
-        })
+        };
+        finding.what.kind = Some(Box::new(DiagnosticKind::UnsetName(word.into())));
+        Some(finding)
     }
 
     /// The findings in the files of values. Call it after all policies and templates.

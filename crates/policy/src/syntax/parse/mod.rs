@@ -11,10 +11,11 @@ use bstr::{BString, ByteSlice};
 
 use super::ast::{self, Stmt};
 use super::lexer::{Cursor, Predicate, Quoted, is_blank};
-use super::source::{NO_SECTION, Source};
+use super::source::Source;
 use crate::classes::expression::is_class_byte;
 use crate::keywords::attr::{self, AttrLookup};
 use crate::{Attr, Attrs, Body, ClassExpr, PolicyError, Pos, Rule, Section};
+use dsau_base::text::DiagnosticKind;
 use dsau_base::text::did_you_mean;
 
 /// Parsed class predicates, shared by all files of a program.
@@ -179,8 +180,9 @@ impl<'a> Parser<'a> {
             None => {
                 self.flush();
                 let hint = did_you_mean(word, Section::keywords()).or_else(|| Some(COLONS.into()));
-                let text = format!("syntax error: {NO_SECTION} '{}:'", word.as_bstr());
-                self.error(pos, text, hint);
+                let text = format!("syntax error: there is no section '{}:'", word.as_bstr());
+                let error = self.cursor.source.error_at(pos, text).with_hint(hint);
+                self.push(error.with_kind(Some(DiagnosticKind::UnknownSection)));
                 self.cursor.at += word.len() + 1;
                 self.skipping = true;
             }
