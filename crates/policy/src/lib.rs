@@ -9,7 +9,7 @@
 //! | `finding` | the names and severities of findings |
 //! | `ere` | POSIX extended regular expressions |
 //! | `keywords` | tables: sections, attributes, edit commands, functions, control variables |
-//! | `classes` | class expressions, hard classes, the classes of a host name |
+//! | `classes` | class expressions and hard classes |
 //! | `values` | the files of values of a site, and how they merge |
 //! | `syntax` | bytes to statements and rules, and back |
 //! | `context` | the classes and variables of a run; expansion and iteration |

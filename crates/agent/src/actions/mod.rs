@@ -13,8 +13,8 @@
 //!    reports it, and plans it in a dry run. Before a change of several steps, ask `run.effects.is_held` once for all of them.
 //! 4. Report other changes, failures and owed work with `changed`, `failed` and `owes`.
 //! 5. End with `run.record(job, outcome)`, which counts the promise and sets the classes of `define=` or `elsedefine=`.
-//! 6. Add `mod NAME;` and `&NAME::ACTION` to this file. In the crate `policy`, add the word to `ACTIONS` in `names.rs`, a new section to
-//!    `section.rs`, and new attributes to `attr.rs`.
+//! 6. Add `mod NAME;` and `&NAME::ACTION` to this file. Add the word, a new section and new attributes to the tables in
+//!    `crates/policy/src/keywords`.
 //! 7. Write cases in `tests/cases/NAME.case`, a section in cfagent.conf(5), and an example in share/doc/cfengine/examples.md.
 
 mod alerts;
