@@ -210,3 +210,28 @@ fn file_system_without_acls_fails_promise() {
     );
     assert_eq!(said.status, 1);
 }
+
+#[test]
+fn copied_link_keeps_an_allowed_inherited_group() {
+    use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
+    let fixture = PolicyFixture::new();
+    fixture.put("from/f", "", 0o644);
+    fixture.put("to/f", "", 0o644);
+    symlink("f", fixture.path("from/link")).unwrap();
+    if chown(fixture.path("to"), None, Some(2)).is_err() {
+        return testkit::skip(format_args!("chown is not allowed here"));
+    }
+    for dir in ["from", "to"] {
+        std::fs::set_permissions(fixture.path(dir), std::fs::Permissions::from_mode(0o2755)).unwrap();
+    }
+    let said = fixture.run(
+        &[],
+        "control: actionsequence = ( copy )\ncopy: @T@/from dest=@T@/to recurse=inf group=1,2\n",
+    );
+    assert_eq!(
+        fixture.path("to/link").symlink_metadata().unwrap().gid(),
+        2,
+        "{:?}",
+        said.out
+    );
+}

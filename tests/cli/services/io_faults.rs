@@ -9,6 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use support::io_faults::{Fault, Lasting, sweep};
+use support::policy::PolicyFixture;
 
 use super::revisions::{golden, push, staged};
 use super::withdrawal::{set_rules, withdraw};
@@ -227,7 +228,7 @@ fn needed_journal_refuses_every_change() {
 
 #[test]
 fn tidy_frees_a_full_disk() {
-    let fixture = support::policy::PolicyFixture::new();
+    let fixture = PolicyFixture::new();
     let script = "state=../var/opt/dsau/cfengine/state; mkdir -p $state spool; mount -t tmpfs -o size=256k none $state
         mkdir $state/spool; mount --bind $state/spool spool
         dd if=/dev/zero of=spool/junk bs=1k 2>/dev/null || true
@@ -242,4 +243,54 @@ fn tidy_frees_a_full_disk() {
         out.contains("junk was not recorded") && out.contains("status 1"),
         "{out}"
     );
+}
+
+const STATE: &str = "/var/opt/dsau/cfengine/state";
+
+#[test]
+fn disabled_undo_log_needs_no_state() {
+    for (days, status) in [(0, 0), (1, 1)] {
+        let fixture = PolicyFixture::new();
+        fixture.put_system(STATE, "");
+        let policy = format!("control: actionsequence = ( directories ) UndoDays = ( {days} )\ndirectories: @T@/new\n");
+        let said = fixture.run(&["--exit-status"], &policy);
+        assert_eq!(said.status, status, "{:?}", said.out);
+        assert!(fixture.path("new").is_dir());
+    }
+}
+
+#[test]
+fn unrecorded_change_of_a_script_is_listed() {
+    let fixture = PolicyFixture::new();
+    fixture.put("f", "old\n", 0o644);
+    // The script takes the name under which the second change of the run saves its content.
+    let script = format!(
+        "#!/bin/sh\necho new >$1\nfor run in {}/undo/*/; do mkdir $run/2; done\n",
+        fixture.system(STATE).display()
+    );
+    fixture.put("script", &script, 0o755);
+    let policy = "control: actionsequence = ( directories editfiles links )
+        directories: @T@/first
+        editfiles: { @T@/f RunScript \"@T@/script\" }
+        links: @T@/last -> @T@/f\n";
+    let said = fixture.run(&["--exit-status"], policy);
+    let out = said.out.join("\n");
+    assert!(out.contains("T/f was not recorded: File exists"), "{out}");
+    assert_eq!((said.status, out.matches(UNRECORDED).count()), (1, 1), "{out}");
+}
+
+#[test]
+fn unrecorded_change_of_a_method_fails_only_the_run() {
+    let fixture = PolicyFixture::new();
+    fixture.put_system(&format!("{STATE}/undo"), "");
+    let method = "control: MethodName = ( Make ) MethodParameters = ( path ) actionsequence = ( directories )
+        directories: $(path)\n";
+    fixture.put("modules/make", method, 0o600);
+    let policy = "control: moduledirectory = ( @T@/modules ) actionsequence = ( methods shellcommands )
+        methods: Make(\"@T@/new\") action=make server=localhost define=made
+        shellcommands: made:: \"/bin/touch @T@/followed\"\n";
+    let said = fixture.run(&["--exit-status"], policy);
+    let out = said.out.join("\n");
+    assert!(out.contains("T/new was not recorded"), "{out}");
+    assert_eq!((said.status, fixture.path("followed").exists()), (1, true), "{out}");
 }

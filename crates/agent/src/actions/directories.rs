@@ -131,8 +131,7 @@ fn create_directory(run: &mut Run<'_>, path: &Path, desired: &DesiredPerms) -> i
     run.effects.remove_stale_temporaries(&place.dir);
     let needed = format!("Directory {shown} is to be made, permission {wanted:o}");
     let change = FileChange::step(Operation::directory(At::of(&place), wanted));
-    run.effects
-        .change(change.after(Notice::Needed(needed)).syncing(&place.dir))?;
+    run.effects.change(change.after(Notice::Needed(needed)))?;
     run.effects.show(path, [format!("new directory mode {wanted:o}")]);
     let meta = run.effects.files.look_at(&place)?.ok_or(io::ErrorKind::NotFound)?;
     let owners = DesiredPerms {
@@ -156,5 +155,6 @@ fn create_directory(run: &mut Run<'_>, path: &Path, desired: &DesiredPerms) -> i
     } else {
         format!("Directory {shown} had permission 755, changed it to {wanted:o}")
     }));
+    run.effects.sync_directory(&place.dir)?;
     Ok(Outcome::Repaired)
 }

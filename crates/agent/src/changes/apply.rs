@@ -10,6 +10,29 @@ use super::undo::{PendingChange, Perms, Undo};
 use dsau_transfer::fsx::{self, Meta, Object, Saved, StagedFile, Wanted};
 
 impl Operation<'_> {
+    /// Opens and checks the object of a rename. This precedes [`Operation::record`], whose logs add hard links to it.
+    pub(crate) fn open_renamed(&self) -> io::Result<Option<Object>> {
+        let Self::Rename { at, .. } = *self else {
+            return Ok(None);
+        };
+        let object = at.dir.object(at.name)?;
+        if at.dir.may_be_planted(&object.meta()?)? {
+            return Err(rotation::planted());
+        }
+        Ok(Some(object))
+    }
+
+    /// Refuses it if a journal that it depends on lacks one of its entries.
+    pub(crate) fn admit(&self, undo: &Undo, entries: &[PendingChange]) -> io::Result<()> {
+        let result = entries.iter().try_for_each(|entry| undo.admit(entry));
+        match *self {
+            Self::Permissions { old, new, .. } if (old.uid(), old.gid()) == (new.uid, new.gid) => {
+                result.map_err(mode_error)
+            }
+            _ => result,
+        }
+    }
+
     /// Logs the old state of each object that it changes, that of its own path last.
     pub(crate) fn record(&self, undo: &Undo) -> Vec<PendingChange> {
         let replacement = |at: At<'_>| undo.record_replacement(at.dir, at.name, at.path);
@@ -74,8 +97,8 @@ impl Operation<'_> {
         }
     }
 
-    /// Returns the backup of a file that was written.
-    pub(crate) fn apply(&self) -> io::Result<Option<Saved>> {
+    /// Returns the backup of a file that was written. `renamed` is the result of [`Operation::open_renamed`].
+    pub(crate) fn apply(&self, renamed: Option<&Object>) -> io::Result<Option<Saved>> {
         match *self {
             Self::Write {
                 at,
@@ -104,16 +127,9 @@ impl Operation<'_> {
             Self::Special { at, node, mode } => fsx::make_node(at.dir, at.name, node, mode)?,
             Self::Remove { at, is_dir: true } | Self::Discard { at, is_dir: true } => at.dir.rmdir(at.name)?,
             Self::Remove { at, .. } | Self::Discard { at, .. } => at.dir.unlink(at.name)?,
-            Self::Rename { at, to, old, mode } => {
-                let object = at.dir.object(at.name)?;
+            Self::Rename { at, to, mode, .. } => {
+                let object = opened(renamed)?;
                 let meta = object.meta()?;
-                // The logs have added hard links since `old` was read.
-                if at
-                    .dir
-                    .may_be_planted(if meta.is_same_file(old) { old } else { &meta })?
-                {
-                    return Err(rotation::planted());
-                }
                 at.dir.rename(at.name, &to.dir, to.name())?;
                 if !meta.is_link() {
                     object.chmod(mode)?;
@@ -177,8 +193,11 @@ fn set_permissions(object: &Object, old: &Meta, new: Perms) -> io::Result<()> {
     }
     // chown(2) clears the set-id bits, even if the mode was right.
     if new.mode != old.mode() || has_new_owner && old.is_file() && new.mode & 0o6000 != 0 {
-        let explain = |error: io::Error| io::Error::new(error.kind(), format!("cannot change its mode: {error}"));
-        object.chmod(new.mode).map_err(explain)?;
+        object.chmod(new.mode).map_err(mode_error)?;
     }
     Ok(())
+}
+
+fn mode_error(error: io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("cannot change its mode: {error}"))
 }

@@ -7,6 +7,7 @@ use bstr::BString;
 use super::{AgentRun, messages};
 use crate::changes::undo;
 use crate::records::leftovers::Leftover;
+use crate::reporting::event::{Finding, What};
 use crate::reporting::outcome::Counts;
 use crate::revisions::trial::RevisionOutcome;
 use crate::run::statistics;
@@ -81,11 +82,16 @@ pub(super) struct Results {
 }
 
 impl AgentRun<'_> {
-    /// Completes the journal of the revision and the undo log. A run with a gap in either has a failure.
-    pub(super) fn close_logs(&mut self) {
+    /// Completes the journal of the revision and the undo log. Returns whether they have all changes.
+    pub(super) fn close_logs(&mut self) -> bool {
+        let counts = self.results.counts;
         let is_whole = self.results.end == End::Whole && !self.results.dry;
-        let Ok(parts) = self.parts() else { return };
+        let Ok(parts) = self.parts() else { return true };
         let undo = parts.state.undo();
+        if counts.repaired > 0 {
+            // A generation also records commands and services.
+            undo.mark_missing_journal();
+        }
         let finished = parts.state.trial.finish(parts.paths, &undo, is_whole);
         if let Err(error) = &finished {
             parts.report.error(format_args!(
@@ -96,9 +102,25 @@ impl AgentRun<'_> {
         if let Some(why) = undo.take_failure() {
             undo::tell(&mut parts.report, &why);
         }
-        if undo.has_gaps() || finished.is_err() && undo.changes() > 0 {
-            self.results.counts.failed = self.results.counts.failed.max(1);
+        if undo.has_unrecorded() {
+            return false;
         }
+        let has_gaps = undo.has_gaps() || finished.is_err() && undo.changes() > 0;
+        if has_gaps && counts.failed == 0 {
+            // A log has failed after the last change, so no other finding explains the failure.
+            let finding = Finding {
+                in_update_phase: false,
+                action: Default::default(),
+                rule: None,
+                object: parts.paths.state().display().to_string(),
+                what: What::Failure {
+                    cause: "the record of this run's changes is incomplete".into(),
+                    output: Vec::new(),
+                },
+            };
+            parts.report.finding(&finding, false);
+        }
+        !has_gaps
     }
 
     /// Reports and records the run as a whole.

@@ -52,15 +52,18 @@ impl AgentRun<'_> {
             watched.give_back(&dir).map_err(|why| self.fail_method(&why))?;
         }
         result?;
-        // The caller must learn of changes that were not recorded.
-        self.close_logs();
+        let is_recorded = self.close_logs();
         let counts = self.results.counts;
         if let Some(Err(error)) = self.called.take().map(|called| called.finish(counts)) {
             let report = &mut self.parts()?.report;
             report.error(format_args!("Cannot write the method's answer: {error}"));
             return Err(EarlyExit(1));
         }
-        Ok(())
+        if is_recorded {
+            Ok(())
+        } else {
+            Err(EarlyExit(Called::UNRECORDED))
+        }
     }
 
     fn fail_method(&mut self, why: &str) -> EarlyExit {

@@ -79,8 +79,8 @@ pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> (Ending, V
         Ok(()) => whole.results.status,
         Err(EarlyExit(status)) => status,
     };
-    if !options.keep_text {
-        whole.close_logs();
+    if !options.keep_text && !whole.close_logs() {
+        whole.results.counts.failed = whole.results.counts.failed.max(1);
     }
     let status = match status {
         0 if options.exit_status && whole.results.counts.failed > 0 => 1,

@@ -138,7 +138,9 @@ impl OnDisk<'_> {
         }
         let keep = self.backup(run, options);
         let write = Operation::write(At::of(self.place), content, &wanted, keep.as_ref());
-        run.effects.change(FileChange::step(write).with_diff(diff)).map(drop)
+        run.effects
+            .change(FileChange::step(write).with_diff(diff).reporting_backup())
+            .map(drop)
     }
 
     fn backup(&self, run: &Run<'_>, options: &EditOptions) -> Option<Backup> {
@@ -304,9 +306,13 @@ impl EditWorld for Machine<'_, '_, '_> {
             .read(disk.place.name())?
             .take(MAX_BYTES)
             .read_to_end(&mut after)?;
-        if let Some(before) = before.filter(|_| after != disk.content) {
+        if let Some(before) = before
+            && before.is_file()
+            && after != disk.content
+        {
             let undo = self.run.effects.undo();
-            undo.record_rewritten((&place.dir, place.name(), &place.path), &before, &disk.content);
+            let entry = undo.record_rewritten((&place.dir, place.name(), &place.path), &before, &disk.content);
+            self.run.effects.list_if_unrecorded(&place.path, &[entry]);
         }
         disk.content.clone_from(&after);
         Ok(Some(after))

@@ -165,6 +165,13 @@ fn start(run: &mut Run<'_>, call: &Call, digest: &str) -> Result<(), String> {
     match outcome {
         Err(error) => Err(format!("it cannot be started: {error}")),
         Ok(outcome) if outcome.timed_out => Err(format!("it timed out after {seconds} s")),
+        Ok(outcome) if outcome.status == i32::from(Called::UNRECORDED) => {
+            // The method has printed the paths. The run fails, but not the promise.
+            run.effects.undo().count_unrecorded();
+            run.effects
+                .failed(&call.name, "its changes were not recorded", &[] as &[&str]);
+            Ok(())
+        }
         Ok(outcome) if outcome.status != 0 => Err(format!("it ended with status {}", outcome.status)),
         Ok(_) => Ok(()),
     }

@@ -248,10 +248,10 @@ fn look_through(run: &mut Run<'_>, path: &Path, care: &FileChecks) -> Result<Out
             } else if delete {
                 tell(run, "delete", "Deleting", format_args!("{shown}/{name}, which {what}"));
                 outcome = Outcome::Repaired;
-                let (dir, path) = (&dir, &std::path::PathBuf::from(shown.to_string()).join(name.as_path()));
+                let (dir, path) = (&dir, &path.join(name.as_path()));
                 let at = At { dir, name, path };
                 run.effects
-                    .change(FileChange::step(Operation::Discard { at, is_dir: false }).syncing(dir))
+                    .change(FileChange::step(Operation::Discard { at, is_dir: false }))
                     .map_err(|error| format!("cannot delete {shown}/{name}: {error}"))?;
             } else if warn {
                 run.effects
@@ -259,6 +259,11 @@ fn look_through(run: &mut Run<'_>, path: &Path, care: &FileChecks) -> Result<Out
                     .say(Level::Silent, format_args!("{shown}/{name} {what}"));
             }
         }
+    }
+    if outcome == Outcome::Repaired {
+        run.effects
+            .sync_directory(&dir)
+            .map_err(|error| format!("cannot write {shown}: {error}"))?;
     }
     Ok(outcome)
 }

@@ -19,7 +19,7 @@ use nix::libc::{ELOOP, ENOENT, ENOTDIR, S_IFDIR, S_IFMT};
 
 use crate::rules::promise::BytesPath;
 use dsau_transfer::fsx::{self, Dir, Meta, Place};
-pub use new_object::NewObject;
+pub use new_object::{NewObject, default_group};
 pub use source::PlannedSource;
 
 /// Links that one path may lead through, as in the kernel.
@@ -363,12 +363,6 @@ impl Planned {
     pub(crate) fn new_node(&self, path: &Path, new: NewObject) -> io::Result<Node> {
         let mut overlay = self.0.borrow_mut();
         let parent = overlay.follow(path.parent().unwrap_or(path))?.1.meta;
-        let own_group = nix::unistd::getegid().as_raw();
-        let group = if parent.mode() & 0o2000 == 0 {
-            own_group
-        } else {
-            parent.gid()
-        };
         overlay.inodes += 1;
         let now = jiff::Timestamp::now();
         let mtime = new
@@ -380,7 +374,7 @@ impl Planned {
             stat.st_mode = new.mode;
             stat.st_nlink = if new.mode & S_IFMT == S_IFDIR { 2 } else { 1 };
             stat.st_uid = new.uid.unwrap_or_else(|| nix::unistd::geteuid().as_raw());
-            stat.st_gid = new.gid.unwrap_or(group);
+            stat.st_gid = new.gid.unwrap_or_else(|| default_group(&parent));
             stat.st_size = new.size as _;
             (stat.st_mtime, stat.st_mtime_nsec) = (mtime.as_second() as _, mtime.subsec_nanosecond().into());
             (stat.st_atime, stat.st_atime_nsec) = (stat.st_mtime, stat.st_mtime_nsec);

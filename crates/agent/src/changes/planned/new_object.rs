@@ -65,3 +65,12 @@ impl NewObject {
         NewObject { uid, gid, ..self }
     }
 }
+
+/// The group that a new object gets by itself in a directory.
+pub fn default_group(parent: &fsx::Meta) -> u32 {
+    if parent.mode() & 0o2000 == 0 {
+        nix::unistd::getegid().as_raw()
+    } else {
+        parent.gid()
+    }
+}

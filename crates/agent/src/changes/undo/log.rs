@@ -31,8 +31,8 @@ pub(super) struct OpenLog {
     is_durable: bool,
     /// See [`super::ObjectChange::real`].
     pub notes_real_paths: bool,
-    /// An error has kept the content of the last entry from being saved.
-    pub has_lost_content: bool,
+    /// The error that has kept the content of the last entry from being saved.
+    pub content_error: Option<io::Error>,
     /// Saved contents that are not synced yet.
     unsynced: Vec<BString>,
     /// Its directory has names that are not synced yet.
@@ -64,7 +64,7 @@ impl OpenLog {
             most_bytes: limits.bytes / 2,
             is_durable,
             notes_real_paths: false,
-            has_lost_content: false,
+            content_error: None,
             unsynced: Vec::new(),
             has_new_names: true,
             unsynced_parents,
@@ -167,8 +167,11 @@ impl OpenLog {
             ))),
             Err(error) if self.is_durable || error.kind() == io::ErrorKind::StorageFull => Err(error),
             Err(error) => {
-                self.has_lost_content = true;
-                Ok(OldContent::Lost(error.to_string()))
+                let lost = OldContent::Lost(error.to_string());
+                if !is_limitation(&error) {
+                    self.content_error = Some(error);
+                }
+                Ok(lost)
             }
         }
     }
@@ -194,6 +197,11 @@ impl OpenLog {
         self.log.write_all(&lines)?;
         self.log.sync_data()
     }
+}
+
+/// The agent may not read the file, or the state directory cannot hold its access list. Like a size limit, that is not a failure.
+fn is_limitation(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::PermissionDenied || error.raw_os_error() == Some(nix::libc::EOPNOTSUPP)
 }
 
 /// `None` if no link is above the path.

@@ -67,13 +67,15 @@ struct Inner {
     header: RunHeader,
     limits: Limits,
     open: Option<OpenLog>,
-    /// Why logging ended, until that is reported.
-    trouble: Option<String>,
+    /// Why changes are missing, until that is reported.
+    trouble: Option<io::Error>,
     /// Logging has ended with an error.
     has_failed: bool,
     missing: Option<MissingJournal>,
     /// The number of changes that were made without a record.
     unrecorded: usize,
+    /// It has a change that was made and is in no journal.
+    is_sole_record: bool,
     /// This is the log of a [`Journal`].
     is_durable: bool,
     /// It is the journal of a revision.
@@ -184,7 +186,7 @@ impl Undo {
 
     /// Why nothing is logged any more. Given once.
     pub(crate) fn take_failure(&self) -> Option<String> {
-        self.0.borrow_mut().trouble.take()
+        self.0.borrow_mut().trouble.take().map(|error| error.to_string())
     }
 
     /// The number of this run; none where it changed nothing.
@@ -257,7 +259,7 @@ impl Inner {
     fn fail(&mut self, error: &io::Error) {
         self.state = None;
         if self.is_durable || !self.has_failed {
-            self.trouble = Some(error.to_string());
+            self.trouble = Some(io::Error::new(error.kind(), error.to_string()));
         }
         self.has_failed = true;
         if self.is_durable {

@@ -3,14 +3,15 @@
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bstr::BStr;
 
 use super::content::{self, KeepMethod};
+use super::log::OpenLog;
 use super::record::LogLine;
 use super::{ExpectedFile, FileState, Journal, ObjectState, OldContent, Perms, Scope, Undo, hex};
-use dsau_transfer::fsx::{Backup, Dir, Meta, Wanted};
+use dsau_transfer::fsx::{Backup, Dir, Meta, Place, Wanted};
 use dsau_transfer::state::key_of;
 
 /// A change that was logged and is about to be made.
@@ -22,21 +23,27 @@ pub struct PendingChange {
     was: Option<Box<Meta>>,
     /// The logs of the journals that have it, with its number in each.
     journaled: Vec<(Undo, Option<u32>)>,
-    /// An error has kept the undo log from saving the old content.
-    has_lost_content: bool,
+    /// Why the undo log lacks the old state, although logging goes on.
+    error: Option<io::Error>,
 }
 
 /// The journal of a revision that could not be opened.
 #[derive(Debug)]
 pub enum MissingJournal {
-    /// Changes are made without it.
-    Optional,
+    /// Changes are made without it. This file then marks the generation as incomplete.
+    Optional { marker: PathBuf },
     /// It is the journal of a trial, so changes are refused for this reason.
-    Required(String),
+    Required(io::Error),
 }
 
-fn refusal(why: &str) -> io::Error {
-    io::Error::other(format!("cannot save the old version for rollback: {why}"))
+/// A lack of space keeps its kind, because an action may have a way that needs none. Other kinds, such as `NotFound`, would be
+/// mistaken for the state of the object.
+fn refusal(cause: &io::Error) -> io::Error {
+    let kind = match cause.kind() {
+        kind @ (io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => kind,
+        _ => io::ErrorKind::Other,
+    };
+    io::Error::new(kind, format!("cannot save the old version for rollback: {cause}"))
 }
 
 impl PendingChange {
@@ -45,7 +52,7 @@ impl PendingChange {
             n,
             was: None,
             journaled: Vec::new(),
-            has_lost_content: false,
+            error: None,
         }
     }
 
@@ -54,11 +61,17 @@ impl PendingChange {
         for (log, n) in &self.journaled {
             let inner = log.0.borrow();
             if !inner.is_optional && (n.is_none() || inner.trouble.is_some()) {
-                let why = inner.trouble.as_deref().unwrap_or("cannot stat it");
-                return Err(refusal(why));
+                return Err(refusal(
+                    inner.trouble.as_ref().unwrap_or(&io::Error::other("cannot stat it")),
+                ));
             }
         }
         Ok(())
+    }
+
+    /// The error that concerns this entry alone. That of a whole log is reported once.
+    pub fn error(&self) -> Option<&io::Error> {
+        self.error.as_ref()
     }
 
     /// Whether a journal has the old state, synced by [`Undo::flush`].
@@ -92,19 +105,32 @@ impl Undo {
         }
     }
 
-    /// Whether the old state is in the journals that should have it, or without journals in the undo log.
-    pub fn has_recorded(&self, change: &PendingChange) -> bool {
-        let inner = self.0.borrow();
-        if inner.missing.is_some() {
-            return false;
+    /// Marks the generation as incomplete if the run lacks its journal.
+    pub fn mark_missing_journal(&self) {
+        if let Some(MissingJournal::Optional { marker }) = &self.0.borrow().missing {
+            // After an error the next call tries again; a change may have made room by then.
+            let _ = Place::of(marker).and_then(|place| place.dir.open_or_create(place.name(), 0o600));
         }
-        if change.journaled.is_empty() {
-            return !inner.has_failed && !change.has_lost_content;
+    }
+
+    /// After a change was made. Returns whether the old state is in the journals that should have it, or without journals in the
+    /// undo log, unless that is off. A journal that lacks it is incomplete.
+    pub fn note_applied(&self, change: &PendingChange) -> bool {
+        let mut inner = self.0.borrow_mut();
+        let mut is_recorded = inner.missing.is_none();
+        if change.journaled.is_empty() && inner.limits.days > 0 {
+            inner.is_sole_record = true;
+            is_recorded &= !inner.has_failed && change.error.is_none();
         }
-        change
-            .journaled
-            .iter()
-            .all(|(log, n)| n.is_some() && !log.0.borrow().has_failed)
+        for (log, n) in &change.journaled {
+            let mut log = log.0.borrow_mut();
+            if n.is_none() || log.has_failed {
+                log.trouble
+                    .get_or_insert_with(|| io::Error::other("cannot stat a changed file"));
+                is_recorded = false;
+            }
+        }
+        is_recorded
     }
 
     /// Counts a change that was made without a record. Returns how many there are.
@@ -114,10 +140,14 @@ impl Undo {
         inner.unrecorded
     }
 
-    /// Whether an error has kept any change of this run from being recorded completely.
+    pub fn has_unrecorded(&self) -> bool {
+        self.0.borrow().unrecorded > 0
+    }
+
+    /// Whether the undo log has failed, and a change depends on it alone.
     pub fn has_gaps(&self) -> bool {
         let inner = self.0.borrow();
-        inner.has_failed && inner.changes > 0 || inner.unrecorded > 0
+        inner.has_failed && inner.is_sole_record
     }
 }
 
@@ -159,21 +189,18 @@ impl Undo {
         self.begin(dir, name, path, KeepMethod::Copy, None, true)
     }
 
-    /// After a script that the policy names has changed a file, whose old content the caller has.
-    pub fn record_rewritten(&self, (dir, name, path): At<'_>, was: &Meta, content: &[u8]) {
-        if !was.is_file() {
-            return;
-        }
-        self.journal(path, KeepMethod::Copy, |log| {
-            log.record_rewritten((dir, name, path), was, content);
-            None
+    /// After a script that the policy names has changed a regular file, whose old content the caller has.
+    pub fn record_rewritten(&self, (dir, name, path): At<'_>, was: &Meta, content: &[u8]) -> PendingChange {
+        let journaled = self.journal(path, KeepMethod::Copy, |log| {
+            log.record_rewritten((dir, name, path), was, content).n
         });
         let plain = FileState::of(was);
-        let n = self.write(true, |open| {
+        let entry = self.write_entry(true, |open| {
             let keep = open.kept(plain.size, |number, run| content::keep_bytes(content, was, run, number))?;
             Ok(open.was(path, false, ObjectState::File(plain.clone()), keep, None))
         });
-        self.finish(&PendingChange::numbered(n), dir, name, None);
+        self.finish(&entry, dir, name, None);
+        PendingChange { journaled, ..entry }
     }
 
     /// Before an object is renamed. The new path of a directory is logged; anything else is saved.
@@ -252,6 +279,7 @@ impl Undo {
         record: impl Fn(&Undo) -> Option<u32>,
     ) -> Vec<(Undo, Option<u32>)> {
         self.0.borrow_mut().changes += 1;
+        self.mark_missing_journal();
         let inner = self.0.borrow();
         let concerns = |journal: &&Journal| match (&*journal.scope(), way) {
             (Scope::Everything, _) => journal.admits(path),
@@ -267,6 +295,18 @@ impl Undo {
             .filter(concerns)
             .filter_map(|journal| journal.log_for(path, &inner.cause));
         logs.map(|log| (log.clone(), record(&log))).collect()
+    }
+
+    /// Writes an entry that may save content.
+    fn write_entry(&self, at_once: bool, what: impl FnOnce(&mut OpenLog) -> io::Result<u32>) -> PendingChange {
+        let mut entry = PendingChange::numbered(self.write(at_once, what));
+        entry.error = self
+            .0
+            .borrow_mut()
+            .open
+            .as_mut()
+            .and_then(|open| open.content_error.take());
+        entry
     }
 
     fn write_result(&self, begun: &PendingChange, is: ObjectState) {
@@ -308,10 +348,18 @@ impl Undo {
         if !self.0.borrow().is_on() {
             return nothing;
         }
-        // The change itself will fail for the same reason, and report it.
-        let Ok(was) = dir.look(name) else { return nothing };
-        let Ok(mut state) = ObjectState::of(dir, name, was.as_ref()) else {
-            return nothing;
+        let seen = dir
+            .look(name)
+            .and_then(|was| Ok((was, ObjectState::of(dir, name, was.as_ref())?)));
+        let (was, mut state) = match seen {
+            Ok(seen) => seen,
+            // Logging goes on, because the change usually fails for the same reason.
+            Err(error) => {
+                return PendingChange {
+                    error: Some(error),
+                    ..nothing
+                };
+            }
         };
         if let ObjectState::File(file) = &mut state {
             file.is_linked = *is_linked.get_or_init(|| file.is_linked);
@@ -321,14 +369,12 @@ impl Undo {
         let secrets =
             |all: &BTreeSet<String>| !all.is_empty() && all.contains(&key_of(path.as_os_str().as_encoded_bytes()));
         let is_secret = secrets(&self.0.borrow().secrets);
-        let mut has_lost_content = false;
-        let n = self.write(at_once && !is_unsynced, |open| {
+        let entry = self.write_entry(at_once && !is_unsynced, |open| {
             let keep = match &was {
                 Some(_) if is_secret => OldContent::Lost("it had a secret".into()),
                 Some(meta) => open.keep((dir, name, meta), &state, way, is_unsynced)?,
                 None => OldContent::Whole,
             };
-            has_lost_content = std::mem::take(&mut open.has_lost_content);
             let n = open.was(path, false, state, keep, will);
             if is_unsynced {
                 open.write_out()?;
@@ -336,10 +382,8 @@ impl Undo {
             Ok(n)
         });
         PendingChange {
-            n,
             was: was.map(Box::new),
-            has_lost_content,
-            ..nothing
+            ..entry
         }
     }
 }
@@ -358,3 +402,79 @@ impl ExpectedFile {
 
 /// A directory, a name in it, and the path of both.
 type At<'a> = (&'a Dir, &'a BStr, &'a Path);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use io::ErrorKind::{NotFound, Other, QuotaExceeded, StorageFull};
+
+    fn record(undo: &Undo, top: &Path, name: &str) -> PendingChange {
+        undo.record_replacement(&Dir::open(top).unwrap(), name.into(), &top.join(name))
+    }
+
+    fn attach_journal(undo: &Undo, top: &Path) -> Journal {
+        let journal = Journal::new(top.join("journal"), Scope::Everything);
+        undo.attach(&journal);
+        journal
+    }
+
+    #[test]
+    fn refusal_shows_a_full_disk() {
+        for (cause, kind) in [
+            (StorageFull, StorageFull),
+            (QuotaExceeded, QuotaExceeded),
+            (NotFound, Other),
+        ] {
+            let (top, undo) = (tempfile::tempdir().unwrap(), Undo::default());
+            attach_journal(&undo, top.path());
+            let change = record(&undo, top.path(), "f");
+            change.journaled[0].0.failed(&cause.into());
+            assert_eq!(undo.admit(&change).unwrap_err().kind(), kind);
+            undo.set_missing(Some(MissingJournal::Required(cause.into())));
+            assert_eq!(undo.admit(&PendingChange::numbered(None)).unwrap_err().kind(), kind);
+        }
+    }
+
+    #[test]
+    fn failed_stat_is_a_gap_once_applied() {
+        let (top, too_long) = (tempfile::tempdir().unwrap(), "f".repeat(300));
+        let undo = Undo::below(top.path(), 0);
+        assert!(!undo.note_applied(&record(&undo, top.path(), &too_long)));
+        let journal = attach_journal(&undo, top.path());
+        let change = record(&undo, top.path(), &too_long);
+        assert!(journal.finish(false).is_ok());
+        assert!(!undo.note_applied(&change));
+        assert!(journal.finish(false).is_err());
+    }
+
+    #[test]
+    fn limitations_are_not_failures() {
+        use nix::errno::Errno::{EACCES, EIO, EOPNOTSUPP};
+        let top = tempfile::tempdir().unwrap();
+        let undo = Undo::below(top.path(), 0);
+        for (error, is_exempt) in [(EIO, false), (EACCES, true), (EOPNOTSUPP, true)] {
+            let change = undo.write_entry(true, |open| open.kept(1, |_, _| Err(error.into())).map(|_| 1));
+            assert_eq!(undo.note_applied(&change), is_exempt, "{error}");
+        }
+    }
+
+    #[test]
+    fn attempts_and_journaled_changes_are_not_gaps() {
+        let (top, undo) = (tempfile::tempdir().unwrap(), Undo::default());
+        undo.set_unavailable();
+        let _attempt = record(&undo, top.path(), "f");
+        attach_journal(&undo, top.path());
+        assert!(undo.note_applied(&record(&undo, top.path(), "f")));
+        assert!(!undo.has_gaps());
+    }
+
+    #[test]
+    fn first_change_marks_a_missing_journal() {
+        let (top, undo) = (tempfile::tempdir().unwrap(), Undo::default());
+        let marker = top.path().join("marker");
+        undo.set_missing(Some(MissingJournal::Optional { marker: marker.clone() }));
+        assert!(!marker.exists());
+        let _change = record(&undo, top.path(), "f");
+        assert!(marker.exists());
+    }
+}

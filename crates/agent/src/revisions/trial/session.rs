@@ -105,8 +105,9 @@ impl Trial {
             Err(error) if revision.confirm_timeout.is_none() => {
                 let generations = Generations::of(state);
                 // The generation may have begun before the error, or in an earlier run.
-                generations.set_incomplete(generations.peek().generations.last().filter(|top| top.is(revision)));
-                undo.set_missing(Some(MissingJournal::Optional));
+                let marker =
+                    generations.incomplete_marker(generations.peek().generations.last().filter(|top| top.is(revision)));
+                undo.set_missing(Some(MissingJournal::Optional { marker }));
                 Entered::ApplyUnrecorded(error)
             }
             Err(error) => return Err(error),
@@ -136,10 +137,11 @@ impl Trial {
         {
             let begun = Open::begin(state, &last.revision(), options).inspect_err(|error| {
                 if last.state.is_on_trial() {
-                    undo.set_missing(Some(MissingJournal::Required(error.to_string())));
+                    let cause = io::Error::new(error.kind(), error.to_string());
+                    undo.set_missing(Some(MissingJournal::Required(cause)));
                 } else {
-                    generations.set_incomplete(Some(last));
-                    undo.set_missing(Some(MissingJournal::Optional));
+                    let marker = generations.incomplete_marker(Some(last));
+                    undo.set_missing(Some(MissingJournal::Optional { marker }));
                 }
             });
             if let Some(open) = begun? {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::record::Record;
 use super::state::{Event, State};
 use crate::changes::undo::{Journal, Scope};
-use dsau_transfer::fsx::{Dir, Revision, remove_tree};
+use dsau_transfer::fsx::{Dir, Place, Revision, remove_tree};
 use dsau_transfer::state::{Durability, Store};
 
 const DIR: &str = "revisions";
@@ -236,8 +236,15 @@ impl Generations {
 
     /// Notes that reverting a generation, or the next one that begins, does not take back all that it has done.
     pub fn set_incomplete(&self, generation: Option<&Generation>) {
-        let dir = generation.map_or(self.dir().into(), |generation| self.dir_of(generation));
-        let _ = Dir::open(&dir).and_then(|dir| dir.open_or_create(INCOMPLETE.into(), 0o600));
+        let marker = Place::of(&self.incomplete_marker(generation));
+        let _ = marker.and_then(|place| place.dir.open_or_create(place.name(), 0o600));
+    }
+
+    /// The file that [`Generations::set_incomplete`] creates.
+    pub fn incomplete_marker(&self, generation: Option<&Generation>) -> PathBuf {
+        generation
+            .map_or(self.dir().into(), |generation| self.dir_of(generation))
+            .join(INCOMPLETE)
     }
 
     pub fn is_incomplete(&self, generation: &Generation) -> bool {

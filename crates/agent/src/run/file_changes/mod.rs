@@ -51,7 +51,7 @@ impl Effects<'_> {
         let old = operation.written().and_then(|at| self.object_at(at));
         match operation {
             Operation::Remove { at, is_dir } if change.is_recursive => self.remove_tree(at, is_dir, 0)?,
-            _ => self.apply_or_plan(operation, change.synced)?,
+            _ => self.apply_or_plan(operation, change.reports_backup)?,
         }
         change.after.into_iter().for_each(|notice| self.say(notice));
         match operation {
@@ -68,7 +68,15 @@ impl Effects<'_> {
                 self.describe(path, old.as_ref(), new.as_ref(), diff);
             }
         }
+        if let Some(dir) = change.synced {
+            self.sync_directory(dir)?;
+        }
         Ok(true)
+    }
+
+    /// Makes the changes in a directory durable.
+    pub fn sync_directory(&self, dir: &Dir) -> io::Result<()> {
+        if self.dry { Ok(()) } else { dir.sync() }
     }
 
     fn holds_back(&mut self, operation: Operation<'_>) -> bool {
@@ -95,7 +103,7 @@ impl Effects<'_> {
     }
 
     /// A change that cannot be recorded is refused under a trial, or if a service watches its path. Otherwise it is applied and listed.
-    fn apply_or_plan(&mut self, operation: Operation<'_>, synced: Option<&Dir>) -> io::Result<()> {
+    fn apply_or_plan(&mut self, operation: Operation<'_>, reports_backup: bool) -> io::Result<()> {
         let (undo, path) = (self.undo(), operation.path());
         if self.dry {
             return operation.plan(&self.files, &undo);
@@ -103,8 +111,9 @@ impl Effects<'_> {
         if let Some(dir) = operation.staging_directory() {
             self.remove_stale_temporaries(dir);
         }
+        let renamed = operation.open_renamed()?;
         let entries = operation.record(&undo);
-        let result = entries.iter().try_for_each(|entry| undo.admit(entry)).and_then(|()| {
+        let result = operation.admit(&undo, &entries).and_then(|()| {
             if self.state.trial.is_open()
                 && let Some(loss) = operation.loss()
             {
@@ -112,11 +121,12 @@ impl Effects<'_> {
                     .trial
                     .note_irreversible(|| format!("{}: {loss}", path.display()));
             }
-            operation.apply()
+            operation.apply(renamed.as_ref())
         });
         operation.record_result(&undo, &entries, result.is_ok());
         if let Some(saved) = result?
             && let Some(moved) = saved.moved
+            && reports_backup
         {
             let text = format_args!(
                 "Moved {} to repository location {}",
@@ -132,20 +142,30 @@ impl Effects<'_> {
             self.conflicts
                 .gave_permissions(&mut self.report, path, Perms::of(old), new);
         }
-        synced.map_or(Ok(()), Dir::sync)
+        Ok(())
     }
 
     /// The run fails, but not the promise: what depends on the change must still follow.
-    fn list_if_unrecorded(&mut self, path: &Path, entries: &[PendingChange]) {
+    pub(crate) fn list_if_unrecorded(&mut self, path: &Path, entries: &[PendingChange]) {
         let undo = self.undo();
-        if entries.iter().all(|entry| undo.has_recorded(entry)) {
+        let mut is_recorded = true;
+        for entry in entries {
+            is_recorded &= undo.note_applied(entry);
+        }
+        if is_recorded {
             return;
         }
         let (count, shown) = (undo.count_unrecorded(), path.display());
-        let text = format_args!("The change of {shown} was not recorded");
+        let error = entries.iter().find_map(PendingChange::error);
+        let reason = error.map(|error| format!(": {error}")).unwrap_or_default();
+        let text = format_args!("The change of {shown} was not recorded{reason}");
         if count <= MAX_LISTED {
             self.report.say(Level::Silent, text);
-            self.failed(&shown, "its change was not recorded", &[] as &[&str]);
+            self.failed(
+                &shown,
+                format_args!("its change was not recorded{reason}"),
+                &[] as &[&str],
+            );
         } else {
             self.report.verbose(text);
         }
@@ -178,7 +198,7 @@ impl Effects<'_> {
             self.say(Notice::Done(format!("Deleting file {shown}")));
         }
         self.conflicts.removed_file(&mut self.report, at.path);
-        match self.apply_or_plan(Operation::Remove { at, is_dir }, None) {
+        match self.apply_or_plan(Operation::Remove { at, is_dir }, false) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             other => other,
         }

@@ -13,6 +13,7 @@ pub struct FileChange<'a> {
     pub(super) operation: Operation<'a>,
     pub(super) may_be_held: bool,
     pub(super) is_recursive: bool,
+    pub(super) reports_backup: bool,
     pub(super) before: Vec<Notice>,
     pub(super) after: Vec<Notice>,
     pub(super) diff: ShownDiff,
@@ -25,6 +26,7 @@ impl<'a> FileChange<'a> {
             operation,
             may_be_held: true,
             is_recursive: false,
+            reports_backup: false,
             before: Vec::new(),
             after: Vec::new(),
             diff: ShownDiff::default(),
@@ -77,6 +79,12 @@ impl<'a> FileChange<'a> {
     /// The result of `Effects::show_diff`, for the finding of a dry run.
     pub fn with_diff(self, diff: ShownDiff) -> Self {
         FileChange { diff, ..self }
+    }
+
+    /// Prints where the backup is, if it has moved to a repository.
+    pub fn reporting_backup(mut self) -> Self {
+        self.reports_backup = true;
+        self
     }
 
     /// Syncs this directory afterwards.

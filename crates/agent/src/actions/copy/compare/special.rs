@@ -7,6 +7,7 @@ use bstr::{BStr, ByteSlice};
 use crate::actions::copy::context::{CopyContext, creation};
 use crate::actions::copy::source::items::Item;
 use crate::actions::copy::{held, type_change};
+use crate::changes::planned::default_group;
 use crate::changes::{At, Operation, Owner};
 use crate::objects::perms::{Enforcement, check_object};
 use crate::reporting::notice::Notice;
@@ -61,9 +62,12 @@ pub fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, tar
     }
     let desired = copy.options.desired_perms(&item.entry);
     let choose = |allowed: &[u32], own: u32| allowed.iter().find(|id| **id == own).or(allowed.first()).copied();
+    // A planned directory is found by its path, but a real one may be too deep for that.
+    let parent = copy.files.meta(place.path.parent().unwrap_or(&place.path));
+    let parent = parent.or_else(|_| place.dir.self_meta())?;
     let owner = Owner {
         uid: choose(&desired.owners, nix::unistd::geteuid().as_raw()),
-        gid: choose(&desired.groups, nix::unistd::getegid().as_raw()),
+        gid: choose(&desired.groups, default_group(&parent)),
     };
     let (at, done) = (At::of(&place), format!("Linking files {} -> {target}", shown.display()));
     run.effects
