@@ -113,7 +113,7 @@ impl Host<'_> {
             .get("mode")
             .map(|attr| prepared.context.expand(attr.value.as_bstr()));
         entry.mode = mode
-            .and_then(|mode| ModeChange::parse(&mode).ok())
+            .and_then(|mode| ModeChange::of(&mode))
             .map_or(entry.mode, |change| change.apply(entry.mode));
         let is_certain = source.membership == Membership::Yes;
         let is_enclosed = destination

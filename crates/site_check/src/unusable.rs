@@ -129,7 +129,7 @@ impl Host<'_> {
                 .attrs
                 .get("mode")
                 .map(|attr| prepared.context.expand(attr.value.as_bstr()));
-            let mode = mode.and_then(|mode| ModeChange::parse(&mode).ok());
+            let mode = mode.and_then(|mode| ModeChange::of(&mode));
             rule.section == Section::Directories
                 && self.holds(&rule.class) != Membership::No
                 && mode.is_some_and(|mode| mode.apply_to_dir(0o755, true) & 0o001 == 0)

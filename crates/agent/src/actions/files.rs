@@ -411,7 +411,7 @@ fn object(
     if check.act.touch {
         touch(run, dir, name, path, check)?;
     }
-    if meta.is_file() && !check.algorithms.is_empty() && !run.effects.files.changed(path).is_some() {
+    if meta.is_file() && !check.algorithms.is_empty() && run.effects.files.changed(path).is_none() {
         let algorithms = check.algorithms.clone();
         checksums::check(run, dir, name, path, &algorithms)?;
     }

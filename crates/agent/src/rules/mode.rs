@@ -8,6 +8,11 @@ pub struct ModeChange {
 }
 
 impl ModeChange {
+    /// `None` for an invalid mode.
+    pub fn of(text: &[u8]) -> Option<ModeChange> {
+        ModeChange::parse(text).ok()
+    }
+
     pub fn exactly(mode: u32) -> Self {
         ModeChange {
             set: mode & 0o7777,
@@ -32,7 +37,7 @@ impl ModeChange {
 
     /// Parses comma-separated parts, numeric (`644`, `+2000`, `-002`) or symbolic (`u=rwx,og+rx`). The error is the message
     /// of cfengine 2.
-    pub fn parse(text: &[u8]) -> Result<ModeChange, String> {
+    pub(crate) fn parse(text: &[u8]) -> Result<ModeChange, String> {
         let mut change = ModeChange::default();
         for part in text.split(|byte| *byte == b',') {
             change

@@ -95,9 +95,9 @@ fn conclude(run: &mut Run<'_>, promises: &mut dyn Promises) {
         run.effects.report.rule = run.rule_switches(&applied.job);
         // In a dry run, later rules would have brought what is missing, or may have removed an obstacle.
         applied.errors.retain(|error| {
-            !error
+            error
                 .missing_path()
-                .is_some_and(|path| run.effects.files.changed(path).is_some())
+                .is_none_or(|path| run.effects.files.changed(path).is_none())
         });
         if let Some(access) = &mut applied.expected.access {
             access.is_usable &= !planned.contains(&applied.job.object);

@@ -112,7 +112,7 @@ impl User<'_, '_> {
             .first()
             .is_some_and(|file| file.starts_with(account.home_below(paths)));
         match wanted.home.as_ref().map(|home| database::below(paths, home)) {
-            Some(home) if is_needed && !home.exists() && !self.run.effects.files.changed(&home).is_some() => {
+            Some(home) if is_needed && !home.exists() && self.run.effects.files.changed(&home).is_none() => {
                 Err(UserError::file(&home)(nix::errno::Errno::ENOENT.into()))
             }
             _ => Ok(()),
