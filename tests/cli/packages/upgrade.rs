@@ -24,7 +24,7 @@ fn upgrades_all_but_held_packages(has_dnf5: bool) {
         package a-library-whose-name-is-too-long-for-one-line-of-a-table 2; index
         refresh; pending
         package tool 3 needs new; index
-        cexec_upgrade; installed; pending
+        cexec_upgrade 2>$work/warnings; installed; pending
         cexec_upgrade 2>$work/warnings";
     let expected = [
         "pending updates: 2\n",
