@@ -399,3 +399,26 @@ fn unwritable_path_is_reported_first() {
     assert_eq!(lab.sh("master", "ls /var/opt/dsau/cfengine/backups").code, 2);
     lab.ok("master", &format!("umount {place} && csync_wizard -f /root/answers"));
 }
+
+#[test]
+fn quick_says_a_line_for_each_host() {
+    let Some(lab) = Lab::trusted(3) else { return };
+    let output = lab.ok("master", "csync_wizard --quick client1 2>&1");
+    assert_eq!(
+        output,
+        "master.lab.example.com: set up as the master\n\
+         client1.lab.example.com: set up as a client\n\
+         Next: put files below /var/opt/dsau/cfengine_master/master_files/all,\n\
+         or rules into /var/opt/dsau/cfengine_master/inputs/cf.main, and run 'cfrun'.\n"
+    );
+    lab.ok("client2", "mv /root/.ssh/authorized_keys /root");
+    let failed = lab.sh("master", "cexec --mux-exit; csync_wizard --quick client2");
+    assert!(
+        failed.code != 0 && failed.out.contains("--retry") && !failed.out.contains("set up as"),
+        "{}",
+        failed.all()
+    );
+    lab.ok("client2", "mv /root/authorized_keys /root/.ssh");
+    let output = lab.ok("master", "csync_wizard --quick --verbose client2");
+    assert!(output.contains("keys are being created"), "{output}");
+}

@@ -48,6 +48,16 @@ pub trait Dialog {
     /// Shows a line without folding, for tables and JSON.
     fn line(&mut self, text: &str) -> Result<(), DialogError>;
 
+    /// Whether only results and problems are wanted.
+    fn is_brief(&self) -> bool {
+        false
+    }
+
+    /// As [`Dialog::line`], for what a brief dialog leaves out.
+    fn detail(&mut self, text: &str) -> Result<(), DialogError> {
+        if self.is_brief() { Ok(()) } else { self.line(text) }
+    }
+
     /// Returns the trimmed answer, or the default for an empty one.
     fn ask(&mut self, question: &Question) -> Result<String, DialogError>;
 
@@ -122,11 +132,20 @@ impl Dialog for TextDialog<'_> {
 /// Shows progress and answers every question with its default.
 pub struct ReplayDialog<'a> {
     output: &'a mut dyn Write,
+    is_brief: bool,
 }
 
 impl<'a> ReplayDialog<'a> {
     pub fn new(output: &'a mut dyn Write) -> Self {
-        ReplayDialog { output }
+        ReplayDialog {
+            output,
+            is_brief: false,
+        }
+    }
+
+    /// See [`Dialog::is_brief`].
+    pub fn brief(self, is_brief: bool) -> Self {
+        ReplayDialog { is_brief, ..self }
     }
 }
 
@@ -143,6 +162,10 @@ impl Dialog for ReplayDialog<'_> {
     fn pause(&mut self) -> Result<(), DialogError> {
         writeln!(self.output)?;
         Ok(())
+    }
+
+    fn is_brief(&self) -> bool {
+        self.is_brief
     }
 
     fn is_answered(&self) -> bool {

@@ -77,6 +77,9 @@ struct Options {
     /// The usual setup: --install, and enable files, staging, schedule and strict
     #[arg(long, requires = "clients", conflicts_with = "what")]
     quick: bool,
+    /// With --quick: show each step and the closing screens
+    #[arg(short, long, requires = "quick")]
+    verbose: bool,
     /// Install dsau on the clients where it is missing or older, from the programs of this system
     #[arg(long, conflicts_with_all = NOT_ADDING)]
     install: bool,
@@ -144,7 +147,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         talks = TextDialog::new(&mut input, &mut out, terminal);
         &mut talks
     } else {
-        replays = ReplayDialog::new(&mut out);
+        replays = ReplayDialog::new(&mut out).brief(options.quick && !options.verbose);
         &mut replays
     };
     let mut wizard = Wizard {
@@ -191,6 +194,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
 
 fn report_woken_rules(paths: &Paths, dialog: &mut dyn Dialog) -> Result<(), Fail> {
     let rules = policy_check::rules_woken_by_strict(paths)?;
+    if rules.is_empty() && dialog.is_brief() {
+        return Ok(());
+    }
     let title = if rules.is_empty() {
         "No further rule will run: actionsequence names all sections that are in use."
     } else {

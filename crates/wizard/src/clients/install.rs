@@ -51,7 +51,7 @@ pub(crate) fn probe_clients(
         };
         let installed: Vec<Host> = installed.iter().filter_map(|name| Host::named(name).ok()).collect();
         if !installed.is_empty() {
-            dialog.line(&format!("Installed dsau on {}.", hosts::fold(&installed)))?;
+            dialog.detail(&format!("Installed dsau on {}.", hosts::fold(&installed)))?;
         }
     }
     fleet.all(|member| client::probe(&member.host.name));

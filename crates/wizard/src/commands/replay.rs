@@ -1,6 +1,7 @@
 //! `-f`, and clients on the command line.
 
 use dsau_base::diag::Exit;
+use dsau_setup::dialog::fold;
 
 use crate::cluster::requirements::require_owner;
 use crate::context::Wizard;
@@ -17,12 +18,12 @@ impl Wizard<'_> {
     pub fn replay(&mut self, answers: &Answers) -> Result<Exit, WizardError> {
         let _lock = local::lock(self.paths)?;
         let own = own_name(self.names)?;
-        self.dialog.say(&text::querying(&own))?;
+        self.dialog.detail(&fold(&text::querying(&own)))?;
         let before = recover(self)?;
         require_owner(self.env())?;
-        self.dialog.say("")?;
+        self.dialog.detail("")?;
         if answers.action == Action::Master && answers.package.is_none() {
-            self.dialog.say(&text::configured_on(&own))?;
+            self.dialog.detail(&fold(&text::configured_on(&own)))?;
         }
         Ok(worst_exit(dispatch::execute(self, answers)?, before))
     }

@@ -5,10 +5,17 @@ use dsau_setup::dialog::{Dialog, DialogError, Question};
 use crate::error::WizardError;
 
 pub(crate) trait Prompt: Dialog {
-    /// Shows progress. Errors are ignored, because a closed terminal must not interrupt the changes.
+    /// Shows a text during a change. Errors are ignored, because a closed terminal must not interrupt the changes.
     fn note(&mut self, text: &str) {
         if let Err(DialogError::Io(error)) = self.say(text) {
             ::log::debug!("cannot print progress: {error}");
+        }
+    }
+
+    /// As [`Prompt::note`], for what a brief dialog leaves out.
+    fn progress(&mut self, text: &str) {
+        if !self.is_brief() {
+            self.note(text);
         }
     }
 

@@ -109,6 +109,22 @@ Nothing runs automatically yet. To apply the configuration on all clients now:\n
 To have each client do it every five minutes from then on:\n\n\
 \x20   csync_wizard --enable schedule && cfrun";
 
+/// The line of `--quick` for a host.
+pub fn host_ready(name: &str, role: &str) -> String {
+    format!("{name}: set up as {role}")
+}
+
+/// The last words of `--quick`.
+pub fn next_step(tree: &std::path::Path) -> String {
+    format!(
+        "Next: put files below {tree}/master_files/all,\n\
+         or rules into {tree}/inputs/cf.main, and run 'cfrun'.",
+        tree = tree.display()
+    )
+}
+
+pub const NEXT_FROM_CHECKOUT: &str = "Next: run 'cfrun --from .' in your checkout.";
+
 /// Choice 2.
 pub const ADD: &str = "This option will configure additional clients to the cfengine domain.";
 

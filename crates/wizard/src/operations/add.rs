@@ -54,7 +54,7 @@ pub(crate) fn add(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exit, Wiz
     };
     if run.clients.succeeded().next().is_some() {
         let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
-        wizard.dialog.say("")?;
+        wizard.dialog.detail("")?;
         let asked = Answers {
             action: Action::Add,
             policy_host: Some(run.master.name.clone()),
@@ -73,7 +73,11 @@ pub(crate) fn add(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exit, Wiz
     }
     let targets = staging::targets(wizard.paths);
     for name in fleet.succeeded_names() {
-        wizard.dialog.say(&text::added(&name))?;
+        if wizard.dialog.is_brief() {
+            wizard.dialog.line(&text::host_ready(&name, "a client"))?;
+        } else {
+            wizard.dialog.say(&text::added(&name))?;
+        }
         if let Some(note) = targets
             .as_ref()
             .and_then(|targets| staging::revision_note(targets, &name))
@@ -83,6 +87,7 @@ pub(crate) fn add(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exit, Wiz
     }
     retry_list::record_failed(wizard.env(), wizard.dialog, &wizard.options, &run.master, fleet, &lost)?;
     summary::report_first_runs(wizard, &run)?;
+    summary::show_next_step(wizard, &run)?;
     Ok(worst_exit(
         fleet.exit(),
         if lost.is_empty() { Exit::Done } else { Exit::Failed },

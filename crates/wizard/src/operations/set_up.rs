@@ -23,7 +23,7 @@ pub(crate) fn set_up(wizard: &mut Wizard<'_>, answers: &Answers) -> Result<Exit,
         None => plan_single(wizard, answers)?,
     };
     let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
-    wizard.dialog.note(&match answers.package {
+    wizard.dialog.progress(&match answers.package {
         Some(_) => format!("\n{}\n", text::WARNING),
         None => format!("\n{}\n\n{}\n", text::WARNING, text::STARTING),
     });
@@ -47,7 +47,15 @@ pub(crate) fn set_up(wizard: &mut Wizard<'_>, answers: &Answers) -> Result<Exit,
             .say(&format!("\nThe first run of cfagent on this system failed: {error}."))?;
         exit = worst_exit(exit, Exit::Failed);
     }
-    summary::show_screens(wizard.paths, wizard.dialog, &run.master)?;
+    if wizard.dialog.is_brief() {
+        wizard.dialog.line(&text::host_ready(&run.master.name, "the master"))?;
+        for name in fleet.succeeded_names() {
+            wizard.dialog.line(&text::host_ready(&name, "a client"))?;
+        }
+    } else {
+        summary::show_screens(wizard.paths, wizard.dialog, &run.master)?;
+    }
     summary::report_first_runs(wizard, &run)?;
+    summary::show_next_step(wizard, &run)?;
     Ok(worst_exit(exit, nodes.exit()))
 }

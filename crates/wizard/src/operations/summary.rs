@@ -10,8 +10,8 @@ use crate::error::WizardError;
 use crate::names::ResolvedHost;
 use crate::remote::fleet::Member;
 use crate::site::current_config::CurrentConfig;
-use crate::site::examples;
 use crate::site::package_settings::package_of;
+use crate::site::{examples, staging};
 use crate::transaction::run::Run;
 
 /// The closing lines: connections that do not work, and what the first runs have changed. A host that only cannot be pushed to
@@ -52,6 +52,19 @@ pub(super) fn report_first_runs(wizard: &mut Wizard<'_>, run: &Run<'_>) -> Resul
     }
     if !lines.is_empty() {
         wizard.dialog.line(&format!("\n{}", lines.join("\n")))?;
+    }
+    Ok(())
+}
+
+/// The end of a brief dialog. Without a client, the next step is the retry, which has been named.
+pub(super) fn show_next_step(wizard: &mut Wizard<'_>, run: &Run<'_>) -> Result<(), WizardError> {
+    if wizard.dialog.is_brief() && run.clients.succeeded().next().is_some() {
+        let has_checkouts = staging::targets(wizard.paths).is_some_and(|targets| targets.has_checkouts());
+        if has_checkouts {
+            wizard.dialog.line(text::NEXT_FROM_CHECKOUT)?;
+        } else {
+            wizard.dialog.line(&text::next_step(&wizard.paths.master()))?;
+        }
     }
     Ok(())
 }

@@ -127,7 +127,7 @@ pub(crate) fn edit_examples(
     sys::replace(&file, &text, MODE).map_err(failed())?;
     let state = if on { "enabled" } else { "disabled" };
     for name in names {
-        dialog.line(&format!("The example {name} is {state} in {}.", file.display()))?;
+        dialog.detail(&format!("The example {name} is {state} in {}.", file.display()))?;
     }
     for path in missing {
         dialog.line(&format!(
@@ -138,7 +138,7 @@ pub(crate) fn edit_examples(
     if on && names.iter().any(|name| name == FILES) {
         let dir = paths.master().join("master_files/all");
         fs::create_dir_all(&dir).map_err(WizardError::io(format!("cannot create {}", dir.display())))?;
-        dialog.line(&format!(
+        dialog.detail(&format!(
             "Files below {} will now be distributed to all clients.",
             dir.display()
         ))?;

@@ -157,5 +157,5 @@ pub(crate) fn switch_staging(paths: &Paths, dialog: &mut dyn Dialog, on: bool) -
             "Staging is disabled: clients get the working tree, and each can read all of it.".to_string()
         }
     };
-    Ok(dialog.line(&message)?)
+    Ok(dialog.detail(&message)?)
 }

@@ -66,7 +66,7 @@ pub(crate) fn transact<R>(
         return Err(error);
     }
     if stop {
-        dialog.note(&text::saved_at(&run.backups.dir().display().to_string()));
+        dialog.progress(&text::saved_at(&run.backups.dir().display().to_string()));
     }
     let stopped = if stop && journal.running {
         local::service(env.paths, "stop")

@@ -63,9 +63,9 @@ fn exchange_keys(
     run: &mut Run<'_>,
 ) -> Result<(), WizardError> {
     if run.answers().action == Action::Add {
-        dialog.note(text::HOSTS);
+        dialog.progress(text::HOSTS);
     }
-    dialog.note(text::KEYS_MADE);
+    dialog.progress(text::KEYS_MADE);
     let store = KeyStore::at(paths.ppkeys());
     let key = local::ensure_own_key(&store, &run.master.addresses)?;
     let (master, id) = (&run.master, &run.journal.run);
@@ -85,7 +85,7 @@ fn exchange_keys(
             member.rc = rc;
         },
     );
-    dialog.note(text::KEYS_SENT);
+    dialog.progress(text::KEYS_SENT);
     let (mut trust, mut listed) = (Trust::read(paths), run.site.clients.clone());
     for member in run.clients.members.iter_mut().filter(|member| member.fault.is_none()) {
         let Some(key) = &member.key else { continue };
@@ -169,8 +169,8 @@ fn start_service(paths: &Paths, dialog: &mut dyn Dialog, run: &mut Run<'_>) -> R
         shared_files::share_with_nodes(paths, &mut run.nodes)?;
     }
     // `exchange_keys` has done this already; a separate step would double the connections.
-    dialog.note(text::HOSTS);
-    dialog.note(text::RUNNING);
+    dialog.progress(text::HOSTS);
+    dialog.progress(text::RUNNING);
     if run.answers().package.is_none() {
         rcconf::set_in_file(&paths.rc_cfservd(), CONFIGURED, "1")?;
         local::link_programs(paths)?;
