@@ -1,5 +1,7 @@
 //! A host gets what the site says about its listed name, and what no longer applies is removed or listed.
 
+mod units;
+
 use support::lab::{Lab, Ran};
 
 const STAGED: &str = "--enable files --enable staging";

@@ -7,24 +7,28 @@ use super::decisions::plan::Change;
 use super::decisions::spec::Spec;
 use super::links::{has_any, with_future_links, with_links};
 use super::managers::family::Family;
-use super::managers::systemd;
 use super::managers::unit::Unit;
-use super::managers::unit_files::unit_files;
+use super::managers::unit_files::{quadlet_files, unit_files};
+use super::managers::{quadlet, systemd};
 use crate::changes::undo::{Pattern, Scope};
 use dsau_base::sys::Paths;
 
 /// The files that systemd reads for a service. They are always watched, and a reload does not apply them.
 struct Sources {
-    /// Unit files and drop-in directories, whether they exist or not.
+    /// Unit files, the sources of generated units, and drop-in directories, whether they exist or not.
     units: Vec<Pattern>,
     environment: Vec<Pattern>,
 }
 
+/// Empty if systemd cannot be asked. The promise reports that.
+fn family_of(spec: &Spec, paths: &Paths) -> Family {
+    let family = systemd::is_booted(paths).then(|| Family::load(&spec.units(), spec.timeout).ok());
+    family.flatten().unwrap_or_default()
+}
+
 impl Sources {
     fn of(spec: &Spec, paths: &Paths) -> Sources {
-        // The promise reports it if systemd cannot be asked.
-        let family = systemd::is_booted(paths).then(|| Family::load(&spec.units(), spec.timeout).ok());
-        let family = family.flatten().unwrap_or_default();
+        let family = family_of(spec, paths);
         let mut names: BTreeSet<String> = spec.units().into_iter().collect();
         // systemd cannot tell yet what a new socket, timer or path starts. By default, it is the service of the same name.
         let stem = [".socket", ".timer", ".path"]
@@ -43,14 +47,22 @@ impl Sources {
             }
         }
         let mut units = unit_files(paths, names.iter().map(String::as_str));
-        // A linked unit has its file elsewhere.
+        // A linked or generated unit has its file elsewhere.
         let linked = family.all().filter(|unit| unit.exists() && !unit.is_masked());
-        let linked = linked.map(|unit| PathBuf::from(unit.text("FragmentPath")));
+        let linked = linked.map(|unit| unit.file().to_path_buf());
         // systemd generates a unit from a start script.
         let is_generated = systemd::is_booted(paths) && (!family.main.exists() || family.main.script().is_some());
         let scripts = spec.names().into_iter().filter(|_| is_generated);
         let scripts = scripts.map(|name| paths.at("/etc/init.d").join(name));
         units.extend(scripts);
+        if systemd::is_booted(paths) && !family.main.exists() {
+            units.extend(names.iter().flat_map(|name| quadlet_files(paths, name, None)));
+        }
+        for unit in family.all() {
+            if let Some(source) = unit.own_source().filter(|source| quadlet::service_of(source).is_some()) {
+                units.extend(quadlet_files(paths, unit.id(), Some(source)));
+            }
+        }
         let environment: Vec<PathBuf> = family.all().flat_map(Unit::environment_files).collect();
         Sources {
             units: with_links(&units)
@@ -96,6 +108,11 @@ impl Spec {
     /// Its environment files, and the links that lead to them.
     pub fn environment(&self, paths: &Paths) -> Vec<Pattern> {
         Sources::of(self, paths).environment
+    }
+
+    /// The paths that its start commands name.
+    pub fn start_files(&self, paths: &Paths) -> Vec<PathBuf> {
+        family_of(self, paths).all().flat_map(Unit::start_files).collect()
     }
 
     pub fn scope(&self, paths: &Paths) -> Scope {

@@ -80,7 +80,7 @@ fn sweep(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Prom
                 && (observed.unwanted.contains(path) || is_orphan())
         })?
     };
-    let mut earlier = std::mem::take(&mut ledger.progress().promised);
+    let mut earlier = ledger.progress().promised.clone();
     earlier.retain(|promised| !promised::has(current, &promised.subject));
     let (possible, mut former): (Vec<_>, Vec<_>) = earlier
         .into_iter()
@@ -152,7 +152,7 @@ fn rule(run: &Run<'_>) -> Rule {
 }
 
 fn is_stopped(remover: &Remover, promised: &Promised) -> bool {
-    matches!(&promised.subject, Subject::Service(name) if key_of_name(name).is_some_and(|key| remover.stopped.contains(key)))
+    matches!(&promised.subject, Subject::Service(name) if key_of_name(name).is_some_and(|key| remover.units.stopped.contains(key)))
 }
 
 /// `former` are the services, packages and accounts that are still there without a rule.

@@ -1,9 +1,9 @@
 //! Removes copied files that no longer apply, and keeps the ledger in step. `copy` and `former` find the candidates, and `verdict`
-//! spares those that are more than an unchanged copy.
+//! spares those that are more than an unchanged copy. `units` looks after the services that have no rule.
 
+mod units;
 mod verdict;
 
-use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -15,10 +15,11 @@ use crate::records::ledger::{Copied, Ledger};
 use crate::records::leftovers::Subject;
 use crate::records::triggers::changed_class;
 use crate::run::FileChange;
-use crate::services::{self, Intent, Spec, Step};
+use crate::services::{Intent, Spec};
 use crate::{BytesPath, Job, Level, Outcome, Run};
-use dsau_policy::{Rule, Section};
+use dsau_policy::Rule;
 use dsau_transfer::fsx::{Backup, Place, canonical};
+use units::Units;
 use verdict::{Verdict, decide, is_destination};
 
 /// An object of the ledger that no copy provides any more.
@@ -57,7 +58,12 @@ impl Cause {
 /// Entries in the order for their removal. Unit files come first: a service ends with its unit, and may need its other files to stop.
 pub fn select(ledger: &Ledger, is_wanted: impl FnMut(&Path, &Copied) -> bool) -> io::Result<Vec<(PathBuf, Copied)>> {
     let mut selected = ledger.select(is_wanted)?;
-    selected.sort_by_cached_key(|(path, _)| Spec::of_unit_file(path).is_none());
+    selected.sort_by_cached_key(|(path, _)| match Spec::of_unit_file(path) {
+        // The instances of a timer or socket need this template until they are stopped.
+        Some(spec) if spec.key().ends_with('@') => 1,
+        Some(_) => 0,
+        None => 2,
+    });
     Ok(selected)
 }
 
@@ -65,8 +71,7 @@ pub fn select(ledger: &Ledger, is_wanted: impl FnMut(&Path, &Copied) -> bool) ->
 #[derive(Default)]
 pub struct Remover {
     packages: PackageOwners,
-    /// The keys of the services whose units were removed, or would be.
-    pub stopped: BTreeSet<String>,
+    pub units: Units,
     /// A later run must look at a candidate again.
     pub has_pending: bool,
 }
@@ -99,8 +104,16 @@ impl Remover {
         if run.effects.is_held(path, Intent::Remove) {
             return Ok(verdict);
         }
-        if run.query.site_rules().removes_former && !is_dir {
-            self.stop_unit(run, path)?;
+        let is_thorough = run.query.site_rules().removes_former && !is_dir;
+        if is_thorough {
+            self.units.stop_defined_by(run, path)?;
+        }
+        if let Some(name) = self.units.instance_needing(run, path) {
+            let why = format!("the service {name} needs it, and is still running or enabled");
+            run.effects.ledger.progress().leave(Subject::file(path), &why);
+            return Ok(Verdict::Needed);
+        }
+        if is_thorough {
             remove_backups(run, path, entry)?;
         }
         let what = format!("{}: it {}", path.display(), cause.text());
@@ -117,57 +130,13 @@ impl Remover {
         match (verdict, cause) {
             // The entry stays until a later run finds the object gone: a service may still revert the removal.
             (Verdict::Remove { .. } | Verdict::Pending, _) => self.has_pending = true,
-            (_, Cause::Dropped { is_covered: true }) | (Verdict::Gone, Cause::Unlisted) => {}
+            (Verdict::Needed, _) | (_, Cause::Dropped { is_covered: true }) | (Verdict::Gone, Cause::Unlisted) => {}
             (Verdict::Managed | Verdict::Kept(_), Cause::Former { .. }) => {}
             // A directory goes when its files have gone.
             (Verdict::Gone, _) if entry.is_dir && cause.obstacle().is_some() => {}
             // It stays known that dsau has created it.
             (Verdict::Managed, _) => _ = ledger.set(path, Some(entry.clone().without_provider()))?,
             (Verdict::Gone | Verdict::Kept(_), _) => _ = ledger.set(path, None)?,
-        }
-        Ok(())
-    }
-
-    /// Stops and disables the unit that a file defines. One that still has a rule is left to that.
-    fn stop_unit(&mut self, run: &mut Run<'_>, path: &Path) -> io::Result<()> {
-        let Some(spec) = Spec::of_unit_file(path) else {
-            return Ok(());
-        };
-        let (query, paths) = (&run.query, run.query.paths);
-        let rules = query.rules(Section::Services);
-        let mut names = rules
-            .iter()
-            .filter(|rule| query.holds(&rule.class))
-            .flat_map(|rule| query.iterate(rule.promiser.as_bstr()));
-        if names.any(|name| services::key_of_name(&name.to_str_lossy()) == Some(spec.key())) {
-            return Ok(());
-        }
-        let failed =
-            |verb: &str, error| io::Error::other(format!("cannot {verb} {}: systemctl failed {error}", spec.name));
-        let mut manager = services::manager_of(&spec, paths);
-        let status = manager.status().map_err(|error| failed("query", error))?;
-        if manager.unit_file().and_then(|file| file.canonicalize().ok()) != path.canonicalize().ok()
-            || status.is_clustered
-        {
-            return Ok(());
-        }
-        self.stopped.insert(spec.key().into());
-        let steps = [
-            (status.running, Step::Stop),
-            (status.enabled == Some(true), Step::Disable),
-        ];
-        for (_, step) in steps.into_iter().filter(|(is_due, _)| *is_due) {
-            let (verb, name) = (step.verb(), &spec.name);
-            if !run.effects.dry {
-                run.effects.state.trial.note_status(&spec, status, paths)?;
-                manager.perform(step).map_err(|error| failed(verb, error))?;
-                run.effects.state.trial.note_neighbours(&spec, paths)?;
-            }
-            run.effects.say_change(
-                format_args!("Service {name}: {}", step.change_kind().name()),
-                format_args!("{verb} {name}"),
-            );
-            run.effects.changed(name, step.change_kind(), "");
         }
         Ok(())
     }

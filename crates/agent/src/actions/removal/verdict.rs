@@ -22,6 +22,8 @@ pub enum Verdict {
     Gone,
     /// It is a directory with a file whose removal is held.
     Pending,
+    /// It stays until an instance that has lost its rule is stopped and disabled.
+    Needed,
     /// Another rule manages it.
     Managed,
     /// With the reason.

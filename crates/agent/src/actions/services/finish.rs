@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::settle::{self, Settled};
 use super::{other_rules, report, rules};
 use crate::services::machine::{Event, Report, Turn};
-use crate::services::{PromiseId, Spec, commit, monotonic_now, still_holds};
+use crate::services::{PromiseId, Spec, commit, manager_of, monotonic_now, still_holds};
 use crate::{Outcome, Run};
 
 /// Accepts the changes of all services that have waited for each other, and whose files are still those that they have loaded.
@@ -50,6 +50,18 @@ pub(super) fn report_silent_holds(run: &mut Run<'_>, settled: &BTreeSet<String>)
         }
     }
     run.effects.state.services.by_key = watches;
+}
+
+/// This waits for the promises of all services, because a daemon-reload makes systemd forget the stop commands of removed units.
+pub(super) fn unload_obsolete_units(run: &mut Run<'_>) {
+    if let Some(spec) = run.effects.state.services.obsolete_unit.take()
+        && let Err(failed) = manager_of(&spec, run.query.paths).reload_units()
+    {
+        run.effects
+            .report
+            .error(format_args!("Service {}: daemon-reload failed {failed}", spec.name));
+        run.effects.count(Outcome::Failed);
+    }
 }
 
 /// The promises that must be carried out again: the files of their service have changed since, or a later action has left it in

@@ -120,6 +120,7 @@ pub fn unwatch(run: &mut Run<'_>) {
     let settled = finish::settle_for_methods(run);
     finish::commit_all(run);
     finish::report_silent_holds(run, &settled);
+    finish::unload_obsolete_units(run);
     // The run has ended before the promises of these services.
     for (key, stop) in std::mem::take(&mut run.effects.state.services.early_stops) {
         report::steps(run, &key, &stop.steps);

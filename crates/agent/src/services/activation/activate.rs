@@ -86,6 +86,16 @@ impl Activation<'_> {
         self.change == Some(Change::Unit) && self.files == Files::New
     }
 
+    /// Generators run only in a daemon-reload, and may read any file.
+    fn may_have_new_units(&self, status: Status) -> bool {
+        let is_missing = !status.installed && self.spec.running;
+        match self.change {
+            Some(Change::Unit) => true,
+            Some(Change::Files) => status.has_parts || status.is_generated || is_missing,
+            None => is_missing && !self.spec.optional,
+        }
+    }
+
     /// Has the manager read changed unit files, and returns the status after that.
     fn read_units(&mut self) -> Result<Status, Failure> {
         let status = self.status()?;
@@ -105,8 +115,7 @@ impl Activation<'_> {
                 });
             }
         }
-        let has_new_units = self.change == Some(Change::Unit) || self.change.is_some() && status.has_parts;
-        if has_new_units || status.is_stale && !steps.is_empty() {
+        if self.may_have_new_units(status) || status.is_stale && !steps.is_empty() {
             self.manager.reload_units().map_err(Failure::Status)?;
             return self.status();
         }

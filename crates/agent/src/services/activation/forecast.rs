@@ -9,6 +9,7 @@ use crate::services::decisions::plan::{Change, Files};
 use crate::services::decisions::spec::Spec;
 use crate::services::decisions::status::{Obstacle, Status, Step};
 use crate::services::managers::manager::Manager;
+use crate::services::managers::quadlet;
 
 /// Assumes that every step and every check succeeds, unless the status rules that out.
 pub fn forecast(spec: &Spec, real: &mut dyn Manager, change: Option<Change>, files: Files) -> Activated {
@@ -40,8 +41,13 @@ struct DryManager<'a> {
 impl Manager for DryManager<'_> {
     fn status(&mut self) -> Result<Status, Failed> {
         let mut status = self.status.map_or_else(|| self.real.status(), Ok)?;
-        if self.has_new_unit && self.spec.running && !status.installed {
-            (status.installed, status.enabled) = (true, Some(false));
+        if self.spec.running && !status.installed {
+            if self.spec.changed.iter().any(|path| quadlet::service_of(path).is_some()) {
+                // A generated unit cannot be enabled.
+                (status.installed, status.enabled) = (true, None);
+            } else if self.has_new_unit {
+                (status.installed, status.enabled) = (true, Some(false));
+            }
         }
         status.enabled = self.enabled.or(status.enabled);
         Ok(*self.status.insert(status))

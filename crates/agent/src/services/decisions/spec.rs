@@ -1,7 +1,7 @@
 //! What the rules of `services:` ask of one service.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -18,7 +18,7 @@ const ALIASES: &[[&str; 2]] = &[
 ];
 
 /// The types of unit that a name may end in, besides `.service`.
-const UNIT_TYPES: &[&str] = &["socket", "timer", "path", "mount", "automount", "swap", "target"];
+pub const UNIT_TYPES: &[&str] = &["socket", "timer", "path", "mount", "automount", "swap", "target"];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spec {
@@ -90,12 +90,15 @@ impl Spec {
         }
     }
 
-    /// The unit that a file defines, if it is one for the whole system and no template.
-    pub fn of_unit_file(path: &Path) -> Option<Spec> {
-        let name = path.file_name()?.to_str().filter(|name| key_of_name(name).is_some())?;
-        let (stem, kind) = name.rsplit_once('.')?;
-        let is_unit = path.parent()?.ends_with("systemd/system") && (kind == "service" || UNIT_TYPES.contains(&kind));
-        (is_unit && !stem.ends_with('@')).then(|| Spec::named(name.strip_suffix(".service").unwrap_or(name)))
+    /// `red` for `shop@red`; empty for the template itself.
+    pub fn instance(&self) -> Option<&str> {
+        let (_, rest) = self.key().split_once('@')?;
+        let typed = rest.rsplit_once('.').filter(|(_, kind)| UNIT_TYPES.contains(kind));
+        Some(typed.map_or(rest, |(instance, _)| instance))
+    }
+
+    pub fn is_template(&self) -> bool {
+        self.instance() == Some("")
     }
 
     pub fn key(&self) -> &str {

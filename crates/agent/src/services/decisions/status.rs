@@ -23,6 +23,8 @@ pub struct Status {
     pub is_stale: bool,
     /// The file of the loaded unit no longer exists.
     pub has_lost_file: bool,
+    /// A generator of systemd writes its unit.
+    pub is_generated: bool,
     /// It runs with old files, because an earlier run could not restart it.
     pub is_outdated: bool,
     /// The status is that of a socket, which starts the service on demand.

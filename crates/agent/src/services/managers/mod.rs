@@ -5,11 +5,13 @@
 //! | `manager` | their interface: [`Manager`] |
 //! | `systemd`, `script` | its implementations |
 //! | `unit`, `family`, `unit_files` | the kinds and states of systemd's units; the units behind one name; their files |
+//! | `quadlet` | the files from which Podman generates units |
 //! | `history` | what earlier runs since the boot have seen: restart counters, a refused restart |
 
 pub mod family;
 pub mod history;
 pub mod manager;
+pub mod quadlet;
 mod script;
 pub mod systemd;
 pub mod unit;

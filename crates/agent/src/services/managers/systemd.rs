@@ -19,7 +19,7 @@ use crate::services::decisions::status::{Obstacle, Restarts, Status, Step, outli
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Place, make_dir};
 
-pub use boot::{alias_links, boot_links};
+pub use boot::{alias_links, boot_links, enabled_instances};
 
 pub struct Systemd {
     spec: Spec,
@@ -202,6 +202,7 @@ impl Manager for Systemd {
             // On SIGHUP, sshd loses a socket that it got from systemd, and exits.
             can_reload: family.can_reload() && !(self.is_sshd() && has_socket),
             is_stale: family.all().any(|unit| unit.flag("NeedDaemonReload")),
+            is_generated: main.is_generated(),
             has_lost_file: main.has_lost_file(),
             is_outdated: !main.is_stopped() && self.history.outdated.as_deref() == Some(self.invocation()),
             has_parts: main.kind() == Kind::Group && !family.parts.is_empty(),
@@ -332,10 +333,7 @@ impl Manager for Systemd {
     }
 
     fn unit_file(&self) -> Option<PathBuf> {
-        self.family
-            .main
-            .exists()
-            .then(|| self.family.main.text("FragmentPath").into())
+        self.family.main.exists().then(|| self.family.main.file().into())
     }
 
     fn stop_files(&self) -> Vec<PathBuf> {
@@ -352,7 +350,7 @@ impl Manager for Systemd {
     }
 
     fn stop_companions(&self, is_new: &dyn Fn(&Path) -> bool) -> Result<(), Failed> {
-        let has_new_file = |unit: &&Unit| is_new(Path::new(unit.text("FragmentPath")));
+        let has_new_file = |unit: &&Unit| is_new(unit.file());
         self.systemctl("stop", self.family.triggered.iter().filter(has_new_file))?;
         let file = self.family.main.text("FragmentPath").rsplit('/').next();
         match file.and_then(|name| name.split_once("@.")) {

@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use super::quadlet;
 use super::unit_files::permit_in;
 use dsau_base::text::UnitProperties;
 
@@ -15,7 +16,7 @@ pub const PROPERTIES: &str = "--property=Id,Names,LoadState,ActiveState,SubState
     ActiveEnterTimestampMonotonic,ActiveExitTimestampMonotonic,ExecMainExitTimestampMonotonic,\
     StateChangeTimestampMonotonic,\
     Triggers,TriggeredBy,ConsistsOf,PropagatesReloadTo,Wants,Requires,BindsTo,PartOf,WantedBy,RequiredBy,BoundBy,\
-    ExecStop,ExecStopPost,Result,Requisite,Conflicts,Upholds,StopPropagatedFrom";
+    ExecStartPre,ExecStart,ExecStartPost,ExecStop,ExecStopPost,Result,Requisite,Conflicts,Upholds,StopPropagatedFrom";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -222,10 +223,26 @@ impl Unit {
         !self.install_setting(name).is_empty()
     }
 
+    /// Whether a generator writes it at each daemon-reload, from something other than a start script.
+    pub fn is_generated(&self) -> bool {
+        self.text("FragmentPath").starts_with("/run/systemd/generator") && self.script().is_none()
+    }
+
+    /// The file from which it is generated, unless that describes other units too, as `/etc/fstab` does.
+    pub fn own_source(&self) -> Option<&Path> {
+        let source = Path::new(self.text("SourcePath"));
+        let is_own = source.file_stem() == Path::new(self.id()).file_stem() || quadlet::service_of(source).is_some();
+        (self.is_generated() && is_own).then_some(source)
+    }
+
+    /// The file that an administrator writes to define it.
+    pub fn file(&self) -> &Path {
+        self.own_source().unwrap_or(Path::new(self.text("FragmentPath")))
+    }
+
     /// Whether the file of the loaded unit no longer exists.
     pub fn has_lost_file(&self) -> bool {
-        let file = self.text("FragmentPath");
-        self.exists() && !file.is_empty() && !Path::new(file).exists()
+        self.exists() && self.file().is_absolute() && !self.file().exists()
     }
 
     /// Whether its last stop has failed because a stop command could not run, or had an error.
@@ -241,7 +258,16 @@ impl Unit {
 
     /// The absolute paths in its stop commands.
     pub fn stop_files(&self) -> impl Iterator<Item = PathBuf> {
-        let commands = self.values("ExecStop").iter().chain(self.values("ExecStopPost"));
+        self.paths_in(&["ExecStop", "ExecStopPost"])
+    }
+
+    /// The absolute paths in its start commands.
+    pub fn start_files(&self) -> impl Iterator<Item = PathBuf> {
+        self.paths_in(&["ExecStartPre", "ExecStart", "ExecStartPost"])
+    }
+
+    fn paths_in(&self, properties: &'static [&str]) -> impl Iterator<Item = PathBuf> {
+        let commands = properties.iter().flat_map(|property| self.values(property));
         let words = commands.flat_map(|command| command.split([' ', '=', ';', '"', '\'']));
         words
             .filter(|word| word.starts_with('/') && word.len() > 1)
@@ -381,6 +407,22 @@ mod tests {
                 state,
                 "{properties}"
             );
+        }
+    }
+
+    #[test]
+    fn only_its_own_source_defines_a_unit() {
+        for (source, is_own) in [
+            ("/etc/jobs/a.job", true),
+            ("/etc/containers/systemd/renamed.container", true),
+            ("/etc/crypttab", false),
+            ("/etc/init.d/a", false),
+            ("", false),
+        ] {
+            let unit = example(&format!(
+                "Id=a.service,FragmentPath=/run/systemd/generator/a.service,SourcePath={source}"
+            ));
+            assert_eq!(unit.file() == Path::new(source), is_own, "{source}");
         }
     }
 

@@ -4,13 +4,26 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::services::decisions::spec::Spec;
+use super::quadlet;
+use crate::services::decisions::spec::{Spec, UNIT_TYPES, key_of_name};
 use crate::services::links::{has_any, with_links};
 use dsau_base::sys::Paths;
 
 const UNIT_DIRS: [&str; 5] = ["/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"];
 
 impl Spec {
+    /// The unit or template that a file defines by its name, if it is one for the whole system.
+    pub fn of_unit_file(path: &Path) -> Option<Spec> {
+        let name = if path.parent()?.ends_with("systemd/system") {
+            path.file_name()?.to_str()?.to_string()
+        } else {
+            quadlet::service_of(path)?
+        };
+        let (_, kind) = name.rsplit_once('.')?;
+        let is_unit = key_of_name(&name).is_some() && (kind == "service" || UNIT_TYPES.contains(&kind));
+        is_unit.then(|| Spec::named(name.strip_suffix(".service").unwrap_or(&name)))
+    }
+
     /// Whether the change removes watched files.
     pub fn has_removals(&self) -> bool {
         self.is_being_removed || self.changed.iter().any(|path| !path.exists())
@@ -41,6 +54,22 @@ pub fn permit_in(drop_in: &Path) -> Option<PathBuf> {
 pub fn unit_files<'a>(paths: &Paths, units: impl IntoIterator<Item = &'a str>) -> Vec<PathBuf> {
     let entries: BTreeSet<String> = units.into_iter().flat_map(entries_of).collect();
     let dirs = UNIT_DIRS.map(|dir| paths.at(&format!("{dir}/systemd/system")));
+    let in_dirs = dirs.iter().flat_map(|dir| entries.iter().map(|entry| dir.join(entry)));
+    in_dirs.collect()
+}
+
+/// The files and drop-in directories from which Quadlet would generate a unit. `source` is the file of one that exists; a new one
+/// may come from a subdirectory.
+pub fn quadlet_files(paths: &Paths, unit: &str, source: Option<&Path>) -> Vec<PathBuf> {
+    let (mut names, mut dirs) = (quadlet::file_names(unit), quadlet::dirs(paths).to_vec());
+    if let Some(source) = source {
+        names.retain(|name| Path::new(name).extension() == source.extension());
+        names.extend(source.file_name().map(|name| name.to_string_lossy().into_owned()));
+        dirs.extend(source.parent().map(PathBuf::from));
+    } else {
+        dirs.extend(quadlet::dirs(paths).map(|dir| dir.join("*")));
+    }
+    let entries: BTreeSet<String> = names.iter().flat_map(|name| entries_of(name)).collect();
     let in_dirs = dirs.iter().flat_map(|dir| entries.iter().map(|entry| dir.join(entry)));
     in_dirs.collect()
 }

@@ -95,6 +95,8 @@ pub struct Retiring {
 /// The services that a phase watches, by their keys.
 #[derive(Debug, Default)]
 pub struct Watches {
+    /// A generated unit without a rule whose source this run has removed. It exists until the next daemon-reload.
+    pub obsolete_unit: Option<Spec>,
     pub by_key: BTreeMap<String, Watch>,
     /// The lock keys of promises that were skipped or failed: this run cannot tell what they would change.
     pub unchecked: HashSet<String>,

@@ -67,7 +67,11 @@ pub(super) fn summary(overview: &Overview) -> Vec<String> {
         ));
     }
     if !leftovers.is_empty() {
-        lines.push("  hint: remove these on the host, or accept them there with 'cfagent --dismiss'".into());
+        lines.push(
+            "  hint: a service, package or account may belong to the system, so remove only what nothing else uses"
+                .into(),
+        );
+        lines.push("  hint: 'cfagent --dismiss' on the host accepts the rest".into());
     }
     lines.extend(last_changes(hosts, !revisions.is_empty(), now));
     lines

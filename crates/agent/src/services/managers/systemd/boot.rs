@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use super::Systemd;
 use crate::quiet_command::{Exit, Failed};
+use crate::services::decisions::spec::Spec;
 use crate::services::managers::family;
 use crate::services::managers::unit::Unit;
 use dsau_base::sys::Paths;
@@ -22,6 +23,17 @@ pub fn boot_links(paths: &Paths) -> impl Iterator<Item = DirEntry> {
             .is_some_and(|kind| kind == "wants" || kind == "requires")
     });
     dirs.flat_map(|dir| dir.read_dir().into_iter().flatten().flatten())
+}
+
+/// The instances that start at boot and have the prefix of this template, of any type.
+pub fn enabled_instances(template: &Spec, paths: &Paths) -> Vec<Spec> {
+    let prefix = template.name.split('@').next();
+    let names = boot_links(paths).filter_map(|link| link.file_name().into_string().ok());
+    let names = names.filter(|name| name.split('@').next() == prefix);
+    let specs = names.map(|name| Spec::named(name.strip_suffix(".service").unwrap_or(&name)));
+    specs
+        .filter(|spec| spec.instance().is_some() && !spec.is_template())
+        .collect()
 }
 
 /// The links by which units have other names, or lie elsewhere.

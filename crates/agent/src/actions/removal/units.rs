@@ -1,0 +1,160 @@
+//! The units that a removal concerns although no rule names them. A unit ends with its unit file. An instance of a template has no
+//! unit file of its own, so it keeps the files that it needs to start for as long as it runs or is enabled.
+
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use bstr::ByteSlice;
+
+use crate::changes::undo::Scope;
+use crate::records::ledger::Promised;
+use crate::records::leftovers::Subject;
+use crate::services::{self, Spec, Step};
+use crate::{Query, Run};
+use dsau_policy::Section;
+
+/// A service that has lost its rule.
+struct Former {
+    spec: Spec,
+    unit_file: Option<PathBuf>,
+    /// For an instance that runs or is enabled: the files that its rule or systemd names.
+    needs: Option<[Scope; 2]>,
+}
+
+impl Former {
+    fn of(query: &Query<'_>, promised: &Promised) -> Option<Former> {
+        let Subject::Service(name) = &promised.subject else {
+            return None;
+        };
+        if has_rule(query, services::key_of_name(name)?) {
+            return None;
+        }
+        let spec = Spec {
+            watch: promised.watch.clone(),
+            ..Spec::named(name)
+        };
+        let mut manager = services::manager_of(&spec, query.paths);
+        let is_idle = manager
+            .status()
+            .is_ok_and(|status| !status.running && status.enabled != Some(true));
+        let needs = (spec.instance().is_some() && !is_idle)
+            .then(|| [spec.scope(query.paths), Scope::below(spec.start_files(query.paths))]);
+        Some(Former {
+            unit_file: manager.unit_file().and_then(|file| file.canonicalize().ok()),
+            needs,
+            spec,
+        })
+    }
+
+    /// A program may also derive a path from the name of the instance, as `wg-quick@wg0` does.
+    fn needs(&self, path: &Path) -> bool {
+        let (Some(scopes), Some(instance)) = (&self.needs, self.spec.instance()) else {
+            return false;
+        };
+        let names = [
+            path.file_name(),
+            path.file_stem(),
+            path.parent().and_then(Path::file_name),
+        ];
+        names.contains(&Some(instance.as_ref())) || scopes.iter().any(|scope| scope.contains(path))
+    }
+}
+
+fn has_rule(query: &Query<'_>, key: &str) -> bool {
+    let rules = query.rules(Section::Services);
+    let holding = rules.iter().filter(|rule| query.holds(&rule.class));
+    let mut names = holding.flat_map(|rule| query.iterate(rule.promiser.as_bstr()));
+    names.any(|name| services::key_of_name(&name.to_str_lossy()) == Some(key))
+}
+
+#[derive(Default)]
+pub struct Units {
+    former: OnceCell<Vec<Former>>,
+    /// The keys of the services whose units were removed, or would be.
+    pub stopped: BTreeSet<String>,
+}
+
+impl Units {
+    fn former(&self, run: &Run<'_>) -> &[Former] {
+        self.former.get_or_init(|| {
+            let progress = run.effects.ledger.progress();
+            progress
+                .promised
+                .iter()
+                .filter_map(|promised| Former::of(&run.query, promised))
+                .collect()
+        })
+    }
+
+    /// The name of an instance that has lost its rule, and may not start without this file.
+    pub(super) fn instance_needing(&self, run: &Run<'_>, path: &Path) -> Option<&str> {
+        let mut remaining = self
+            .former(run)
+            .iter()
+            .filter(|former| !self.stopped.contains(former.spec.key()));
+        remaining
+            .find(|former| former.needs(path))
+            .map(|former| former.spec.name.as_str())
+    }
+
+    /// Stops and disables the units that a file defines. One that still has a rule is left to that.
+    pub(super) fn stop_defined_by(&mut self, run: &mut Run<'_>, path: &Path) -> io::Result<()> {
+        let paths = run.query.paths;
+        let mut specs = match Spec::of_unit_file(path) {
+            // Its instances can do with the template that this one overrides, as those of `getty@` must.
+            Some(spec) if spec.is_template() && spec.has_other_unit_file(paths, path) => return Ok(()),
+            Some(spec) if spec.is_template() => services::enabled_instances(&spec, paths),
+            spec => Vec::from_iter(spec),
+        };
+        // A link may be only one of several to the unit file, as that of an instance to its template.
+        let resolved = path.canonicalize().ok().filter(|_| !path.is_symlink());
+        let defined = self
+            .former(run)
+            .iter()
+            .filter(|former| resolved.is_some() && former.unit_file == resolved);
+        specs.extend(defined.map(|former| Spec::named(&former.spec.name)));
+        for spec in specs {
+            if !self.stopped.contains(spec.key()) && !has_rule(&run.query, spec.key()) {
+                self.stop(run, &spec, path)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn stop(&mut self, run: &mut Run<'_>, spec: &Spec, path: &Path) -> io::Result<()> {
+        let paths = run.query.paths;
+        let failed =
+            |verb: &str, error| io::Error::other(format!("cannot {verb} {}: systemctl failed {error}", spec.name));
+        let mut manager = services::manager_of(spec, paths);
+        let status = manager.status().map_err(|error| failed("query", error))?;
+        if manager.unit_file().and_then(|file| file.canonicalize().ok()) != path.canonicalize().ok()
+            || status.is_clustered
+        {
+            return Ok(());
+        }
+        let steps = [
+            (status.running, Step::Stop),
+            (status.enabled == Some(true), Step::Disable),
+        ];
+        for (_, step) in steps.into_iter().filter(|(is_due, _)| *is_due) {
+            let (verb, name) = (step.verb(), &spec.name);
+            if !run.effects.dry {
+                run.effects.state.trial.note_status(spec, status, paths)?;
+                manager.perform(step).map_err(|error| failed(verb, error))?;
+                run.effects.state.trial.note_neighbours(spec, paths)?;
+            }
+            run.effects.say_change(
+                format_args!("Service {name}: {}", step.change_kind().name()),
+                format_args!("{verb} {name}"),
+            );
+            run.effects.changed(name, step.change_kind(), "");
+        }
+        self.stopped.insert(spec.key().into());
+        if status.is_generated && !run.effects.dry {
+            run.effects.state.services.obsolete_unit = Some(spec.clone());
+        }
+        Ok(())
+    }
+}
