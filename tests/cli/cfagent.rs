@@ -67,7 +67,7 @@ File W/sum was not in md5 database - new file found
 Cannot access file/directory W/nothere
 File/Dir W/nothere did not exist and was marked (fixall)
 Linking files W/lnd/f -> W/tree/f
-Error while trying to link W/ln2 -> W/missing
+Error while trying to link W/ln2 -> W/missing: the target does not exist
 Moving W/ln3 to W/ln3.cfsaved
 Linking files W/sub/ln5 -> ./../a
 Hardlinking files W/hard -> W/a
@@ -86,7 +86,7 @@ Updated image W/exists from master W/a on localhost";
 [should be 644]
 Cannot access file/directory W/nothere
 File/Dir W/nothere did not exist and was marked (fixall)
-Error while trying to link W/ln2 -> W/missing";
+Error while trying to link W/ln2 -> W/missing: the target does not exist";
     assert_eq!(again.out, wanted);
 }
 

@@ -91,6 +91,15 @@ fn limited(argv: Argv, timeout: Duration) -> Result<Vec<String>, Failed> {
     })
 }
 
+/// The error alone does not tell a missing directory from a missing program.
+pub fn why_not_started(command: &Command, error: &impl fmt::Display) -> String {
+    let error = plain(&error.to_string());
+    match command.chroot.as_ref().or(command.chdir.as_ref()) {
+        Some(dir) if !dir.is_dir() => format!("cannot enter {}: {error}", dir.display()),
+        _ => error,
+    }
+}
+
 /// Returns the end of the output.
 pub fn run(command: &Command) -> Result<Vec<String>, Failed> {
     let mut output = Vec::new();
@@ -98,7 +107,7 @@ pub fn run(command: &Command) -> Result<Vec<String>, Failed> {
         Ok(outcome) if outcome.success() => return Ok(output),
         Ok(outcome) if outcome.timed_out => Exit::Timeout(command.timeout.unwrap_or_default().as_secs()),
         Ok(outcome) => Exit::Status(outcome.status),
-        Err(error) => Exit::NotStarted(plain(&error.to_string())),
+        Err(error) => Exit::NotStarted(why_not_started(command, &error)),
     };
     crate::reporting::redaction::remove_secret_files(&mut output, MAX_LINE);
     Err(Failed { exit, output })

@@ -37,6 +37,16 @@ impl Finding {
         Finding::new(check, Severity::Note, PolicyError::new(pos, message))
     }
 
+    /// Whether it changes no exit status, even that of `--lint` or on a strict site.
+    pub fn is_advisory(&self) -> bool {
+        match self.severity {
+            Severity::Error => false,
+            // Policies of cfengine 2 rely on the default action, which only reports.
+            Severity::Warning => self.check == "missing-action",
+            Severity::Note => true,
+        }
+    }
+
     /// Its own suggestion, or else that of its check.
     pub fn hint(&self) -> &str {
         let general = || {
@@ -83,6 +93,7 @@ pub static CHECKS: &[Check] = &[
     ("clears-system", "narrow the rule"),
     ("unknown-value", "cfagent.conf(5) lists the valid words"),
     ("chooses-nothing", "add a pattern"),
+    ("missing-action", "add action="),
     ("group-is-host", "rename the group"),
     ("split-url", "escape the colons"),
     ("unfilled-token", "replace the token by its value"),

@@ -77,7 +77,8 @@ impl Site {
             self.outline.site_rules().refuses_likely_mistakes && !matches!(purpose, Purpose::Rollback);
         for Problem { finding, hosts } in &mut all {
             // A site is often written before all its hosts exist.
-            let is_exempt = finding.check == "empty-group" || unusable::CHECKS.contains(&finding.check);
+            let is_exempt =
+                finding.check == "empty-group" || finding.is_advisory() || unusable::CHECKS.contains(&finding.check);
             if refuses_warnings && finding.severity == Severity::Warning && !is_exempt {
                 finding.severity = Severity::Error;
             }

@@ -17,7 +17,7 @@ pub fn findings(programs: &[Program], hosts: &[String]) -> (Vec<Problem>, bool) 
     };
     let Some((tree, site)) = site_of(programs) else {
         let findings = own_findings(programs, hosts, &NoSite);
-        let has_failed = findings.iter().any(|finding| finding.severity != Severity::Note);
+        let has_failed = findings.iter().any(|finding| !finding.is_advisory());
         return (findings.into_iter().map(problem).collect(), has_failed);
     };
     let mut all = site.findings(Purpose::Check);
@@ -32,7 +32,7 @@ pub fn findings(programs: &[Program], hosts: &[String]) -> (Vec<Problem>, bool) 
         if site.allows(finding.check, &pos) {
             continue;
         }
-        has_failed |= finding.severity != Severity::Note;
+        has_failed |= !finding.is_advisory();
         let is_same = |one: &&mut Problem| {
             one.finding.what.pos == pos && (one.finding.check == finding.check || !one.can_be_allowed())
         };

@@ -257,3 +257,23 @@ fn group_may_wait_for_its_hosts() {
     let (status, found) = site.check(&[]);
     assert_eq!((status, summary(&found, "check").as_str()), (0, "empty-group"));
 }
+
+#[test]
+fn missing_action_changes_no_status() {
+    testkit::needs!("age");
+    let (site, client) = (Example::new(), support::agent::Client::new());
+    site.with(&[(MAIN, "files: any:: /x mode=600 packages: any:: tool")], || {
+        let lint = findings_of(
+            client
+                .command(&["--lint", "--json"])
+                .env("CFINPUTS", site.path("inputs")),
+        );
+        for (status, found) in [site.check(&[]), lint] {
+            assert_eq!((status, found.len()), (0, 2), "{found:#?}");
+            assert_eq!(
+                [summary(&found, "check"), summary(&found, "severity")],
+                ["missing-action", "warning"]
+            );
+        }
+    });
+}

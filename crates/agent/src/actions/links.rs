@@ -351,9 +351,10 @@ fn no_target(
     let is_wrong = old_target.as_ref() != Some(target);
     if is_wrong && !run.may_follow(job, from.display(), format_args!("created (link to {target})")) && !options.silent {
         run.effects.report.error(format_args!(
-            "Error while trying to link {} -> {}",
+            "Error while trying to link {} -> {}: the target {}",
             from.display(),
-            to.display()
+            to.display(),
+            why_missing(&run.effects.files, from, target.as_bstr())
         ));
         run.effects.mark(job, Outcome::Failed);
     }
@@ -408,7 +409,12 @@ fn clear_name(
         if options.silent {
             return Ok(false);
         }
-        run.effects.report.error(format_args!("Error linking {arrow}"));
+        // Reports quote only the first error of a promise.
+        let kind = if old.is_dir() { "directory" } else { "file" };
+        let arrow_with_force = if options.of_children { "+>!" } else { "->!" };
+        run.effects.report.error(format_args!(
+            "Error linking {arrow}: a {kind} is in the way ('{arrow_with_force}' replaces it)"
+        ));
         run.effects.report.error(format_args!(
             "Cannot make link: {shown} exists and is not a link! (uid {})",
             old.uid()
@@ -452,6 +458,14 @@ fn exists(files: &Planned, from: &Path, target: &BStr) -> bool {
     let whole = from.parent().unwrap_or(Path::new("/")).join(target.as_path());
     // Without the directory of the link, `./../a` can only be resolved as text.
     files.meta(&whole).is_ok() || files.meta(&normalize(&whole)).is_ok()
+}
+
+/// Completes "the target" for one that [`exists`] does not find.
+fn why_missing(files: &Planned, from: &Path, target: &BStr) -> String {
+    match files.meta(&from.parent().unwrap_or(Path::new("/")).join(target.as_path())) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => format!("cannot be reached: {error}"),
+        _ => "does not exist".into(),
+    }
 }
 
 /// The text of the link.

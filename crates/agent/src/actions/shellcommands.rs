@@ -6,14 +6,12 @@ use std::time::Duration;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use crate::action::iterate;
 use crate::commands::launch::{label, number, surround};
 use crate::commands::owed;
-use crate::quiet_command::{self, Exit, Failed};
+use crate::quiet_command::{self, Exit, Failed, why_not_started};
 use crate::reporting::event::{ChangeKind, program_of};
 use crate::rules::path_text::absolute_paths;
 use crate::{Action, BytesPath, Job, Level, Outcome, Query, Run, Work};
-use dsau_base::diag::plain;
 use dsau_base::sys::process::{Argv, Command, run_until};
 use dsau_policy::data::Secret;
 use dsau_policy::{Rule, Section};
@@ -30,11 +28,13 @@ pub static ACTION: Action = Action {
 /// The commands of a rule. If the list separator splits the text into parts that are not all commands, none of them may run:
 /// the result is one job, whose second value is the first such part.
 fn commands(query: &Query<'_>, rule: &Rule) -> Vec<(BString, BString)> {
-    let parts = iterate(query, rule);
+    let text = query.current_context().command_text(rule.promiser.as_bstr());
+    let parts = query.iterate(text.as_bstr()).into_iter();
+    let parts = Vec::from_iter(parts.map(|part| (part, BString::default())));
     if parts.len() < 2 || rule.attrs.get("noabspath").is_some() {
         return parts;
     }
-    let written_so = query.splits_itself(rule.promiser.as_bstr());
+    let written_so = query.splits_itself(text.as_bstr());
     let bad = parts.iter().map(|(part, _)| part).find(|part| {
         let program = part.split(u8::is_ascii_whitespace).next().unwrap_or_default().as_bstr();
         // An absolute path need not be a command: the separator splits `/bin/tar -f host:/file` into two of them.
@@ -168,20 +168,29 @@ fn work(run: &mut Run<'_>, job: &Job) {
                     job.object, outcome.status
                 ));
             }
-            run.effects
-                .report
-                .inform(format_args!("Finished script {}", job.object));
-            match outcome.status {
+            let exit = match outcome.status {
                 _ if outcome.timed_out => Some(Exit::Timeout(limit)),
                 0 => None,
                 status => Some(Exit::Status(status)),
-            }
-        }
-        Err(error) => {
+            };
+            let reason = match &exit {
+                // With `elsedefine=`, the status is an answer.
+                Some(exit @ Exit::Status(_)) if test.is_some() || job.rule.attrs.get("elsedefine").is_none() => {
+                    format!(": failed with {exit}")
+                }
+                _ => String::new(),
+            };
             run.effects
                 .report
-                .error(format_args!("Couldn't run {}: {error}", job.object));
-            Some(Exit::NotStarted(plain(&error.to_string())))
+                .inform(format_args!("Finished script {}{reason}", job.object));
+            exit
+        }
+        Err(error) => {
+            let why = why_not_started(&command, &error);
+            run.effects
+                .report
+                .error(format_args!("Couldn't run {}: {why}", job.object));
+            Some(Exit::NotStarted(why))
         }
     };
     if let (None, Some(Err(failed))) = (&exit, test.filter(|_| exit.is_none()).as_ref().map(Test::run)) {
@@ -204,15 +213,13 @@ fn work(run: &mut Run<'_>, job: &Job) {
 
 /// A list of the policy that the command and its test both name advances in step.
 fn test_line(query: &Query<'_>, job: &Job) -> Option<BString> {
-    let (command, test) = (
-        job.rule.promiser.as_bstr(),
-        job.rule.attrs.get("unless")?.value.as_bstr(),
-    );
-    let mut pairs = query.iterate_tied(command, test);
+    let written = job.rule.attrs.get("unless")?.value.as_bstr();
+    let [command, test] = [job.rule.promiser.as_bstr(), written].map(|text| query.current_context().command_text(text));
+    let mut pairs = query.iterate_tied(command.as_bstr(), test.as_bstr());
     pairs.retain(|(command, _)| *command == job.object);
     match pairs.pop() {
-        Some((_, line)) if pairs.is_empty() && !query.splits_itself(test) => Some(line),
-        _ => Some(query.expand(test)),
+        Some((_, line)) if pairs.is_empty() && !query.splits_itself(test.as_bstr()) => Some(line),
+        _ => Some(query.expand(written)),
     }
 }
 

@@ -206,6 +206,31 @@ impl Context {
                 .any(|fragment| fragment.key.is_none() && fragment.choices.len() > 1)
     }
 
+    /// The text of a command for [`Context::iterate`]. A command with a URL among its arguments is not itself a list, so the colons
+    /// that are written in it get a backslash. Its variables may still be lists.
+    pub fn command_text(&self, command: &BStr) -> BString {
+        if self.split() != b':' {
+            return command.into();
+        }
+        let arguments = command.find_byteset(b" \t\n").unwrap_or(command.len());
+        let (mut escaped, mut has_url, mut at) = (BString::default(), false, 0);
+        while at < command.len() {
+            let rest = &command.as_bytes()[at..];
+            let len = match rest {
+                [b'$', ..] => Cursor::reference_len(rest).max(1),
+                [b'\\', b':', ..] => 2,
+                _ => 1,
+            };
+            if rest.starts_with(b":") {
+                has_url |= at > arguments && rest.starts_with(b"://");
+                escaped.push(b'\\');
+            }
+            escaped.extend_from_slice(&rest[..len]);
+            at += len;
+        }
+        if has_url { escaped } else { command.into() }
+    }
+
     /// Whether the text has too many combinations.
     pub(crate) fn too_many(&self, text: &BStr) -> bool {
         text.contains(&b'$') && count(&self.fragments(text)).is_none_or(|count| count > MAX_PRODUCTS)

@@ -237,7 +237,8 @@ impl<'a> Evaluation<'a> {
                 warnings.push(validate::error(source, pos, message.into(), hint));
             }
         });
-        if validate::iterates(rule.section) && self.program.context.splits_itself(rule.promiser.as_ref()) {
+        let context = &self.program.context;
+        if validate::iterates(rule.section) && context.splits_itself(validate::list_text(&rule, context).as_ref()) {
             let separator = char::from(self.program.context.split());
             let text = format!("the text contains the list separator '{separator}' and is split there");
             let mut warning = self.source.error_at(rule.pos.clone(), text);

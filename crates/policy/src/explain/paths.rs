@@ -149,7 +149,8 @@ fn permissions(rule: &Rule) -> Vec<&'static str> {
 
 fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
     let context = &program.context;
-    let objects = || context.iterate(rule.promiser.as_bstr()).into_iter().take(MAX_OBJECTS);
+    let text = crate::validate::list_text(rule, context);
+    let objects = || context.iterate(text.as_bstr()).into_iter().take(MAX_OBJECTS);
     match rule.section {
         Section::Copy => copy(program, rule, path),
         Section::Files => {

@@ -14,6 +14,7 @@
 //! | `access` | admit and deny rules without effect or too open |
 //! | `dangers` | world-writable files, rules that clear system directories or give all in them one mode |
 //! | `no_effect` | rules that can choose no file |
+//! | `missing_action` | rules that repair nothing without `action=` |
 //! | `settings` | settings of `control:` with a value that they do not have |
 //! | `surprises` | a group that is also a host, a URL that is a list |
 //! | `tokens` | tokens of a template without a value |
@@ -32,6 +33,7 @@ mod file_classes;
 pub(crate) mod golden_files;
 mod known_classes;
 mod members;
+mod missing_action;
 mod no_effect;
 mod overrides;
 mod references;
@@ -154,6 +156,8 @@ pub fn lint_in_site(program: &Program, hosts: &[String], site: &dyn SiteNames) -
     attributes::check(&mut lint);
     tokens::check(&mut lint);
     surprises::check(&mut lint, hosts);
+    // Last, so that `MAX_FINDINGS` drops these first.
+    missing_action::check(&mut lint);
     let order: HashMap<&str, usize> = program
         .text
         .iter()

@@ -54,7 +54,7 @@ fn split_urls(lint: &mut Lint<'_>) {
                     "split-url",
                     &rule.pos,
                     message,
-                    "write \\: in the value, or choose a different Split character",
+                    "write \\: in the value, move it to values/, or choose a different Split character",
                 );
             }
         }

@@ -53,7 +53,8 @@ fn impossible_predicate_is_found() {
         ),
         ("linux..orc", "an empty term is false; 'a.b' means 'a and b'"),
     ] {
-        let policy = format!("control: actionsequence = ( files )\nfiles:\n  {class}::\n  /x mode=600\n");
+        let policy =
+            format!("control: actionsequence = ( files )\nfiles:\n  {class}::\n  /x mode=600 action=warnall\n");
         let findings = judge(&policy, Phase::Main);
         assert_eq!(findings.len(), 1, "{class}: {findings:?}");
         assert_eq!(findings[0].check, "never-runs");
@@ -62,7 +63,7 @@ fn impossible_predicate_is_found() {
         assert!(findings[0].what.excerpt.is_some());
     }
     assert_eq!(
-        in_sequence("files:\n linux|hpux::\n /x mode=600\n !linux::\n /y mode=600\n"),
+        in_sequence("files:\n linux|hpux::\n /x mode=600 action=warnall\n !linux::\n /y mode=600 action=warnall\n"),
         NOTHING
     );
 }
@@ -70,7 +71,7 @@ fn impossible_predicate_is_found() {
 #[test]
 fn undefined_class_is_found_with_a_hint() {
     let findings = judge(
-        "control: actionsequence = ( files )\ngroups: webservers = ( orc )\nfiles:\n Mondy|webserver::\n /x mode=600\n webservers.needs_it::\n /y mode=600\n mars::\n /z mode=600\n",
+        "control: actionsequence = ( files )\ngroups: webservers = ( orc )\nfiles:\n Mondy|webserver::\n /x mode=600 action=warnall\n webservers.needs_it::\n /y mode=600 action=warnall\n mars::\n /z mode=600 action=warnall\n",
         Phase::Main,
     );
     let said: Vec<(String, Option<&str>, Severity)> = findings
@@ -118,11 +119,11 @@ fn every_way_to_define_a_class_counts() {
 
 #[test]
 fn modules_silence_undefined_class() {
-    let policy = "control: actionsequence = ( module:x files )\nfiles:\n what_ever::\n /x mode=600\n";
+    let policy = "control: actionsequence = ( module:x files )\nfiles:\n what_ever::\n /x mode=600 action=warnall\n";
     assert_eq!(found(policy), NOTHING);
-    let policy = "control: actionsequence = ( files )\nfiles:\n FAI::\n /x mode=600\n SERVER::\n /y mode=600\n";
+    let policy = "control: actionsequence = ( files )\nfiles:\n FAI::\n /x mode=600 action=warnall\n SERVER::\n /y mode=600 action=warnall\n";
     assert_eq!(found(policy), ["3:2 unknown-class?"]);
-    let part = "files:\n what_ever::\n $(dir)/x mode=600\n";
+    let part = "files:\n what_ever::\n $(dir)/x mode=600 action=warnall\n";
     assert_eq!(found(part), NOTHING, "a part of a policy");
 }
 
@@ -145,7 +146,7 @@ fn class_defined_after_its_use_is_found() {
 
 #[test]
 fn group_members_count_as_hosts() {
-    let rest = "\nfiles:\n web|db::\n /x mode=600\n";
+    let rest = "\nfiles:\n web|db::\n /x mode=600 action=warnall\n";
     let policy = |groups: &str| format!("control: actionsequence = ( files )\nclasses:\n{groups}{rest}");
     let hosts = " web = ( alpha Beta gamma_example_org delta.example.org -omega )\n db = ( web.!alpha )";
     assert_eq!(found(&policy(hosts)), NOTHING);
@@ -210,13 +211,13 @@ fn unset_variable_is_found() {
 
 #[test]
 fn variable_set_after_function_call_is_found() {
-    let policy = "control:\n actionsequence = ( files )\n a = ( ExecResult(/bin/echo ${b}) )\n b = ( x )\n c = ( ExecResult(/bin/echo ${b}) )\nfiles:\n /$(a)$(c) mode=600\n";
+    let policy = "control:\n actionsequence = ( files )\n a = ( ExecResult(/bin/echo ${b}) )\n b = ( x )\n c = ( ExecResult(/bin/echo ${b}) )\nfiles:\n /$(a)$(c) mode=600 action=warnall\n";
     assert_eq!(found(policy), ["3:8 variable-too-late"]);
 }
 
 #[test]
 fn unused_variable_is_a_note() {
-    let policy = "control:\n actionsequence = ( files )\n used = ( x )\n idle = ( y )\n arr = ( A(k,v) )\nfiles:\n /$(used)/$(arr[k]) mode=600\n";
+    let policy = "control:\n actionsequence = ( files )\n used = ( x )\n idle = ( y )\n arr = ( A(k,v) )\nfiles:\n /$(used)/$(arr[k]) mode=600 action=warnall\n";
     assert_eq!(found(policy), ["4:2 unused-variable?"]);
 }
 
@@ -246,10 +247,10 @@ fn contradicting_promises_are_found() {
         assert_eq!(in_sequence(rules), [wanted], "{rules}");
     }
     for fine in [
-        "files:\n linux::\n /x mode=644\n !linux::\n /x mode=600\n",
-        "files:\n /x mode=755\n /x mode=644 recurse=inf\n",
-        "files:\n /x mode=644 recurse=inf include=*.c\n /x mode=755 recurse=inf include=*.sh\n",
-        "files:\n /x mode=u=rwx\n /x mode=600\n",
+        "files:\n linux::\n /x mode=644 action=warnall\n !linux::\n /x mode=600 action=warnall\n",
+        "files:\n /x mode=755 action=warnall\n /x mode=644 recurse=inf action=warnall\n",
+        "files:\n /x mode=644 recurse=inf include=*.c action=warnall\n /x mode=755 recurse=inf include=*.sh action=warnall\n",
+        "files:\n /x mode=u=rwx action=warnall\n /x mode=600 action=warnall\n",
         "copy:\n /a dest=/x recurse=inf\n /b dest=/x recurse=inf\n",
         "copy:\n /a dest=/x\neditfiles:\n { /x\n AutoCreate\n }\n",
         "disable:\n /x rotate=3\ncopy:\n /a dest=/x\n",
@@ -259,7 +260,9 @@ fn contradicting_promises_are_found() {
     }
     // Two classes of which nobody knows whether they hold together: a note.
     assert_eq!(
-        in_sequence("groups: web = ( orc )\n db = ( orc )\nfiles:\n web::\n /x mode=644\n db::\n /x mode=600\n"),
+        in_sequence(
+            "groups: web = ( orc )\n db = ( orc )\nfiles:\n web::\n /x mode=644 action=warnall\n db::\n /x mode=600 action=warnall\n"
+        ),
         ["8:5 contradiction?"]
     );
 }
@@ -284,7 +287,7 @@ fn shadowed_and_open_admits_are_found() {
 #[test]
 fn world_writable_and_destructive_rules_are_found() {
     for (rules, wanted) in [
-        ("files:\n /x mode=666\n", "3:5 world-writable"),
+        ("files:\n /x mode=666 action=warnall\n", "3:5 world-writable"),
         ("directories:\n /x mode=777\n", "3:5 world-writable"),
         ("copy:\n /a dest=/x mode=a+rw\n", "3:13 world-writable"),
         ("shellcommands:\n \"/tmp/run me\"\n", "3:2 command-in-tmp"),
@@ -300,7 +303,7 @@ fn world_writable_and_destructive_rules_are_found() {
     }
     for fine in [
         "directories:\n /x mode=1777\n",
-        "files:\n /dev/null mode=666\n /x mode=o-w\n /y mode=775\n /z mode=a+rwxt\n",
+        "files:\n /dev/null mode=666 action=warnall\n /x mode=o-w action=warnall\n /y mode=775 action=warnall\n /z mode=a+rwxt action=warnall\n",
         "files:\n /etc mode=o-w recurse=inf action=fixall\n /usr mode=755 recurse=inf action=warnall\n /etc mode=755 action=fixall\n",
         "shellcommands:\n \"/bin/ls /tmp\"\n \"/tmpx/y\"\n",
         "tidy:\n /tmp pattern=* age=0 recurse=inf\n /etc pattern=*.bak age=0 recurse=inf\n /etc pattern=* age=30 recurse=inf\n",
@@ -322,7 +325,7 @@ fn text_of_a_rule_does_not_hide_its_unused_class() {
 fn names_of_managed_hosts_are_classes() {
     let hosts = ["web-1.example.org", "frontend.example.org"].map(String::from);
     let messages = |class: &str| -> Vec<String> {
-        let policy = format!("control: actionsequence = ( files )\nfiles:\n {class}::\n /x mode=600\n");
+        let policy = format!("control: actionsequence = ( files )\nfiles:\n {class}::\n /x mode=600 action=warnall\n");
         let findings = judge_with_hosts(&policy, Phase::Main, &hosts).into_iter();
         findings
             .map(|finding| format!("{:?} {}", finding.severity, finding.what.hint.unwrap_or_default()))
@@ -335,7 +338,7 @@ fn names_of_managed_hosts_are_classes() {
         assert_eq!(messages(class), [format!("Warning did you mean '{meant}'?")]);
     }
     let group = |member: &str| {
-        let policy = format!("groups: shops = ( {member} )\nfiles:\n shops::\n /x mode=600\n");
+        let policy = format!("groups: shops = ( {member} )\nfiles:\n shops::\n /x mode=600 action=warnall\n");
         let mut findings = judge_with_hosts(&policy, Phase::Main, &hosts).into_iter();
         findings.next().and_then(|finding| finding.what.hint)
     };
@@ -470,8 +473,9 @@ fn unfilled_token_is_found() {
 #[test]
 fn group_with_the_name_of_a_host_is_found() {
     let checks = |members: &str| -> Vec<&str> {
-        let policy =
-            format!("control: actionsequence = ( files )\nclasses: db = ( {members} )\nfiles: db:: /x mode=600\n");
+        let policy = format!(
+            "control: actionsequence = ( files )\nclasses: db = ( {members} )\nfiles: db:: /x mode=600 action=warnall\n"
+        );
         let hosts = ["db.example.org", "sql1.example.org"].map(String::from);
         judge_with_hosts(&policy, Phase::Main, &hosts)
             .iter()
@@ -492,4 +496,40 @@ fn url_that_becomes_a_list_is_found() {
     assert_eq!(found("http://example.org/x"), ["3:16 split-url"]);
     assert_eq!(found("http\\://example.org/x"), NOTHING);
     assert_eq!(found("/bin:/sbin"), NOTHING);
+}
+
+#[test]
+fn rule_that_neither_repairs_nor_tests_is_found() {
+    for (rule, action) in [
+        ("files: /x mode=600", Some("action=fixall")),
+        (
+            "files: /x o=root recurse=inf links=tidy inform=true",
+            Some("action=fixall"),
+        ),
+        ("files: /x", Some("action=create")),
+        ("packages: nginx", Some("action=install")),
+        (
+            "control: DefaultPkgMgr = ( dpkg ) packages: nginx cmp=ge version=1",
+            Some("action=install"),
+        ),
+        ("processes: \"nginx\"", Some("action=warn")),
+        ("files: /x mode=600 act=warnall", None),
+        ("files: /x mode=600 checksum=md5", None),
+        ("files: /x recurse=inf links=tidy", None),
+        ("packages: nginx define=has_nginx", None),
+        ("packages: nginx elsedefine=lacks_nginx", None),
+        ("packages: nginx hold=true", None),
+        (
+            "processes: SetOptionString \"ax\" \"a\" restart \"/bin/a\" \"b\" signal=hup \"c\" matches=1",
+            None,
+        ),
+        ("directories: /x mode=700", None),
+    ] {
+        let findings = judge(rule, Phase::Main);
+        match (findings.iter().find(|one| one.check == "missing-action"), action) {
+            (Some(finding), Some(action)) => assert!(finding.hint().contains(action), "{rule}"),
+            (None, None) => {}
+            other => panic!("{rule}: {other:?}"),
+        }
+    }
 }

@@ -38,7 +38,7 @@ pub(crate) fn rule(rule: &Rule, context: &Context) -> Vec<PolicyError> {
 }
 
 fn whole_rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String, Option<&str>)) {
-    if iterates(rule.section) && context.too_many(rule.promiser.as_ref()) {
+    if iterates(rule.section) && context.too_many(list_text(rule, context).as_ref()) {
         let text = format!(
             "the lists in this string expand to more than {} combinations",
             crate::MAX_PRODUCTS
@@ -123,6 +123,15 @@ fn whole_rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String
     }
 }
 
+/// The object of a rule, as it is split into a list.
+pub(crate) fn list_text(rule: &Rule, context: &Context) -> BString {
+    if rule.section == Section::ShellCommands {
+        context.command_text(rule.promiser.as_ref())
+    } else {
+        rule.promiser.clone()
+    }
+}
+
 /// Reports a list separator in a path or command if one of the parts is not a path: then the text was not meant as a list, and
 /// its other parts would name objects that nobody intended.
 fn cut_in_two(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String, Option<&str>)) {
@@ -135,7 +144,7 @@ fn cut_in_two(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String
             | Section::Disable
             | Section::Directories
     );
-    if !acts_on_paths || !context.splits_itself(rule.promiser.as_ref()) {
+    if !acts_on_paths || !context.splits_itself(list_text(rule, context).as_ref()) {
         return;
     }
     let is_path = |part: &BString| part.starts_with(b"/") || part.starts_with(b"home") || part.starts_with(b"$");
