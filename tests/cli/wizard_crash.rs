@@ -7,7 +7,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use support::wizard::Site;
+use support::wizard::{PID, Site};
 
 /// An event that is never reached.
 pub const NEVER: usize = 1_000_000;
@@ -197,4 +197,13 @@ fn killed_while_restoring_a_backup() {
     let state = state(&site);
     assert_eq!(state["m trusts c2"], "true");
     kill_at_each_event(&site, "undo", false);
+}
+
+#[test]
+fn stale_pid_file_spares_other_sites() {
+    let (running, stale) = (site("c1"), site("c1"));
+    stale.signal("m", support::Signal::SIGKILL);
+    fs::copy(running.root("m").join(PID), stale.root("m").join(PID)).unwrap();
+    drop(stale);
+    assert!(running.runs("m"));
 }

@@ -137,6 +137,18 @@ impl Site {
         comm.trim() == "cfservd" && !state.contains(") Z ")
     }
 
+    /// Signals the cfservd of a host. A power cut leaves its PID file, whose number may belong to another test by now.
+    pub fn signal(&self, host: &str, signal: Signal) {
+        let root = self.root(host);
+        let Ok(pid) = fs::read_to_string(root.join(PID)) else {
+            return;
+        };
+        let command = fs::read_to_string(format!("/proc/{}/cmdline", pid.trim())).unwrap_or_default();
+        if command.contains(root.to_str().unwrap()) {
+            let _ = crate::kill(pid, signal);
+        }
+    }
+
     pub fn event(&self) {
         let number = self.events.fetch_add(1, Ordering::SeqCst) + 1;
         if self.die == Some(number) {
@@ -174,7 +186,8 @@ impl Site {
         symlink("/bin/sleep", root.join("opt/dsau/sbin/cfservd")).unwrap();
         let service = "#!/bin/sh\nset -u\nR=$DSAU_ROOT\npid=$R/var/opt/dsau/cfengine/cfservd.pid\n\
              . \"$R/etc/rc.config.d/cfservd\"\necho \"service $1\" >>\"$R/called\"\n\
-             stop() { [ ! -e \"$pid\" ] || { kill $(cat \"$pid\"); rm -f \"$pid\"; }; }\n\
+             stop() { [ ! -e \"$pid\" ] || { read -r id <\"$pid\"\n\
+             ! grep -qsF \"$R/\" /proc/$id/cmdline || kill $id; rm -f \"$pid\"; }; }\n\
              start() { [ \"$CSYNC_CONFIGURED\" = 1 ] || exit 2\n [ ! -e \"$R/service-fails\" ] || { echo no way; exit 1; }\n\
              \"$R/opt/dsau/sbin/cfservd\" 600 >/dev/null 2>&1 & echo $! >\"$pid\"; sleep 0.02; }\n\
              case $1 in start) start ;; stop) stop ;; restart) stop; start ;; esac\n";
@@ -278,10 +291,8 @@ impl Drop for Site {
         if self._owned.is_none() {
             return;
         }
-        for entry in fs::read_dir(&self.top).into_iter().flatten().flatten() {
-            if let Ok(pid) = fs::read_to_string(entry.path().join(PID)) {
-                let _ = crate::kill(pid, crate::Signal::SIGTERM);
-            }
+        for host in self.hosts() {
+            self.signal(&host, Signal::SIGTERM);
         }
     }
 }

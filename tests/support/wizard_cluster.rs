@@ -15,7 +15,7 @@ use dsau::sys::Paths;
 use dsau::wizard::{ClusterHost, PushFailure, WizardError};
 use ipnetwork::IpNetwork;
 
-use crate::wizard::{PID, Site};
+use crate::wizard::Site;
 
 pub const MEMBERS: [&str; 3] = ["m", "n2", "n3"];
 
@@ -148,9 +148,7 @@ impl Site {
     /// Cuts the power of a member. The package moves to the first one that is up.
     pub fn power_cut(&self, member: &str) {
         let (root, cluster) = (self.root(member), self.cluster_dir());
-        if let Ok(pid) = fs::read_to_string(root.join(PID)) {
-            let _ = crate::kill(pid, crate::Signal::SIGKILL);
-        }
+        self.signal(member, crate::Signal::SIGKILL);
         fs::write(cluster.join("down").join(member), "").unwrap();
         self.dead.lock().unwrap().insert(member.to_string());
         // Nothing is mounted any more. The link to the master's files stays.
