@@ -27,13 +27,17 @@ pub(super) fn set_rules(client: &Client, rules: &str) {
 
 /// Withdraws the last revision on the master. The policy, which is local here, becomes `rules`.
 pub(super) fn withdraw(client: &Client, rules: &str) {
+    withdraw_last(client);
+    set_rules(client, rules);
+}
+
+pub(super) fn withdraw_last(client: &Client) {
     let master = master(client);
     let lock = PushLock::acquire(&master, "test", &mut |_| true).unwrap();
     let mut staging = Staging::open(&master, &lock).unwrap().unwrap();
     let rollback = staging.plan_rollback(None, false).unwrap();
     staging.commit(&rollback.plan).unwrap();
     staging.end_rollback().unwrap();
-    set_rules(client, rules);
 }
 
 /// Names, modes, targets and contents below W, except the log of the start script.

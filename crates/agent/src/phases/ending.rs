@@ -70,6 +70,8 @@ pub(super) struct Results {
     pub counts: Counts,
     /// The new policy is broken, and the last good one runs.
     pub outdated: bool,
+    /// A revert is unfinished, and has not brought back the earlier policy.
+    pub may_have_withdrawn_policy: bool,
     /// The last phase had `-n`, or `DryRun` in its policy.
     pub dry: bool,
     /// `cfinputs_version`

@@ -222,10 +222,12 @@ impl<'a> AgentRun<'a> {
 
     fn phases(&mut self, mut context: Context, looks_only: bool) -> Result<(), EarlyExit> {
         let options = self.parts()?.options;
+        let failed_before = self.results.counts.failed;
         if options.file.is_none() && !options.print_schedule && privileged(self.parts()?.paths) {
             context = self.update(context, looks_only)?;
         }
-        if options.update_only {
+        let has_fetched = self.parts()?.state.trial.revision().is_some() && self.results.counts.failed == failed_before;
+        if options.update_only || self.results.may_have_withdrawn_policy && !has_fetched {
             return Ok(());
         }
         self.main(context, looks_only)

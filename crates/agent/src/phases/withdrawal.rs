@@ -127,7 +127,13 @@ impl AgentRun<'_> {
             forecast = Some(self.forecast(way)?);
         }
         let withdrawal = match (forecast, way) {
-            (Some(Forecast::Shortcut(shortcut)), _) => shortcut.take(paths, &undo, &options.withdraw),
+            (Some(Forecast::Shortcut(shortcut)), _) => match shortcut.take(paths, &undo, &options.withdraw) {
+                // Unlike a shortcut, a revert gets along without room in the work directory.
+                Err(error) if shortcut.is_known && trial::is_transient(&error) => {
+                    trial::withdraw(paths, &undo, &options.withdraw, served)
+                }
+                taken => taken,
+            },
             (
                 Some(Forecast::CannotFetch),
                 Way::Shortcut {
@@ -142,24 +148,14 @@ impl AgentRun<'_> {
         self.report_withdrawal(withdrawal)
     }
 
+    /// An unfinished revert ends the run, unless a rule may remove its cause.
     pub(super) fn report_withdrawal(&mut self, withdrawal: io::Result<Withdrawal>) -> Result<(), EarlyExit> {
         let parts = self.parts()?;
         let (options, report) = (parts.options, &mut parts.report);
-        let failure = |cause: &dyn std::fmt::Display| What::Failure {
-            cause: cause.to_string(),
-            output: Vec::new(),
-        };
-        let withdrawal = match withdrawal {
-            Ok(withdrawal) => withdrawal,
-            Err(error) => {
-                report.error(format_args!(
-                    "Cannot revert the withdrawn revision: {error}; the next run tries again"
-                ));
-                found(report, "withdrawn revision", failure(&error), false);
-                self.results.counts.failed += 1;
-                return Err(EarlyExit(1));
-            }
-        };
+        let withdrawal = withdrawal.unwrap_or_else(|error| Withdrawal {
+            unfinished: Some(error),
+            ..Withdrawal::default()
+        });
         for number in &withdrawal.revisions {
             report.say(Level::Inform, format_args!("Reverting revision {number}"));
         }
@@ -182,6 +178,26 @@ impl AgentRun<'_> {
             report.error(format_args!("{object}, with the previous files: {cause}"));
         }
         self.results.counts.repaired += u64::from(!withdrawal.changes.is_empty());
-        Ok(())
+        let Some(error) = withdrawal.unfinished else {
+            return Ok(());
+        };
+        self.results.counts.failed += 1;
+        self.results.status = 1;
+        self.results.may_have_withdrawn_policy = !withdrawal.has_earlier_policy;
+        let parts = self.parts()?;
+        parts.state.trial.is_reverting = true;
+        parts.report.error(format_args!(
+            "Cannot revert the withdrawn revision: {error}; the next run tries again"
+        ));
+        let failure = What::Failure {
+            cause: error.to_string(),
+            output: Vec::new(),
+        };
+        found(&mut parts.report, "withdrawn revision", failure, false);
+        if trial::is_transient(&error) && self.results.pause.is_none() {
+            Ok(())
+        } else {
+            Err(EarlyExit(1))
+        }
     }
 }

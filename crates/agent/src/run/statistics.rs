@@ -137,13 +137,11 @@ pub(crate) fn keep(parts: &mut RunParts<'_>) {
         return;
     };
     let now = parts.now.timestamp().as_second();
+    let mut failure = None;
     let mut tell = |result: std::io::Result<Option<DamagedFile>>| match result {
         Ok(None) => {}
         Ok(Some(damage)) => parts.report.error(damage),
-        Err(error) => parts.report.error(format_args!(
-            "Cannot record the statistics of this run in {}: {error}",
-            store.dir().display()
-        )),
+        Err(error) => failure = Some(error),
     };
     if let Some(values) = record.measures {
         tell(
@@ -169,5 +167,11 @@ pub(crate) fn keep(parts: &mut RunParts<'_>) {
     }
     if !record.audit.is_empty() {
         tell(store.update(Audit::FILE, |audit: &mut Audit| audit.add(record.audit)));
+    }
+    if let Some(error) = failure {
+        parts.report.error(format_args!(
+            "Cannot record the statistics of this run in {}: {error}",
+            store.dir().display()
+        ));
     }
 }

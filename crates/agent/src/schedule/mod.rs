@@ -116,13 +116,7 @@ impl Schedule {
         self.end_unfinished(run);
         owed::report(run);
         (self.actions.unwatch)(run);
-        if run.effects.state.writable_store().is_some()
-            && let Err(error) = run.effects.ledger.save()
-        {
-            run.effects
-                .report
-                .error(format_args!("Cannot record the copied files: {error}"));
-        }
+        run.effects.save_ledger();
         run.effects.state.save_digests();
         run.effects.state.save(&mut run.effects.report);
     }

@@ -71,7 +71,7 @@ impl Backup {
 pub struct Saved {
     /// Its path beside the file, also where it was moved to the repository.
     pub beside: PathBuf,
-    /// Its path in the repository.
+    /// Its path in the repository, or its hidden name beside the file if the repository is full.
     pub moved: Option<PathBuf>,
     /// It has a unique name, so later backups do not replace it.
     pub(super) is_extra: bool,
@@ -122,6 +122,28 @@ pub fn save_unsynced(dir: &Dir, name: &BStr, keep: &Backup) -> io::Result<Saved>
         let place = canonical(&beside, *rep_char);
         repository.join(std::ffi::OsStr::from_bytes(&place))
     });
+    if moved.is_none() {
+        return save_at(dir, name, keep, beside, None);
+    }
+    // A full repository must neither stop the change nor lose the old content. A link beside the file needs no room there, and
+    // the dot hides it from the wildcards of services.
+    let hidden = beside.with_file_name(std::ffi::OsStr::from_bytes(&[b".", saved.as_slice()].concat()));
+    let is_hidden = keep.made.0.borrow().contains(&hidden);
+    if !is_hidden {
+        match save_at(dir, name, keep, beside.clone(), moved) {
+            Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {}
+            result => return result,
+        }
+    }
+    let saved = save_at(dir, name, keep, hidden.clone(), None)?;
+    Ok(Saved {
+        beside,
+        moved: Some(hidden),
+        ..saved
+    })
+}
+
+fn save_at(dir: &Dir, name: &BStr, keep: &Backup, beside: PathBuf, moved: Option<PathBuf>) -> io::Result<Saved> {
     let place = moved.as_ref().unwrap_or(&beside);
     if keep.made.0.borrow().contains(place) {
         return Ok(Saved {
@@ -131,7 +153,12 @@ pub fn save_unsynced(dir: &Dir, name: &BStr, keep: &Backup) -> io::Result<Saved>
         });
     }
     match &moved {
-        None => link_or_copy(dir, name, dir, saved.as_ref())?,
+        None => link_or_copy(
+            dir,
+            name,
+            dir,
+            beside.file_name().unwrap_or_default().as_bytes().as_bstr(),
+        )?,
         Some(target) => {
             let (target, _) = Place::with_parents(target, 0o700)?;
             link_or_copy(dir, name, &target.dir, target.name())?;

@@ -7,9 +7,9 @@ use std::path::Path;
 use bstr::BStr;
 use xattr::FileExt;
 
-use super::record::FileState;
+use super::record::{FileState, Perms};
 use dsau_base::sys::at;
-use dsau_transfer::fsx::{Dir, Meta, StagedFile, Wanted};
+use dsau_transfer::fsx::{Dir, Meta, Place, StagedFile, Wanted, place_hard_link};
 
 /// Bytes of the largest file that is kept by a hard link. It takes this room once the file itself is gone.
 const MAX_LINKED: u64 = 64 << 20;
@@ -102,8 +102,42 @@ fn stays_as_it_is(dir: &Dir, meta: &Meta) -> io::Result<bool> {
     Ok(here.mode() & 0o022 == 0 && (here.uid() == 0 || here.uid() == meta.uid()))
 }
 
+/// Gives saved content its old name. It is copied, so that later writes do not reach the logs; without room for that it is linked.
+pub fn restore((run, number): (&Dir, u32), was: &FileState, to: &Place) -> io::Result<()> {
+    use io::ErrorKind::{QuotaExceeded, StorageFull};
+    match fresh(run, number, was, &to.dir).and_then(|fresh| fresh.commit(to.name(), &wanted(was), None)) {
+        Ok(_) => Ok(()),
+        Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded) => {
+            if link_back(run, number, was, to).unwrap_or(false) {
+                Ok(())
+            } else {
+                Err(error)
+            }
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// False: the saved file does not have the old attributes, or a link would do harm.
+fn link_back(run: &Dir, number: u32, was: &FileState, to: &Place) -> io::Result<bool> {
+    let own = number.to_string();
+    let own = BStr::new(&own);
+    let saved = run.meta(own)?;
+    let is_as_before = (saved.size(), saved.mtime(), Perms::of(&saved)) == (was.size, was.mtime(), was.rights);
+    if !is_as_before || !stays_as_it_is(&to.dir, &saved)? {
+        return Ok(false);
+    }
+    let from = Place {
+        dir: run.try_clone()?.into(),
+        name: own.into(),
+        path: run.proc_path().join(number.to_string()),
+    };
+    place_hard_link(&from, to)?;
+    Ok(true)
+}
+
 /// Stages saved content beside its old name, with owner and attributes. An error where the saved file was written to since.
-pub fn fresh<'d>(run: &Dir, number: u32, was: &FileState, to: &'d Dir) -> io::Result<StagedFile<'d>> {
+fn fresh<'d>(run: &Dir, number: u32, was: &FileState, to: &'d Dir) -> io::Result<StagedFile<'d>> {
     let mut from = run.read(number.to_string().as_str().into())?;
     let meta = at::file_meta(&from)?;
     if (meta.size(), meta.mtime()) != (was.size, was.mtime()) {
@@ -123,7 +157,7 @@ pub fn fresh<'d>(run: &Dir, number: u32, was: &FileState, to: &'d Dir) -> io::Re
 }
 
 /// The owner is not among these: it was set before the attributes, which a new owner would clear.
-pub fn wanted(was: &FileState) -> Wanted {
+fn wanted(was: &FileState) -> Wanted {
     Wanted {
         mode: was.rights.mode,
         times: Some((was.mtime(), was.mtime())),

@@ -140,7 +140,7 @@ impl Restore {
                 let OldContent::Content(number) = change.keep else {
                     return Err(io::Error::other("its content was not saved"));
                 };
-                content::fresh(&self.dir, number, plain, dir)?.commit(name, &content::wanted(plain), None)?;
+                content::restore((&self.dir, number), plain, place)?;
             }
             ObjectState::Link { target, rights } => {
                 place_symlink(dir, name, bytes(target).as_bstr())?;

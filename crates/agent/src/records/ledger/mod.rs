@@ -110,6 +110,8 @@ pub struct Observed {
     pub failed: HashSet<usize>,
     pub providers: HashSet<String>,
     pub provided: HashSet<PathBuf>,
+    /// Those of them that were free.
+    pub created: Vec<PathBuf>,
     /// The paths that came from the directory of a class which the host has left.
     pub unwanted: BTreeSet<PathBuf>,
 }
@@ -226,6 +228,20 @@ impl Ledger {
         })?;
         loaded.changed.clear();
         loaded.imported.drain(..).try_for_each(|name| store.remove(&name))
+    }
+
+    /// Whether copies have created files whose entries are not saved. No later run can tell that their paths were free.
+    pub fn lacks_created_files(&self) -> bool {
+        let (loaded, observed) = (self.loaded.borrow(), self.observed.borrow());
+        let is_unsaved = |path: &Path| {
+            loaded
+                .as_ref()
+                .is_some_and(|loaded| loaded.changed.contains(&key(path)))
+        };
+        observed
+            .created
+            .iter()
+            .any(|path| is_unsaved(path) && path.symlink_metadata().is_ok())
     }
 
     /// At the end of a phase.

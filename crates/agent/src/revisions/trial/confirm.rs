@@ -143,9 +143,12 @@ pub fn await_confirmation(paths: &Paths) -> Result<Option<Withdrawal>, ConfirmEr
             // An agent that has not reached its server yet must not change files meanwhile.
             if let Ok(_alone) = AgentLock::take(&state, clock::seconds())? {
                 let undo = Undo::below(&state, clock::seconds());
-                let withdrawal = revert_marked(paths, &undo, &generations, stack);
+                let mut withdrawal = revert_marked(paths, &undo, &generations, stack);
                 undo.close();
-                return Ok(Some(withdrawal?));
+                if let Some(error) = withdrawal.unfinished.take() {
+                    return Err(error.into());
+                }
+                return Ok(Some(withdrawal));
             }
         } else if top.state != before {
             generations.save(&stack)?;

@@ -1,11 +1,11 @@
 //! Reverts the files of one journal. One change can depend on another in either order, as a file does on the directory that was
 //! renamed around it, so those that cannot be reverted yet are tried again as long as others succeed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 
-use crate::changes::undo::{NetChange, ObjectState, Restored, Verdict};
+use crate::changes::undo::{NetChange, ObjectState, Restored, Scope, Verdict};
 use crate::records::leftovers::Remnant;
 use crate::reporting::event::ChangeKind;
 use dsau_base::sys::Paths;
@@ -17,6 +17,12 @@ pub(super) struct RevertedFiles {
     pub remains: Vec<Remnant>,
     /// The paths that are not as before.
     pub staying: BTreeSet<PathBuf>,
+    /// Those of them whose disk is full or read-only. A later run tries again.
+    pub postponed: BTreeMap<PathBuf, io::Error>,
+    /// The paths that this attempt has restored.
+    pub restored: BTreeSet<PathBuf>,
+    /// A file of the policy or its values is not as before.
+    pub lacks_policy: bool,
 }
 
 /// A change that is not reverted, with the reason; without one, its directory is missing and may come back with the object.
@@ -29,7 +35,7 @@ pub(super) fn is_shown(paths: &Paths, change: &NetChange) -> bool {
 }
 
 /// Whether an attempt in the next run may succeed.
-fn is_transient(error: &io::Error) -> bool {
+pub(crate) fn is_transient(error: &io::Error) -> bool {
     use io::ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
     matches!(error.kind(), StorageFull | QuotaExceeded | ReadOnlyFilesystem)
 }
@@ -51,15 +57,15 @@ fn split_off_keepers<'a>(changes: &mut Vec<NetChange>, staying: impl Iterator<It
 }
 
 impl RevertedFiles {
-    pub fn of(paths: &Paths, changes: Vec<NetChange>) -> io::Result<RevertedFiles> {
+    pub fn of(paths: &Paths, changes: Vec<NetChange>) -> RevertedFiles {
         let mut reverted = RevertedFiles::default();
         let (blocked, mut free): (Vec<_>, Vec<_>) = changes.into_iter().partition(|change| obstacle(change).is_some());
         let mut keepers = split_off_keepers(&mut free, blocked.iter());
         free.extend(blocked);
-        let pending = reverted.revert_all(paths, free)?;
+        let pending = reverted.revert_all(paths, free);
         let kept = split_off_keepers(&mut keepers, pending.iter().map(|(change, _)| change));
         keepers.extend(pending.into_iter().map(|(change, _)| change));
-        let pending = reverted.revert_all(paths, keepers)?;
+        let pending = reverted.revert_all(paths, keepers);
         let why_kept = || Some("it has the old content of a file that stays".to_string());
         for (change, why) in pending
             .into_iter()
@@ -68,43 +74,62 @@ impl RevertedFiles {
             let Some(why) = why else { continue };
             if is_shown(paths, &change) {
                 reverted.remains.push(Remnant::file(&change.path(), why));
+            } else if !change.has_backup_name() {
+                reverted.lacks_policy = true;
             }
             reverted.staying.insert(change.path());
         }
-        Ok(reverted)
+        reverted
     }
 
-    fn revert_all(&mut self, paths: &Paths, changes: Vec<NetChange>) -> io::Result<Vec<Pending>> {
+    /// Whether this attempt has restored the last files in a scope.
+    pub fn completes(&self, scope: &Scope) -> bool {
+        self.restored.iter().any(|path| scope.contains(path)) && !self.postponed.keys().any(|path| scope.contains(path))
+    }
+
+    /// Fails if a file is postponed.
+    pub fn check(&self) -> io::Result<()> {
+        let Some((path, error)) = self.postponed.first_key_value() else {
+            return Ok(());
+        };
+        let text = format!("cannot revert {}: {error}", path.display());
+        Err(io::Error::new(error.kind(), text))
+    }
+
+    fn revert_all(&mut self, paths: &Paths, changes: Vec<NetChange>) -> Vec<Pending> {
         let mut pending: Vec<Pending> = changes.into_iter().map(|change| (change, None)).collect();
         loop {
             let count = pending.len();
             for (change, _) in std::mem::take(&mut pending) {
-                pending.extend(self.revert(paths, change)?);
+                pending.extend(self.revert(paths, change));
             }
             if pending.len() == count {
-                return Ok(pending);
+                return pending;
             }
         }
     }
 
-    fn revert(&mut self, paths: &Paths, change: NetChange) -> io::Result<Option<Pending>> {
+    fn revert(&mut self, paths: &Paths, change: NetChange) -> Option<Pending> {
         let path = change.path();
+        self.postponed.remove(&path);
         let why = match obstacle(&change).map_or_else(|| Ok(change.revert()), Err) {
             Err(why) => Some(why),
             Ok(Err(error)) if is_transient(&error) => {
-                let text = format!("cannot revert {}: {error}", path.display());
-                return Err(io::Error::new(error.kind(), text));
+                let why = error.to_string();
+                self.postponed.insert(path, error);
+                Some(why)
             }
             Ok(Err(error)) => Some(error.to_string()),
             Ok(Ok(Restored::Stays)) => Some("the directory is not empty".into()),
             Ok(Ok(Restored::Already)) if path.parent().is_some_and(|dir| !dir.exists()) => None,
-            Ok(Ok(Restored::Already)) => return Ok(None),
+            Ok(Ok(Restored::Already)) => return None,
             Ok(Ok(Restored::Back)) => {
                 self.note_restored(paths, &change);
-                return Ok(None);
+                self.restored.insert(path);
+                return None;
             }
         };
-        Ok(Some((change, why)))
+        Some((change, why))
     }
 
     fn note_restored(&mut self, paths: &Paths, change: &NetChange) {

@@ -40,6 +40,7 @@ mod withdraw;
 mod withdrawal;
 
 pub use confirm::{ConfirmError, Fetch, await_confirmation, confirm, verify};
+pub(crate) use files::is_transient;
 pub(crate) use open::resume;
 pub(crate) use preview::preview;
 pub(crate) use promises::PromiseEnd;

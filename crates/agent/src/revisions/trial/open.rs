@@ -158,9 +158,22 @@ impl Open {
         Ok(generation)
     }
 
+    /// Whether no record is stored yet.
+    pub fn is_unwritten(&self) -> bool {
+        self.saved.is_implied()
+    }
+
     /// Writes the record, if it has changed.
     pub fn save(&mut self) -> io::Result<()> {
         self.save_as(Durability::Synced)
+    }
+
+    /// Records that the run is under way. Without that, a kill would go unnoticed, so an error marks the generation as incomplete.
+    pub fn save_as_running(&mut self) {
+        self.record.objection = Some(INTERRUPTED.into());
+        if self.save().is_err() {
+            self.generations.set_incomplete(Some(&self.generation));
+        }
     }
 
     fn save_as(&mut self, durability: Durability) -> io::Result<()> {
@@ -171,7 +184,10 @@ impl Open {
             let written = self
                 .generations
                 .save_record_as(&self.generation, &self.record, durability);
-            written.inspect_err(|_| self.generations.set_incomplete(Some(&self.generation)))?;
+            if written.is_err() && !self.record.reverts_like(&self.saved) {
+                self.generations.set_incomplete(Some(&self.generation));
+            }
+            written?;
             self.saved = self.record.clone();
         }
         Ok(())
@@ -220,6 +236,9 @@ impl Open {
             record.fetched = fetched;
         }
         let saved = self.save_at_end();
+        if saved.is_err() && self.saved.is_interrupted() {
+            self.generations.set_ended(&self.generation);
+        }
         if self.is_locked {
             let before = self.generations.lock()?;
             let mut stack = before.clone();

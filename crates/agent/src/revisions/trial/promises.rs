@@ -8,7 +8,6 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::Trial;
 use super::open::Open;
-use super::record::INTERRUPTED;
 use crate::changes::undo::Scope;
 use crate::reporting::outcome::PromiseOutcome;
 use dsau_base::text::stable_words;
@@ -151,10 +150,8 @@ impl Trial {
 
     /// Before something may run that no revert takes back. If the run is killed, its record must say so.
     pub fn begin_irreversible(&mut self) {
-        if let Some(open) = self.open.as_mut().filter(|open| open.record.is_implied()) {
-            open.record.objection = Some(INTERRUPTED.into());
-            // An error marks the generation as incomplete.
-            let _ = open.save();
+        if let Some(open) = self.open.as_mut().filter(|open| open.is_unwritten()) {
+            open.save_as_running();
         }
     }
 

@@ -16,6 +16,8 @@ use dsau_transfer::state::key_of;
 
 /// The objection until a run has ended.
 pub(super) const INTERRUPTED: &str = "its run was interrupted";
+/// It takes the place of [`INTERRUPTED`] if the run has ended, but could not write its record.
+pub(super) const UNWRITTEN: &str = "the result of its run could not be recorded";
 /// The objection of a generation without a stored record. Unlike [`INTERRUPTED`], it means that only files have changed.
 const UNRECORDED: &str = "the end of its run was not recorded";
 /// The limit of a repeated command that has none of its own.
@@ -196,6 +198,20 @@ impl Record {
             ..earlier.clone()
         };
         earlier.is_implied() && *self == completed
+    }
+
+    /// Whether it has the same steps to take back or to list as another. Files are in the journal.
+    pub fn reverts_like(&self, other: &Record) -> bool {
+        let acted_on = |record: &Record| {
+            let services = record.services.iter();
+            Vec::from_iter(services.filter_map(|(key, service)| Some((key.clone(), service.before?))))
+        };
+        acted_on(self) == acted_on(other)
+            && self.neighbours == other.neighbours
+            && self.commands == other.commands
+            && self.has_triggered_processes == other.has_triggered_processes
+            && self.irreversible == other.irreversible
+            && self.secrets == other.secrets
     }
 
     /// The record of the next generation as long as none is stored; with the paths in its journal.

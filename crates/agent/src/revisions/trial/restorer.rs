@@ -18,6 +18,8 @@ pub(super) struct Restorer<'a> {
     neighbours: Neighbours,
     /// The services that get a state of their own.
     keys: BTreeSet<String>,
+    /// Why an owed reload is not recorded. The other services are restored all the same.
+    unrecorded: Option<io::Error>,
 }
 
 impl<'a> Restorer<'a> {
@@ -28,20 +30,21 @@ impl<'a> Restorer<'a> {
             paths,
             neighbours,
             keys,
+            unrecorded: None,
         }
     }
 
     /// Before the files are reverted, which may remove the start script or unit that is needed to stop a service.
-    pub fn stop_first<'g>(&mut self, goals: impl Iterator<Item = &'g Goal>, out: &mut Withdrawal) -> io::Result<()> {
+    pub fn stop_first<'g>(&mut self, goals: impl Iterator<Item = &'g Goal>, out: &mut Withdrawal) {
         let acted_on = Vec::from_iter(goals.filter(|goal| goal.service.before.is_some()));
         for goal in &acted_on {
             let spec = goal.spec(self.paths);
             if !spec.running {
-                self.activate(goal, &spec, None, out)?;
+                self.activate(goal, &spec, None, out);
             }
         }
         if self.neighbours == Neighbours::default() {
-            return Ok(());
+            return;
         }
         // A service that is to stay enabled gets its links from the earlier unit file.
         out.remains.extend(self.neighbours.remove_links());
@@ -55,7 +58,6 @@ impl<'a> Restorer<'a> {
                 .and_then(|survey| survey.losses(&goal.service.spec, self.paths));
             self.add_losses(lost, out);
         }
-        Ok(())
     }
 
     pub fn restore_all<'g>(
@@ -66,7 +68,7 @@ impl<'a> Restorer<'a> {
     ) -> io::Result<()> {
         let mut results = Vec::new();
         for (goal, change) in services {
-            let failure = self.restore(goal, change, reverted, out)?;
+            let failure = self.restore(goal, change, reverted, out);
             results.push(failure.map(|failure| (goal, failure, change)));
         }
         // A service may depend on a unit that is restored after it.
@@ -81,11 +83,11 @@ impl<'a> Restorer<'a> {
             if failure.blames_files() && !failure.precedes_load() {
                 let first = (goal.service.spec.name.clone(), failure.to_string());
                 out.failures.retain(|failure| *failure != first);
-                self.restore(goal, change.filter(|_| failure.leaves_reload()), reverted, out)?;
+                self.restore(goal, change.filter(|_| failure.leaves_reload()), reverted, out);
             }
         }
         report(self.neighbours.restore(self.paths), out);
-        Ok(())
+        self.unrecorded.take().map_or(Ok(()), Err)
     }
 
     fn restore(
@@ -94,7 +96,7 @@ impl<'a> Restorer<'a> {
         change: Option<Change>,
         reverted: &BTreeSet<PathBuf>,
         out: &mut Withdrawal,
-    ) -> io::Result<Option<Failure>> {
+    ) -> Option<Failure> {
         let (spec, paths) = (goal.spec_after(self.paths, reverted), self.paths);
         if goal.service.was_on_demand && spec.running {
             let is_installed = |socket: &Spec| {
@@ -103,17 +105,17 @@ impl<'a> Restorer<'a> {
                     .is_ok_and(|status| status.installed)
             };
             if let Some(socket) = spec.sockets().into_iter().find(is_installed) {
-                self.activate(goal, &socket, None, out)?;
+                self.activate(goal, &socket, None, out);
             }
         }
-        let failure = self.activate(goal, &spec, change, out)?;
+        let failure = self.activate(goal, &spec, change, out);
         if goal.service.before.is_some()
             && let Err(failed) = services::manager_of(&spec, paths).forget_if_removed()
         {
             out.failures
                 .push((spec.name, format!("cannot remove its links {failed}")));
         }
-        Ok(failure)
+        failure
     }
 
     fn add_losses(&mut self, lost: Result<Neighbours, Failed>, out: &mut Withdrawal) {
@@ -125,13 +127,7 @@ impl<'a> Restorer<'a> {
     }
 
     /// A reload that fails stays owed.
-    fn activate(
-        &mut self,
-        goal: &Goal,
-        spec: &Spec,
-        change: Option<Change>,
-        out: &mut Withdrawal,
-    ) -> io::Result<Option<Failure>> {
+    fn activate(&mut self, goal: &Goal, spec: &Spec, change: Option<Change>, out: &mut Withdrawal) -> Option<Failure> {
         let (paths, mut survey, mut failure, mut recorded) = (self.paths, None, None, Ok(()));
         // Without the record of what the revision has started, stopping that would look like a side effect.
         let is_stop_safe = spec.running || goal.service.has_neighbours || goal.service.before.is_none();
@@ -160,7 +156,10 @@ impl<'a> Restorer<'a> {
         }
         out.failures
             .extend(failure.iter().map(|failure| (spec.name.clone(), failure.to_string())));
-        recorded.map(|()| failure)
+        if let Err(error) = recorded {
+            self.unrecorded = Some(error);
+        }
+        failure
     }
 }
 

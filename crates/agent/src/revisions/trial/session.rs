@@ -59,6 +59,8 @@ pub struct Trial {
     /// The units before the steps on the present service.
     survey: Option<Survey>,
     ahead_with: Option<u64>,
+    /// A revert is unfinished. The run has no generation, and copies only from the revision that the host returns to.
+    pub(crate) is_reverting: bool,
     /// Filled in by the dry run that precedes a shortcut.
     pub(crate) promised: Option<Promised>,
 }
@@ -88,6 +90,16 @@ impl Trial {
         options: &RunOptions,
     ) -> io::Result<Entered> {
         if self.revision.is_some() {
+            return Ok(Entered::Apply);
+        }
+        if self.is_reverting {
+            if !Generations::of(&paths.state())
+                .peek()
+                .returns_to(&options.withdraw, revision)
+            {
+                return Err(io::Error::other("the withdrawn revision must be reverted first"));
+            }
+            self.see(revision);
             return Ok(Entered::Apply);
         }
 
@@ -133,6 +145,7 @@ impl Trial {
     pub fn continue_last(&mut self, state: &Path, undo: &Undo, options: &RunOptions) -> io::Result<()> {
         let generations = Generations::of(state);
         if self.revision.is_none()
+            && !self.is_reverting
             && let Some(last) = generations.peek().generations.last()
         {
             let begun = Open::begin(state, &last.revision(), options).inspect_err(|error| {
@@ -170,6 +183,12 @@ impl Trial {
     /// Whether the run has a generation.
     pub fn is_open(&self) -> bool {
         self.open.is_some()
+    }
+
+    pub fn is_on_trial(&self) -> bool {
+        self.revision
+            .as_ref()
+            .is_some_and(|revision| revision.confirm_timeout.is_some())
     }
 
     /// When the main phase begins. Returns the classes that the changes of a reverted generation had defined.

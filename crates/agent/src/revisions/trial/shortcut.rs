@@ -119,7 +119,7 @@ pub fn revert_update_conf(paths: &Paths, undo: &Undo, withdrawn: &[u64]) {
         let mut changes = net_changes(&generations, generation, undo);
         changes.retain(|change| change.path() == path && matches!(change.was(), ObjectState::File(_)));
         // The attempt to fetch shows whether it has helped.
-        let _ = RevertedFiles::of(paths, changes);
+        RevertedFiles::of(paths, changes);
     }
 }
 
@@ -237,7 +237,7 @@ impl Shortcut {
         let (top, first) = (top.clone(), generations.dir_of(first));
         let own = self.take_services(&mut marked);
         let mut restorer = Restorer::new(paths, marked.neighbours(), marked.goals.values());
-        restorer.stop_first(marked.goals.values(), &mut withdrawal)?;
+        restorer.stop_first(marked.goals.values(), &mut withdrawal);
         // With the revert in it, the journal still leads from the first state to the last.
         let journal = generations.journal(&top);
         journal.set_optional();
@@ -289,7 +289,7 @@ impl Shortcut {
             undo.set_secrets(record.secrets.clone());
             let files = RevertedFiles::of(paths, changes);
             undo.set_secrets(BTreeSet::new());
-            let files = files?;
+            files.check()?;
             restored.retain(|path| !files.staying.contains(path));
             withdrawal.changes.extend(files.changes);
             let incomplete = generations.is_incomplete(generation).then_some(generation.number);

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::record::Record;
+use super::record::{Record, UNWRITTEN};
 use super::state::{Event, State};
 use crate::changes::undo::{Journal, Scope};
 use dsau_transfer::fsx::{Dir, Place, Revision, remove_tree};
@@ -19,6 +19,10 @@ const RECORD: &str = "record";
 /// An empty file, which even a full disk takes. In the directory of a generation: its journal lacks changes. Beside the stack: a
 /// run could not begin a generation.
 const INCOMPLETE: &str = "incomplete";
+/// An empty file in the directory of a generation: it is reverted with all above it, but the stack could not be saved.
+const RESTORED: &str = "restored";
+/// Likewise: the run that its record shows as interrupted has ended.
+const ENDED: &str = "ended";
 /// The file in which version 0.3 kept the revision of the last run.
 pub(super) const OLD_APPLIED: &str = "revision";
 /// The file that version 0.3 had while a confirmation was pending.
@@ -116,6 +120,13 @@ impl Stack {
         }
         let marked = self.generations.iter().filter(|one| one.state == State::Reverting);
         marked.count()
+    }
+
+    /// Whether reverting the withdrawn generations leads to the served revision, and that needs no trial.
+    pub fn returns_to(mut self, withdrawn: &[u64], served: &Revision) -> bool {
+        self.mark(withdrawn, Some(served));
+        let below = self.generations.iter().rfind(|one| one.state != State::Reverting);
+        below.is_some_and(|below| below.is(served) && below.state == State::Kept)
     }
 
     /// The number of the last revision that is not withdrawn, if it was pushed after the served one.
@@ -218,9 +229,14 @@ impl Generations {
             let journaled = self.journal(generation).earlier_paths().unwrap_or_default();
             Some(self.record(&below).implied_successor(&journaled))
         };
-        read.ok()
+        let mut record: Record = read
+            .ok()
             .and_then(|record| record.or_else(from_below))
-            .unwrap_or_default()
+            .unwrap_or_default();
+        if record.is_interrupted() && self.dir_of(generation).join(ENDED).exists() {
+            record.objection = Some(UNWRITTEN.into());
+        }
+        record
     }
 
     pub fn save_record(&self, generation: &Generation, record: &Record) -> io::Result<()> {
@@ -236,8 +252,21 @@ impl Generations {
 
     /// Notes that reverting a generation, or the next one that begins, does not take back all that it has done.
     pub fn set_incomplete(&self, generation: Option<&Generation>) {
-        let marker = Place::of(&self.incomplete_marker(generation));
-        let _ = marker.and_then(|place| place.dir.open_or_create(place.name(), 0o600));
+        create_marker(&self.incomplete_marker(generation));
+    }
+
+    /// See [`ENDED`].
+    pub fn set_ended(&self, generation: &Generation) {
+        create_marker(&self.dir_of(generation).join(ENDED));
+    }
+
+    /// See [`RESTORED`].
+    pub fn set_restored(&self, generation: &Generation) {
+        create_marker(&self.dir_of(generation).join(RESTORED));
+    }
+
+    pub fn is_restored(&self, generation: &Generation) -> bool {
+        self.dir_of(generation).join(RESTORED).exists()
     }
 
     /// The file that [`Generations::set_incomplete`] creates.
@@ -268,6 +297,10 @@ impl Generations {
         }
         Ok(())
     }
+}
+
+fn create_marker(path: &Path) {
+    let _ = Place::of(path).and_then(|place| place.dir.open_or_create(place.name(), 0o600));
 }
 
 /// Whether this host has been served a revision.

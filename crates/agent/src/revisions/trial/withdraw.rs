@@ -1,5 +1,5 @@
 //! Reverts generations: their files, the commands that those triggered, and their services. Each step can be repeated after a
-//! crash, because a generation leaves the stack last.
+//! crash, because a generation leaves the stack last. A full disk postpones only the steps that need room on it.
 
 use std::io;
 use std::path::Path;
@@ -35,29 +35,57 @@ pub fn withdraw(paths: &Paths, undo: &Undo, withdrawn: &[u64], served: Option<&R
     let generations = Generations::of(&paths.state());
     let mut stack = generations.open()?;
     stack.mark(withdrawn, served);
-    revert_marked(paths, undo, &generations, stack)
+    Ok(revert_marked(paths, undo, &generations, stack))
 }
 
-pub(super) fn revert_marked(
+pub(super) fn revert_marked(paths: &Paths, undo: &Undo, generations: &Generations, stack: Stack) -> Withdrawal {
+    let mut withdrawal = Withdrawal::default();
+    withdrawal.unfinished = revert(paths, undo, generations, stack, &mut withdrawal).err();
+    withdrawal
+}
+
+fn revert(
     paths: &Paths,
     undo: &Undo,
     generations: &Generations,
     mut stack: Stack,
-) -> io::Result<Withdrawal> {
-    let (mut marked, mut withdrawal) = (Marked::of(generations, &stack), Withdrawal::default());
-    if marked.generations.is_empty() {
-        return Ok(withdrawal);
-    }
+    withdrawal: &mut Withdrawal,
+) -> io::Result<()> {
+    let mut marked = Marked::of(generations, &stack);
+    let Some(oldest) = marked.generations.last().map(|(generation, _)| generation.clone()) else {
+        return Ok(());
+    };
     // On a full disk the files are still reverted, which may free it.
     let _ = generations.save(&stack);
     let mut restorer = Restorer::new(paths, marked.neighbours(), marked.goals.values());
-    restorer.stop_first(marked.goals.values(), &mut withdrawal)?;
-    withdrawal.revert_files(paths, undo, generations, &mut marked)?;
-    withdrawal.repeat_commands(&marked, &mut stack, |_| true);
-    let reverted = marked.reverted().flat_map(|(_, reverted)| &reverted.watched);
-    restorer.restore_all(marked.services(), &reverted.cloned().collect(), &mut withdrawal)?;
-    withdrawal.conclude(generations, marked, stack)?;
+    restorer.stop_first(marked.goals.values(), withdrawal);
+    let partial = withdrawal.revert_files(paths, undo, generations, &mut marked)?;
+    let watched = marked
+        .reverted()
+        .flat_map(|(_, reverted)| &reverted.watched)
+        .cloned()
+        .collect();
+    if let Some(files) = partial {
+        let ready = marked
+            .services()
+            .filter(|(goal, _)| files.completes(&goal.service.spec.scope(paths)));
+        let restored = restorer.restore_all(ready, &watched, withdrawal);
+        return files.check().and(restored);
+    }
+    // While the stack cannot be saved, each run comes here. It must not restart the services each time.
+    let is_loaded = withdrawal.changes.is_empty() && generations.is_restored(&oldest);
+    withdrawal.repeat_commands(&marked, &mut stack, |_| !is_loaded);
+    if !is_loaded {
+        restorer.restore_all(marked.services(), &watched, withdrawal)?;
+    }
+    if let Err(error) = withdrawal.conclude(generations, marked, stack) {
+        if withdrawal.failures.is_empty() {
+            generations.set_restored(&oldest);
+        }
+        let text = format!("cannot record the revert in {}: {error}", paths.state().display());
+        return Err(io::Error::new(error.kind(), text));
+    }
     // With a full disk the push still lists them.
     let _ = leftovers::add_not_undone(&paths.state(), &withdrawal.remains);
-    Ok(withdrawal)
+    Ok(())
 }

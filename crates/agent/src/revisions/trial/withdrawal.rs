@@ -39,6 +39,10 @@ pub struct Withdrawal {
     pub failures: Vec<(String, String)>,
     /// A daemon gets the restored files only by a `processes` rule, in a run of the earlier policy.
     pub needs_run: bool,
+    /// Why the generations are still on the stack. The next run continues.
+    pub(crate) unfinished: Option<io::Error>,
+    /// The journals have brought back the whole policy of the earlier revision.
+    pub(crate) has_earlier_policy: bool,
 }
 
 /// Keeps the ledgers as they are before a generation. They are replaced, never written to, so a link is a copy.
@@ -82,13 +86,19 @@ impl Withdrawal {
     }
 
     /// Reverts the files of each generation once: a later attempt would take the revert of an earlier generation for a change.
+    /// It stops after a generation with postponed files, and returns the files of that one.
     pub(super) fn revert_files(
         &mut self,
         paths: &Paths,
         undo: &Undo,
         generations: &Generations,
         marked: &mut Marked,
-    ) -> io::Result<()> {
+    ) -> io::Result<Option<RevertedFiles>> {
+        let oldest = marked.generations.last().map(|(generation, _)| generation.slot);
+        let mut has_policy = marked
+            .generations
+            .iter()
+            .all(|(generation, _)| !generations.is_incomplete(generation));
         for (generation, record) in marked
             .generations
             .iter_mut()
@@ -101,10 +111,24 @@ impl Withdrawal {
             let watched = changes.iter().map(NetChange::path);
             let watched = watched.filter(|path| scopes.iter().any(|scope| scope.contains(path)));
             let watched = watched.filter(|path| path.to_str().is_some()).collect();
-            let files = RevertedFiles::of(paths, changes);
+            let mut files = RevertedFiles::of(paths, changes);
             undo.set_secrets(BTreeSet::new());
-            let files = files?;
-            self.changes.extend(files.changes);
+            self.changes.append(&mut files.changes);
+            has_policy &= !files.lacks_policy && !generations.is_incomplete(generation);
+            if !files.postponed.is_empty() {
+                // Before the oldest generation, the restored files are still those of a withdrawn revision.
+                if Some(generation.slot) == oldest {
+                    self.has_earlier_policy = has_policy;
+                    record.reverted = Some(Reverted {
+                        services,
+                        watched,
+                        ..Reverted::default()
+                    });
+                } else {
+                    files.restored.clear();
+                }
+                return Ok(Some(files));
+            }
             restore_ledgers(&paths.state(), &generations.dir_of(generation))?;
             let incomplete = generations.is_incomplete(generation).then_some(generation.number);
             let reverted = Reverted::of(record, incomplete, &files.staying, files.remains);
@@ -116,7 +140,8 @@ impl Withdrawal {
             // Without room for this, the services are still restored.
             let _ = generations.save_record(generation, record);
         }
-        Ok(())
+        self.has_earlier_policy = has_policy;
+        Ok(None)
     }
 
     /// Takes the generations off the stack, and keeps what is left of each.

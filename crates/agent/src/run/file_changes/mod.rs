@@ -175,6 +175,25 @@ impl Effects<'_> {
         }
     }
 
+    /// At the end of a phase. A new file that the ledger lacks is an unrecorded change: it will not be removed with its source.
+    pub(crate) fn save_ledger(&mut self) {
+        if self.state.writable_store().is_none() {
+            return;
+        }
+        let Err(error) = self.ledger.save() else { return };
+        self.report
+            .error(format_args!("Cannot record the copied files: {error}"));
+        if self.ledger.lacks_created_files() {
+            self.undo().count_unrecorded();
+            let dir = self.ledger.dir().to_path_buf();
+            self.failed(
+                dir.display(),
+                format_args!("new files were not recorded: {error}"),
+                &[] as &[&str],
+            );
+        }
+    }
+
     fn remove_tree(&mut self, at: At<'_>, is_dir: bool, depth: usize) -> io::Result<()> {
         let shown = at.path.display();
         if is_dir {

@@ -93,7 +93,11 @@ impl Provider {
                 entry.note(is_new, digest);
                 entry.is_dir = item.entry.kind == Kind::Dir;
                 has_changed |= ledger.set(&path, Some(entry))?;
-                ledger.observed.borrow_mut().provided.insert(path);
+                let mut observed = ledger.observed.borrow_mut();
+                if is_new {
+                    observed.created.push(path.clone());
+                }
+                observed.provided.insert(path);
             }
         }
         if let Some(revision) = self.revision.as_ref().filter(|_| !is_class_dirs) {
@@ -101,7 +105,11 @@ impl Provider {
         }
         // After a crash, a file of another copy would only be listed instead of removed.
         if has_changed && (has_work || !created.is_empty()) && (is_class_dirs || is_set) && !run.effects.dry {
-            ledger.save_entries()?;
+            // Outside of a trial the copy goes on. The end of the phase tries again, and reports an error.
+            let saved = ledger.save_entries();
+            if run.effects.state.trial.is_on_trial() {
+                saved?;
+            }
         }
         Ok(())
     }
