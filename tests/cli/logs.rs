@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use support::power::{self, Disk, Loss};
 use support::wait_for;
 
+mod namesakes;
 mod search;
 
 const KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";

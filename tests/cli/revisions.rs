@@ -8,7 +8,7 @@ mod checks;
 mod clones;
 mod departures;
 mod io_faults;
-mod namesakes;
+pub(crate) mod namesakes;
 mod new_hosts;
 mod path_history;
 mod private;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use crate::Master;
 use crate::history::outline_in;
-use crate::names::addresses_of;
 use crate::registry::Registry;
 use crate::registry::access::Site;
 use crate::registry::names::is_address;
 use crate::staging::Targets;
 use dsau_base::sys::Paths;
+use dsau_base::sys::names::addresses_of;
 use dsau_base::text::normalized_host_name;
 use dsau_policy::{Membership, Outline};
 

@@ -3,12 +3,11 @@
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 
-use dsau_base::hosts::{HostName, ThisMachine};
+use dsau_base::hosts::{CfrunHosts, HostName, ThisMachine};
 use dsau_base::sys::Paths;
 use dsau_base::text::{normalized_host_name, same_host};
 use dsau_policy::facts::HostFacts;
 use dsau_transfer::keys::KeyStore;
-use dsau_transfer::sync;
 
 /// The name, addresses and key by which this machine finds itself in a list.
 pub fn this_machine(host: &HostFacts) -> ThisMachine {
@@ -25,12 +24,6 @@ pub fn has_own_key(host: &str, addresses: &[IpAddr]) -> Option<bool> {
     Some(store.key_of(host, addresses)? == store.load_local().ok()?.public())
 }
 
-/// Empty if the name does not resolve.
-pub(crate) fn addresses_of(host: &str) -> Vec<IpAddr> {
-    let addresses = sync::resolve(host, 0).unwrap_or_default();
-    addresses.iter().map(std::net::SocketAddr::ip).collect()
-}
-
 /// The only item; `None` if there are several.
 pub(crate) fn single<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
     let first = items.next()?;
@@ -40,7 +33,7 @@ pub(crate) fn single<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
 /// The listed host with this very name, or else the only one that has it with or without a domain.
 pub fn find_listed<'a>(name: &str, listed: &'a [String]) -> Option<&'a String> {
     let exact = listed.iter().find(|host| same_host(host, name));
-    exact.or_else(|| single(listed.iter().filter(|host| HostName::new(host).is_alike(name))))
+    exact.or_else(|| single(listed.iter().filter(|host| HostName::new(name).can_mean(host))))
 }
 
 /// Equal for all names that are alike.
@@ -48,9 +41,9 @@ pub(crate) fn index_key(name: &str) -> String {
     HostName::new(name).short().to_ascii_lowercase()
 }
 
-/// The hosts that share their short name with another, by [`index_key`].
+/// The hosts that share their short name with another, by that name in lower case.
 #[derive(Debug, Default)]
-pub(crate) struct Namesakes(HashMap<String, BTreeSet<String>>);
+pub struct Namesakes(HashMap<String, BTreeSet<String>>);
 
 impl Namesakes {
     pub fn among<'a>(hosts: impl IntoIterator<Item = &'a String>) -> Namesakes {
@@ -62,6 +55,23 @@ impl Namesakes {
                 .insert(normalized_host_name(host).into_owned());
         }
         Namesakes(groups.into_iter().filter(|(_, hosts)| hosts.len() > 1).collect())
+    }
+
+    /// Among this master and the hosts in its `cfrun.hosts`.
+    pub fn of_site(paths: &Paths) -> Namesakes {
+        let listed = CfrunHosts::read(&paths.cfrun_hosts()).unwrap_or_default().hosts;
+        let mut names = Vec::from_iter(listed.into_iter().map(|host| host.name));
+        if names.iter().any(|name| HostName::new(name).has_own_label()) {
+            let machine = this_machine(&HostFacts::detect());
+            names.retain(|name| !HostName::new(name).is_this_machine(&machine));
+            names.push(machine.name);
+        }
+        Namesakes::among(&names)
+    }
+
+    /// Whether several hosts have the short name of this one.
+    pub fn contains(&self, host: &str) -> bool {
+        self.0.contains_key(&index_key(host))
     }
 
     /// Whether the name in a record means this host. Another spelling counts only if it fits none of its namesakes.

@@ -1,10 +1,19 @@
 //! Lists of hosts in messages.
 
+use std::sync::LazyLock;
+
 use crate::tools::fan::targets::without_domain;
 use dsau_base::hosts::{self, Host};
+use dsau_base::sys::Paths;
+use dsau_master::names::Namesakes;
 
-/// Folds names: `client[1-3,7]`, without the domain if all have the same one.
+/// Folds names: `client[1-3,7]`, without the domain if all have the same one and none has a namesake on the site.
 pub fn folded(names: &[&str]) -> String {
+    static NAMESAKES: LazyLock<Namesakes> = LazyLock::new(|| Namesakes::of_site(&Paths::from_env()));
+    folded_among(names, &NAMESAKES)
+}
+
+fn folded_among(names: &[&str], namesakes: &Namesakes) -> String {
     if let [one] = names {
         return (*one).to_string();
     }
@@ -13,8 +22,10 @@ pub fn folded(names: &[&str]) -> String {
         .iter()
         .map(|name| Host::named(name).map_err(|_| (*name).to_string()))
         .partition(Result::is_ok);
-    let hosts: Vec<Host> = hosts.into_iter().flatten().collect();
-    let (hosts, _) = without_domain(&hosts);
+    let mut hosts: Vec<Host> = hosts.into_iter().flatten().collect();
+    if !names.iter().any(|name| namesakes.contains(name)) {
+        (hosts, _) = without_domain(&hosts);
+    }
     let folded = Some(hosts::fold(hosts.iter())).filter(|folded| !folded.is_empty());
     let others = others.into_iter().filter_map(Result::err);
     folded.into_iter().chain(others).collect::<Vec<_>>().join(",")

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use dsau_base::hosts::Host;
 use dsau_base::hosts::HostName;
 use dsau_base::sys::{self, Paths};
+use dsau_base::text::same_host;
 use dsau_fanout::ssh::user_config;
 use dsau_setup::process::ScriptOutput;
 use dsau_setup::remote::{RemoteError, ScriptCall, ScriptRunner, SshRemote};
@@ -31,10 +32,14 @@ struct LoginFile {
     logins: RefCell<Vec<Host>>,
 }
 
+/// The last entry with this very name, or else the last one with another spelling of it.
+fn entry_of<'a>(mut hosts: impl DoubleEndedIterator<Item = &'a Host> + Clone, name: &str) -> Option<&'a Host> {
+    let exact = hosts.clone().rfind(|host| same_host(&host.name, name));
+    exact.or_else(|| hosts.rfind(|host| HostName::new(&host.name).is_same_host(name)))
+}
+
 fn find<'a>(hosts: &'a [Host], name: &str) -> Option<&'a Host> {
-    hosts
-        .iter()
-        .rfind(|host| host.user.is_some() && HostName::new(&host.name).is_alike(name))
+    entry_of(hosts.iter().filter(|host| host.user.is_some()), name)
 }
 
 /// Lines that are not logins are skipped.
@@ -72,7 +77,7 @@ impl LoginFile {
         // Another run may have added logins, and a file that cannot be read must not be replaced.
         *stored = read_file(&self.path)?;
         for login in new {
-            stored.retain(|old| !HostName::new(&old.name).is_alike(&login.name));
+            stored.retain(|old| !HostName::new(&old.name).is_same_host(&login.name));
             stored.push(login.clone());
         }
         let text: String = stored.iter().map(|login| login.to_string() + "\n").collect();
@@ -113,11 +118,7 @@ impl Logins {
             .iter_mut()
             .filter(|host| host.port.is_none() && !config.sets("port", &host.name))
         {
-            let client = self
-                .of_csync
-                .iter()
-                .rfind(|client| HostName::new(&client.name).is_alike(&host.name));
-            host.port = client.and_then(|client| client.port);
+            host.port = entry_of(self.of_csync.iter(), &host.name).and_then(|client| client.port);
         }
         hosts
     }

@@ -46,7 +46,12 @@ impl Selection {
     /// Reports the names in `-w` that have no logs, so that a typing error does not look like a quiet host.
     pub fn check(&self, known: &[&str]) -> Result<Exit, Fail> {
         let mut unknown = self.named.clone();
-        unknown.retain(|host| !known.iter().any(|name| hosts::HostName::new(name).is_alike(&host.name)));
+        unknown.retain(|host| {
+            let typed = hosts::HostName::new(&host.name);
+            let is_selected =
+                |name: &&str| typed.is_alike(name) && (typed.domain().is_none() || typed.is_same_host(name));
+            !known.iter().any(is_selected)
+        });
         let unknown = hosts::fold(&unknown);
         let has_lists = !self.included.is_empty() || !self.excluded.is_empty();
         if has_lists && !known.iter().any(|name| self.contains(name)) {

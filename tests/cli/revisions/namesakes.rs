@@ -9,7 +9,7 @@ const MASTER: &str = "192.0.2.1";
 const CLIENT: &str = "192.0.2.2";
 
 /// Gives this thread a host name, addresses and /etc/hosts. Both addresses are local, but no interface has that of the client.
-fn isolate(kernel_name: &str, own_names: &str) -> Option<tempfile::NamedTempFile> {
+pub(crate) fn isolate(kernel_name: &str, own_names: &str) -> Option<tempfile::NamedTempFile> {
     if !testkit::has(&["root", "ip"]) {
         return None;
     }
@@ -17,7 +17,9 @@ fn isolate(kernel_name: &str, own_names: &str) -> Option<tempfile::NamedTempFile
     let hosts = tempfile::NamedTempFile::new().unwrap();
     fs::write(
         &hosts,
-        format!("{MASTER} {own_names}\n{CLIENT} admin.dc2\n192.0.2.3 admin.dc3\n"),
+        format!(
+            "{MASTER} {own_names}\n{CLIENT} admin.dc2\n192.0.2.3 admin.dc3\n192.0.2.4 web.dc1 web\n192.0.2.5 web.dc2\n"
+        ),
     )
     .unwrap();
     let script = format!(
@@ -115,4 +117,39 @@ fn master_with_a_short_kernel_name() {
 #[test]
 fn master_without_a_domain() {
     check_told_apart("admin", "admin", "admin");
+}
+
+#[test]
+fn full_name_excludes_only_its_own_machine() {
+    let Some(_hosts) = isolate("admin", "admin.dc1 admin") else {
+        return;
+    };
+    for (excluded, rest) in [
+        ("admin.dc1", "db,web"),
+        ("web.dc1", "admin,db"),
+        ("admin.dc2,web.dc2", "admin,db,web"),
+        ("admin.gone,web.gone", "admin,db,web"),
+        ("db.dc2", "admin,web"),
+    ] {
+        let mut chosts = Command::new(assert_cmd::cargo::cargo_bin!("chosts"));
+        chosts
+            .args(["admin,db,web", "-x", excluded])
+            .assert()
+            .stdout(format!("{rest}\n"));
+    }
+}
+
+#[test]
+fn summary_keeps_the_domain_of_a_namesake() {
+    let Some(_hosts) = isolate("admin", "admin.dc1 admin") else {
+        return;
+    };
+    let site = site();
+    site.write(
+        "inputs/cfrun.hosts",
+        &format!("admin.dc2:{}\nweb.dc2\n", site.clients[0].port),
+    );
+    site.write(MOTD, "two");
+    site.cfrun(&["admin.dc2", "web.dc2"])
+        .stderr(contains("to admin.dc2,web.dc2"));
 }

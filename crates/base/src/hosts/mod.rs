@@ -1,6 +1,6 @@
 //! Host names, lists such as `n[1-10,12]`, groups, `cfrun.hosts` and WCOLL files, and address ranges.
 //!
-//! Only [`CfrunHosts::read`] and `groups` do input and output. Only [`HostName::is_this_machine`] resolves a name.
+//! Only [`CfrunHosts::read`] and `groups` do input and output. Only [`HostName`] resolves names.
 
 mod addr;
 mod batches;

@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use crate::sys::names::addresses_of;
-use crate::text::same_host;
+use crate::sys::names::{addresses_of, canonical_name, interface_addresses};
+use crate::text::{canonify, same_host};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NameKind {
@@ -79,7 +79,7 @@ impl<'a> HostName<'a> {
     }
 
     /// Whether two names are equal apart from case and a final dot, or one is the other without its domain. Names in two domains are
-    /// not alike, and an empty name is like no other.
+    /// not alike, and an empty name is like no other. Names that are alike may still be two machines; see [`HostName::is_same_host`].
     pub fn is_alike(self, other: &str) -> bool {
         !self.0.is_empty()
             && (same_host(self.0, other)
@@ -87,9 +87,30 @@ impl<'a> HostName<'a> {
                 || same_host(self.0, HostName(other).short()))
     }
 
+    /// Whether two names are alike, and not known to be two machines, as `admin` in `dc1` and `admin.dc2` are. The resolver is
+    /// asked only about a short name and a full one that are alike.
+    pub fn is_same_host(self, other: &str) -> bool {
+        if !self.is_alike(other) {
+            return false;
+        }
+        let full = if self.domain().is_some() { self } else { HostName(other) };
+        same_host(self.0, other) || machine_called(full.short()).is_none_or(|machine| full.is_this_machine(&machine))
+    }
+
+    /// Whether this name, as somebody has typed it, can mean a listed host. It is [`HostName::is_same_host`], except that the short
+    /// name of another machine abbreviates a name in any domain, without a look-up.
+    pub fn can_mean(self, listed: &str) -> bool {
+        self.is_alike(listed) && (self.domain().is_none() && !self.has_own_label() || self.is_same_host(listed))
+    }
+
+    /// Whether its short name is that of this machine.
+    pub fn has_own_label(self) -> bool {
+        same_host(self.short(), HostName(&kernel_host_name()).short())
+    }
+
     /// The full and the short name as classes in lower case. The directories and values with these names belong to the host.
     pub fn own_classes(self) -> [String; 2] {
-        [self.0, self.short()].map(|name| class_of(name).to_ascii_lowercase())
+        [self.0, self.short()].map(|name| canonify(name).to_string().to_ascii_lowercase())
     }
 
     /// All classes that the name gives: `db-1.example.org` has `db_1_example_org`, `db_1`, `example_org` and `org`. DNS ignores case
@@ -98,7 +119,7 @@ impl<'a> HostName<'a> {
         let domains = std::iter::successors(self.domain(), |domain| Some(domain.split_once('.')?.1));
         let mut classes = Vec::new();
         for name in [self.0, self.short()].into_iter().chain(domains) {
-            let written = class_of(name);
+            let written = canonify(name).to_string();
             let lower = written.to_ascii_lowercase();
             for class in [written, lower] {
                 if !class.is_empty() && !classes.contains(&class) {
@@ -152,15 +173,25 @@ impl<'a> HostName<'a> {
     }
 }
 
-fn class_of(name: &str) -> String {
-    let letter = |byte: u8| {
-        if byte.is_ascii_alphanumeric() {
-            char::from(byte)
-        } else {
-            '_'
-        }
-    };
-    name.bytes().map(letter).collect()
+/// The machine that a short name leads to from here; `None` if the name is unknown.
+fn machine_called(short: &str) -> Option<ThisMachine> {
+    let (mut name, mut addresses) = (short.to_string(), addresses_of(short));
+    if HostName(short).has_own_label() {
+        name = kernel_host_name();
+        addresses.extend(interface_addresses());
+    } else if addresses.is_empty() {
+        return None;
+    }
+    if HostName(&name).domain().is_none() {
+        name = canonical_name(short)
+            .filter(|full| HostName(full).is_alike(short))
+            .unwrap_or(name);
+    }
+    Some(ThisMachine {
+        name,
+        addresses,
+        has_own_key: None,
+    })
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Names from the C library: canonical host names, names of addresses, netgroups. It honours nsswitch.conf and /etc/hosts,
 //! which a DNS client does not.
 
+use std::collections::HashSet;
 use std::ffi::{CStr, CString};
 use std::mem::MaybeUninit;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
@@ -37,10 +38,25 @@ pub fn canonical_name(host: &str) -> Option<String> {
     name
 }
 
-/// The addresses of a host; none if its name does not resolve. Blocks as long as the resolver does.
+/// The addresses of a host, each once; none if its name does not resolve. Blocks as long as the resolver does.
 pub fn addresses_of(host: &str) -> Vec<IpAddr> {
     let found = (host, 0).to_socket_addrs().into_iter().flatten();
-    found.map(|address| address.ip().to_canonical()).collect()
+    let mut seen = HashSet::new();
+    found
+        .map(|address| address.ip().to_canonical())
+        .filter(|address| seen.insert(*address))
+        .collect()
+}
+
+/// The addresses of all interfaces of this machine.
+pub(crate) fn interface_addresses() -> Vec<IpAddr> {
+    let entries = nix::ifaddrs::getifaddrs().into_iter().flatten();
+    let addresses = entries.filter_map(|entry| {
+        let address = entry.address?;
+        let v4 = address.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
+        v4.or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
+    });
+    addresses.collect()
 }
 
 /// False for loopback and link-local addresses, which mean nothing on another machine or network.

@@ -99,5 +99,14 @@ fn without_final_dot(name: &str) -> &str {
     name.strip_suffix('.').filter(|name| !name.is_empty()).unwrap_or(name)
 }
 
+/// Replaces every character that a class name cannot hold by `_`.
+pub fn canonify(name: impl AsRef<[u8]>) -> bstr::BString {
+    name.as_ref()
+        .iter()
+        .map(|byte| if byte.is_ascii_alphanumeric() { *byte } else { b'_' })
+        .collect::<Vec<u8>>()
+        .into()
+}
+
 #[cfg(test)]
 mod tests;

@@ -33,6 +33,8 @@ pub enum SetupError {
     Cluster(Box<dyn std::error::Error>),
     #[error("{0} is not one of the hosts that logs are collected from")]
     UnknownHost(String),
+    #[error("host name '{name}' is ambiguous: {}", hosts.join(", "))]
+    AmbiguousHost { name: String, hosts: Vec<String> },
     #[error("{0} is a member of this cluster, and logs are always collected from members")]
     Member(String),
     #[error("{program} failed: {message}")]
@@ -83,7 +85,10 @@ impl SetupError {
     pub fn exit(&self) -> Exit {
         match self {
             SetupError::Store(error) => error.exit(),
-            SetupError::Invalid { .. } | SetupError::UnknownHost(_) | SetupError::Member(_) => Exit::Usage,
+            SetupError::Invalid { .. }
+            | SetupError::UnknownHost(_)
+            | SetupError::AmbiguousHost { .. }
+            | SetupError::Member(_) => Exit::Usage,
             _ => Exit::Failed,
         }
     }
@@ -96,6 +101,7 @@ impl SetupError {
             SetupError::AlreadyServer(_) => "add hosts with --add, or run 'clog_wizard --disable' first",
             SetupError::NotServer => "set one up with 'clog_wizard -w HOSTS'",
             SetupError::UnknownHost(_) => "'clog --check' lists the hosts that logs are collected from",
+            SetupError::AmbiguousHost { .. } => "use the full name",
             SetupError::Rollback { .. } => "run clog_wizard again to retry the rollback",
             _ => return None,
         };

@@ -252,8 +252,11 @@ impl Wizard<'_> {
             Vec::new()
         };
         for host in hosts {
-            let index = find(&list, &host.name).ok_or_else(|| SetupError::UnknownHost(host.name.clone()))?;
-            if members.iter().any(|member| find(&list, &member.name) == Some(index)) {
+            let index = find(&list, &host.name)?;
+            if members
+                .iter()
+                .any(|member| find_alike(&list, &member.name).ok() == Some(index))
+            {
                 return Err(SetupError::Member(host.name.clone()));
             }
             removed.push(list.remove(index));
@@ -360,12 +363,31 @@ impl Wizard<'_> {
     }
 }
 
+/// As [`find_alike`], unless the entry is another machine. Not for a cluster's node names, which may lead to a private network.
+fn find(list: &[HostEntry], name: &str) -> Result<usize, SetupError> {
+    let index = find_alike(list, name)?;
+    if HostName::new(name).is_same_host(&list[index].name) {
+        Ok(index)
+    } else {
+        Err(SetupError::UnknownHost(name.into()))
+    }
+}
+
 /// The entry with this name, or else the only one that differs just in having or lacking a domain.
-fn find(list: &[HostEntry], name: &str) -> Option<usize> {
-    let is_similar = |known: &str| HostName::new(known).is_alike(name);
-    let mut similar = (0..list.len()).filter(|index| is_similar(&list[*index].name));
-    let exact = list.iter().position(|known| same_host(&known.name, name));
-    exact.or_else(|| similar.next().filter(|_| similar.next().is_none()))
+fn find_alike(list: &[HostEntry], name: &str) -> Result<usize, SetupError> {
+    if let Some(exact) = list.iter().position(|known| same_host(&known.name, name)) {
+        return Ok(exact);
+    }
+    let typed = HostName::new(name);
+    let alike = Vec::from_iter((0..list.len()).filter(|index| typed.is_alike(&list[*index].name)));
+    match alike[..] {
+        [index] => Ok(index),
+        [] => Err(SetupError::UnknownHost(name.into())),
+        _ => Err(SetupError::AmbiguousHost {
+            name: name.into(),
+            hosts: alike.iter().map(|index| list[*index].name.clone()).collect(),
+        }),
+    }
 }
 
 fn fold(names: &[String]) -> String {

@@ -8,7 +8,7 @@ use dsau_base::hosts::Host;
 use dsau_base::sys;
 use dsau_cluster::applied::Applied;
 
-use super::{Addition, SetupError, Wizard, check_empty, create_store, find, host, is_plain, valid_directory};
+use super::{Addition, SetupError, Wizard, check_empty, create_store, find_alike, host, is_plain, valid_directory};
 use crate::Error;
 use crate::settings::Settings;
 use crate::store::Store;
@@ -147,7 +147,7 @@ impl Wizard<'_> {
         }
         let (list, mut members) = (store.hosts()?, self.members()?);
         // A member that was added as an ordinary host before it joined is not a relay yet, and lacks the package's settings.
-        members.retain(|member| find(&list, &member.name).is_none_or(|index| !list[index].relay));
+        members.retain(|member| !find_alike(&list, &member.name).is_ok_and(|index| list[index].relay));
         let addition = Addition {
             relay: true,
             ..Addition::default()

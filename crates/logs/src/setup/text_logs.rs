@@ -27,7 +27,7 @@ impl Wizard<'_> {
         let mut hosts = hosts.to_vec();
         hosts.retain(|host| !has_failed(&host.name));
         for host in &mut hosts {
-            let port = find(&list, &host.name).map(|index| list[index].port);
+            let port = find(&list, &host.name).ok().map(|index| list[index].port);
             host.port = host.port.or(port.filter(|port| *port != 22));
         }
         let mut args = vec!["text-logs".to_string()];

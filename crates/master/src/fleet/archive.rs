@@ -18,10 +18,11 @@ use serde::{Deserialize, Serialize};
 
 use super::history::{self, PastRun};
 use super::{PromiseNote, RunReport, sequence};
-use crate::names::Namesakes;
+use crate::names::{Namesakes, index_key};
 use crate::{Master, attempts};
 use dsau_base::hosts::HostName;
 use dsau_base::sys::Paths;
+use dsau_base::text::same_host;
 use dsau_transfer::fsx::is_temporary;
 use dsau_transfer::state::{Pause, RunningAverage, Store};
 
@@ -302,24 +303,32 @@ impl Archive {
 
     /// Removes the reports of the host with this name or address; gives how many. A short name does not stand for several hosts.
     pub fn retire(&self, host: &str) -> io::Result<usize> {
-        let names = Vec::from_iter(self.all()?.into_iter().map(|stored| stored.name));
-        let namesakes = Namesakes::among(names.iter().filter(|name| HostName::new(name).domain().is_some()));
-        self.remove(|stored| namesakes.means(&stored.name, host) || (!host.is_empty() && stored.address == host))
+        let has_address = |stored: &StoredReport| !host.is_empty() && stored.address == host;
+        let found = self.select(|stored| has_address(stored) || index_key(&stored.name) == index_key(host))?;
+        let reports = Vec::from_iter(found.iter().map(|(_, stored)| stored));
+        let own = found
+            .iter()
+            .filter(|(_, stored)| has_address(stored) || is_name_of(&stored.name, host, &reports));
+        self.remove(own.map(|(file, _)| file))
     }
 
     /// Removes reports that arrived before `oldest`; gives how many.
     pub fn forget(&self, oldest: i64) -> io::Result<usize> {
-        self.remove(|stored| stored.received < oldest)
+        let obsolete = self.select(|stored| stored.received < oldest)?;
+        self.remove(obsolete.iter().map(|(file, _)| file))
     }
 
-    fn remove(&self, is_obsolete: impl Fn(&StoredReport) -> bool) -> io::Result<usize> {
-        let store = Store::reading(&self.dir);
+    /// Some reports, each with its file.
+    fn select(&self, is_wanted: impl Fn(&StoredReport) -> bool) -> io::Result<Vec<(String, StoredReport)>> {
+        let with_report = |file: String| self.read(&file).filter(&is_wanted).map(|stored| (file, stored));
+        Ok(self.files()?.into_iter().filter_map(with_report).collect())
+    }
+
+    fn remove<'a>(&self, files: impl Iterator<Item = &'a String>) -> io::Result<usize> {
         let mut count = 0;
-        for file in self.files()? {
-            if read(&store, &file).is_some_and(|stored| is_obsolete(&stored)) {
-                fs::remove_file(self.dir.join(&file))?;
-                count += 1;
-            }
+        for file in files {
+            fs::remove_file(self.dir.join(file))?;
+            count += 1;
         }
         Ok(count)
     }
@@ -355,6 +364,27 @@ impl Archive {
         let oldest = files.iter().min_by_key(|file| modified(&self.dir.join(file)));
         oldest.map_or(Ok(()), |oldest| fs::remove_file(self.dir.join(oldest)))
     }
+}
+
+/// Whether the name in a report means this host. `reports` are all that have its short name.
+fn is_name_of(recorded: &str, host: &str, reports: &[&StoredReport]) -> bool {
+    if same_host(recorded, host) {
+        return !host.is_empty();
+    }
+    let addresses = |name: &str| {
+        let own = reports.iter().filter(|stored| same_host(&stored.name, name));
+        Vec::from_iter(own.map(|stored| stored.address.as_str()))
+    };
+    let (theirs, own) = (addresses(recorded), addresses(host));
+    let pairs = || theirs.iter().flat_map(|their| own.iter().map(move |own| (their, own)));
+    let shares_address = pairs().any(|(their, own)| their == own && !own.is_empty());
+    // Two names are two hosts if they report from different addresses, or if both answer pushes, which leave no address.
+    let are_two = !shares_address && pairs().any(|(their, own)| their.is_empty() == own.is_empty());
+    let full_names = reports
+        .iter()
+        .map(|stored| &stored.name)
+        .filter(|name| HostName::new(name).domain().is_some());
+    !are_two && Namesakes::among(full_names).means(recorded, host) && HostName::new(host).can_mean(recorded)
 }
 
 /// Removes the record that version 0.2 kept for this host, and returns it or an empty one.

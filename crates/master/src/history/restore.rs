@@ -8,7 +8,7 @@ use bstr::{BStr, BString, ByteSlice, ByteVec};
 
 use super::content::Contents;
 use super::tree::{Change, MAX_POLICY, ObjectKind, TreeObject, TreeState};
-use crate::names::addresses_of;
+use dsau_base::sys::names::addresses_of;
 use dsau_policy::Outline;
 use dsau_transfer::fsx::{Dir, StagedFile, Wanted, place_symlink, remove_tree};
 use dsau_transfer::state::key_of;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use super::names::look_up;
 use super::{Record, Registry};
-use crate::names::addresses_of;
 use dsau_base::sys::Paths;
+use dsau_base::sys::names::addresses_of;
 use dsau_base::sys::names::{is_reachable_by_others, source_address};
 use dsau_transfer::keys::{KeyStore, Location, NamedKey};
 use dsau_transfer::sync;

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice};
+pub use dsau_base::text::canonify;
 
 /// Limit of nested parentheses; the parser is recursive.
 const MAX_DEPTH: usize = 64;
@@ -49,15 +50,6 @@ impl PartialEq for ClassExpr {
 /// Whether a predicate may contain this byte.
 pub(crate) fn is_class_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte >= 0x80 || b".|&!,;()_".contains(&byte)
-}
-
-/// Replaces every character that a class name cannot hold by `_`.
-pub fn canonify(name: impl AsRef<[u8]>) -> BString {
-    name.as_ref()
-        .iter()
-        .map(|byte| if byte.is_ascii_alphanumeric() { *byte } else { b'_' })
-        .collect::<Vec<u8>>()
-        .into()
 }
 
 impl ClassExpr {

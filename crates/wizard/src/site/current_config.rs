@@ -141,7 +141,9 @@ pub(crate) fn value(text: &[u8], name: &str) -> Option<String> {
 
 /// Finds a managed client by its full or short name.
 pub(crate) fn managed_name(site: &CurrentConfig, name: &str) -> Option<String> {
-    find_name(&site.clients, name)
+    // The name of a master without a domain is not short for a client.
+    let is_master = site.policy_host.as_ref().is_some_and(|master| same_host(master, name));
+    find_name(&site.clients, name).filter(|client| !is_master || same_host(client, name))
 }
 
 pub(crate) fn find_name(clients: &[String], name: &str) -> Option<String> {

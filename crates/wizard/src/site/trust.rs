@@ -125,7 +125,7 @@ impl<'a> Trust<'a> {
         let mut alike = self
             .named
             .iter()
-            .filter(|named| HostName::new(&named.name).is_alike(name));
+            .filter(|named| HostName::new(name).can_mean(&named.name));
         match (alike.next(), alike.next()) {
             (Some(named), None) => Some(named.name.clone()),
             _ => None,

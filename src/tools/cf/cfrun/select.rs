@@ -127,12 +127,22 @@ fn named(text: &str, all: &[&CfrunHost], source: &mut SystemSources) -> Result<H
 /// Keeps the hosts of the file that are named. A name without its domain is enough if only one host has it.
 fn keep_named(selection: &mut Selection<'_>, named: &HostSet, file: &Path) {
     let written = |host: &CfrunHost, name: &str| same_host(&host.name, name) || same_host(&host.written, name);
-    // The master may be listed by its short name, which must not make it answer for a namesake.
+    // A host that is listed by its short name must not answer for a namesake. The master also knows itself by its key.
     let machine = LazyCell::new(|| this_machine(&HostFacts::detect()));
     let is_own = |name: &str| HostName::new(name).is_this_machine(&machine);
     let is_alike = |host: &CfrunHost, name: &str| {
         let typed = HostName::new(name);
-        typed.is_alike(&host.name) && (typed.domain().is_none() || is_own(name) == is_own(&host.name))
+        if !typed.is_alike(&host.name) {
+            return false;
+        }
+        if typed.domain().is_none() {
+            return true;
+        }
+        if is_own(&host.name) {
+            is_own(name)
+        } else {
+            typed.is_same_host(&host.name)
+        }
     };
     let all = std::mem::take(&mut selection.hosts);
     let mut wanted = vec![false; all.len()];

@@ -144,7 +144,7 @@ fn named<'a>(hosts: &'a [HostView], name: &str) -> Result<&'a HostView, Fail> {
         return Ok(host);
     }
     let is_meant =
-        |host: &&HostView| HostName::new(&host.name).is_alike(name) || (!name.is_empty() && host.address == name);
+        |host: &&HostView| HostName::new(name).can_mean(&host.name) || (!name.is_empty() && host.address == name);
     match hosts.iter().filter(is_meant).collect::<Vec<_>>().as_slice() {
         [host] => Ok(host),
         [] => Err(Fail::new(Exit::Failed, format!("unknown host '{name}'")).hint("'cfshow --fleet' lists all hosts")),

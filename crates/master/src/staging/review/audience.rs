@@ -9,12 +9,12 @@ use serde::Serialize;
 use super::Warning;
 use super::refusal::{Cause, Refusal};
 use crate::history::{Inputs, ObjectKind, TreeState, VALUES, class_name, private_files, top_names, value_classes};
-use crate::names::addresses_of;
 use crate::registry::MACHINE_DIRECTORIES;
 use crate::registry::access::{Access, Site, is_address_class, is_named_host, network_key};
 use crate::registry::names::{is_in_domain_or_network, is_nameless, own_directories};
 use crate::staging::frozen::below;
 use dsau_base::hosts::HostName;
+use dsau_base::sys::names::addresses_of;
 use dsau_policy::{KnownHost, Membership, Outline, canonify};
 
 /// What the name of a directory stands for.
