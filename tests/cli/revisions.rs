@@ -12,6 +12,7 @@ pub(crate) mod namesakes;
 mod new_hosts;
 mod path_history;
 mod private;
+mod roles;
 mod rollbacks;
 mod rollouts;
 mod unusable;

@@ -3,6 +3,7 @@
 mod example;
 mod findings;
 mod mutations;
+mod roles;
 
 use std::fs;
 use std::os::unix::process::CommandExt;

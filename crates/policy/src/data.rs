@@ -6,7 +6,7 @@ pub use crate::substitution::rules::{Instances, instantiate};
 pub use crate::substitution::template::{Rendering, TEMPLATE_SUFFIX, TemplateInput};
 pub use crate::values::directory::{MEMBERS_FILE, ValueFile, ValueNames, files_below, values_beside};
 pub use crate::values::layer::{Layer, MAX_VALUE_FILE, Secret};
-pub use crate::values::members::{Member, member_groups, members_file};
+pub use crate::values::members::{Member, looks_up_members, member_groups, members_file};
 pub use crate::values::merge::Values;
 pub use crate::values::origin::Origin;
 pub use crate::values::precedence::{Precedence, Rank, Subgroups};

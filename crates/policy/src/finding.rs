@@ -160,6 +160,10 @@ pub static CHECKS: &[Check] = &[
         "readable-key",
         "git keeps no modes: encrypt it as a secret, or add the rule 'files: PATH mode=600 action=fixplain'",
     ),
+    (
+        "unused-role",
+        "give it to hosts with 'classes: any:: ROLE = ( GROUP )' in inputs, or remove it",
+    ),
     ("empty-group", "list its hosts in cfrun.hosts"),
     ("unknown-check", "cfcheck(7) lists the names"),
 ];

@@ -6,6 +6,7 @@
 //! | module | owns |
 //! |---|---|
 //! | `site_rules` | the behaviours of a strict site |
+//! | `role_paths` | what the paths below `roles` mean |
 //! | `finding` | the names and severities of findings |
 //! | `ere` | POSIX extended regular expressions |
 //! | `keywords` | tables: sections, attributes, edit commands, functions, control variables |
@@ -38,6 +39,7 @@ mod keywords;
 mod lint;
 mod outline;
 mod program;
+pub mod role_paths;
 mod site_rules;
 mod substitution;
 mod syntax;

@@ -13,6 +13,8 @@ pub struct SiteRules {
     pub refuses_unknown_names: bool,
     /// A subgroup wins over its parent, and two classes that tie for a file are an error. Otherwise the alphabet decides.
     pub subgroups_win: bool,
+    /// The directories of `roles` add rules, values and golden files.
+    pub has_roles: bool,
 
     // The hosts
     /// A host goes by the names that its master lists, and a host that a group names has its private files before it is added.
@@ -57,6 +59,7 @@ impl SiteRules {
         runs_in_stages: true,
         refuses_unknown_names: true,
         subgroups_win: true,
+        has_roles: true,
         names_from_master: true,
         owners_by_name: true,
         refuses_exposed_files: true,

@@ -171,6 +171,11 @@ impl Session {
         self.features & dsau_transfer::wire::STRICT != 0
     }
 
+    /// Whether the client has the feature `roles`.
+    pub(super) fn roles(&self) -> bool {
+        self.features & dsau_transfer::wire::ROLES != 0
+    }
+
     /// Whether replies are packed.
     pub(crate) fn packed(&self) -> bool {
         self.features & PACKED != 0

@@ -55,10 +55,16 @@ impl Site {
             uncopied
                 .iter_mut()
                 .for_each(|finding| finding.what.pos = self.tree.pos(b"master_files/all", 1));
-            return Vec::from_iter(uncopied);
+            let hint = "add 'copy: any:: $(master_files) dest=/ classdirs=true server=$(policyhost)' to inputs/cf.main";
+            let of_roles = self.tree.role_directories.iter();
+            let of_roles = of_roles.map(|dir| self.role_error(dir, "no rule copies golden files".into(), hint));
+            return of_roles.chain(uncopied).collect();
         }
-        let files = Tree::below(entries, GOLDEN.as_bytes())
-            .filter_map(|(name, path, entry)| golden_file(name, entry, || self.tree.beginning(path.as_bstr())));
+        let files = self.tree.golden_files().filter_map(|(name, entry)| {
+            let mut file = golden_file(name.as_bstr(), entry, || self.tree.beginning(entry.path.as_bstr()))?;
+            file.in_role = self.tree.role_path(&entry.path).map(|_| entry.path.clone());
+            Some(file)
+        });
         let mut found = policy::golden_files(main, GOLDEN, &Vec::from_iter(files), &self.known_names, self);
         if !self.outline.class_dirs_map_to_root() {
             found.retain(|finding| !["edited-copy", "golden-class", "world-writable"].contains(&finding.check));
@@ -96,6 +102,7 @@ impl Site {
                 .and_then(|path| path.split_str("/").next());
             // A template that is copied as it is may have any content.
             if lists.is_none()
+                && tree.role_path(path).is_none_or(|path| path.place().is_none())
                 && top.is_none_or(|top| self.is_source(top.as_bstr()) && !self.is_class_directory(top.as_bstr()))
             {
                 continue;
@@ -120,12 +127,19 @@ impl Site {
                 .filter(|(class, _)| tree.layers.contains_key(*class));
             changes.lost.extend(lost.map(|(_, name)| name));
         }
+        let has_hosts = |role: &str| {
+            self.outline.uses_role(role)
+                && self
+                    .representatives()
+                    .any(|host| host.has(role.into()) != Membership::No)
+        };
+        let roles = tree.roles.iter().map(|role| (role.as_str(), has_hosts(role))).collect();
         // The members of groups are in no file.
         found.extend(
             audit
-                .values(&changes)
+                .values(&changes, &roles)
                 .into_iter()
-                .filter(|finding| finding.what.pos.file.starts_with("values/")),
+                .filter(|finding| finding.what.pos.file.contains('/')),
         );
         found
     }

@@ -9,7 +9,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use crate::host::{Host, Source, in_site};
 use crate::output::Templates;
-use crate::tree::{ENCRYPTED, GOLDEN, Tree};
+use crate::tree::{ENCRYPTED, Tree};
 use dsau_agent::BytesPath;
 use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_policy::{GoldenFile, Section};
@@ -89,14 +89,14 @@ impl<'a> Links<'a> {
 
     /// Whether some class has a file at this path of a host, or had one before this push.
     fn is_golden(&self, path: &Path) -> bool {
-        let place = |(name, ..): (&BStr, _, _)| {
+        let place = |(path, _)| {
             let file = GoldenFile {
-                path: name.into(),
+                path,
                 ..GoldenFile::default()
             };
             file.parts().1
         };
-        let files = Tree::below(&self.tree.entries, GOLDEN.as_bytes()).filter(|(.., entry)| entry.kind != Kind::Dir);
+        let files = self.tree.golden_files().filter(|(.., entry)| entry.kind != Kind::Dir);
         let path = path.as_os_str().as_encoded_bytes().as_bstr();
         self.removed.contains(path)
             || path != "/" && self.golden.get_or_init(|| files.map(place).collect()).contains(path)

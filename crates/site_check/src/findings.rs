@@ -6,6 +6,7 @@ use crate::allow::Allowance;
 use crate::host::Host;
 use crate::problem::{Problem, possible_error, site_error};
 use crate::purpose::Purpose;
+use crate::roles::UNUSED_ROLE;
 use crate::{Site, unusable};
 use dsau_policy::data::{TEMPLATE_SUFFIX, ValueNames};
 use dsau_policy::{Finding, PolicyError, Pos, Program, STRICT_SITE, Severity};
@@ -70,16 +71,14 @@ impl Site {
             }
             all.add(self.common_findings(purpose), &[]);
         }
+        all.add(self.role_findings(), &[]);
         let mut all = Vec::from_iter(all.0.into_values());
         all.retain(|one| !(one.can_be_allowed() && self.allows(one.finding.check, &one.finding.what.pos)));
         let mut all = without_repeats(all);
         let refuses_warnings =
             self.outline.site_rules().refuses_likely_mistakes && !matches!(purpose, Purpose::Rollback);
         for Problem { finding, hosts } in &mut all {
-            // A site is often written before all its hosts exist.
-            let is_exempt =
-                finding.check == "empty-group" || finding.is_advisory() || unusable::CHECKS.contains(&finding.check);
-            if refuses_warnings && finding.severity == Severity::Warning && !is_exempt {
+            if refuses_warnings && finding.severity == Severity::Warning && !self.stays_warning(finding) {
                 finding.severity = Severity::Error;
             }
             hosts.sort();
@@ -87,6 +86,16 @@ impl Site {
         }
         all.sort_by_key(|one| one.finding.severity);
         all
+    }
+
+    fn stays_warning(&self, finding: &Finding) -> bool {
+        // A site is often written before all its hosts exist.
+        if ["empty-group", UNUSED_ROLE].contains(&finding.check) {
+            return true;
+        }
+        // These checks are younger than strict sites, but not than roles.
+        let is_younger = finding.is_advisory() || unusable::CHECKS.contains(&finding.check);
+        is_younger && self.tree.role_path(finding.what.pos.file.as_bytes()).is_none()
     }
 
     /// Whether a comment allows the findings of a check at this place.

@@ -49,6 +49,7 @@ pub(crate) fn golden_file(path: &BStr, entry: &Entry, read: impl FnOnce() -> Vec
             .unwrap_or_default()
             .into(),
         path: path.into(),
+        in_role: None,
     })
 }
 

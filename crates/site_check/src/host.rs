@@ -21,6 +21,7 @@ use dsau_base::hosts::HostName;
 use dsau_base::template::GoldenTemplate;
 use dsau_policy::data::{self, Layer, Member, Precedence, Rank, Subgroups, Values};
 use dsau_policy::facts::VALUES_CLASS;
+use dsau_policy::role_paths::RolePath;
 use dsau_policy::{ClassExpr, Context, HostClasses, Membership, PolicyError, Pos, Program, Rule, SiteNames, canonify};
 
 pub(super) use sources::{Copied, Source, in_site, selection};
@@ -72,7 +73,7 @@ pub(super) enum Assumed<'c> {
 }
 
 /// The policy of a host, its groups, and their precedence.
-pub(super) type Role = (PolicyKey, Vec<(BString, Membership)>, Subgroups);
+pub(super) type Profile = (PolicyKey, Vec<(BString, Membership)>, Subgroups);
 
 /// The policy of a host with its values.
 pub(super) struct Prepared {
@@ -169,14 +170,14 @@ impl<'s> Host<'s> {
         self
     }
 
-    fn role(&self) -> Role {
+    fn profile(&self) -> Profile {
         let groups = self.classes.memberships();
         let groups = groups.possible().map(|(group, is)| (group.into(), is));
         (self.key.clone(), groups.collect(), self.classes.subgroups().clone())
     }
 
     /// Equal for hosts with the same verdict.
-    pub fn key(&self) -> (Role, Vec<BString>) {
+    pub fn key(&self) -> (Profile, Vec<BString>) {
         let named = self
             .classes
             .own()
@@ -184,7 +185,7 @@ impl<'s> Host<'s> {
             .filter(|class| self.site.names_matter || self.site.tree.directory_classes.contains(*class));
         let mut named: Vec<BString> = named.map(BString::from).collect();
         named.sort();
-        (self.role(), named)
+        (self.profile(), named)
     }
 
     /// Any class that is neither a group nor the name of a host may come from the machine, a rule or a module.
@@ -203,8 +204,15 @@ impl<'s> Host<'s> {
         Membership::of_expression(class, &|name| self.has(name))
     }
 
-    /// That of a name in `values` or `master_files`. `None` if the host does not have the class.
+    /// That of a name in `values` or `master_files`, or of the defaults or files of a role. `None` if the host does not have the class.
     pub fn rank(&self, name: &[u8]) -> Option<Rank> {
+        if let Some(RolePath { role, variant, .. }) = RolePath::of(name) {
+            return match self.has(role.into()).min(self.has(variant.unwrap_or("any").into())) {
+                Membership::Yes => Some(Rank::Role),
+                Membership::Unknown => Some(Rank::Possible),
+                Membership::No => None,
+            };
+        }
         let class = canonify(name);
         match self.has(class.as_bstr()) {
             _ if name == b"all" => Some(Rank::All),
@@ -246,9 +254,9 @@ impl<'s> Host<'s> {
                 || outline.may_set_any_variable()
         };
         let names = self.class_names(b"values");
-        let all = self
-            .candidates(&names)
-            .filter(|(rank, name)| *rank != Rank::Possible || may_be_class(canonify(name)));
+        let all = self.candidates(&names).filter(|(rank, name)| {
+            *rank != Rank::Possible || RolePath::of(name).is_some() || may_be_class(canonify(name))
+        });
         all.map(|(rank, name)| (rank, name.clone())).collect()
     }
 
@@ -267,6 +275,7 @@ impl<'s> Host<'s> {
             let rank = match assumed {
                 _ if rank != Rank::Possible => rank,
                 Assumed::All => rank,
+                Assumed::One(one) if one == class && RolePath::of(one).is_some() => Rank::Role,
                 Assumed::One(one) if one == class => Rank::System,
                 Assumed::One(_) | Assumed::None => continue,
             };
@@ -328,7 +337,7 @@ impl<'s> Host<'s> {
         if has_own_rules || own.any(|class| self.site.survey().rule_classes.contains(class)) {
             return prepare();
         }
-        Ok(match self.site.prepared.borrow_mut().entry(self.role()) {
+        Ok(match self.site.prepared.borrow_mut().entry(self.profile()) {
             Entry::Occupied(known) => Rc::clone(known.get()),
             Entry::Vacant(place) => Rc::clone(place.insert(prepare()?)),
         })

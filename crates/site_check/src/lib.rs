@@ -14,6 +14,7 @@
 //! | `survey`, `names` | the policy with the files of all classes; what the site says about a name |
 //! | `purpose`, `problem` | why a site is checked; one finding with its hosts |
 //! | `common` | the findings that concern no single host |
+//! | `roles` | the names and directories of roles |
 //! | `unusable`, `dead_links` | the files that cannot work on a host, or expose a key |
 //! | `findings`, `allow` | the one list of findings and their severities; the comments that allow one |
 //! | `encrypted` | what a secret shows without the key |
@@ -34,6 +35,7 @@ mod output;
 mod policy;
 mod problem;
 mod purpose;
+mod roles;
 mod survey;
 mod tree;
 mod unusable;
@@ -76,7 +78,7 @@ pub struct Site {
     names_matter: bool,
     policies: Policies,
     /// For the hosts that have no values of their own, unless names matter.
-    prepared: RefCell<HashMap<host::Role, Rc<host::Prepared>>>,
+    prepared: RefCell<HashMap<host::Profile, Rc<host::Prepared>>>,
     renderings: RefCell<host::Renderings>,
     survey: OnceCell<survey::Survey>,
     /// The hosts that have the same verdict.
@@ -91,6 +93,7 @@ impl Site {
     pub fn read(dir: &Path, hosts: Vec<String>) -> io::Result<Site> {
         let mut tree = Tree::read(dir)?;
         let outline = Outline::read("cfagent.conf", &mut tree);
+        tree.add_roles(&outline);
         let listed = CfrunHosts::read(&dir.join("inputs/cfrun.hosts"))
             .unwrap_or_default()
             .hosts;

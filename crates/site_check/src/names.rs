@@ -8,6 +8,7 @@ use crate::Site;
 use crate::host::Host;
 use crate::survey::{Survey, Trigger};
 use crate::tree::{GOLDEN, Tree};
+use dsau_policy::role_paths::local_name_in;
 use dsau_policy::{ClassExpr, GoldenFile, Membership, SiteNames, canonify};
 use dsau_transfer::fsx::Kind;
 
@@ -28,9 +29,9 @@ impl Site {
                 }
             }
             survey.rule_classes.extend(self.tree.layers.keys().map(canonify));
-            for (name, ..) in Tree::below(&self.tree.entries, GOLDEN.as_bytes()) {
+            for (path, _) in self.tree.golden_files() {
                 let file = GoldenFile {
-                    path: name.into(),
+                    path,
                     ..GoldenFile::default()
                 };
                 if self.outline.asks_for(file.changed_class().as_bstr()) {
@@ -66,13 +67,17 @@ impl SiteNames for Site {
     }
 
     fn is_in_template(&self, name: &str) -> bool {
-        self.tree
-            .templates()
-            .any(|template| template.names().any(|known| known == name))
+        self.tree.templates().any(|template| {
+            template
+                .names()
+                .any(|known| known == name || local_name_in(template.file(), known).is_some_and(|local| local == name))
+        })
     }
 
     fn needs_members(&self, group: &str) -> bool {
-        self.tree.layers.contains_key(group) || self.tree.member_groups.contains_key(group)
+        self.tree.layers.contains_key(group)
+            || self.tree.member_groups.contains_key(group)
+            || self.tree.roles.contains(group)
     }
 
     fn has_golden_files(&self, group: &str) -> bool {

@@ -12,6 +12,7 @@ use bstr::{BStr, BString};
 use crate::Site;
 use dsau_agent::BytesPath;
 use dsau_policy::facts::{self, HostFacts};
+use dsau_policy::role_paths::{ROLE_RULES, ROLES, policy_file_in_site};
 use dsau_policy::{
     CommandOutput, Context, FileFacts, FileKind, Options, Phase, PolicyError, Program, SiteNames, World, load,
     relative_import, survey,
@@ -135,7 +136,11 @@ impl World for Nowhere<'_> {
     fn read_policy(&mut self, name: &BStr) -> io::Result<(PathBuf, Vec<u8>)> {
         let (tree, name) = (&self.site.tree, relative_import(name));
         let path = Path::new("inputs").join(name.as_path());
-        let shown = PathBuf::from(tree.name(path.as_os_str().as_encoded_bytes()));
+        let shown = PathBuf::from(if name.starts_with(b"/") {
+            tree.name(name)
+        } else {
+            policy_file_in_site(&tree.name(name))
+        });
         // Only the host has such a file, or knows its name.
         if name.starts_with(b"/") || name.contains(&b'$') {
             return Ok((shown, b"control:".into()));
@@ -151,6 +156,20 @@ impl World for Nowhere<'_> {
             }
             read => read.map(|text| (shown, text)),
         }
+    }
+
+    fn roles_beside(&self, _: &Path) -> Option<PathBuf> {
+        Some(Path::new("..").join(ROLES))
+    }
+
+    /// Only the rules of roles: each host adds its own values and defaults.
+    fn files_below(&self, dir: &Path) -> io::Result<Vec<BString>> {
+        if !dir.ends_with(ROLES) {
+            return Ok(Vec::new());
+        }
+        let outline = &self.site.outline;
+        let roles = outline.roles().iter().filter(|role| outline.uses_role(role));
+        Ok(roles.map(|role| format!("{role}/{ROLE_RULES}").into()).collect())
     }
 
     fn runs_commands(&self) -> bool {

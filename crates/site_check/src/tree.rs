@@ -15,8 +15,11 @@ use crate::encrypted;
 use dsau_agent::BytesPath;
 use dsau_base::template::{self, Cause, GoldenTemplate, TemplateError};
 use dsau_base::text::{did_you_mean, error_text, is_typo, read_to_limit};
-use dsau_policy::data::{Layer, MAX_VALUE_FILE, TEMPLATE_SUFFIX, ValueFile, ValueNames, member_groups};
-use dsau_policy::{Finding, PolicyError, PolicyFiles, Pos, canonify, has_private_key};
+use dsau_policy::data::{
+    Layer, MAX_VALUE_FILE, TEMPLATE_SUFFIX, ValueFile, ValueNames, looks_up_members, member_groups,
+};
+use dsau_policy::role_paths::{ROLES, RolePart, RolePath, rules_of_role};
+use dsau_policy::{Finding, Outline, PolicyError, PolicyFiles, Pos, canonify, has_private_key};
 use dsau_transfer::fsx::{Entry, Kind, Select, WORK_FILES, scan};
 
 pub(super) const GOLDEN: &str = "master_files";
@@ -26,7 +29,13 @@ pub(super) struct Tree {
     pub dir: PathBuf,
     /// By their paths below `dir`.
     pub entries: BTreeMap<BString, Entry>,
-    /// By class.
+    /// Also those that no host has.
+    pub roles: BTreeSet<String>,
+    /// The directories of golden files in the roles that hosts may have.
+    pub role_directories: Vec<BString>,
+    /// The roles that take the name of a group from a value.
+    roles_with_groups: BTreeSet<String>,
+    /// By class; the defaults of a role by their path.
     pub layers: BTreeMap<String, Vec<Result<Arc<Layer>, PolicyError>>>,
     /// The names at the top of any layer.
     pub value_names: BTreeSet<String>,
@@ -84,6 +93,9 @@ impl Tree {
         let mut tree = Tree {
             dir: dir.into(),
             entries: BTreeMap::new(),
+            roles: BTreeSet::new(),
+            role_directories: Vec::new(),
+            roles_with_groups: BTreeSet::new(),
             layers: BTreeMap::new(),
             value_names: BTreeSet::new(),
             templates: BTreeMap::new(),
@@ -111,14 +123,21 @@ impl Tree {
         let entries = scan(&dir.join("."), &select, &mut |path, error| {
             unread.push((path.to_owned(), error))
         })?;
-        for (path, error) in unread.iter().filter(|(path, _)| is_of_site(path)) {
-            tree.errors.push(tree.error(path, error_text(error)));
-        }
         tree.entries = entries.into_iter().map(|entry| (entry.path.clone(), entry)).collect();
-        let files = tree
-            .entries
-            .values()
-            .filter(|entry| entry.kind != Kind::Dir && is_of_site(&entry.path));
+        let in_roles =
+            Tree::below(&tree.entries, ROLES.as_bytes()).filter_map(|(name, ..)| RolePath::below_roles(name));
+        tree.roles = in_roles
+            .filter(|path| path.part == RolePart::Rules)
+            .map(|path| path.role.into())
+            .collect();
+        for (path, error) in &unread {
+            if is_of_site(path) || tree.role_path(path).is_some() {
+                tree.errors.push(tree.error(path, error_text(error)));
+            }
+        }
+        let files = tree.entries.values().filter(|entry| {
+            entry.kind != Kind::Dir && is_of_site(&entry.path) && tree.role_path(&entry.path).is_none()
+        });
         for (path, kind) in Vec::from_iter(files.map(|entry| (entry.path.clone(), entry.kind))) {
             tree.add(path.as_bstr(), kind);
         }
@@ -131,12 +150,54 @@ impl Tree {
         Ok(tree)
     }
 
+    /// `None` unless the path is in a role.
+    pub fn role_path<'p>(&self, path: &'p [u8]) -> Option<RolePath<'p>> {
+        RolePath::of(path).filter(|path| self.roles.contains(path.role))
+    }
+
+    /// Reads the roles that hosts may have.
+    pub fn add_roles(&mut self, outline: &Outline) {
+        for role in outline.roles().iter().filter(|role| outline.uses_role(role)) {
+            let entries = Tree::below(&self.entries, format!("{ROLES}/{role}").as_bytes());
+            for (path, kind) in Vec::from_iter(entries.map(|(_, path, entry)| (path.clone(), entry.kind))) {
+                if kind == Kind::Dir && RolePath::of(&path).is_some_and(|path| path.is_class_directory()) {
+                    self.role_directories.push(path);
+                } else if kind != Kind::Dir && !path.ends_with(ENCRYPTED) {
+                    self.add(path.as_bstr(), kind);
+                }
+            }
+        }
+        for role in &self.roles_with_groups {
+            let layers = self.layers.values().flatten().flatten();
+            for group in layers.flat_map(|layer| layer.texts_below(role)) {
+                self.member_groups
+                    .entry(group)
+                    .or_insert_with(|| rules_of_role(role).into());
+            }
+        }
+    }
+
+    /// The objects in `master_files` and in [`Tree::role_directories`], each with its name as `CLASS/PATH`.
+    pub fn golden_files(&self) -> impl Iterator<Item = (BString, &Entry)> {
+        let of_roles = self
+            .role_directories
+            .iter()
+            .flat_map(|dir| Tree::below(&self.entries, dir));
+        let of_roles = of_roles.filter_map(|(_, path, entry)| {
+            let path = RolePath::of(path)?;
+            Some(([path.role.as_bytes(), path.place()?].concat().into(), entry))
+        });
+        of_roles.chain(Tree::below(&self.entries, GOLDEN.as_bytes()).map(|(name, _, entry)| (name.into(), entry)))
+    }
+
     fn add(&mut self, path: &BStr, kind: Kind) {
+        let in_role = self.role_path(path);
+        let is_golden = path.starts_with(b"master_files/") || in_role.is_some_and(|path| path.place().is_some());
         if kind == Kind::Link && path.ends_with(ENCRYPTED) && self.has_secrets {
             let error = self.error(path, "a secret cannot be a link".into());
             self.errors
                 .push(error.with_hint(Some("copy the encrypted file".into())));
-        } else if kind == Kind::Link && path.starts_with(b"master_files/") && path.ends_with(TEMPLATE_SUFFIX) {
+        } else if kind == Kind::Link && is_golden && path.ends_with(TEMPLATE_SUFFIX) {
             let error = self.error(path, "a golden template cannot be a link".into());
             self.errors
                 .push(error.with_hint(Some("copy it, or name it in a copy rule of its own".into())));
@@ -150,7 +211,11 @@ impl Tree {
                 .push(error.with_hint(Some("define a group that has both classes".into())));
         } else if let Some(name) = path.strip_prefix(b"values/") {
             self.add_values(path, name);
-        } else if path.starts_with(b"inputs/") {
+        } else if let Some(RolePath { role, .. }) = in_role.filter(|path| path.part == RolePart::Defaults) {
+            let (name, text) = (self.name(path), self.text(path, MAX_VALUE_FILE as u64));
+            let layer = text.and_then(|text| Layer::defaults(role, &name, &text));
+            self.add_layer(name, layer);
+        } else if path.starts_with(b"inputs/") || in_role.is_some_and(|path| path.part == RolePart::Rules) {
             let text = self.text(path, template::MAX_BYTES).unwrap_or_default();
             self.note_members(path, &text, false);
             let is_indexed = |line: &[u8]| !line.trim_start().starts_with(b"#") && line.contains_str("[$");
@@ -243,6 +308,11 @@ impl Tree {
     }
 
     fn note_members(&mut self, path: &BStr, text: &[u8], is_template: bool) {
+        if let Some(path) = self.role_path(path)
+            && looks_up_members(text, is_template)
+        {
+            self.roles_with_groups.insert(path.role.into());
+        }
         for group in member_groups(text, is_template) {
             self.member_groups.entry(group).or_insert_with(|| path.into());
         }
@@ -320,13 +390,18 @@ impl Tree {
     pub fn is_enclosed(&self, path: &BStr) -> bool {
         let mut above = path
             .find_iter("/")
-            .skip(2)
+            .skip(if self.role_path(path).is_some() { 3 } else { 2 })
             .filter_map(|end| self.entries.get(&path[..end]));
         above.any(|directory| directory.mode & 0o001 == 0)
     }
 
     /// Reads a policy file by its name in `inputs`.
     pub fn read_policy(&self, name: &BStr) -> io::Result<Vec<u8>> {
+        if let Some(path) = name.strip_prefix(b"../")
+            && self.role_path(path).is_some_and(|path| path.is_policy())
+        {
+            return fs::read(self.dir.join(path.as_bstr().as_path()));
+        }
         if name.starts_with(b"/") || name.split_str("/").any(|part| part == b"..") {
             self.has_outside_import.set(true);
         }
@@ -417,6 +492,10 @@ fn is_of_site(path: &[u8]) -> bool {
 impl PolicyFiles for Tree {
     fn read(&mut self, name: &BStr) -> Option<Vec<u8>> {
         self.read_policy(name).ok()
+    }
+
+    fn roles(&mut self) -> BTreeSet<String> {
+        self.roles.clone()
     }
 
     fn names(&mut self) -> Vec<BString> {

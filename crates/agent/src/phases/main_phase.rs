@@ -9,8 +9,7 @@ use crate::reporting::event::Event;
 use crate::reporting::report::{Level, Report};
 use crate::rules::owner;
 use crate::run::{Run, RunParts, settings, statistics};
-use dsau_policy::facts::Identity;
-use dsau_policy::{self as policy, Context, Phase, PolicyError, Pos, Section};
+use dsau_policy::{Context, Phase, PolicyError, Pos, Section};
 use dsau_transfer::state::Classes;
 
 impl AgentRun<'_> {
@@ -157,11 +156,7 @@ impl AgentRun<'_> {
 
 /// Takes the identity that the update phase has fetched or removed, or would have in a dry run.
 fn follow_identity(parts: &mut RunParts<'_>, context: &mut Context) {
-    let read = |file: std::path::PathBuf| {
-        let planned = parts.files.content(&file, policy::data::MAX_VALUE_FILE);
-        Identity::parse(&planned.unwrap_or_else(|| std::fs::read(&file)).ok()?)
-    };
-    let identity = Identity::file(parts.machine.inputs()).and_then(read);
+    let identity = parts.files.identity(parts.machine.inputs());
     parts.machine.change_host(context, |host| host.identity = identity);
 }
 

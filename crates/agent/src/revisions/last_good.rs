@@ -18,6 +18,7 @@ use crate::reporting::report::PolicyFile;
 use crate::rules::path_text::absolute_paths;
 use crate::rules::promise::BytesPath;
 use dsau_policy::facts::{HostFacts, Machine};
+use dsau_policy::role_paths::ROLES;
 use dsau_policy::{CommandOutput, FileFacts, Program, World, data};
 use dsau_transfer::state::{CurrentPolicy, Store, key_of};
 
@@ -241,9 +242,9 @@ impl World for Reader<'_> {
                 |name: &BString| matches!(files.node(&dir.join(name.as_path())), Ok(Some(node)) if node.meta.is_dir());
             Ok(names.map(|name| (name.clone(), is_dir(&name))).collect())
         })?;
-        // A snapshot has the values that belong to its policy, but no secrets.
+        // A snapshot has the values and roles that belong to its policy, but no secrets.
         if let Some(kept) = &self.replay {
-            names.retain(|name| name.contains(&b'/'));
+            names.retain(|name| name.contains(&b'/') && !dir.ends_with(ROLES));
             let paths = kept.paths();
             let kept = paths.iter().filter_map(|path| path.strip_prefix(dir).ok());
             names.extend(kept.map(|name| BString::from(name.as_os_str().as_encoded_bytes())));

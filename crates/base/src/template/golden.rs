@@ -105,6 +105,10 @@ impl GoldenTemplate {
         }
     }
 
+    pub fn file(&self) -> &str {
+        &self.file
+    }
+
     pub fn usage(&self) -> &Usage {
         &self.usage
     }

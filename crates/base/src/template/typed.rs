@@ -206,7 +206,41 @@ pub(super) fn register(engine: &mut Handlebars<'_>) -> Budget {
     for (name, work) in helpers {
         engine.register_helper(name, Box::new(Typed(work, budget.clone())));
     }
+    engine.register_helper("lookup", Box::new(Lookup));
     budget
+}
+
+/// Replaces the helper of the library, whose error does not say what is missing.
+struct Lookup;
+
+impl HelperDef for Lookup {
+    fn call_inner<'reg: 'rc, 'rc>(
+        &self,
+        helper: &Helper<'rc>,
+        _: &'reg Handlebars<'reg>,
+        _: &'rc Context,
+        _: &mut RenderContext<'reg, 'rc>,
+    ) -> Result<ScopedJson<'rc>, RenderError> {
+        let [table, key, ..] = &helper.params()[..] else {
+            return Err(RenderErrorReason::Other("lookup needs a table and a key".into()).into());
+        };
+        let found = match key.value() {
+            Value::String(key) => table.value().get(key),
+            index => index
+                .as_u64()
+                .and_then(|index| table.value().get(usize::try_from(index).ok()?)),
+        };
+        let missing = || match table.relative_path().map(|name| name.trim_start_matches("@root.")) {
+            Some("members") => format!("members has no group {}", key.value()),
+            // Any other key may be a secret.
+            name => format!(
+                "{} does not have the key that is looked up",
+                name.unwrap_or("the table")
+            ),
+        };
+        let found = found.ok_or_else(|| RenderErrorReason::Other(missing()))?;
+        Ok(ScopedJson::Derived(found.clone()))
+    }
 }
 
 impl HelperDef for Typed {

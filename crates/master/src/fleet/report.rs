@@ -30,6 +30,8 @@ pub struct RunReport {
     pub host: String,
     /// The version of dsau.
     pub version: String,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub knows_roles: bool,
     /// The start, in seconds since the epoch, by the clock of the client.
     pub began: i64,
     /// The duration.

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::tree::{ObjectKind, TreeState, path_of};
+use super::content::Contents;
+use super::tree::{MAX_POLICY, ObjectKind, TreeState, path_of};
 use dsau_policy::canonify;
-use dsau_policy::data::MEMBERS_FILE;
+use dsau_policy::data::{Layer, MEMBERS_FILE};
+use dsau_policy::role_paths::{ROLES, RolePart, RolePath};
 
 /// The directory of the golden files in the tree. Its subdirectories may be private.
 pub(crate) const GOLDEN: &str = "master_files";
@@ -33,6 +35,31 @@ pub(crate) fn class_of(path: &BStr) -> Option<&BStr> {
         return Some(name.strip_suffix(b".toml").unwrap_or(name).as_bstr());
     }
     (top == GOLDEN.as_bytes()).then_some(name.as_bstr())
+}
+
+impl TreeState {
+    /// The directories in `roles` that have rules.
+    pub(crate) fn roles(&self) -> BTreeSet<String> {
+        let keys = self.objects.range(format!("{ROLES}/")..).map(|(key, _)| key);
+        let rules = keys
+            .map_while(|key| RolePath::of(key.as_bytes()))
+            .filter(|path| path.part == RolePart::Rules);
+        rules.map(|path| path.role.into()).collect()
+    }
+
+    /// The values in a file of TOML, which may be the defaults of a role. `None` if it has an error.
+    pub(crate) fn values_in(&self, key: &str, contents: &Contents) -> Option<Layer> {
+        let text = contents.text(&self.objects.get(key)?.digest, MAX_POLICY)?;
+        match self.role_path(key.as_bytes()) {
+            Some(path) => Layer::defaults(path.role, key, &text).ok(),
+            None => Layer::parse(key, &text).ok(),
+        }
+    }
+
+    /// As [`class_of`]; a role is a class too.
+    pub(crate) fn class_of<'p>(&self, path: &'p [u8]) -> Option<&'p BStr> {
+        class_of(path.as_bstr()).or_else(|| Some(self.role_path(path)?.role.into()))
+    }
 }
 
 pub(crate) fn value_classes(tree: &TreeState) -> BTreeSet<BString> {

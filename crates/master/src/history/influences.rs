@@ -12,7 +12,8 @@ use super::tree::{
 };
 use dsau_base::template::GoldenTemplate;
 use dsau_base::text::wildcard::matches;
-use dsau_policy::data::{Layer, TEMPLATE_SUFFIX, ValueFile};
+use dsau_policy::data::{TEMPLATE_SUFFIX, ValueFile};
+use dsau_policy::role_paths::{RolePart, RolePath, policy_file_in_site};
 use dsau_policy::{Outline, Statement, canonify, may_be_within};
 use dsau_transfer::state::key_of;
 
@@ -68,6 +69,7 @@ impl TreeState {
         let rules = outlines.iter().flat_map(|outline| outline.rules_for(b""));
         let sources = Vec::from_iter(rules.flat_map(|rule| rule.copies).map(|(source, _)| source));
         let copies_all = sources.iter().any(|source| source.ends_with(b"/cfengine_master"));
+        let roles = self.roles();
         move |path| {
             let (top, rest) = path.split_once_str("/").unwrap_or((path, b""));
             if rest.starts_with(b"README") && !rest.contains(&b'/') {
@@ -75,6 +77,7 @@ impl TreeState {
             }
             let mut sources = sources.iter().filter_map(|source| in_site(source));
             matches!(top, b"inputs" | b"master_files" | b"values")
+                || RolePath::of(path).is_some_and(|path| roles.contains(path.role) && path.part != RolePart::Other)
                 || copies_all
                 || sources.any(|source| below_source(path, source, false).is_some())
         }
@@ -140,7 +143,7 @@ impl Search<'_> {
     }
 
     fn add_statement(&mut self, statement: Statement) {
-        let file = key_of(format!("inputs/{}", statement.file).as_bytes());
+        let file = key_of(policy_file_in_site(&statement.file).as_bytes());
         self.found.insert((file, statement.text));
         self.names.extend(statement.names);
     }
@@ -155,7 +158,12 @@ impl Search<'_> {
             .filter(|(_, object)| object.kind != ObjectKind::Dir)
         {
             let file = path_of(key);
-            let Some(rest) = below_source(&file, source, is_class_dirs) else {
+            let rest = if is_class_dirs && source == b"master_files" && self.tree.role_path(&file).is_some() {
+                place_of(&file)
+            } else {
+                below_source(&file, source, is_class_dirs)
+            };
+            let Some(rest) = rest else {
                 continue;
             };
             if may_be_within(&[destination, rest].concat(), &self.path) {
@@ -192,12 +200,14 @@ impl Search<'_> {
         {
             let name = if key == MEMBERS {
                 Some(ValueFile::Members)
+            } else if let Some(path) = self.tree.role_path(key.as_bytes()) {
+                (path.part == RolePart::Defaults).then_some(ValueFile::Toml { class: path.role })
             } else {
                 key.strip_prefix("values/")
                     .and_then(|name| ValueFile::of(name.as_bytes()))
             };
             let Some(file) = name else { continue };
-            let layer = || Layer::parse(key, &self.contents.text(&object.digest, MAX_POLICY)?).ok();
+            let layer = || self.tree.values_in(key, self.contents);
             let mut values = match &file {
                 ValueFile::Secret { name, .. } => vec![(name[0].to_string(), object.digest.clone())],
                 _ => layer().map(|layer| layer.descriptions()).unwrap_or_default(),

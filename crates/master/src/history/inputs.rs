@@ -1,6 +1,6 @@
 //! The policy files of a recorded tree or of a directory, with links followed as a host follows them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -11,6 +11,7 @@ use bstr::{BStr, BString, ByteSlice};
 use super::content::Contents;
 use super::tree::{MAX_POLICY, ObjectKind, TreeState, is_work_file, path_of};
 use dsau_base::text::read_file;
+use dsau_policy::role_paths::{ROLE_RULES, ROLES};
 use dsau_policy::{Outline, PolicyFiles};
 use dsau_transfer::state::key_of;
 
@@ -97,6 +98,20 @@ impl PolicyFiles for Inputs<'_> {
         };
         self.texts.insert(name.into(), text.clone());
         Some(text)
+    }
+
+    fn roles(&mut self) -> BTreeSet<String> {
+        match self.place {
+            Place::Frozen(tree, _) | Place::Unfrozen(tree, _) => tree.roles(),
+            Place::Directory(inputs) => {
+                let entries = fs::read_dir(inputs.with_file_name(ROLES))
+                    .into_iter()
+                    .flatten()
+                    .flatten();
+                let roles = entries.filter(|entry| entry.path().join(ROLE_RULES).exists());
+                roles.filter_map(|entry| entry.file_name().into_string().ok()).collect()
+            }
+        }
     }
 
     fn names(&mut self) -> Vec<BString> {

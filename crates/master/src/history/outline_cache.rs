@@ -1,5 +1,6 @@
 //! The outline that was read last. The steps of a push need the same policy many times, and most revisions have that of the one before.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bstr::{BStr, BString};
@@ -12,6 +13,7 @@ static LAST: Mutex<Option<(Vec<Access>, Arc<Outline>)>> = Mutex::new(None);
 enum Access {
     Read(BString, Option<Vec<u8>>),
     Names(Vec<BString>),
+    Roles(BTreeSet<String>),
 }
 
 struct Recorder<'a> {
@@ -26,6 +28,12 @@ impl PolicyFiles for Recorder<'_> {
         text
     }
 
+    fn roles(&mut self) -> BTreeSet<String> {
+        let roles = self.files.roles();
+        self.accesses.push(Access::Roles(roles.clone()));
+        roles
+    }
+
     fn names(&mut self) -> Vec<BString> {
         let names = self.files.names();
         self.accesses.push(Access::Names(names.clone()));
@@ -37,10 +45,11 @@ impl PolicyFiles for Recorder<'_> {
 pub(super) fn read(entry: &str, files: &mut dyn PolicyFiles) -> Arc<Outline> {
     let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some((accesses, outline)) = &*last
-        && matches!(accesses.first(), Some(Access::Read(name, _)) if name == entry)
+        && matches!(accesses.iter().find(|access| matches!(access, Access::Read(..))), Some(Access::Read(name, _)) if name == entry)
         && accesses.iter().all(|access| match access {
             Access::Read(name, text) => files.read(name.as_ref()) == *text,
             Access::Names(names) => files.names() == *names,
+            Access::Roles(roles) => files.roles() == *roles,
         })
     {
         return Arc::clone(outline);

@@ -133,7 +133,9 @@ impl Search<'_> {
         let (Some(old), Some(new)) = (&self.influences[&step.from], &self.influences[&step.to]) else {
             // Without the trees, only the files of class directories are known to be for other paths.
             let mut changes = push.changes.clone();
-            changes.retain(|(_, key)| push.left_out > 0 || place_of(key.as_bytes()).is_none());
+            changes.retain(|(_, key)| {
+                push.left_out > 0 || !key.starts_with("master_files/") || place_of(key.as_bytes()).is_none()
+            });
             return changes;
         };
         let files = BTreeSet::from_iter(old.symmetric_difference(new).map(|(file, _)| file));

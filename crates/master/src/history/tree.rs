@@ -13,6 +13,7 @@ use crate::shared::{Shared, dense_map};
 use dsau_base::sys::at::file_meta;
 use dsau_base::sys::clock;
 use dsau_policy::data::{Layer, TEMPLATE_SUFFIX, ValueFile, ValueNames};
+use dsau_policy::role_paths::{RolePath, rules_of_role};
 use dsau_transfer::fsx::{self, Dir, Entry, EntryRef, Kind, PERSON, Select, Stamp, WORK_FILES};
 use dsau_transfer::state::key_of;
 
@@ -134,8 +135,12 @@ pub(crate) fn path_of(key: &str) -> BString {
     }
 }
 
-/// The path on a host of a file in a class directory: `/etc/motd` for `master_files/all/etc/motd.cftemplate`.
+/// The path on a host of a file in a class directory: `/etc/motd` for `master_files/all/etc/motd.cftemplate`, and for
+/// `roles/base/files/etc/motd`.
 pub(crate) fn place_of(path: &[u8]) -> Option<&[u8]> {
+    if let Some(in_role) = RolePath::of(path) {
+        return in_role.place().map(installed_name);
+    }
     let rest = path.strip_prefix(b"master_files/")?;
     Some(installed_name(&rest[rest.find_byte(b'/')?..]))
 }
@@ -194,6 +199,16 @@ impl TreeState {
         self.objects.get(&key_of(path))
     }
 
+    /// `None` unless the path is in a role.
+    pub(crate) fn role_path<'p>(&self, path: &'p [u8]) -> Option<RolePath<'p>> {
+        RolePath::of(path).filter(|path| self.get(rules_of_role(path.role).as_bytes()).is_some())
+    }
+
+    /// Whether a path is below `master_files`, or among the golden files of a role.
+    pub(crate) fn is_golden(&self, path: &[u8]) -> bool {
+        path.starts_with(b"master_files/") || self.role_path(path).is_some_and(|path| path.place().is_some())
+    }
+
     /// Whether a path is a golden file that not everybody may read. The policy is for all hosts, whatever its mode.
     pub(crate) fn is_private(&self, path: &[u8]) -> bool {
         self.is_private_below(path, 1)
@@ -207,8 +222,9 @@ impl TreeState {
     fn is_private_below(&self, path: &[u8], depth: usize) -> bool {
         let is_enclosed = || {
             let ends = (0..path.len()).filter(|at| path[*at] == b'/');
+            let depth = depth + usize::from(self.role_path(path).is_some());
             let mut above = ends.skip(depth).filter_map(|end| self.get(&path[..end]));
-            path.starts_with(b"master_files/") && above.any(|directory| directory.mode & 0o001 == 0)
+            self.is_golden(path) && above.any(|directory| directory.mode & 0o001 == 0)
         };
         let closed =
             |object: &TreeObject| object.kind == ObjectKind::File && (object.mode & 0o004 == 0 || is_enclosed());

@@ -6,6 +6,7 @@ use super::passed_check::CheckInput;
 use super::{ClosedByRules, Kind, Operator, Pace, Prepared, PushError, Replaced, Request, Source};
 use crate::history::{Retention, TreeState};
 use crate::staging::{Staging, StagingError};
+use dsau_policy::role_paths::ROLES;
 
 impl Prepared<'_> {
     /// Returns the stored tree of the source, and [`Operator::closed_by_rules`]. If the check fails, the new contents are removed.
@@ -57,7 +58,10 @@ impl Prepared<'_> {
                     .changes(&frozen)
                     .is_empty()
         };
-        if is_edited("inputs") || passed.is_none() && is_edited("values") {
+        if is_edited("inputs")
+            || !frozen.roles().is_empty() && is_edited(ROLES)
+            || passed.is_none() && is_edited("values")
+        {
             return Err(PushError::PolicyChanged);
         }
         if request.pace == Pace::Preview {

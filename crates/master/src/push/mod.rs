@@ -17,11 +17,13 @@
 //! | `replaced` | what the hosts have now, for that check |
 //! | `live` | the same without staging, where hosts read the working tree |
 //! | `rollback` | restoring the working tree, and preparing a rollback |
+//! | `old_agents` | the hosts that are too old for their roles |
 //! | `standbys` | the second call of cluster nodes that wait for the owner of a package |
 
 mod check;
 mod deployed;
 mod live;
+mod old_agents;
 mod passed_check;
 mod replaced;
 mod rollback;
@@ -196,6 +198,8 @@ pub trait Operator {
     fn stay_private(&mut self, paths: &[BString]) -> Vec<BString>;
     /// `None` if the site was not checked.
     fn closed_by_rules(&mut self) -> Option<ClosedByRules>;
+    /// The nodes of the cluster of this machine.
+    fn cluster_nodes(&self) -> Vec<String>;
     fn agrees(&mut self, doubt: &Doubt) -> bool;
     fn tell(&mut self, notice: Notice<'_>);
 }
@@ -207,6 +211,10 @@ pub enum PushError {
     Policy,
     #[error("the policy changed while it was being checked")]
     PolicyChanged,
+    #[error("these hosts would get a role, but their dsau is too old for roles")]
+    OldAgents(Vec<String>),
+    #[error("these nodes can become the master, but their dsau is too old for roles")]
+    OldNodes(Vec<String>),
     #[error(transparent)]
     Refused(Doubt),
     #[error("cannot read the push history: {0}")]

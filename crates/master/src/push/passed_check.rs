@@ -15,6 +15,7 @@ use crate::Master;
 use crate::history::{MEMBERS, ObjectKind, SECRET_SUFFIX, TreeState, path_of, stamp_of};
 use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_policy::facts::HostFacts;
+use dsau_policy::role_paths::RolePath;
 use dsau_policy::{LINTED_BYTES, may_have_finding};
 use dsau_transfer::state::{Store, key_of};
 
@@ -38,7 +39,9 @@ pub(super) struct CheckInput<'a> {
 }
 
 fn is_plain(key: &str) -> bool {
-    let is_read = key.starts_with("inputs/") || key.starts_with("values/");
+    let is_read = key.starts_with("inputs/")
+        || key.starts_with("values/")
+        || RolePath::of(key.as_bytes()).is_some_and(|path| path.is_policy());
     !is_read && !key.as_bytes().ends_with(TEMPLATE_SUFFIX) && !key.ends_with(SECRET_SUFFIX) && key != MEMBERS
 }
 

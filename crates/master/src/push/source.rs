@@ -185,7 +185,7 @@ impl Source {
             let mut names = path.split_str("/");
             names
                 .next()
-                .is_some_and(|top| matches!(top, b"inputs" | b"master_files" | b"values"))
+                .is_some_and(|top| matches!(top, b"inputs" | b"master_files" | b"values" | b"roles"))
                 && !names.any(is_work_file)
         };
         let left_out = self.git().iter().filter(|_| self.origin != Origin::WorkingTree);

@@ -100,6 +100,7 @@ impl Prepared<'_> {
         }
         // A stale tree is the cause of what the review would find, so it is named first.
         let comparison = Deployed::new(staging, request, &frozen)?.compare(source, operator)?;
+        super::old_agents::check(staging, &frozen, request, operator)?;
         self.review(staging, &frozen, closed, request, operator)?;
         request.check_stopped(staging, &frozen, self.rules, operator)?;
         if let Some((revision, hosts)) = staging.spread_rollback(&frozen, request.hosts)?

@@ -1,4 +1,4 @@
-//! Decides which directories of `master_files` a host is served. The server, the review and `cfshow` all ask here.
+//! Decides which directories of `master_files` and which roles a host is served. The server, the review and `cfshow` all ask here.
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
@@ -9,7 +9,8 @@ use super::names::{is_in_domain_or_network, own_directories};
 use super::{MACHINE_DIRECTORIES, Registry};
 use crate::history::{TreeState, class_name, private_files, top_names, value_classes};
 use dsau_base::hosts::HostName;
-use dsau_policy::facts::Identity;
+use dsau_policy::facts::{Identity, ROLES_CLASS};
+use dsau_policy::role_paths::RolePath;
 use dsau_policy::{KnownHost, Membership, Memberships, Outline, canonify};
 
 /// The policy of one revision, and the hosts of the master.
@@ -131,7 +132,7 @@ impl<'a> Site<'a> {
     }
 
     /// What a strict site tells a host about itself.
-    pub fn identity(&self, host: KnownHost<'_>) -> Identity {
+    pub fn identity(&self, host: KnownHost<'_>, access: &Access) -> Identity {
         let classes = self.outline.classes_with(host, &|_| None);
         let own = classes.by_alias().filter(|class| !is_shared(class, self.outline));
         Identity {
@@ -139,7 +140,26 @@ impl<'a> Site<'a> {
             aliases: host.aliases.to_vec(),
             classes: Vec::from_iter(BTreeSet::from_iter(own.map(ToString::to_string))),
             addresses: host.addresses.to_vec(),
+            roles: access.roles(self.outline).cloned().collect(),
         }
+    }
+
+    /// The first role that a host may have although its agent does not know roles.
+    pub fn role_of_old_agent(&self, host: KnownHost<'_>) -> Option<&'a String> {
+        if self.outline.roles().is_empty() {
+            return None;
+        }
+        let other = |class: &BStr| {
+            if class == ROLES_CLASS {
+                Some(Membership::No)
+            } else {
+                self.address_class(class)
+            }
+        };
+        let classes = self.outline.classes_with(host, &other);
+        self.access(host)
+            .roles(self.outline)
+            .find(|role| classes.has(role.as_str().into()) != Membership::No)
     }
 
     pub fn access(&self, host: KnownHost<'_>) -> Access {
@@ -177,6 +197,17 @@ impl<'a> Site<'a> {
 }
 
 impl Access {
+    /// Whether the host has a role, or may find that it has.
+    pub fn may_have_role(&self, role: &str) -> bool {
+        self.groups
+            .get(role)
+            .is_some_and(|membership| membership != Membership::No)
+    }
+
+    pub fn roles<'o>(&self, outline: &'o Outline) -> impl Iterator<Item = &'o String> {
+        outline.roles().iter().filter(|role| self.may_have_role(role))
+    }
+
     /// Whether the host gets the secrets of a class. It must be a listed one, and have the class for certain.
     pub fn is_entrusted(&self, class: &BStr, host: KnownHost<'_>) -> bool {
         let is_member = match self.groups.get(canonify(class)) {
@@ -188,10 +219,13 @@ impl Access {
         is_member && !host.name.is_empty()
     }
 
-    /// Whether `host`, for which this value was made, is served a name in `master_files`.
+    /// Whether `host`, for which this value was made, is served a name in `master_files`, or `roles/NAME`.
     pub fn is_served(&self, directory: &BStr, host: KnownHost<'_>, outline: &Outline, registry: &Registry) -> bool {
         if directory == "all" {
             return true;
+        }
+        if let Some(path) = RolePath::of(directory) {
+            return self.may_have_role(path.role);
         }
         let class = class_name(directory);
         if let Some(membership) = self.groups.get(canonify(directory)) {

@@ -50,7 +50,7 @@ fn shows(result: &CallResult, evidence: &Evidence, has_effect: bool) -> bool {
     };
     let is_of = |note: &PromiseNote| match evidence {
         Evidence::Object(path) => note.object.as_bytes().ends_with(path),
-        Evidence::Rule(place) => note.rule.rsplit('/').next() == Some(place),
+        Evidence::Rule(place) => dsau_policy::role_paths::short_policy_name(&note.rule) == place,
         Evidence::Effect => true,
     };
     has_effect && (*evidence == Evidence::Effect || report.changes.iter().any(is_of))

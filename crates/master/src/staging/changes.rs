@@ -16,6 +16,7 @@ use crate::history::{
     Contents, Inputs, MASTER_ONLY, ObjectKind, TreeObject, TreeState, class_name, class_of, place_of,
 };
 use crate::registry::names::own_directories;
+use dsau_policy::role_paths::{RolePart, short_policy_name};
 use dsau_policy::{ClassExpr, HostClasses, KnownHost, Membership, Outline, Rule, Section, canonify, is_time_class};
 
 /// How the report of a host shows that a change has had an effect there.
@@ -39,7 +40,7 @@ pub(crate) struct Change {
     /// The revision that has it.
     revision: u64,
     /// The groups for which it counts, if it may do other things for others.
-    role: String,
+    groups: String,
 }
 
 /// One of two revisions.
@@ -68,6 +69,8 @@ struct Difference {
     by_class: HashMap<String, ClassChanges>,
     /// The classes among them that belong to no host and no group.
     public_classes: Vec<BString>,
+    /// The keys of `by_class` for what a role has only on some systems, each with that role.
+    variants: BTreeMap<String, BString>,
     /// The digests of the plain `copy` rules that name a changed file.
     copiers: HashSet<u64>,
     /// Variables, and files that all hosts get and that the outline has not read.
@@ -187,12 +190,21 @@ impl Difference {
             let is_plain_copy = rule.section == Section::Copy && rule.attrs.get("classdirs").is_none();
             Vec::from_iter(is_plain_copy.then_some(&rule.promiser))
         });
+        let mut variants = BTreeMap::new();
         for (path, _) in trees[0].changes(&trees[1]) {
             if !differs_on_hosts(&path, trees.each_ref().map(|tree| tree.get(&path))) {
                 continue;
             }
-            if let Some(class) = class_of(path.as_bstr()) {
-                let changes = by_class.entry(class_name(class)).or_default();
+            // The other files of a role count through its rules.
+            let in_role = trees.iter().find_map(|tree| tree.role_path(&path));
+            let in_role = in_role.filter(|path| matches!(path.part, RolePart::Defaults | RolePart::Files(_)));
+            if let Some(class) = class_of(path.as_bstr()).or(in_role.map(|path| path.role.into())) {
+                let mut key = class_name(class);
+                if let Some(variant) = in_role.and_then(|path| path.variant) {
+                    key = format!("{key}.{variant}");
+                    variants.insert(key.clone(), class.into());
+                }
+                let changes = by_class.entry(key).or_default();
                 if let Some(place) = place_of(&path) {
                     let trigger = BString::from([&canonify(&place[1..])[..], b"_changed"].concat());
                     changes
@@ -217,6 +229,7 @@ impl Difference {
             new,
             by_class,
             public_classes,
+            variants,
             copiers,
             shared,
             kinds: HashMap::new(),
@@ -233,8 +246,10 @@ impl Difference {
             .public_classes
             .iter()
             .map(|class| (class_name(class), sides[1].has(canonify(class).as_bstr())));
+        let variants = self.variants.iter();
+        let variants = variants.map(|(key, role)| (key.clone(), sides[1].has(role.as_bstr()).min(Membership::Unknown)));
         let mut classes = BTreeMap::new();
-        for (class, is) in own.chain(groups).chain(public) {
+        for (class, is) in own.chain(groups).chain(public).chain(variants) {
             if is != Membership::No && self.by_class.contains_key(&class) {
                 classes
                     .entry(class)
@@ -293,11 +308,7 @@ impl Difference {
             gone.remove(&digest);
             let uses_change = self.copiers.contains(&digest) || changed().any(|class| class.watchers.contains(&digest));
             if uses_change || !had.contains(&digest) {
-                let place = format!(
-                    "{}:{}",
-                    rule.pos.file.rsplit('/').next().unwrap_or_default(),
-                    rule.pos.line
-                );
+                let place = format!("{}:{}", short_policy_name(&rule.pos.file), rule.pos.line);
                 let evidence = if applies == Membership::Yes {
                     Evidence::Effect
                 } else {
@@ -342,7 +353,7 @@ impl<'a> Changes<'a> {
         let host = targets.registry.known_host(&name);
         let outlines = [&difference.old.outline, &difference.new.outline];
         let sides = outlines.map(|outline| outline.classes_with(host, &fixed_class));
-        let [old_role, role] = sides
+        let [old_groups, groups] = sides
             .each_ref()
             .map(|side| format!("{:?}", Vec::from_iter(side.groups().possible())));
         let own = sides[1].own().chain(sides[1].by_alias());
@@ -353,7 +364,7 @@ impl<'a> Changes<'a> {
                 .filter(|_| outlines.iter().any(|outline| outline.asks_for_addresses())),
         );
         let key = format!(
-            "{old_role} {role} {asked:?} {addresses:?} {:?}",
+            "{old_groups} {groups} {asked:?} {addresses:?} {:?}",
             difference.classes(host, &sides)
         );
         if let Some(kind) = difference.kinds.get(&key) {
@@ -364,13 +375,17 @@ impl<'a> Changes<'a> {
             host,
             &sides,
             self.max_named,
-            &mut |name, evidence, applies, depends_on_role| {
+            &mut |name, evidence, applies, depends_on_groups| {
                 let change = Change {
                     name,
                     evidence,
                     is_certain: applies == Membership::Yes,
                     revision: to,
-                    role: if depends_on_role { role.clone() } else { String::new() },
+                    groups: if depends_on_groups {
+                        groups.clone()
+                    } else {
+                        String::new()
+                    },
                 };
                 numbers.insert(intern(change, &mut self.numbers, &mut self.all));
             },

@@ -28,6 +28,7 @@ use dsau_base::template::{GoldenTemplate, TemplateError};
 use dsau_base::text::normalized_host_name;
 use dsau_policy::KnownHost;
 use dsau_policy::data::{Layer, TEMPLATE_SUFFIX};
+use dsau_policy::role_paths::RolePath;
 pub use modes::PrivateFiles;
 pub use refusal::Refusal;
 
@@ -145,11 +146,11 @@ fn files_of_classes(tree: &TreeState, is_wanted: impl Fn(&str, &str) -> bool) ->
         .iter()
         .filter(|(key, object)| object.kind == ObjectKind::File && is_wanted(key, &object.digest));
     let files = files.map(|(key, object)| (path_of(key), object.digest.as_str()));
-    files.filter(|(path, _)| class_of(path.as_bstr()).is_some()).collect()
+    files.filter(|(path, _)| tree.class_of(path).is_some()).collect()
 }
 
 fn golden_files(tree: &TreeState) -> BTreeMap<BString, &str> {
-    files_of_classes(tree, |key, _| key.starts_with("master_files/"))
+    files_of_classes(tree, |key, _| tree.is_golden(key.as_bytes()))
 }
 
 /// `None` unless the path is a plain file.
@@ -184,7 +185,10 @@ fn newly_personal(old: &TreeState, new: &TreeState, persons: &PersonalIds) -> Op
 
 /// What follows the directory of the class; the whole path if it has none.
 fn below_class(path: &BString) -> &[u8] {
-    path.splitn_str(3, "/").nth(2).unwrap_or(path)
+    match RolePath::of(path).and_then(|path| path.place()) {
+        Some(place) => &place[1..],
+        None => path.splitn_str(3, "/").nth(2).unwrap_or(path),
+    }
 }
 
 /// The name below `master_files` in a path.
@@ -204,7 +208,7 @@ impl Review {
         for (path, _) in old
             .changes(new)
             .into_iter()
-            .filter(|(path, _)| class_of(path.as_bstr()).is_some())
+            .filter(|(path, _)| old.class_of(path).or(new.class_of(path)).is_some())
         {
             match [old, new].map(|tree| digest_at(tree, &path)) {
                 [before, Some(after)] if before != Some(after) => written.push((path, after)),
@@ -216,7 +220,10 @@ impl Review {
         let is_private = |class: String| {
             targets.registry.private.contains(&class) || targets.registry.private.contains(&network_key(&class))
         };
-        let is_restricted = |path: &BString| class_of(path.as_bstr()).is_some_and(|name| is_private(class_name(name)));
+        let is_restricted = |path: &BString| {
+            old.role_path(path).or(new.role_path(path)).is_some()
+                || class_of(path.as_bstr()).is_some_and(|name| is_private(class_name(name)))
+        };
         let is_secret =
             |path: &BString| old.is_private(path) || path.ends_with(SECRET_SUFFIX.as_bytes()) || known.has(path);
         written.retain(|(path, _)| !is_restricted(path));

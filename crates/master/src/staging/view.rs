@@ -16,6 +16,7 @@ use crate::history::{GOLDEN, SECRET_SUFFIX, VALUES, class_of};
 use crate::registry::access::{Access, Site};
 use dsau_policy::SiteRules;
 use dsau_policy::data::ValueFile;
+use dsau_policy::role_paths::{ROLES, RolePath};
 use dsau_transfer::fsx::{Entry, EntryRef, Kind, Manifest, Revision, Select, any_matches};
 
 /// Links that are followed for one path, as in Linux.
@@ -73,8 +74,9 @@ impl RevisionView {
         } else {
             None
         };
+        let access = site.access(host);
         let identity = place.map(|place| {
-            let text = site.identity(host).to_string();
+            let text = site.identity(host, &access).to_string();
             let (size, digest) = (text.len() as u64, Some(dsau_base::digest::blake3(text.as_bytes())));
             (
                 Entry {
@@ -86,7 +88,7 @@ impl RevisionView {
             )
         });
         RevisionView {
-            access: site.access(host),
+            access,
             identity,
             rules,
             assignment,
@@ -111,6 +113,14 @@ impl RevisionView {
         }
     }
 
+    /// Whether the client could not apply the revision with an agent that does not know roles.
+    pub fn needs_roles(&self) -> bool {
+        let registry = &self.assignment.snapshot.targets.registry;
+        let site = Site::new(&self.tree.outline, &self.tree.groups, registry);
+        site.role_of_old_agent(registry.known_host(&self.assignment.host))
+            .is_some()
+    }
+
     pub fn site_rules(&self) -> SiteRules {
         self.rules
     }
@@ -129,8 +139,11 @@ impl RevisionView {
         self.withheld()[0].as_os_str().as_bytes().as_bstr()
     }
 
-    /// Whether a path is, or lies in, the directory of a host or group to which the client does not belong.
+    /// Whether a path is, or lies in, the directory of a host, group or role to which the client does not belong.
     fn is_hidden(&self, path: &BStr) -> bool {
+        if let Some(RolePath { role, .. }) = RolePath::of(path) {
+            return self.tree.outline.roles().contains(role) && !self.access.may_have_role(role);
+        }
         let Some(class) = class_of(path).filter(|_| self.identity_at(path).is_none()) else {
             return false;
         };
@@ -240,6 +253,9 @@ impl RevisionView {
             let served = directories.filter(|(_, name)| self.is_served(name.as_bstr()));
             key += &format!(" {:?}", served.map(|(at, _)| at).collect::<Vec<_>>());
         }
+        if root.is_empty() || root == ROLES {
+            key += &format!(" {:?}", Vec::from_iter(self.access.roles(&self.tree.outline)));
+        }
         if root.is_empty() || root == VALUES {
             let values = self.served_values().into_iter();
             let paths = values.filter_map(|mut part| Some(self.tree.entries.at(part.next()?).path));
@@ -267,7 +283,7 @@ impl RevisionView {
     }
 
     /// The manifest of a resolved path, as [`dsau_transfer::fsx::scan`] gives it for a directory. Hidden directories of golden files are
-    /// named but not entered; hidden values are left out.
+    /// named but not entered; hidden values and roles are left out.
     ///
     /// For a client that compares times, a file has changed when the host was moved to a revision in which it differs: otherwise an
     /// older revision would never be installed.
@@ -290,8 +306,8 @@ impl RevisionView {
             let found = &self.identity_at(found.path).map_or(found, |(entry, _)| entry.as_ref());
             let path = below(root, found.path).unwrap_or_default();
             let is_hidden = self.is_hidden(found.path);
-            let is_value = below(VALUES.into(), found.path).is_some();
-            let mut is_listed = (path.is_empty() || is_selected(select, path, found)) && !(is_value && is_hidden);
+            let is_left_out = is_hidden && below(GOLDEN.into(), found.path).is_none();
+            let mut is_listed = (path.is_empty() || is_selected(select, path, found)) && !is_left_out;
             if is_listed && found.is_secret() {
                 let why = is_hidden.then(|| LookupError::Private.to_string());
                 let why = why.or_else(|| self.tree.secrets.failure(found.path));

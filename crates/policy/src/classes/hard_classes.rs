@@ -50,6 +50,9 @@ pub const VALUES_CLASS: &str = "dsau_values";
 /// The hard class of agents that know `hold=`.
 pub const HOLD_CLASS: &str = "dsau_hold";
 
+/// The hard class of agents that know roles.
+pub const ROLES_CLASS: &str = "dsau_roles";
+
 /// The hard class of a host on which the agent sees the cfexecd daemon. It spares a policy the call of the start script.
 pub const SCHEDULER_CLASS: &str = "dsau_cfexecd";
 
@@ -97,6 +100,7 @@ static SINGLE: &[&str] = &[
     SERVICES_CLASS,
     VALUES_CLASS,
     HOLD_CLASS,
+    ROLES_CLASS,
     SCHEDULER_CLASS,
     "VMware",
     "lsb_compliant",

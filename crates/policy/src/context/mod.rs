@@ -1,8 +1,9 @@
-//! Classes and variables of a run. `expand` has expansion and iteration, `arguments` the arguments of a method, and
-//! `strict_site` the setting that selects the rules of a site.
+//! Classes and variables of a run. `expand` has expansion and iteration, `arguments` the arguments of a method, `roles` the roles of
+//! the host, and `strict_site` the setting that selects the rules of a site.
 
 pub(crate) mod arguments;
 pub(crate) mod expand;
+mod roles;
 pub(crate) mod strict_site;
 
 use std::collections::{HashMap, HashSet};
@@ -57,6 +58,7 @@ pub struct Context {
     /// Names that the environment does not have.
     not_in_env: HashSet<BString>,
     values: Arc<Values>,
+    pub(crate) roles: Vec<String>,
     pub(crate) subgroups: Subgroups,
     /// Arguments of a method, and how many are bound to parameters.
     pub(crate) arguments: Vec<BString>,

@@ -7,14 +7,15 @@ use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice};
 
+use super::roles::RoleFiles;
 use super::site_values::apply_values;
 use super::stages;
 use super::statements::{Evaluation, Import};
 use crate::context::Scope;
 use crate::syntax::ast::Stmt;
-use crate::syntax::look_alikes;
 use crate::syntax::parse::{ClassCache, parse};
 use crate::syntax::source::Source;
+use crate::syntax::{look_alikes, role_scope};
 use crate::{ClassExpr, Context, Options, Phase, PolicyError, Pos, Program, World, validate};
 use dsau_base::diag::plain;
 
@@ -96,6 +97,7 @@ fn read_files(
     let mut suspects: Vec<Source> = Vec::new();
     let mut queue: VecDeque<Import> = VecDeque::new();
     let mut next: Option<Import> = None;
+    let mut roles: Option<RoleFiles> = None;
     loop {
         let name: BString = match &next {
             None => entry.into(),
@@ -123,6 +125,10 @@ fn read_files(
                     errors.extend(odd);
                     program.files.push(path);
                     let mut parsed = parse(&source, &mut cache);
+                    if let Some(role) = next.as_ref().and_then(|import| import.role.as_ref()) {
+                        role_scope::confine(&mut parsed, &source, role, &program.context.role_directory(role));
+                        program.context.roles.push(role.clone());
+                    }
                     if let Some(import) = next.as_ref().filter(|_| program.is_survey) {
                         let others = queue.iter().filter(|other| other.name == import.name);
                         let guard = others.fold(import.class.clone(), |guard, other| guard.or(&other.class));
@@ -166,6 +172,10 @@ fn read_files(
         next = loop {
             match queue.pop_front() {
                 Some(import) if !program.is_survey && !program.context.holds(&import.class) => continue,
+                None if phase == Phase::Main && roles.is_none() => {
+                    let found = RoleFiles::beside(&program, world).map_err(|error| errors.push(error));
+                    queue.extend(roles.insert(found.unwrap_or_default()).imports());
+                }
                 other => break other,
             }
         };
@@ -178,7 +188,12 @@ fn read_files(
         if program.context.site_rules().runs_in_stages {
             stages::arrange(&mut program);
         }
-        errors.extend(apply_values(&mut program, world).err().into_iter().flatten());
+        errors.extend(
+            apply_values(&mut program, &roles.unwrap_or_default(), world)
+                .err()
+                .into_iter()
+                .flatten(),
+        );
     }
     errors.extend(validate::undefined_in_rules(&program).into_iter().map(|error| {
         let source = suspects.iter().find(|source| source.holds(&error.pos));

@@ -9,6 +9,7 @@
 //! | `groups` | the section `groups:` |
 //! | `functions` | the functions of these two sections |
 //! | `stages` | the action sequence of a strict site |
+//! | `roles` | finding the rules and defaults of roles |
 //! | `site_values` | reading the values of the host |
 
 mod control;
@@ -16,6 +17,7 @@ mod functions;
 mod groups;
 pub(crate) mod load;
 pub(crate) mod options;
+mod roles;
 mod site_values;
 mod stages;
 mod statements;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bstr::ByteSlice;
 
+use super::roles::{Defaults, RoleFiles};
 use crate::substitution::rules::instantiate;
 use crate::values::directory::{ValueFile, values_beside};
 use crate::values::layer::{Layer, MAX_VALUE_FILE};
@@ -15,12 +16,16 @@ use crate::{Context, PolicyError, Pos, Program, World};
 use dsau_base::text::error_text;
 
 /// Reads the values beside the policy, and puts them into its rules.
-pub(super) fn apply_values(program: &mut Program, world: &mut dyn World) -> Result<(), Vec<PolicyError>> {
+pub(super) fn apply_values(
+    program: &mut Program,
+    roles: &RoleFiles,
+    world: &mut dyn World,
+) -> Result<(), Vec<PolicyError>> {
     let Some(dir) = program.files.first().and_then(|file| values_beside(file)) else {
         return Ok(());
     };
     let values = Values::merge(
-        read_layers(&dir, &program.context, world)?,
+        read_layers(&dir, roles, &program.context, world)?,
         Precedence::of(&program.context),
     )?;
     if values.is_empty() {
@@ -42,8 +47,13 @@ pub(super) fn apply_values(program: &mut Program, world: &mut dyn World) -> Resu
 
 type Layers = Vec<(Rank, String, Arc<Layer>)>;
 
-/// The files of a directory whose classes hold, each with its class.
-fn read_layers(dir: &Path, context: &Context, world: &mut dyn World) -> Result<Layers, Vec<PolicyError>> {
+/// The files of a directory whose classes hold, each with its class, and the defaults of the roles.
+fn read_layers(
+    dir: &Path,
+    roles: &RoleFiles,
+    context: &Context,
+    world: &mut dyn World,
+) -> Result<Layers, Vec<PolicyError>> {
     let unreadable = |path: &Path, cause: io::Error| {
         let (file, line, col) = (path.to_string_lossy().as_ref().into(), 1, 1);
         PolicyError::new(
@@ -75,6 +85,17 @@ fn read_layers(dir: &Path, context: &Context, world: &mut dyn World) -> Result<L
         };
         match layer.unwrap_or_else(|cause| Err(unreadable(&path, cause))) {
             Ok(layer) => layers.push((rank, file.class().to_string(), Arc::new(layer))),
+            Err(error) => errors.push(error),
+        }
+    }
+    for Defaults { role, name, path } in roles.defaults_of(context.roles()) {
+        let Some(rank) = Rank::of(name.as_str().into(), |class| context.has(class), &world.host_facts()) else {
+            continue;
+        };
+        let read = world.read_policy(path.as_os_str().as_encoded_bytes().as_bstr());
+        let read = read.map_err(|cause| unreadable(&path, cause));
+        match read.and_then(|(_, text)| Layer::defaults(role, &path.to_string_lossy(), &text)) {
+            Ok(layer) => layers.push((rank, name, Arc::new(layer))),
             Err(error) => errors.push(error),
         }
     }

@@ -19,6 +19,8 @@ pub(super) struct Import {
     pub class: ClassExpr,
     pub name: BString,
     pub from: PolicyError,
+    /// The file has the rules of this role.
+    pub role: Option<String>,
 }
 
 pub(super) struct Evaluation<'a> {
@@ -193,7 +195,12 @@ impl<'a> Evaluation<'a> {
             text.imports.push((class.clone(), pos.clone()));
         }
         let from = self.source.error_at(pos, "");
-        self.imports.push(Import { class, name, from });
+        self.imports.push(Import {
+            class,
+            name,
+            from,
+            role: None,
+        });
     }
 
     /// Calls a function and turns its complaints into warnings.

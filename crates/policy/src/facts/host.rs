@@ -133,7 +133,15 @@ impl HostFacts {
         let hard = self.hard_class();
         let (machine, release) = (canonify(&self.machine), canonify(&self.release));
         let mut out = vec!["any".into(), hard.clone(), format!("compiled_on_{hard}_gnu")];
-        out.extend([super::SERVICES_CLASS, super::VALUES_CLASS, super::HOLD_CLASS].map(String::from));
+        out.extend(
+            [
+                super::SERVICES_CLASS,
+                super::VALUES_CLASS,
+                super::HOLD_CLASS,
+                super::ROLES_CLASS,
+            ]
+            .map(String::from),
+        );
         let mut language = String::from("cfengine");
         for part in LANGUAGE_VERSION.split('.') {
             language = format!("{language}_{part}");

@@ -20,6 +20,8 @@ pub struct Identity {
     /// The classes of its aliases, without those that mean something else on this site.
     pub classes: Vec<String>,
     pub addresses: Vec<IpAddr>,
+    /// The roles that it may have, whose rules and defaults it fetches with its policy.
+    pub roles: Vec<String>,
 }
 
 impl Identity {
@@ -46,6 +48,7 @@ impl Identity {
                 "alias" => identity.aliases.push(value.into()),
                 "class" => identity.classes.push(value.into()),
                 "address" => identity.addresses.extend(value.parse::<IpAddr>()),
+                "role" => identity.roles.push(value.into()),
                 _ => {}
             }
         }
@@ -90,6 +93,7 @@ impl std::fmt::Display for Identity {
         writeln!(f, "name {}", self.name)?;
         self.aliases.iter().try_for_each(|alias| writeln!(f, "alias {alias}"))?;
         self.classes.iter().try_for_each(|class| writeln!(f, "class {class}"))?;
+        self.roles.iter().try_for_each(|role| writeln!(f, "role {role}"))?;
         self.addresses
             .iter()
             .try_for_each(|address| writeln!(f, "address {address}"))

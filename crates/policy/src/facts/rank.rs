@@ -4,14 +4,18 @@ use bstr::{BStr, ByteSlice};
 
 use super::{HostFacts, initial_context, now};
 use crate::canonify;
+use crate::role_paths::RolePath;
 use crate::values::precedence::Rank;
 use dsau_base::hosts::HostName;
 
 impl Rank {
-    /// `None` where the class does not hold.
+    /// `name` is a class, or the path of the defaults or files of a role. `None` where the class does not hold.
     pub fn of(name: &BStr, has: impl Fn(&BStr) -> bool, host: &HostFacts) -> Option<Rank> {
         if name == "all" {
             return Some(Rank::All);
+        }
+        if let Some(RolePath { role, variant, .. }) = RolePath::of(name) {
+            return (has(role.into()) && variant.is_none_or(|class| has(class.into()))).then_some(Rank::Role);
         }
         let class = canonify(name);
         if !has(class.as_bstr()) {

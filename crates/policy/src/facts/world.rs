@@ -51,6 +51,14 @@ pub trait World {
         Ok(Vec::new())
     }
 
+    /// The directory of the roles that belong to a policy.
+    fn roles_beside(&self, entry: &Path) -> Option<PathBuf> {
+        let values = crate::values::directory::values_beside(entry)?;
+        entry
+            .ends_with("cfagent.conf")
+            .then(|| values.with_file_name(crate::role_paths::ROLES))
+    }
+
     fn host_facts(&self) -> Cow<'_, HostFacts> {
         Cow::default()
     }

@@ -174,7 +174,10 @@ fn unused(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
         .map(BString::from),
     );
     for source in &text.sources {
-        used.extend(mentioned(&source.bytes));
+        for name in mentioned(&source.bytes) {
+            used.extend(crate::role_paths::local_name_in(&source.name, &name.to_str_lossy()).map(BString::from));
+            used.insert(name);
+        }
     }
     for rule in &lint.program.rules {
         for attr in rule.attrs.all("returnvars") {

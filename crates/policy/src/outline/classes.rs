@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice};
 
@@ -57,6 +58,7 @@ pub struct HostClasses<'a> {
     groups: Memberships,
     subgroups: Subgroups,
     other: OtherClasses<'a>,
+    role_classes: Arc<HashSet<BString>>,
     /// Its addresses and its full name are not known.
     is_offline: bool,
 }
@@ -128,6 +130,7 @@ impl<'a> HostClasses<'a> {
             groups: Memberships::new(&outline.index.groups),
             subgroups: Subgroups::default(),
             other,
+            role_classes: Arc::clone(&outline.role_classes),
             is_offline: false,
         }
     }
@@ -184,7 +187,7 @@ impl<'a> HostClasses<'a> {
             None if self.by_alias.contains(class) || self.host.has_address_class(class) => Membership::Yes,
             None => match (self.other)(class) {
                 Some(membership) => membership,
-                None if Outline::is_hard_class(class) => Membership::Unknown,
+                None if Outline::is_hard_class(class) || self.role_classes.contains(class) => Membership::Unknown,
                 None => Membership::No,
             },
         }

@@ -1,16 +1,17 @@
 //! Finds the files of a policy. An import with a variable in its name stands for every file that it could name.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice};
 
 use super::Outline;
 use crate::ClassExpr;
+use crate::role_paths::rules_of_role;
 use crate::syntax::ast::Stmt;
 use crate::syntax::lexer::Cursor;
-use crate::syntax::look_alikes;
 use crate::syntax::parse::{ClassCache, parse};
+use crate::syntax::{look_alikes, role_scope};
 use dsau_base::text::wildcard::matches;
 
 const MAX_FILES: usize = 10_000;
@@ -22,6 +23,11 @@ pub trait PolicyFiles {
 
     /// The relative names of all files, including those behind links to directories.
     fn names(&mut self) -> Vec<BString>;
+
+    /// The directories in `../roles` that have a `role.cf`.
+    fn roles(&mut self) -> BTreeSet<String> {
+        BTreeSet::new()
+    }
 }
 
 /// An import whose file the master cannot read.
@@ -55,6 +61,7 @@ struct Import {
     place: String,
     guards: Vec<Guard>,
     importers: Vec<BString>,
+    role: Option<String>,
 }
 
 /// The name relative to `inputs`. An absolute name is that of the copy on each host.
@@ -88,13 +95,22 @@ impl Outline {
             place: entry.into(),
             guards: Vec::new(),
             importers: Vec::new(),
+            role: None,
         }]);
         let mut names = None;
         // Files that every host reads. A host reads no file twice.
         let mut common = HashSet::from([BString::from(entry)]);
         let mut nested_matches = HashSet::new();
         let mut count = 0;
-        while let Some(import) = queue.pop_front() {
+        if entry == "cfagent.conf" {
+            outline.roles = files.roles();
+        }
+        // They come last, when the groups are known.
+        let mut roles = outline.roles.clone().into_iter();
+        while let Some(import) = queue
+            .pop_front()
+            .or_else(|| roles.find_map(|role| outline.import_of(role)))
+        {
             if import.name.contains(&b'$') {
                 outline.has_variable_imports = true;
                 let names: &Vec<BString> = names.get_or_insert_with(|| files.names());
@@ -129,7 +145,11 @@ impl Outline {
                 let own = (!class.is_any()).then(|| Guard::Class(class.clone()));
                 import.guards.iter().cloned().chain(own).collect::<Vec<Guard>>()
             };
-            let parsed = parse(&source, &mut cache);
+            let mut parsed = parse(&source, &mut cache);
+            if let Some(role) = &import.role {
+                role_scope::confine(&mut parsed, &source, role, &outline.constants.role_directory(role));
+                outline.asked.insert(role.as_str().into());
+            }
             let asked = parsed.predicates.iter().flat_map(|predicate| predicate.class.names());
             outline.asked.extend(asked.map(BString::from));
             for stmt in parsed.stmts {
@@ -147,8 +167,12 @@ impl Outline {
                                 place,
                                 guards,
                                 importers,
+                                role: None,
                             });
                         }
+                    }
+                    Stmt::Assign(assignment) if assignment.groups && import.role.is_some() => {
+                        Arc::make_mut(&mut outline.role_classes).insert(assignment.name);
                     }
                     Stmt::Assign(assignment) => outline.add(under(&assignment.class), assignment),
                     Stmt::Rule(rule, _) => {
@@ -161,6 +185,20 @@ impl Outline {
         }
         outline.index_members();
         outline
+    }
+
+    fn import_of(&self, role: String) -> Option<Import> {
+        if !self.uses_role(&role) {
+            return None;
+        }
+        let path = rules_of_role(&role);
+        Some(Import {
+            name: format!("../{path}").into(),
+            place: path,
+            guards: vec![Guard::Class(ClassExpr::parse(&role).ok()?)],
+            importers: Vec::new(),
+            role: Some(role),
+        })
     }
 
     fn add_unread(&mut self, import: &Import) {

@@ -10,6 +10,7 @@ mod memberships;
 mod rules;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice};
 
@@ -65,6 +66,9 @@ pub struct Outline {
     rules: Vec<RuleOutline>,
     /// Those of all sections, each with the conditions under which it is read and holds.
     all_rules: Vec<(Rule, Vec<Guard>)>,
+    roles: BTreeSet<String>,
+    /// The classes that `classes:` defines in roles. Only the hosts evaluate them.
+    role_classes: Arc<HashSet<BString>>,
     undecided_strict: Option<Pos>,
     has_variable_imports: bool,
     may_set_any_variable: bool,
@@ -221,6 +225,18 @@ impl Outline {
             .iter()
             .map(|group| group.assignment.name.to_string())
             .collect()
+    }
+
+    /// All roles of the site, also those that no host has.
+    pub fn roles(&self) -> &BTreeSet<String> {
+        &self.roles
+    }
+
+    /// Whether a group gives hosts this role. Other roles are not read.
+    pub fn uses_role(&self, role: &str) -> bool {
+        self.roles.contains(role)
+            && self.site_rules().has_roles
+            && self.groups.iter().any(|group| group.assignment.name == role)
     }
 
     /// Whether a group depends on the addresses of a host.

@@ -5,6 +5,7 @@ use bstr::{BStr, ByteSlice};
 use serde_json::Value;
 
 use crate::program::uses::{self, Used};
+use crate::role_paths::required_value;
 use crate::syntax::lexer::Cursor;
 use crate::values::layer::{Kind, Node, Secret};
 use crate::{ClassExpr, Context, Pos, Program};
@@ -130,6 +131,17 @@ impl<'v> Resolver<'v, '_> {
                 );
                 let hint = format!("write {path}[{key}] for the element, or {path}[$({path})].{key} for the field");
                 return Err(Stop::Error(message, Some(hint)));
+            }
+            if let Kind::Table(table) = &node.kind
+                && self.context.roles().contains(&path)
+                && !(table.is_empty() || table.contains_key(&key) || table.values().any(has_field))
+            {
+                let similar = did_you_mean(key.as_bytes(), table.keys().map(String::as_str));
+                let name = format!("{path}.{key}");
+                return Err(Stop::Error(
+                    format!("{name} is not set"),
+                    similar.or(Some(required_value(&name))),
+                ));
             }
             let is_field = match &node.kind {
                 Kind::List(_) => !segment.is_index,

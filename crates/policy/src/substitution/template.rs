@@ -6,6 +6,7 @@ use serde_json::Value;
 use super::reference::{Found, Resolver, Stop, pieces};
 use super::rules::{inline_variables, names_value};
 use crate::Context;
+use crate::role_paths::local_name_in;
 use crate::values::layer::{Kind, Node, Secret};
 use crate::values::origin::Origin;
 use dsau_base::template::{Data, GoldenTemplate, TemplateError, decimal};
@@ -57,11 +58,13 @@ impl TemplateInput<'_> {
             }
             _ => Ok(node.to_json(secret, decimal)),
         };
-        for name in template.names() {
+        for written in template.names() {
+            let local = self.local_name(template, written);
+            let name = local.as_deref().unwrap_or(written);
             if let Some(node) = context.values().root.get(name) {
-                data.set(name, json(node)?);
+                data.set(written, json(node)?);
             } else if self.is_unknown.is_some_and(|is_unknown| is_unknown(name)) {
-                data.set_unknown(name);
+                data.set_unknown(written);
             } else if let Some(text) = context.get(name) {
                 let text = self.with_values(name, text.as_bstr())?;
                 let elements = context.iterate(format!("$({name})").as_bytes().as_bstr());
@@ -72,16 +75,20 @@ impl TemplateInput<'_> {
                 } else {
                     vec![text.clone()]
                 };
-                data.set_variable(name, text.clone(), if text.is_empty() { Vec::new() } else { elements });
+                data.set_variable(
+                    written,
+                    text.clone(),
+                    if text.is_empty() { Vec::new() } else { elements },
+                );
             } else if context.has(name) {
-                data.set(name, true.into());
+                data.set(written, true.into());
             } else {
                 let array = context
                     .array(name)
                     .map(|(key, text)| (key.to_string(), context.expand(text).to_string().into()));
                 let array: serde_json::Map<String, Value> = array.collect();
                 if !array.is_empty() {
-                    data.set(name, array.into());
+                    data.set(written, array.into());
                 }
             }
         }
@@ -89,6 +96,19 @@ impl TemplateInput<'_> {
             data.set_element(name, key.as_deref(), json(element)?);
         }
         Ok(data)
+    }
+
+    /// In the template of a role, the role's own variables and classes come first.
+    fn local_name(&self, template: &GoldenTemplate, name: &str) -> Option<String> {
+        let (context, local) = (self.context, local_name_in(template.file(), name)?);
+        let is_known = |name: &str| {
+            context.is_set(name)
+                || context.has(name)
+                || context.values().has(name)
+                || context.array(name).next().is_some()
+        };
+        let may_be_local = || !is_known(name) && self.is_unknown.is_some_and(|is_unknown| is_unknown(&local));
+        (is_known(&local) || may_be_local()).then_some(local)
     }
 
     /// The expanded text of a variable, which may refer to single values.

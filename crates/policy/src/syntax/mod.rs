@@ -9,6 +9,7 @@
 //! | `parse` | tokens to statements |
 //! | `ast` | statements |
 //! | `rule` | rules with attributes and bodies, as the agent gets them |
+//! | `role_scope` | the names and limits of the statements of a role |
 //! | `print` | rules back to policy text |
 
 pub(crate) mod ast;
@@ -17,5 +18,6 @@ pub(crate) mod lexer;
 pub(crate) mod look_alikes;
 pub(crate) mod parse;
 pub(crate) mod print;
+pub(crate) mod role_scope;
 pub(crate) mod rule;
 pub(crate) mod source;

@@ -158,6 +158,24 @@ impl Layer {
         })
     }
 
+    /// The defaults of a role, which are all below its name.
+    pub fn defaults(role: &str, file: &str, bytes: &[u8]) -> Result<Layer, PolicyError> {
+        let Layer { table, unset, .. } = Layer::parse(file, bytes)?;
+        if let Some((_, pos)) = unset.first() {
+            return Err(PolicyError::new(
+                pos,
+                format!("the defaults of a role cannot have {UNSET}"),
+            ));
+        }
+        let mut layer = Layer::default();
+        // A rule would take an empty table for a list without elements, and be skipped instead of asking for its value.
+        if !table.is_empty() {
+            let (kind, pos) = (Kind::Table(Arc::new(table)), start_of(file));
+            layer.table.insert(role.into(), Node { kind, pos });
+        }
+        Ok(layer)
+    }
+
     /// One secret, whose name is a path through tables. The last line end of its text is dropped.
     pub fn secret(file: &str, name: &[&str], bytes: Option<&[u8]>) -> Result<Layer, PolicyError> {
         let pos = start_of(file);

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bstr::ByteSlice;
 use serde_json::Value;
 
+use super::layer::{Kind, Layer};
 use dsau_base::hosts::HostName;
 
 /// A host as the master knows it.
@@ -14,24 +15,54 @@ pub struct Member {
     pub address: String,
 }
 
-/// The groups that follow `members.` in the tags of a template, or in the references of a policy.
-pub fn member_groups(text: &[u8], is_template: bool) -> BTreeSet<String> {
+/// For each use of `members` in the tags of a template, or in the references of a policy: the group, if it is spelled out.
+fn uses(text: &[u8], is_template: bool) -> Vec<Option<String>> {
     let text = dsau_base::text::read(text).unwrap_or_default();
-    let is_name = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
-    let group = |at: usize| {
+    let is_name = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
+    let mut found = Vec::new();
+    for at in text.find_iter("members") {
         let (before, rest) = (&text[..at], &text[at + "members".len()..]);
         let is_used = if is_template {
-            before.rfind("{{") > before.rfind("}}") && !before.last().is_some_and(|byte| is_name(*byte))
+            before.rfind("{{") > before.rfind("}}") && !before.last().is_some_and(is_name)
         } else {
             before.ends_with(b"$(") || before.ends_with(b"${")
         };
-        let name = [".[", ".", "["]
-            .iter()
-            .find_map(|start| rest.strip_prefix(start.as_bytes()))?;
-        let length = name.iter().take_while(|byte| is_name(**byte)).count();
-        (is_used && length > 0).then(|| name[..length].to_str_lossy().into_owned())
-    };
-    text.find_iter("members").filter_map(group).collect()
+        if is_used && !rest.first().is_some_and(is_name) {
+            let name = [".[", ".", "["]
+                .iter()
+                .find_map(|start| rest.strip_prefix(start.as_bytes()));
+            let name = name.unwrap_or_default();
+            let length = name.iter().take_while(|byte| is_name(byte)).count();
+            found.push((length > 0).then(|| name[..length].to_str_lossy().into_owned()));
+        }
+    }
+    found
+}
+
+/// The groups that follow `members.` in a template or a policy.
+pub fn member_groups(text: &[u8], is_template: bool) -> BTreeSet<String> {
+    uses(text, is_template).into_iter().flatten().collect()
+}
+
+/// Whether a template or a policy takes the name of a group from a value. In a role, that may be any of [`Layer::texts_below`] its name.
+pub fn looks_up_members(text: &[u8], is_template: bool) -> bool {
+    uses(text, is_template).contains(&None)
+}
+
+impl Layer {
+    /// The strings at and below a name at its top.
+    pub fn texts_below(&self, name: &str) -> Vec<String> {
+        let (mut texts, mut pending) = (Vec::new(), Vec::from_iter(self.table.get(name)));
+        while let Some(node) = pending.pop() {
+            match &node.kind {
+                Kind::Single(Value::String(text)) => texts.push(text.clone()),
+                Kind::List(list) => pending.extend(list.iter()),
+                Kind::Table(table) => pending.extend(table.values()),
+                _ => {}
+            }
+        }
+        texts
+    }
 }
 
 /// The content of [`super::directory::MEMBERS_FILE`].

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use bstr::{BStr, BString, ByteSlice};
 
+use crate::role_paths::RolePath;
 use crate::{SiteRules, canonify};
 
 /// The kind of a class that names golden files or values, the least specific first.
@@ -11,6 +12,8 @@ use crate::{SiteRules, canonify};
 pub enum Rank {
     /// For checks: a class that only the host can evaluate. Its values stand in where no other class has any.
     Possible,
+    /// What a role brings. Whatever the site says wins over it.
+    Role,
     All,
     /// A class of the system, such as `debian`.
     System,
@@ -22,7 +25,7 @@ pub enum Rank {
     Host,
 }
 
-/// A name in `values` or `master_files`, with its rank.
+/// A name in `values` or `master_files`, or the path of the defaults or files of a role, with its rank.
 pub type Ranked<'a> = (Rank, &'a [u8]);
 
 /// Distributions that also have the class of the first in their row.
@@ -80,12 +83,20 @@ impl<'a> Precedence<'a> {
         if !self.site_rules.subgroups_win || one.0 != other.0 {
             return one.0 > other.0;
         }
-        let [class, other] = [one.1, other.1].map(canonify);
+        let names = [one.1, other.1];
+        let [class, other] = names.map(canonify);
         match one.0 {
             Rank::Group => self.subgroups.is_below(&class, &other) && !self.subgroups.is_below(&other, &class),
             Rank::System | Rank::Alias | Rank::Host => {
                 is_narrower(&class.to_ascii_lowercase(), &other.to_ascii_lowercase())
             }
+            Rank::Role => match names.map(RolePath::of) {
+                [Some(one), Some(other)] if one.role == other.role => {
+                    let [one, other] = [one, other].map(|path| path.variant.unwrap_or("any").to_ascii_lowercase());
+                    is_narrower(one.as_bytes(), other.as_bytes())
+                }
+                _ => false,
+            },
             Rank::Possible | Rank::All => false,
         }
     }

@@ -19,6 +19,7 @@ use dsau_transfer::wire::{self, Code, Delta, Reply};
 const MAX_BASES: usize = 2;
 
 const CLONE: &str = "this host's key was first used on another machine; add this host with csync_wizard on the master";
+const TOO_OLD: &str = "this host has a role, but its dsau is too old for roles; upgrade it";
 const UNLISTED: &str = "this host is not in cfrun.hosts; add it with csync_wizard on the master";
 
 /// What a connection is served from.
@@ -125,6 +126,10 @@ impl Connection<'_> {
                 let view = view.map_err(|error| unavailable(&error))?;
                 if view.site_rules().serves_only_listed && assignment.host().is_none() && !has_own_key {
                     return Err(Refusal::request(Code::Refused, UNLISTED, UNLISTED));
+                }
+                // It would remove the files that have moved from the site into its roles.
+                if !self.session.roles() && view.needs_roles() {
+                    return Err(Refusal::request(Code::Refused, TOO_OLD, TOO_OLD));
                 }
                 let view = if self.session.strict() {
                     view

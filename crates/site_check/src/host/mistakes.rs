@@ -131,7 +131,7 @@ impl Host<'_> {
         };
         let unknown = unknown_references(rule, context).into_iter().find(is_mistake)?;
         let similar = self
-            .hint_for(&unknown.name)
+            .hint_in_rule(&unknown)
             .filter(|_| !unknown.looks_foreign && !context.values().has(&unknown.name));
         Some(Finding::warning(
             "unset-variable",

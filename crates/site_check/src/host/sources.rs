@@ -4,8 +4,9 @@ use std::collections::{BTreeSet, HashMap};
 
 use bstr::{BStr, BString, ByteSlice};
 
-use crate::tree::{ENCRYPTED, Tree};
+use crate::tree::{ENCRYPTED, GOLDEN, Tree};
 use dsau_policy::data::{Origin, Rank, TEMPLATE_SUFFIX};
+use dsau_policy::role_paths::RolePath;
 use dsau_policy::{Context, Membership, Rule, Section, canonify};
 use dsau_transfer::fsx::any_matches;
 
@@ -78,18 +79,27 @@ impl Host<'_> {
                 }
                 let names = self.class_names(&path);
                 let mut dirs: Vec<_> = self.candidates(&names).collect();
+                if path == GOLDEN {
+                    let of_roles = self.site.tree.role_directories.iter();
+                    dirs.extend(of_roles.filter_map(|dir| Some((self.rank(dir)?, dir))));
+                }
                 self.precedence().sort(&mut dirs, |(rank, name)| (*rank, name));
                 for (rank, name) in dirs {
-                    let class = canonify(name);
+                    let (class, is_of_role) = (canonify(name), RolePath::of(name).is_some());
                     // Any other name may be that of a host that is not listed yet, or of no class at all.
-                    let is_class = self.classes.has(class.as_bstr()) == Membership::Unknown;
+                    let is_class = is_of_role || self.classes.has(class.as_bstr()) == Membership::Unknown;
                     if rank != Rank::Possible || is_class {
                         let membership = membership.min(if rank == Rank::Possible {
                             Membership::Unknown
                         } else {
                             Membership::Yes
                         });
-                        all.push(source(bstr::join("/", [&path, name]).into(), membership, Some(rank)));
+                        let dir = if is_of_role {
+                            name.clone()
+                        } else {
+                            bstr::join("/", [&path, name]).into()
+                        };
+                        all.push(source(dir, membership, Some(rank)));
                     }
                 }
             }

@@ -29,8 +29,10 @@ impl Host<'_> {
     ) -> BTreeMap<PathBuf, Vec<Candidate<'a>>> {
         let (tree, mut by_path) = (&self.site.tree, BTreeMap::<_, Vec<_>>::new());
         for source in sources {
-            let (Some(rank), Some(class)) = (source.rank, source.path.rsplit_str("/").next()) else {
-                continue;
+            let Some(rank) = source.rank else { continue };
+            let class = match rank {
+                Rank::Role => source.path.as_slice(),
+                _ => source.path.rsplit_str("/").next().unwrap_or_default(),
             };
             let is_selected = selection(source.rule, &prepared.context);
             for (name, _, entry) in Tree::below(&tree.entries, &source.path).filter(|(name, ..)| is_selected(name)) {
@@ -52,7 +54,10 @@ impl Host<'_> {
     pub fn ties(&self, prepared: &Prepared) -> Vec<PolicyError> {
         let (precedence, mut errors) = (self.precedence(), Vec::new());
         let mut sources = self.sources(prepared);
-        sources.retain(|source| source.membership == Membership::Yes && source.rank > Some(Rank::All));
+        // `all` ties with nothing, but it settles the ties of roles.
+        let has_roles = sources.iter().any(|source| source.rank == Some(Rank::Role));
+        let lowest = if has_roles { Rank::Role } else { Rank::System };
+        sources.retain(|source| source.membership == Membership::Yes && source.rank >= Some(lowest));
         for sources in sources.chunk_by(is_same_copy).filter(|sources| sources.len() > 1) {
             for (path, candidates) in self.candidates_by_path(sources, prepared) {
                 let mut rivals = precedence.rivals(&candidates, |one| (one.rank, one.class)).into_iter();
@@ -66,13 +71,15 @@ impl Host<'_> {
                 errors.push(PolicyError {
                     pos: self.site.tree.pos(&winner.entry.path, 1),
                     message: format!("{} differs between {one} and {other}, and neither takes precedence", path.display()),
-                    hint: Some(if self.site.outline.site_rules().subgroups_win {
+                    hint: Some(if winner.rank == Rank::Role {
+                        "give the host only one of the roles, or put your own version of the file into master_files".into()
+                    } else if self.site.outline.site_rules().subgroups_win {
                         "make one group a member of the other, remove one file, or give the host its own".into()
                     } else {
                         format!("{other} wins by the alphabet; after 'csync_wizard --enable strict' a subgroup wins over its parent")
                     }),
                     excerpt: None,
-kind: None,
+                    kind: None,
                 });
             }
         }
@@ -109,7 +116,11 @@ kind: None,
                     continue;
                 };
                 let replaced = candidates.iter().rev().map(|one| format!(", over {}", one.entry.path));
-                let possible = possible.iter().filter(|_| winner.rank <= Rank::System);
+                let may_win = |one: &&Candidate<'_>| match self.site.tree.role_path(&one.entry.path) {
+                    Some(_) => winner.rank == Rank::Role,
+                    None => winner.rank <= Rank::System,
+                };
+                let possible = possible.iter().filter(may_win);
                 let possible = possible.map(|one| format!(", or {} if the host has that class", one.entry.path));
                 let source = String::from_iter([rule.clone()].into_iter().chain(replaced).chain(possible));
                 lines.push((path.display().to_string(), winner.entry.path.to_string(), source));

@@ -7,7 +7,8 @@ use crate::problem::{possible_error, site_error};
 use crate::tree::{ENCRYPTED, Tree};
 use dsau_base::template::GoldenTemplate;
 use dsau_base::text::did_you_mean;
-use dsau_policy::{Finding, Membership, PolicyError, Pos, Rule, Severity, SiteNames};
+use dsau_policy::role_paths::required_value;
+use dsau_policy::{Finding, Membership, PolicyError, Pos, Rule, Severity, SiteNames, UnknownReference};
 
 use super::{Assumed, FACTS, Host, Prepared};
 
@@ -135,13 +136,30 @@ impl Host<'_> {
         Some(PolicyError {
             pos: unknown.pos.clone(),
             message: unknown.message(),
-            hint: self.hint_for(&unknown.name).or(Some(unknown.hint())),
+            hint: self.hint_in_rule(&unknown).or(Some(unknown.hint())),
             excerpt: None,
             kind: None,
         })
     }
 
+    pub(super) fn hint_in_rule(&self, unknown: &UnknownReference<'_>) -> Option<String> {
+        let written = unknown.written.to_str_lossy();
+        let whole = written.trim_matches(['$', '(', ')', '{', '}']);
+        self.hint_for(if self.site.outline.uses_role(&unknown.name) {
+            whole
+        } else {
+            &unknown.name
+        })
+    }
+
     pub(super) fn hint_for(&self, name: &str) -> Option<String> {
+        let dotted = name.trim_start_matches("@root.");
+        if dotted
+            .split_once('.')
+            .is_some_and(|(top, _)| self.site.outline.uses_role(top))
+        {
+            return Some(required_value(dotted));
+        }
         let mut layers = self.site.tree.layers.values().flatten().flatten();
         if layers.any(|layer| layer.has_secret(name)) {
             return Some(format!(

@@ -221,6 +221,11 @@ pub trait Source {
         true
     }
 
+    /// False for a server that is too old to say which roles a host has.
+    fn serves_roles(&self) -> bool {
+        true
+    }
+
     /// Whether a reader of [`Source::fetch`] verifies the digest of the entry before it gives the last byte.
     fn vouches(&self) -> bool {
         false
@@ -274,6 +279,7 @@ macro_rules! forward_source {
         fn name(&$this) -> &str { $inner.name() }
         fn revision(&$this) -> Option<&$crate::fsx::Revision> { $inner.revision() }
         fn serves_values(&$this) -> bool { $inner.serves_values() }
+        fn serves_roles(&$this) -> bool { $inner.serves_roles() }
         fn vouches(&$this) -> bool { $inner.vouches() }
         fn was_disconnected(&$this) -> bool { $inner.was_disconnected() }
         fn owner_names(&mut $this, users: &[u32], groups: &[u32]) -> Result<$crate::fsx::OwnerNames, SourceError> {

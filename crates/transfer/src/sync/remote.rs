@@ -509,6 +509,10 @@ impl Source for Remote {
         self.revision.as_ref()
     }
 
+    fn serves_roles(&self) -> bool {
+        self.features & wire::ROLES != 0
+    }
+
     fn serves_values(&self) -> bool {
         self.features & wire::VALUES != 0
     }

@@ -80,6 +80,8 @@ pub const VALUES: u32 = 256;
 pub const STRICT: u32 = 512;
 /// Feature: MACHINE.
 pub const MACHINES: u32 = 1024;
+/// Feature: the server knows who may read a role, and its agent knows roles.
+pub const ROLES: u32 = 2048;
 /// Names the run that EXEC starts.
 pub const RUN_ID: &str = "--run-id=";
 /// EXEC starts no agent, and sends the output and status of the run with this ID.
@@ -91,8 +93,18 @@ pub const MAX_DELTA: usize = 50_000;
 /// Paths in one DELTA.
 pub const MAX_REMOVED: usize = 16;
 /// All features of this program.
-pub const FEATURES: u32 =
-    CHUNKS | FLEET | GENERATIONS | MACHINES | OWNERS | PACKED | REPORTS | REVISIONS | STRICT | TRANSCRIPTS | VALUES;
+pub const FEATURES: u32 = CHUNKS
+    | FLEET
+    | GENERATIONS
+    | MACHINES
+    | OWNERS
+    | PACKED
+    | REPORTS
+    | REVISIONS
+    | ROLES
+    | STRICT
+    | TRANSCRIPTS
+    | VALUES;
 /// The largest report of a run, in bytes.
 pub const MAX_REPORT: usize = 24 * 1024;
 /// WANT frames that a client sends before the first of them is answered.

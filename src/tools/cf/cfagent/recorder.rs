@@ -47,6 +47,7 @@ impl Recorder {
         notes.report = RunReport {
             host: host.full.clone(),
             version: env!("CARGO_PKG_VERSION").into(),
+            knows_roles: true,
             began: jiff::Timestamp::now().as_second(),
             ..RunReport::default()
         };

@@ -78,6 +78,11 @@ pub fn failed(error: PushError) -> Fail {
             return Fail::new(Exit::Failed, format!("{error} (for {hosts})"))
                 .hint("nothing was pushed; encrypt it with 'age -R recipients'");
         }
+        PushError::OldAgents(hosts) | PushError::OldNodes(hosts) => {
+            let hosts = folded(&Vec::from_iter(hosts.iter().map(String::as_str)));
+            return Fail::new(Exit::Failed, format!("{error}: {hosts}"))
+                .hint("nothing was pushed; upgrade dsau there, and have them report with 'cfrun --no-freeze'");
+        }
         PushError::Source(SourceError::Checkout(refusal)) => {
             return Fail::new(Exit::Failed, refusal).hint(format!("{NOT_PUSHED}; {}", remedy(refusal)));
         }
@@ -274,6 +279,12 @@ impl Operator for Terminal<'_> {
 
     fn closed_by_rules(&mut self) -> Option<ClosedByRules> {
         self.checked.as_ref().map(|checked| checked.site.closed_by_rules())
+    }
+
+    fn cluster_nodes(&self) -> Vec<String> {
+        dsau_cluster::here(self.paths)
+            .map(|cluster| cluster.members().to_vec())
+            .unwrap_or_default()
     }
 
     fn agrees(&mut self, doubt: &Doubt) -> bool {

@@ -1,9 +1,9 @@
 //! `classdirs=true`: the directories of the source are named after classes. The content of `all`, and of the classes that are
 //! defined here, is copied to the same path below the destination. If several directories have a file for one path, the most
-//! specific one wins.
+//! specific one wins. A copy of `master_files` also has the `files` of the host's roles, over which all others win.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use bstr::{BStr, BString, ByteSlice, ByteVec};
@@ -15,10 +15,15 @@ use super::ledger::provider::{self, Provider};
 use super::options::CopyOptions;
 use super::source::templates::Rendered;
 use super::tree::{self, Layers, Listing};
+use super::values::has_had_roles;
 use crate::{BytesPath, Job, Outcome, Query, Run};
 use dsau_policy::data::Rank;
+use dsau_policy::role_paths::{ROLES, RolePart, RolePath};
 use dsau_transfer::fsx::{Kind, Manifest, Select, Source, SourceError};
 use dsau_transfer::state::{Store, key_of};
+
+/// The source that the files of roles join.
+const GOLDEN: &str = "master_files";
 
 /// Copies the directories for this machine, the most specific one first. What cannot be read fails the rule, and is
 /// not taken from a less specific directory instead. An error is returned if the server does not answer.
@@ -33,8 +38,11 @@ pub(super) fn copy(
         recurse: 1,
         ..Select::default()
     };
+    let of_roles = role_directories(run, source, from)?;
     let entries = match source.manifest(from, &select) {
         Ok(entries) => entries,
+        // A site in git has no such directory if all its files are in roles.
+        Err(SourceError::Missing) if !of_roles.is_empty() || from.ends_with(GOLDEN) && has_had_roles(run) => Vec::new(),
         // The administrator has not created the directory yet.
         Err(SourceError::Missing) => {
             run.effects
@@ -57,6 +65,7 @@ pub(super) fn copy(
     add_withheld(run, job, source, from, &mut names)?;
     let mut dirs: Vec<(Rank, BString)> = names
         .into_iter()
+        .chain(of_roles)
         .filter_map(|name| Some((rank(&run.query, name.as_bstr())?, name)))
         .collect();
     run.query.precedence().sort(&mut dirs, |(rank, name)| (*rank, name));
@@ -67,7 +76,7 @@ pub(super) fn copy(
     let provider = Provider::of(run, job, true, source.revision());
     run.effects
         .ledger
-        .import(&provider.name, &to.components().collect::<std::path::PathBuf>())?;
+        .import(&provider.name, &to.components().collect::<PathBuf>())?;
     let mut layers = Layers {
         links: HostLinks::new(to, run.effects.files.clone(), Rc::clone(&run.effects.ledger)),
         taken: TakenPaths::default(),
@@ -79,7 +88,7 @@ pub(super) fn copy(
     rendered.is_needed = &has_turn;
     let mut listings = Vec::new();
     for (_, name) in dirs.iter().rev() {
-        match tree::list(run, job, options, &mut rendered, (&from.join(name.as_path()), to)) {
+        match tree::list(run, job, options, &mut rendered, (&directory(from, name), to)) {
             Err(error @ SourceError::Unreachable(_)) => return Err(error),
             listing => listings.push(listing),
         }
@@ -88,7 +97,7 @@ pub(super) fn copy(
         block_ties(run, job, &dirs, &listings, &mut layers);
     }
     for ((position, (_, name)), listing) in dirs.iter().enumerate().rev().zip(listings) {
-        let from = from.join(name.as_path());
+        let from = directory(from, name);
         let apply = |listing| {
             tree::apply(
                 run,
@@ -131,6 +140,48 @@ pub(super) fn copy(
     .remove_dropped(run, source)
 }
 
+/// The path at the source of a class directory, or of one of a role.
+fn directory(from: &Path, name: &BString) -> PathBuf {
+    match RolePath::of(name) {
+        Some(_) => from.with_file_name(name.as_path()),
+        None => from.join(name.as_path()),
+    }
+}
+
+/// The directories of golden files in the roles of this host, by their paths below the top of the site.
+fn role_directories(run: &Run<'_>, source: &mut dyn Source, from: &Path) -> Result<Vec<BString>, SourceError> {
+    let roles = run.query.current_context().roles().to_vec();
+    if roles.is_empty() || !from.ends_with(GOLDEN) {
+        return Ok(Vec::new());
+    }
+    let select = Select {
+        recurse: 2,
+        ..Select::default()
+    };
+    let entries = match source.manifest(&from.with_file_name(ROLES), &select) {
+        Err(SourceError::Missing) => Vec::new(),
+        entries => entries?,
+    };
+    let mut directories = Vec::new();
+    for role in &roles {
+        let paths = entries
+            .iter()
+            .filter_map(|entry| Some((RolePath::below_roles(&entry.path)?, entry)));
+        let own = Vec::from_iter(paths.filter(|(path, _)| path.role == role));
+        // Otherwise its files would be removed while its rules still run.
+        if !own.iter().any(|(path, _)| path.part == RolePart::Rules) {
+            return Err(SourceError::Refused(format!(
+                "the master does not serve the role {role} to this host"
+            )));
+        }
+        let golden = own
+            .iter()
+            .filter(|(path, entry)| path.is_class_directory() && entry.kind == Kind::Dir);
+        directories.extend(golden.map(|(_, entry)| format!("{ROLES}/{}", entry.path).into()));
+    }
+    Ok(directories)
+}
+
 /// Fails the rule for each path that differs between two classes of which neither takes precedence, and leaves it alone. The master
 /// has refused the ties that it can see. `listings` are in the reverse order of `dirs`.
 fn block_ties(
@@ -144,10 +195,12 @@ fn block_ties(
         return;
     }
     let mut by_path = BTreeMap::<&BStr, Vec<(&(Rank, BString), (&Manifest, usize))>>::new();
+    // `all` ties with nothing, but it settles the ties of roles.
+    let has_roles = dirs[0].0 == Rank::Role;
     for (dir, listing) in dirs
         .iter()
         .zip(listings.iter().rev())
-        .filter(|((rank, _), _)| *rank != Rank::All)
+        .filter(|((rank, _), _)| has_roles || *rank != Rank::All)
     {
         let Ok(Listing { entries, .. }) = listing else { continue };
         for (number, entry) in entries.iter().enumerate() {

@@ -122,7 +122,7 @@ impl<'c> CopyContext<'c> {
 
     /// Whether neither the content of an object nor its digest may be shown.
     pub fn is_secret(&self, item: &Item<'_>) -> bool {
-        item.entry.is_secret() || self.options.is_values && item.rel.contains(&b'/')
+        item.entry.is_secret() || self.options.has_secrets_below && item.rel.contains(&b'/')
     }
 
     /// For [`super::ledger::provider`].

@@ -26,7 +26,7 @@
 //! | `options` | the attributes of a rule: [`CopyOptions`], and when a file counts as changed |
 //! | `tree` | one copy from its manifest to its purge |
 //! | `class_dirs` | `classdirs=true`: a directory for each class |
-//! | `values` | the values that come with the policy |
+//! | `values` | the values and roles that come with the policy |
 //! | `context` | what the steps of a copy share |
 //! | `source` | the objects of a copy, and templates |
 //! | `destination` | its open directories, the links that stand for directories, and which class gave a path |

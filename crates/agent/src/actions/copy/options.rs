@@ -75,6 +75,8 @@ pub struct CopyOptions {
     pub is_template: bool,
     /// The copy is that of [`super::values`].
     pub is_values: bool,
+    /// The files in its subdirectories are secrets.
+    pub has_secrets_below: bool,
     /// Only the [`crate::rules::prerequisites`] are copied, and nothing is purged.
     pub only_prerequisites: bool,
     pub typecheck: bool,
@@ -187,6 +189,7 @@ impl CopyOptions {
             class_dirs,
             is_template,
             is_values: false,
+            has_secrets_below: false,
             only_prerequisites: run.effects.part_of(rule) == Some(Part::Prerequisites),
             typecheck: run.query.flag(rule, "typecheck", true) && !purge,
             changes_types: class_dirs && rule.rule.attrs.get("typecheck").is_none(),
@@ -225,6 +228,7 @@ impl CopyOptions {
             class_dirs: false,
             is_template: false,
             is_values: false,
+            has_secrets_below: false,
             only_prerequisites: false,
             typecheck: true,
             changes_types: false,

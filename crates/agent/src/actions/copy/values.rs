@@ -1,4 +1,4 @@
-//! The directory `values` comes with the policy, so that no `update.conf` has to name it.
+//! The directory `values` comes with the policy, as do the rules and defaults of the host's roles, so that no `update.conf` has to name them.
 
 use std::io;
 use std::path::Path;
@@ -11,11 +11,14 @@ use crate::reporting::notice::Notice;
 use crate::run::FileChange;
 use crate::{BytesPath, Job, Run};
 use dsau_policy::data::values_beside;
+use dsau_policy::role_paths::{ROLES, RolePart, RolePath};
 use dsau_policy::{Attr, Attrs, Phase, Rule};
 use dsau_transfer::fsx::{Select, Source, SourceError};
 
 /// In the state directory: the values of this host come from a master. Others are never removed.
 const FETCHED: &str = "values-fetched";
+/// The same for its roles.
+const ROLES_FETCHED: &str = "roles-fetched";
 
 const ATTRIBUTES: [(&str, &str); 8] = [
     ("recurse", "inf"),
@@ -47,29 +50,92 @@ pub(super) fn fetch(
     if !is_policy || from == to && crate::sources::is_local(source.name().into()) {
         return Ok(());
     }
-    let store = run.effects.state.store().cloned();
-    let was_fetched = store.as_ref().is_some_and(|store| store.dir().join(FETCHED).exists());
+    let was_fetched = is_marked(run, FETCHED);
     let result = match source.manifest(&from, &Select::default()) {
         Err(SourceError::Missing | SourceError::Refused(_)) if !was_fetched => return Ok(()),
         Err(SourceError::Missing) => remove(run, job, &to).map_err(SourceError::from),
         Err(error) => Err(error),
         Ok(_) => {
-            if !was_fetched && let Some(store) = run.effects.state.writable_store() {
-                store.update(FETCHED, |fetched: &mut bool| *fetched = true)?;
-            }
+            mark(run, FETCHED)?;
             copy(run, job, source, (&from, &to))
         }
     };
+    report(run, job, source, &from, result)?;
+    let [from, to] = [from, to].map(|values| values.with_file_name(ROLES));
+    let result = fetch_roles(run, job, source, (&from, &to));
+    report(run, job, source, &from, result)
+}
+
+pub(super) fn has_had_roles(run: &Run<'_>) -> bool {
+    is_marked(run, ROLES_FETCHED)
+}
+
+fn is_marked(run: &Run<'_>, name: &str) -> bool {
+    run.effects
+        .state
+        .store()
+        .is_some_and(|store| store.dir().join(name).exists())
+}
+
+fn mark(run: &Run<'_>, name: &str) -> io::Result<()> {
+    match run.effects.state.writable_store() {
+        Some(store) if !is_marked(run, name) => store.update(name, |fetched: &mut bool| *fetched = true).map(drop),
+        _ => Ok(()),
+    }
+}
+
+/// Fails the rule for an error, unless it is one for which the copy begins again.
+fn report(
+    run: &mut Run<'_>,
+    job: &Job,
+    source: &dyn Source,
+    from: &Path,
+    result: Result<(), SourceError>,
+) -> Result<(), SourceError> {
     match result {
         Err(error) if !matches!(error, SourceError::Unreachable(_)) => {
-            tree::report_failure(run, job, source.name(), &from, &error);
+            tree::report_failure(run, job, source.name(), from, &error);
             Ok(())
         }
         other => other,
     }
 }
 
-fn copy(run: &mut Run<'_>, job: &Job, source: &mut dyn Source, (from, to): (&Path, &Path)) -> Result<(), SourceError> {
+/// The identity that came with the values names the roles, so a host without any makes no request.
+fn fetch_roles(
+    run: &mut Run<'_>,
+    job: &Job,
+    source: &mut dyn Source,
+    (from, to): (&Path, &Path),
+) -> Result<(), SourceError> {
+    if !source.serves_roles() {
+        return Ok(());
+    }
+    let roles = run
+        .effects
+        .files
+        .identity(run.query.machine.inputs())
+        .unwrap_or_default()
+        .roles;
+    if roles.is_empty() {
+        if has_had_roles(run) {
+            remove(run, job, to)?;
+        }
+        return Ok(());
+    }
+    mark(run, ROLES_FETCHED)?;
+    let (job, mut options) = implied_copy(run, job, (from, to))?;
+    options.select.recurse = 2;
+    let mut listing = tree::list(run, &job, &options, source, (from, to))?;
+    listing.entries.retain(|entry| match RolePath::below_roles(entry.path) {
+        Some(path) => (path.is_policy() || path.part == RolePart::Top) && roles.iter().any(|role| role == path.role),
+        None => entry.path.is_empty(),
+    });
+    tree::apply(run, (&job, &options), source, (from, to), listing, None)
+}
+
+/// The copy of a directory beside the policy that `job` copies.
+fn implied_copy(run: &mut Run<'_>, job: &Job, (from, to): (&Path, &Path)) -> io::Result<(Job, CopyOptions)> {
     let attr = |(name, value): (&'static str, &str)| Attr {
         name,
         value: value.into(),
@@ -96,6 +162,12 @@ fn copy(run: &mut Run<'_>, job: &Job, source: &mut dyn Source, (from, to): (&Pat
     let mut options = CopyOptions::of(run, &job).map_err(|bad| io::Error::other(bad.0))?;
     // The owner on the master may be an ordinary user here.
     (options.owners_given, options.groups_given, options.is_values) = (true, true, true);
+    Ok((job, options))
+}
+
+fn copy(run: &mut Run<'_>, job: &Job, source: &mut dyn Source, (from, to): (&Path, &Path)) -> Result<(), SourceError> {
+    let (job, mut options) = implied_copy(run, job, (from, to))?;
+    options.has_secrets_below = true;
     tree::copy(run, &job, &options, source, (from, to))?;
     // Without a trace of a secret that the master could not decrypt, templates would take it for one that is not set.
     let unread = source.unread().iter().filter(|(path, _)| path.contains(&b'/'));
@@ -109,7 +181,7 @@ fn copy(run: &mut Run<'_>, job: &Job, source: &mut dyn Source, (from, to): (&Pat
     Ok(())
 }
 
-/// The master no longer has values.
+/// The master no longer has values, or roles for this host.
 fn remove(run: &mut Run<'_>, job: &Job, dir: &Path) -> io::Result<()> {
     let place = run.effects.files.place(dir)?;
     let Some(meta) = run.effects.files.look_at(&place)? else {

@@ -21,8 +21,15 @@ struct Inputs<'a>(&'a Path, &'a Planned);
 
 impl PolicyFiles for Inputs<'_> {
     fn read(&mut self, name: &BStr) -> Option<Vec<u8>> {
-        let path = self.0.join(name.as_path());
+        let path = match name.strip_prefix(b"../") {
+            Some(beside) => self.0.with_file_name(beside.as_bstr().as_path()),
+            None => self.0.join(name.as_path()),
+        };
         self.1.content(&path, MAX_FILE).unwrap_or_else(|| fs::read(&path)).ok()
+    }
+
+    fn roles(&mut self) -> BTreeSet<String> {
+        self.1.identity(self.0).unwrap_or_default().roles.into_iter().collect()
     }
 
     fn names(&mut self) -> Vec<BString> {

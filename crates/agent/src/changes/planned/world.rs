@@ -4,6 +4,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use super::Planned;
+use dsau_policy::facts::Identity;
 use dsau_policy::{FileFacts, FileKind};
 
 impl Planned {
@@ -32,6 +33,13 @@ impl Planned {
             mtime: node.meta.mtime(),
             ctime: node.meta.ctime(),
         }))
+    }
+
+    /// As [`Identity::read`].
+    pub fn identity(&self, inputs: &Path) -> Option<Identity> {
+        let file = Identity::file(inputs)?;
+        let planned = self.content(&file, dsau_policy::data::MAX_VALUE_FILE);
+        Identity::parse(&planned.unwrap_or_else(|| std::fs::read(&file)).ok()?)
     }
 
     /// As [`dsau_policy::World::read_file`]. A file that was too large to keep is read from the disk.

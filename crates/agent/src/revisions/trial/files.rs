@@ -28,10 +28,14 @@ pub(super) struct RevertedFiles {
 /// A change that is not reverted, with the reason; without one, its directory is missing and may come back with the object.
 type Pending = (NetChange, Option<String>);
 
-/// The next update phase fetches the policy and its values in any case.
+/// The next update phase fetches the policy, its values and its roles in any case.
 pub(super) fn is_shown(paths: &Paths, change: &NetChange) -> bool {
     let (path, inputs) = (change.path(), paths.inputs());
-    !change.is_backup() && !path.starts_with(&inputs) && !path.starts_with(inputs.with_file_name("values"))
+    !change.is_backup()
+        && !path.starts_with(&inputs)
+        && !["values", "roles"]
+            .iter()
+            .any(|name| path.starts_with(inputs.with_file_name(name)))
 }
 
 /// Whether an attempt in the next run may succeed.

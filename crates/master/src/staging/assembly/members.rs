@@ -6,23 +6,41 @@ use crate::history::{MAX_POLICY, MEMBERS, ObjectKind, TreeState};
 use crate::registry::access::Site;
 use crate::staging::decrypted::Decrypted;
 use crate::staging::{Staging, StagingError};
-use dsau_policy::data::{Member, TEMPLATE_SUFFIX, member_groups, members_file};
+use dsau_policy::data::{Member, TEMPLATE_SUFFIX, looks_up_members, member_groups, members_file};
+use dsau_policy::role_paths::RolePart;
 use dsau_policy::{Membership, Outline};
 
 impl Staging<'_> {
-    /// Adds the groups that templates and rules name. Returns why one of them had to be left out.
-    pub(super) fn add_members(&self, tree: &mut TreeState, outline: &Outline) -> Result<Option<String>, StagingError> {
+    /// The words by which templates and rules may name a group, directly or through the values of a role.
+    fn named_groups(&self, tree: &TreeState, outline: &Outline) -> BTreeSet<String> {
         let contents = self.master.contents();
-        let mut named = BTreeSet::new();
+        let (mut named, mut roles_with_groups, mut value_files) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
         for (key, object) in tree
             .objects
             .iter()
             .filter(|(_, object)| object.kind == ObjectKind::File)
         {
             let is_template = key.as_bytes().ends_with(TEMPLATE_SUFFIX);
-            if is_template || key.starts_with("inputs/") {
+            let in_role = tree.role_path(key.as_bytes());
+            let is_part = |part| in_role.is_some_and(|path| path.part == part);
+            if in_role.is_some_and(|path| !outline.uses_role(path.role)) {
+                continue;
+            }
+            if is_template || key.starts_with("inputs/") || is_part(RolePart::Rules) {
                 let text = contents.text(&object.digest, MAX_POLICY).unwrap_or_default();
                 named.extend(member_groups(&text, is_template));
+                if let Some(path) = in_role
+                    && looks_up_members(&text, is_template)
+                {
+                    roles_with_groups.insert(path.role);
+                }
+            } else if key.starts_with("values/") && key.ends_with(".toml") || is_part(RolePart::Defaults) {
+                value_files.push(key);
+            }
+        }
+        if !roles_with_groups.is_empty() {
+            for layer in value_files.into_iter().filter_map(|key| tree.values_in(key, &contents)) {
+                named.extend(roles_with_groups.iter().flat_map(|role| layer.texts_below(role)));
             }
         }
         if tree.objects.keys().any(|key| key.ends_with(".cftemplate.age")) {
@@ -32,6 +50,13 @@ impl Staging<'_> {
                 }
             }
         }
+        named
+    }
+
+    /// Adds the groups that templates and rules name. Returns why one of them had to be left out.
+    pub(super) fn add_members(&self, tree: &mut TreeState, outline: &Outline) -> Result<Option<String>, StagingError> {
+        let contents = self.master.contents();
+        let mut named = self.named_groups(tree, outline);
         let groups = outline.groups();
         named.retain(|name| name == "all" || groups.contains(name));
         tree.objects.remove(MEMBERS);

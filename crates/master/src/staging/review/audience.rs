@@ -8,13 +8,16 @@ use serde::Serialize;
 
 use super::Warning;
 use super::refusal::{Cause, Refusal};
-use crate::history::{Inputs, ObjectKind, TreeState, VALUES, class_name, private_files, top_names, value_classes};
+use crate::history::{
+    Inputs, ObjectKind, TreeState, VALUES, class_name, path_of, private_files, top_names, value_classes,
+};
 use crate::registry::MACHINE_DIRECTORIES;
 use crate::registry::access::{Access, Site, is_address_class, is_named_host, network_key};
 use crate::registry::names::{is_in_domain_or_network, is_nameless, own_directories};
 use crate::staging::frozen::below;
 use dsau_base::hosts::HostName;
 use dsau_base::sys::names::addresses_of;
+use dsau_policy::role_paths::ROLES;
 use dsau_policy::{KnownHost, Membership, Outline, canonify};
 
 /// What the name of a directory stands for.
@@ -133,7 +136,27 @@ impl<'a> Privacy<'a> {
             let checked = self.check(directory.as_bstr(), owner, &files);
             Finding::new(directory, owner, files.len(), checked)
         };
-        top_names(self.tree).filter(is_directory).map(finding).collect()
+        top_names(self.tree)
+            .filter(is_directory)
+            .map(finding)
+            .chain(
+                self.site
+                    .outline
+                    .roles()
+                    .iter()
+                    .map(|role| self.finding_about_role(role)),
+            )
+            .collect()
+    }
+
+    /// A role is served like the directory of its group, and to no host if there is no such group.
+    fn finding_about_role(&self, role: &str) -> Finding {
+        let directory = format!("{ROLES}/{role}");
+        let inside = self.tree.below(&directory);
+        let paths = inside.objects.keys().map(|key| path_of(&format!("{directory}/{key}")));
+        let files = Vec::from_iter(paths.filter(|path| self.tree.is_private(path)));
+        let checked = self.check(role.into(), Owner::Group, &files);
+        Finding::new(directory.into(), Owner::Group, files.len(), checked)
     }
 
     /// As [`Privacy::findings`], for `values/CLASS.toml`, or else `values/CLASS`.

@@ -57,7 +57,7 @@ impl<'a> Side<'a> {
         let golden = self
             .login_files
             .iter()
-            .filter(|(_, source)| class_of(source.as_bstr()).is_some_and(has));
+            .filter(|(_, source)| self.tree.class_of(source).is_some_and(has));
         let rules = outline.rules_of(&classes).filter(|(_, applies)| *applies >= least);
         let copied = rules.filter_map(|(rule, _)| {
             let destination =

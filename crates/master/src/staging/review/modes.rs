@@ -96,7 +96,11 @@ impl PrivateFiles {
 /// The files whose modes a copy may take over, with their digests.
 fn sources(tree: &TreeState) -> BTreeMap<BString, &str> {
     let is_source = |key: &str| {
-        key != "recipients" && !key.starts_with('.') && !key.starts_with("inputs/") && !key.starts_with("values/")
+        key != "recipients"
+            && !key.starts_with('.')
+            && !key.starts_with("inputs/")
+            && !key.starts_with("values/")
+            && tree.role_path(key.as_bytes()).is_none_or(|path| !path.is_policy())
     };
     let files = tree
         .objects
@@ -116,6 +120,9 @@ fn is_closed(tree: &TreeState, path: &BString) -> bool {
 
 /// The path of a file without the directory of its class, and without the suffixes of a template and a secret.
 fn place_of(path: &BString) -> &[u8] {
+    if let Some(place) = crate::history::place_of(path) {
+        return &place[1..];
+    }
     let parts = if directory(path).is_some() { 3 } else { 1 };
     let rest = path.splitn_str(parts, "/").last().unwrap_or_default();
     let rest = rest.strip_suffix(SECRET_SUFFIX.as_bytes()).unwrap_or(rest);

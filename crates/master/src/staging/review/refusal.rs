@@ -5,11 +5,12 @@ use std::fmt;
 use bstr::BString;
 
 use dsau_policy::UnreadImport;
+use dsau_policy::role_paths::RolePath;
 
 /// A doubt about who may read a directory of `master_files`. It displays as the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// The name in `master_files`.
+    /// The name in `master_files`, or `roles/NAME`.
     pub directory: BString,
     pub(super) cause: Cause,
 }
@@ -30,8 +31,11 @@ pub(super) enum Cause {
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let directory = &self.directory;
-        let doubt = format!("cannot determine who may read master_files/{directory}");
+        let (directory, path) = match RolePath::of(&self.directory) {
+            Some(path) => (path.role.into(), self.directory.to_string()),
+            None => (self.directory.clone(), format!("master_files/{}", self.directory)),
+        };
+        let doubt = format!("cannot determine who may read {path}");
         match &self.cause {
             Cause::UnknownOwner(file) if file.starts_with(b"values/") => write!(
                 f,
@@ -52,10 +56,7 @@ impl fmt::Display for Refusal {
                 f,
                 "{doubt}: the group {directory} depends on the name of {host}, which is unknown"
             ),
-            Cause::Contradiction => write!(
-                f,
-                "master_files/{directory} is in PublicDirectories, but belongs to a host or group"
-            ),
+            Cause::Contradiction => write!(f, "{path} is in PublicDirectories, but belongs to a host or group"),
         }
     }
 }

@@ -6,7 +6,7 @@ mod comparisons;
 mod unused;
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bstr::ByteSlice;
 use serde_json::Value;
@@ -14,6 +14,7 @@ use serde_json::Value;
 use super::references::template_tags;
 use crate::classes::hard_classes;
 use crate::program::uses::{self, Reader};
+use crate::role_paths::local_name_in;
 use crate::substitution::reference::{all_references, steps, top_name};
 use crate::values::layer::{Kind, Layer, top_key};
 use crate::{Finding, Outline, Pos, Program};
@@ -145,7 +146,8 @@ impl<'l> Audit<'l> {
     /// A name that nothing sets may be optional, so it is a mistake only if the site has one that was probably meant.
     fn unknown_name(&self, missing: &Missing<'_, 'l>, pos: &Pos) -> Option<Finding> {
         let word = missing.word.as_str();
-        if missing.is_first && self.is_other_name(word) {
+        let is_of_role = local_name_in(&pos.file, word).is_some_and(|local| self.other_names.contains(&local));
+        if missing.is_first && (is_of_role || self.is_other_name(word)) {
             return None;
         }
         let names = missing
@@ -206,10 +208,11 @@ impl<'l> Audit<'l> {
     }
 
     /// The findings in the files of values. Call it after all policies and templates.
-    pub fn values(&self, changes: &Changes<'_>) -> Vec<Finding> {
+    /// `roles` says of each role whether it has hosts.
+    pub fn values(&self, changes: &Changes<'_>, roles: &BTreeMap<&str, bool>) -> Vec<Finding> {
         let (keys, mut found) = (
             self.root.descendants(),
-            unused::find(&self.root, &self.missing.borrow(), changes),
+            unused::find(&self.root, &self.missing.borrow(), changes, roles),
         );
         for (_, key) in &keys {
             found.extend(unused::misspelled_elements(key));

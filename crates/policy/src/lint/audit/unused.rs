@@ -1,10 +1,10 @@
 //! Keys that nothing reads. Such a key is a likely mistake if there is a name that it was meant to have, and otherwise a note.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::catalog::{ELEMENT, Key};
 use crate::Finding;
-use crate::values::layer::UNSET;
+use crate::values::layer::{UNSET, top_key};
 use dsau_base::text::is_typo;
 
 /// Elements of a table with which each other one is compared, and unused keys for which a name is looked for.
@@ -19,15 +19,21 @@ pub struct Changes<'a> {
     pub lost: BTreeSet<&'a str>,
 }
 
-/// `missing` are the dotted names that templates ask for in vain.
-pub(super) fn find(root: &Key<'_>, missing: &BTreeSet<String>, changes: &Changes<'_>) -> Vec<Finding> {
+/// `missing` are the dotted names that templates ask for in vain. `roles` says of each whether it has hosts. If so, an unused key
+/// below its name is always a mistake; otherwise nothing shows which keys it uses.
+pub(super) fn find(
+    root: &Key<'_>,
+    missing: &BTreeSet<String>,
+    changes: &Changes<'_>,
+    roles: &BTreeMap<&str, bool>,
+) -> Vec<Finding> {
     let (mut tables, mut unused, mut read) = (vec![root], Vec::new(), Vec::new());
     while let Some(table) = tables.pop() {
         for (word, key) in table.children.iter().filter(|_| !table.is_wholly_used.get()) {
             if key.is_used.get() || *word == ELEMENT {
                 read.extend((table.asked.borrow().contains(*word) || !key.children.is_empty()).then_some(key));
                 tables.push(key);
-            } else {
+            } else if roles.get(top_key(&key.name)) != Some(&false) {
                 unused.push((table, *word, key));
             }
         }
@@ -62,10 +68,20 @@ pub(super) fn find(root: &Key<'_>, missing: &BTreeSet<String>, changes: &Changes
                 .contains(key.name.as_str())
                 .then(|| "another file has lost this key: rename or remove it here too".into())
         };
+        let of_role = || {
+            let (role, _) = roles.get_key_value(top_key(&key.name))?;
+            let known = Vec::from_iter(table.asked.borrow().iter().cloned());
+            Some(if table.name.is_empty() || known.is_empty() {
+                format!("the role {role} has no such value")
+            } else {
+                format!("the role {role} knows these keys here: {}", known.join(", "))
+            })
+        };
         let hint = (at < MAX_COMPARED)
             .then(|| meant(table, word, key))
             .flatten()
-            .or_else(stale);
+            .or_else(stale)
+            .or_else(of_role);
         let used = table
             .children
             .values()

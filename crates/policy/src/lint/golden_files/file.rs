@@ -26,6 +26,8 @@ pub fn may_have_stray_text(text: &[u8]) -> bool {
 pub struct GoldenFile {
     /// Below the top: `web/etc/motd`.
     pub path: BString,
+    /// For a file of a role, whose `path` begins with the role: its path below the top of the site.
+    pub in_role: Option<BString>,
     pub is_dir: bool,
     pub is_link: bool,
     pub mode: u32,

@@ -12,7 +12,7 @@ pub use sources::uncopied_golden_files;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bstr::{BStr, BString, ByteSlice};
+use bstr::{BString, ByteSlice};
 
 use super::file_classes::{ALL, Classes};
 use super::{Finding, SiteNames, stray_text, tokens};
@@ -44,9 +44,7 @@ pub fn golden_files(
     for file in files {
         check.content(file);
         if program.is_survey {
-            check
-                .findings
-                .extend(stray_text(&format!("{dir}/{}", file.path), &file.text, site));
+            check.findings.extend(stray_text(&check.name(file), &file.text, site));
         }
     }
     check.findings
@@ -63,9 +61,16 @@ impl Check<'_> {
         self.findings.push(Finding::warning(check, &pos, message, hint));
     }
 
-    fn pos(&self, path: &BStr, line: u32) -> Pos {
+    fn name(&self, file: &GoldenFile) -> String {
+        match &file.in_role {
+            Some(path) => path.to_string(),
+            None => format!("{}/{}", self.dir, file.path),
+        }
+    }
+
+    fn pos(&self, file: &GoldenFile, line: u32) -> Pos {
         Pos {
-            file: format!("{}/{path}", self.dir).into(),
+            file: self.name(file).into(),
             line,
             col: 1,
         }
@@ -94,25 +99,15 @@ impl Check<'_> {
                     file.path
                 );
                 let hint = "define a group that has both classes".to_string();
-                self.warn(
-                    "golden-directory",
-                    self.pos(file.path.as_bstr(), 1),
-                    message,
-                    Some(hint),
-                );
+                self.warn("golden-directory", self.pos(file, 1), message, Some(hint));
             } else if !file.is_dir {
                 let message = format!("{} is outside the class directories: no host gets it", file.path);
                 let hint = format!("files for every host belong in {ALL}, under their full path: {ALL}/etc/motd");
-                self.warn(
-                    "golden-directory",
-                    self.pos(file.path.as_bstr(), 1),
-                    message,
-                    Some(hint),
-                );
+                self.warn("golden-directory", self.pos(file, 1), message, Some(hint));
             } else if classes.lack(&class) {
                 let near = classes.suggestion(&class);
                 let message = format!("no host has the class {class}, so none gets the files of {}", file.path);
-                self.warn("golden-directory", self.pos(file.path.as_bstr(), 1), message, near);
+                self.warn("golden-directory", self.pos(file, 1), message, near);
             }
         }
     }
@@ -169,10 +164,14 @@ impl Check<'_> {
             let mut candidates = kept.get(&path).into_iter().flatten();
             if let Some(file) = candidates.rfind(|file| self.site.overlaps(file.parts().0, &rule.class)) {
                 let message = format!(
-                    "{path} is changed here and restored from {}/{}: both happen on every run",
-                    self.dir, file.path
+                    "{path} is changed here and restored from {}: both happen on every run",
+                    self.name(file)
                 );
-                let hint = "make the change in the golden file, or remove the golden file";
+                let hint = if file.in_role.is_some() {
+                    "set a value of the role, or put your own version of the file into master_files"
+                } else {
+                    "make the change in the golden file, or remove the golden file"
+                };
                 let check = if rule.section == Section::Disable {
                     "made-and-removed"
                 } else {
@@ -187,13 +186,13 @@ impl Check<'_> {
         let (_, path) = file.parts();
         if file.mode & 0o002 != 0 && path.starts_with(b"/etc/") {
             let message = format!("mode {:o} makes {path} world-writable on the hosts", file.mode);
-            let hint = format!("chmod o-w {}/{}", self.dir, file.path);
-            self.warn("world-writable", self.pos(file.path.as_bstr(), 1), message, Some(hint));
+            let hint = format!("chmod o-w {}", self.name(file));
+            self.warn("world-writable", self.pos(file, 1), message, Some(hint));
         }
         for (number, line) in (1..).zip(file.text.lines()) {
             if let Some(token) = tokens::token(line.as_bstr()) {
                 let message = format!("{token} is a template token that was never replaced");
-                self.warn("unfilled-token", self.pos(file.path.as_bstr(), number), message, None);
+                self.warn("unfilled-token", self.pos(file, number), message, None);
                 break;
             }
         }

@@ -14,6 +14,7 @@ use super::lexer::{Cursor, Predicate, Quoted, is_blank};
 use super::source::Source;
 use crate::classes::expression::is_class_byte;
 use crate::keywords::attr::{self, AttrLookup};
+use crate::role_paths::{RolePath, short_policy_name};
 use crate::{Attr, Attrs, Body, ClassExpr, PolicyError, Pos, Rule, Section};
 use dsau_base::text::DiagnosticKind;
 use dsau_base::text::did_you_mean;
@@ -153,7 +154,10 @@ impl<'a> Parser<'a> {
             }
         }
         self.flush();
-        if self.out.stmts.is_empty() && self.out.errors.is_empty() {
+        // A role may consist of files alone.
+        let is_of_role =
+            RolePath::of(short_policy_name(&self.cursor.source.name).as_bytes()).is_some_and(|path| path.is_policy());
+        if self.out.stmts.is_empty() && self.out.errors.is_empty() && !is_of_role {
             let pos = self.cursor.source.pos(0);
             self.error(pos, "syntax error: the policy is empty", None);
         }

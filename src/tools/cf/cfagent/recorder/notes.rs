@@ -321,7 +321,12 @@ fn names(message: &str, object: &str) -> bool {
 
 /// `cf.main:12` for a file of the inputs directory.
 fn place(inputs: &Path, file: &str, line: u32) -> String {
-    let name = Path::new(file).strip_prefix(inputs);
+    let is_of_role = Path::new(file).starts_with(inputs.with_file_name(dsau_policy::role_paths::ROLES));
+    let name = Path::new(file).strip_prefix(if is_of_role {
+        inputs.with_file_name("")
+    } else {
+        inputs.into()
+    });
     let name = name.map_or(file.into(), |name| name.to_string_lossy());
     format!("{name}:{line}")
 }

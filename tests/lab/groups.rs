@@ -1,5 +1,6 @@
 //! A host gets what the site says about its listed name, and what no longer applies is removed or listed.
 
+mod roles;
 mod units;
 
 use support::lab::{Lab, Ran};

@@ -1,0 +1,81 @@
+//! Finds the rules and defaults of the roles beside a policy. They are read after all its imports, when the groups of the host are known.
+
+use std::path::PathBuf;
+
+use bstr::{BString, ByteSlice};
+
+use super::statements::Import;
+use crate::role_paths::{ROLES, RolePart, RolePath};
+use crate::{ClassExpr, PolicyError, Pos, Program, World, canonify};
+use dsau_base::text::error_text;
+
+#[derive(Default)]
+pub(super) struct RoleFiles {
+    dir: PathBuf,
+    /// Below `dir`, in order.
+    names: Vec<BString>,
+}
+
+pub(super) struct Defaults<'a> {
+    pub role: &'a str,
+    /// Below the top of the site.
+    pub name: String,
+    pub path: PathBuf,
+}
+
+impl RoleFiles {
+    pub fn beside(program: &Program, world: &dyn World) -> Result<RoleFiles, PolicyError> {
+        let dir = match program.files.first().and_then(|entry| world.roles_beside(entry)) {
+            Some(dir) if program.context.site_rules().has_roles => dir,
+            _ => return Ok(RoleFiles::default()),
+        };
+        let mut files = RoleFiles { dir, names: Vec::new() };
+        files.names = world
+            .files_below(&files.dir)
+            .map_err(|cause| files.error(format!("cannot read the roles: {}", error_text(&cause))))?;
+        Ok(files)
+    }
+
+    fn error(&self, message: String) -> PolicyError {
+        let (file, line, col) = (self.dir.to_string_lossy().as_ref().into(), 1, 1);
+        PolicyError::new(&Pos { file, line, col }, message)
+    }
+
+    /// The files of one kind, each with its role.
+    fn of_part(&self, part: RolePart<'static>) -> impl Iterator<Item = (&str, &BString)> {
+        let paths = self
+            .names
+            .iter()
+            .filter_map(|name| Some((RolePath::below_roles(name)?, name)));
+        let paths = paths.filter(move |(path, _)| path.part == part && canonify(path.role) == path.role);
+        paths.map(|(path, name)| (path.role, name))
+    }
+
+    /// Each `role.cf` under the class of its role.
+    pub fn imports(&self) -> impl Iterator<Item = Import> {
+        self.of_part(RolePart::Rules).filter_map(|(role, name)| {
+            Some(Import {
+                class: ClassExpr::parse(role).ok()?,
+                name: self
+                    .dir
+                    .join(name.to_path_lossy())
+                    .into_os_string()
+                    .into_encoded_bytes()
+                    .into(),
+                from: self.error(String::new()),
+                role: Some(role.into()),
+            })
+        })
+    }
+
+    pub fn defaults_of<'a>(&'a self, roles: &'a [String]) -> impl Iterator<Item = Defaults<'a>> {
+        let files = self.of_part(RolePart::Defaults);
+        files
+            .filter(|(role, _)| roles.iter().any(|own| own == role))
+            .map(|(role, name)| Defaults {
+                role,
+                name: format!("{ROLES}/{name}"),
+                path: self.dir.join(name.to_path_lossy()),
+            })
+    }
+}

@@ -1,0 +1,203 @@
+//! What `cfrun --check` makes of roles: the files of each host, and the mistakes that it refuses.
+
+use std::fs;
+
+use assert_cmd::Command;
+use assert_cmd::assert::Assert;
+use predicates::str::contains;
+
+type Files = &'static [(&'static str, &'static str)];
+
+const MAIN: &str = "inputs/cfagent.conf";
+const RULES: &str = "roles/app/role.cf";
+const DEFAULTS: &str = "roles/app/defaults.toml";
+const TEMPLATE: &str = "roles/app/files/etc/x.cftemplate";
+
+#[rustfmt::skip]
+const SITE: Files = &[
+    (MAIN, "control: StrictSite = ( on ) policyhost = ( db ) master_files = ( /var/opt/dsau/cfengine_master/master_files )
+        classes: web = ( web1 web2 ) app = ( web ) base = ( any )
+        copy: $(master_files) dest=/ classdirs=true server=$(policyhost)"),
+    ("inputs/cfrun.hosts", "web1\nweb2\ndb"),
+    (RULES, "copy: $(role)/templates/site.cftemplate dest=/etc/app/$(app.sites).conf"),
+    (DEFAULTS, "port = 80\nsites = {}"),
+    ("roles/app/templates/site.cftemplate", "{{name}}:{{app.port}}"),
+    ("roles/app/files/etc/port.cftemplate", "{{app.port}}"),
+    ("roles/base/role.cf", ""),
+    ("roles/base/files/etc/motd", "base"),
+];
+
+struct Site(tempfile::TempDir);
+
+impl Site {
+    /// Each text is appended to its file.
+    fn with(files: Files) -> Site {
+        let top = tempfile::tempdir().unwrap();
+        for (name, text) in SITE.iter().chain(files) {
+            let path = top.path().join("site").join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(&path, fs::read_to_string(&path).unwrap_or_default() + text + "\n").unwrap();
+        }
+        Site(top)
+    }
+
+    fn check(&self, args: &[&str]) -> Assert {
+        let mut command = Command::new(assert_cmd::cargo::cargo_bin!("cfrun"));
+        command
+            .current_dir(&self.0)
+            .args(["--check", "site"])
+            .args(args)
+            .assert()
+    }
+
+    /// Each name begins with a host. A file that the host does not get is "none".
+    #[track_caller]
+    fn gives(&self, files: Files) {
+        self.check(&["-o", "out"])
+            .success()
+            .stderr("cfrun: no errors for 3 hosts\n");
+        for (name, expected) in files {
+            let text = fs::read_to_string(self.0.path().join("out").join(name));
+            assert_eq!(text.unwrap_or("none".into()).trim(), *expected, "{name}");
+        }
+    }
+}
+
+#[test]
+fn one_role_serves_two_sites() {
+    Site::with(&[]).gives(&[
+        ("web1/etc/port", "80"),
+        ("db/etc/port", "none"),
+        ("db/etc/motd", "base"),
+    ]);
+    let site = Site::with(&[
+        ("values/all.toml", "app.port = 81"),
+        ("values/web2.toml", "app.sites.shop.name = 'a'"),
+    ]);
+    site.gives(&[("web2/etc/app/shop.conf", "a:81"), ("web1/etc/app/shop.conf", "none")]);
+    site.check(&["--explain", "app.port", "web1"])
+        .stdout("81   values/all.toml:1, over 80 in roles/app/defaults.toml:1\n");
+}
+
+#[test]
+fn file_of_the_site_wins_and_settles_a_tie() {
+    Site::with(&[
+        ("roles/app/files/etc/motd", "app"),
+        ("master_files/all/etc/motd", "site"),
+    ])
+    .gives(&[("web1/etc/motd", "site")]);
+}
+
+#[test]
+fn variant_wins_over_its_role_but_not_over_the_site() {
+    Site::with(&[
+        ("roles/app/defaults.linux.toml", "port = 82"),
+        ("roles/base/files.linux/etc/motd", "linux"),
+        ("values/web2.toml", "app.port = 83"),
+    ])
+    .gives(&[
+        ("web1/etc/port", "82"),
+        ("web2/etc/port", "83"),
+        ("db/etc/motd", "linux"),
+    ]);
+}
+
+#[test]
+fn names_of_a_role_are_its_own() {
+    Site::with(&[
+        ("values/all.toml", "role = 'value'\ndir = 'site'"),
+        ("master_files/all/etc/site.cftemplate", "{{role}} {{dir}}"),
+        (
+            RULES,
+            "control: dir = ( a ) classes: on = ( linux ) copy: on:: $(role)/t.cftemplate dest=/$(dir)",
+        ),
+        ("roles/app/t.cftemplate", "{{dir}}{{#if on}} on{{/if}} {{role}}"),
+        (TEMPLATE, "{{dir}}{{#if on}} on{{/if}} {{role}}"),
+        (
+            "roles/base/role.cf",
+            "control: dir = ( b ) classes: on = ( !linux ) copy: $(role)/t.cftemplate dest=/$(dir)",
+        ),
+        ("roles/base/t.cftemplate", "{{dir}}{{#if on}} on{{/if}}"),
+    ])
+    .gives(&[
+        ("web1/etc/x", "a on value"),
+        ("web1/b", "b"),
+        ("web1/etc/site", "value site"),
+    ]);
+}
+
+#[test]
+fn role_is_told_a_group() {
+    Site::with(&[
+        ("values/all.toml", "app.peers = 'web'"),
+        (TEMPLATE, "{{#each (lookup members app.peers)}}{{host}} {{/each}}"),
+        (RULES, "copy: $(role)/peer dest=/peers/$(members[$(app.peers)].host)"),
+        ("roles/app/peer", "yes"),
+    ])
+    .gives(&[
+        ("web1/etc/x", "web1 web2"),
+        ("web1/peers/web2", "yes"),
+        ("web1/peers/db", "none"),
+    ]);
+}
+
+#[test]
+fn role_without_hosts_is_only_a_warning() {
+    let site = Site::with(&[
+        ("roles/mail/role.cf", "directories: /$(mail.dir)"),
+        ("roles/other/files/x.age", ""),
+    ]);
+    site.check(&[]).success().stderr(contains("no host has the role"));
+}
+
+/// The message names the first file.
+#[rustfmt::skip]
+const MISTAKES: &[(&str, Files)] = &[
+    ("did you mean 'port'", &[("values/web.toml", "app.prot = 1")]),
+    ("knows these keys here: port, sites", &[("values/web.toml", "app.port = 1\napp.colour = 1")]),
+    ("uses app.sites.a.colour", &[("values/web.toml", "app.sites.a = { name = 'a', colour = 1 }")]),
+    ("uses app.app", &[(DEFAULTS, "[app]\nport = 1")]),
+    ("app.home, so it is required", &[(RULES, "directories: /$(app.home)")]),
+    ("base.home, so it is required", &[("roles/base/role.cf", "directories: /$(base.home)"), ("roles/base/defaults.toml", "")]),
+    ("app.home, so it is required", &[(TEMPLATE, "{{app.home}}")]),
+    ("wbe", &[(TEMPLATE, "{{#each (lookup members app.g)}}{{/each}}"), (DEFAULTS, "g = 'wbe'")]),
+    ("wbe", &[(TEMPLATE, "{{#each (lookup members app.g)}}{{/each}}{{len members.web}}"), (DEFAULTS, "g = 'wbe'")]),
+    ("cannot define the group", &[(RULES, "classes: canary = ( web1 )")]),
+    ("cannot define the group", &[(RULES, "classes: base = ( any )")]),
+    ("cannot change the setting", &[(RULES, "control: actionsequence = ( tidy )")]),
+    ("cannot change the setting", &[(RULES, "control: StrictSite = ( off )")]),
+    ("cannot change the setting", &[(RULES, "control: policyhost = ( web1 )")]),
+    ("cannot import", &[(RULES, "import: cf.x"), ("inputs/cf.x", "control:")]),
+    ("affects all rules", &[(RULES, "ignore: x")]),
+    ("only a copy can read", &[(RULES, "shellcommands: \"$(role)/setup\"")]),
+    ("does not exist", &[(RULES, "copy: $(role)/x dest=/x")]),
+    ("action=", &[(RULES, "packages: nginx")]),
+    ("mdoe", &[(RULES, "files: /x mdoe=644")]),
+    ("never defined", &[(RULES, "shellcommands: etc_prot_changed:: \"/bin/true\"")]),
+    ("differs between roles/app/files and", &[("roles/base/files/etc/a", "1"), ("roles/app/files/etc/a", "2")]),
+    ("/etc/a", &[("roles/base/role.cf", "copy: $(role)/a dest=/etc/a"), (RULES, "copy: $(role)/a dest=/etc/a"), ("roles/app/a", "1"), ("roles/base/a", "2")]),
+    ("restored from roles/base/files/etc/motd", &[(RULES, "copy: $(role)/a dest=/etc/motd"), ("roles/app/a", "")]),
+    ("cannot have a secret", &[("roles/app/files/etc/key.age", "")]),
+    ("not a class of the system", &[("roles/app/defaults.web1.toml", "port = 1")]),
+    ("no host reads", &[("roles/app/defaults.yml", "")]),
+    ("installed as /app.conf", &[("roles/app/files/app.conf", "")]),
+    ("carriage return", &[("roles/app/files/bin/x", "#!/bin/sh\r")]),
+    ("name of a host", &[("roles/web1/role.cf", "")]),
+    ("built-in", &[("roles/debian/role.cf", "")]),
+    ("rename the directory to a_b", &[("roles/a-b/role.cf", "")]),
+    ("meant to be 'nginx'", &[("roles/nginx/role.cf", ""), (MAIN, "classes: ngnix = ( web )")]),
+    ("need a strict site", &[(RULES, ""), (MAIN, "control: StrictSite = ( off )")]),
+];
+
+#[test]
+fn likely_mistakes_are_errors() {
+    let mut missed = String::new();
+    for (message, files) in MISTAKES {
+        let output = Site::with(files).check(&[]).get_output().clone();
+        let said = String::from_utf8_lossy(&output.stderr);
+        if output.status.code() != Some(1) || !said.contains(message) || !said.contains(files[0].0) {
+            missed += &format!("{files:?}\n{said}\n");
+        }
+    }
+    assert!(missed.is_empty(), "{missed}");
+}
