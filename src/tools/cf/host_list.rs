@@ -37,14 +37,16 @@ mod tests {
 
     #[test]
     fn names_are_folded_without_their_common_domain() {
+        let namesakes = Namesakes::among(&["web".to_string(), "web.x".to_string()]);
         for (names, text) in [
             (&["c1.a.b"][..], "c1.a.b"),
             (&["c1.a.b", "c2.a.b", "c7.a.b"], "c[1-2,7]"),
             (&["c1.a.b", "c2.x"], "c1.a.b,c2.x"),
             (&["127.0.0.1", "127.0.0.2"], "127.0.0.[1-2]"),
             (&["c1.x", "<b>x</b>", "c2.x"], "c[1-2],<b>x</b>"),
+            (&["c1.x", "web.x"], "c1.x,web.x"),
         ] {
-            assert_eq!(folded(names), text);
+            assert_eq!(folded_among(names, &namesakes), text);
         }
     }
 }

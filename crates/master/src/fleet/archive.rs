@@ -482,6 +482,20 @@ mod tests {
     }
 
     #[test]
+    fn short_name_may_be_a_host_of_its_own() {
+        for [gone, staying] in [["web", "web.dc2"], ["web.dc2", "web"]] {
+            let dir = tempfile::tempdir().unwrap();
+            let archive = Archive::below(dir.path());
+            for (name, address) in [(gone, "192.0.2.1"), (staying, "192.0.2.2")] {
+                archive.file(name.as_bytes(), address, name, report(0, 0), 100).unwrap();
+                archive.file_pushed(name, report(0, 0)).unwrap();
+            }
+            assert_eq!(archive.retire(gone).unwrap(), 2);
+            assert!(archive.all().unwrap().iter().all(|stored| stored.name == staying));
+        }
+    }
+
+    #[test]
     fn storage_of_a_host_is_bounded() {
         let dir = tempfile::tempdir().unwrap();
         let archive = Archive::below(dir.path());

@@ -163,6 +163,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn master_is_not_short_for_a_client() {
+        let site = CurrentConfig {
+            policy_host: Some("admin".into()),
+            clients: vec!["admin.dc2".into(), "web".into()],
+            ..CurrentConfig::default()
+        };
+        let found = ["admin", "admin.dc2", "web.dc2"].map(|name| managed_name(&site, name));
+        assert_eq!(found, [None, Some("admin.dc2".into()), None]);
+    }
+
+    #[test]
     fn values_are_read_in_all_notations() {
         for line in [
             "policyhost = ( \"m.a\" )",
