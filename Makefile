@@ -156,12 +156,13 @@ install: $(BUILT)/dsau $(BUILT)/cfservd
 	ln -sfn ../../opt/dsau/sbin/cfrun $(DESTDIR)/usr/bin/cfrun
 	install -d $(OPT)/lib/spellings
 	for name in $(SPELLINGS); do ln -sfn ../../bin/dsau $(OPT)/lib/spellings/$$name || exit 1; done
-	@set -e; put() { [ ! -d "$$2" ] || (cd "$$2" && find . -type f ! -name '.*') | while read -r file; do \
+	@set -e; put() { [ ! -d "$$2" ] || (cd "$$2" && find -L . -type f ! -name '.*') | while read -r file; do \
 		[ -n "$${keep-}" ] && [ -e "$$3/$$file" ] || install -D -m "$$1" "$$2/$$file" "$$3/$$file"; done; }; \
 	put 644 share/templates/cfengine $(OPT)/share/cfengine/templates; \
 	put 644 share/templates/serviceguard $(OPT)/share/serviceguard/templates; \
 	put 644 share/examples $(OPT)/share/cfengine/examples; \
 	put 644 share/site $(OPT)/share/cfengine/site; \
+	put 644 share/roles $(OPT)/share/roles; \
 	put 644 share/doc $(OPT)/share/doc; \
 	put 644 share/mibs $(DESTDIR)/usr/share/snmp/mibs; \
 	put 755 init/init.d $(DESTDIR)$(INITD); \
@@ -174,7 +175,8 @@ install: $(BUILT)/dsau $(BUILT)/cfservd
 	keep=yes; put 644 init/rc.config.d $(DESTDIR)/etc/rc.config.d; \
 	put 644 init/logrotate.d $(DESTDIR)/etc/logrotate.d; \
 	put 644 init/bash_completion.d $(DESTDIR)/etc/bash_completion.d
-	chmod 755 $(OPT)/share/cfengine/site/master_files/*/usr/local/sbin/*
+	@find $(OPT)/share -type f \( -path '*/share/roles/*' -o -path '*/share/cfengine/site/*' \) | while read -r file; do \
+		[ "$$(head -c 2 "$$file")" != '#!' ] || chmod 755 "$$file"; done
 	[ ! -d $(DESTDIR)/sbin ] || [ -e $(DESTDIR)/sbin/init.d ] || ln -sfn ..$(INITD) $(DESTDIR)/sbin/init.d
 	[ -e $(DESTDIR)/etc/cmcluster.conf ] || install -m 644 init/cmcluster.conf $(DESTDIR)/etc/cmcluster.conf
 	install -d $(DESTDIR)/etc/cmcluster/scripts/mscripts

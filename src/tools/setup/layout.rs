@@ -12,7 +12,7 @@ use dsau_base::sys::Paths;
 /// The files of the source tree, with their paths there.
 static FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/installed_files.rs"));
 
-/// Source directory, target directory, mode. Files in a directory `sbin` below it are executable.
+/// Source directory, target directory, mode.
 const DIRECTORIES: &[(&str, &str, u32)] = &[
     (
         "share/templates/cfengine/",
@@ -26,6 +26,7 @@ const DIRECTORIES: &[(&str, &str, u32)] = &[
     ),
     ("share/examples/", "/opt/dsau/share/cfengine/examples/", 0o644),
     ("share/site/", "/opt/dsau/share/cfengine/site/", 0o644),
+    ("share/roles/", "/opt/dsau/share/roles/", 0o644),
     ("share/doc/", "/opt/dsau/share/doc/", 0o644),
     ("share/mibs/", "/usr/share/snmp/mibs/", 0o644),
     ("init/init.d/", "/usr/sbin/init.d/", 0o755),
@@ -37,6 +38,9 @@ const DIRECTORIES: &[(&str, &str, u32)] = &[
     ("init/sysusers.d/", "/usr/lib/sysusers.d/", 0o644),
     ("init/", "/etc/", 0o644),
 ];
+
+/// Sites copy these, so their scripts are executable.
+const WITH_SCRIPTS: [&str; 2] = ["share/site/", "share/roles/"];
 
 /// Directories, with their modes.
 const EMPTY: &[(&str, u32)] = &[
@@ -108,7 +112,11 @@ pub(super) fn entries(paths: &Paths) -> io::Result<Vec<Entry>> {
         } else if let Some((from, to, mode)) = DIRECTORIES.iter().find(|(from, ..)| source.starts_with(from)) {
             entries.push(Entry::file(
                 format!("{to}{}", &source[from.len()..]),
-                if source.contains("/sbin/") { 0o755 } else { *mode },
+                if WITH_SCRIPTS.contains(from) && content.starts_with(b"#!") {
+                    0o755
+                } else {
+                    *mode
+                },
                 content,
             ));
         }
