@@ -2,6 +2,9 @@
 # that other specs use differ between distributions, and would start on an upgrade what the administrator has stopped.
 %global debug_package %{nil}
 %global __strip /bin/true
+# The scripts of roles run on other hosts.
+%global __requires_exclude_from ^/opt/dsau/share/
+%global __brp_mangle_shebangs_exclude_from ^/opt/dsau/share/
 %{!?profile: %global profile dist}
 %{!?_unitdir: %global _unitdir /usr/lib/systemd/system}
 

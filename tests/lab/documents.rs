@@ -91,6 +91,8 @@ fn cookbook(lab: &Lab) {
         "ssh -i /root/deploy deploy@client1 true && ! ssh admin@client3 id deploy",
         "ssh admin@client1 sudo grep s3cret /etc/db.password && ssh admin@client3 test ! -e /etc/db.password",
         "age -d -i /root/admin.key /var/opt/dsau/cfengine_master/master_files/web/etc/db.password.age | grep s3cret",
+        "ssh -i /root/ann ann@client3 sudo -n true",
+        "ssh admin@client1 rsync client3::guides/cookbook.md && ! rsync client3::guides/cookbook.md",
         "cp -r /var/opt/dsau/cfengine_master /tmp/clone && chown -R nobody /tmp/clone && runuser -u nobody -- env PATH=/usr/bin:/bin cfrun --check /tmp/clone",
         "ssh admin@client3 grep Sunday /etc/motd && cfshow --fleet --exit-status",
         "ssh admin@client1 grep repair /etc/motd && ssh admin@client2 grep repair /etc/motd && cfshow --fleet --exit-status",
