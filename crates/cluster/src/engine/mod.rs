@@ -303,6 +303,14 @@ impl<'a> Engine<'a> {
         self.delete(EngineTool::CrmNode, &["--force", "--remove", node])
     }
 
+    /// Whether Corosync has told Pacemaker that a node is a member.
+    pub fn sees_node(&self, node: &str) -> Result<bool, EngineError> {
+        let list = self.tool(EngineTool::CrmNode, &["--list"], "")?;
+        Ok(list
+            .lines()
+            .any(|line| line.split_whitespace().skip(1).eq([node, "member"])))
+    }
+
     /// Whether Pacemaker remembers a node, in the cluster or not.
     pub fn remembers_node(&self, node: &str) -> Result<bool, EngineError> {
         let list = self.tool(EngineTool::CrmNode, &["--list"], "")?;

@@ -25,6 +25,8 @@ const PATCH_TRIES: usize = 10;
 
 /// How long a new node may take to join a running cluster.
 const JOIN: Duration = Duration::from_secs(120);
+/// How long a removed node may stay a member.
+const LEAVE: Duration = Duration::from_secs(60);
 /// How often a step is tried that another change or a passing fault can disturb.
 const TRIES: usize = 5;
 
@@ -94,6 +96,9 @@ pub fn apply(nodes: &ClusterNodes, survey: &Survey, change: &Change, say: Progre
         }
         tell_csync(nodes, state, configuration, MemberEvent::Deleted, &removed, say);
         for node in &removed {
+            // A halted node still runs Corosync, and stays a member until the others have timed out.
+            let is_member = || engine.sees_node(node).unwrap_or(false);
+            wait::poll(LEAVE, Duration::from_millis(500), is_member, |is_member| !is_member);
             match forget_node(&engine, node) {
                 Ok(true) => {}
                 Ok(false) => log::warn!("Pacemaker still lists node {node}"),
