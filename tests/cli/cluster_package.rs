@@ -272,7 +272,7 @@ fn log_that_cannot_be_written_keeps_no_package_down() {
 
 #[test]
 fn full_disk_of_the_log_keeps_no_package_down() {
-    testkit::needs!("root");
+    testkit::needs!("root", "namespaces");
     let node = Node::new();
     node.script("control", "#!/bin/sh\nset -e\necho a line\n");
     let log = node.path("var/adm/cmcluster/log");

@@ -61,7 +61,7 @@ pub fn skip_log() -> Option<PathBuf> {
     env::var_os("DSAU_SKIP_LOG").map(PathBuf::from).or_else(of_nextest)
 }
 
-/// Whether the machine has all of these; skips otherwise. Each is `root` for that user, or a program.
+/// Whether the machine has all of these; skips otherwise. Each is `root` for that user, `namespaces`, or a program.
 #[track_caller]
 pub fn has(needs: &[&str]) -> bool {
     let missing = missing(needs);
@@ -76,6 +76,11 @@ pub fn missing<'a>(needs: &[&'a str]) -> Option<&'a str> {
     let path = env::var_os("PATH").unwrap_or_default();
     needs.iter().copied().find(|need| match *need {
         "root" => !fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0),
+        // Root in an ordinary container may not make any.
+        "namespaces" => !std::process::Command::new("unshare")
+            .args(["-mn", "true"])
+            .output()
+            .is_ok_and(|ran| ran.status.success()),
         program => !env::split_paths(&path).any(|directory| directory.join(program).is_file()),
     })
 }

@@ -23,7 +23,7 @@ pub enum Loss {
 
 /// Gives the calling test its own mounts, which the processes that it starts afterwards share. False if it has to skip.
 pub fn isolate() -> bool {
-    let can_run = testkit::has(&["root", "mkfs.ext4", "python3", "strace"]);
+    let can_run = testkit::has(&["root", "namespaces", "mkfs.ext4", "python3", "strace"]);
     if can_run {
         unshare(CloneFlags::CLONE_NEWNS).unwrap();
         Command::new("mount").args(["--make-rprivate", "/"]).assert().success();

@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn ipv4_is_served_where_bindv6only_is_set() {
-        testkit::needs!("root");
+        testkit::needs!("root", "namespaces");
         let connect = || {
             // The setting belongs to the network of this thread.
             nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).unwrap();

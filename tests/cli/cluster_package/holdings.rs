@@ -27,7 +27,7 @@ released() { not grep -q " $disk " /proc/self/mountinfo; }
 
 #[track_caller]
 pub(crate) fn scenario(node: &Node, script: &str) {
-    testkit::needs!("root", "mkfs.ext4");
+    testkit::needs!("root", "namespaces", "mkfs.ext4");
     install_engine(node.root.path());
     symlink(env!("CARGO_BIN_EXE_cmmodnet"), node.path("opt/dsau/sbin/cmmodnet")).unwrap();
     let agent = node.command("start");

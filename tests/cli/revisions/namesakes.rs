@@ -10,7 +10,7 @@ const CLIENT: &str = "192.0.2.2";
 
 /// Gives this thread a host name, addresses and /etc/hosts. Both addresses are local, but no interface has that of the client.
 pub(crate) fn isolate(kernel_name: &str, own_names: &str) -> Option<tempfile::NamedTempFile> {
-    if !testkit::has(&["root", "ip"]) {
+    if !testkit::has(&["root", "namespaces", "ip"]) {
         return None;
     }
     unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWUTS).unwrap();

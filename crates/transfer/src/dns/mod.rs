@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn hosts_file_counts_without_a_name_server() {
         use nix::mount::{MsFlags, mount};
-        testkit::needs!("root");
+        testkit::needs!("root", "namespaces");
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("hosts"), "192.0.2.9 web9.example.com\n").unwrap();
         std::fs::write(dir.path().join("resolv.conf"), "").unwrap();
