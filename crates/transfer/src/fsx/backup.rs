@@ -51,6 +51,13 @@ impl Backup {
         self.repository.is_none().then_some(path)
     }
 
+    /// The path of the backup if its repository is full. The dot hides it from the wildcards of services.
+    pub fn hidden_path(&self) -> PathBuf {
+        let name = self.name_of(self.path.file_name().unwrap_or_default().as_bytes().as_bstr());
+        self.path
+            .with_file_name(std::ffi::OsStr::from_bytes(&[b".", name.as_slice()].concat()))
+    }
+
     /// The name of a backup: `F.cfsaved`, or `F_EPOCH_Sat_Nov_21_20_46_57_2026_.cfsaved`.
     pub fn name_of(&self, name: &BStr) -> BString {
         let mut saved = BString::from(name.as_bytes());
@@ -125,22 +132,38 @@ pub fn save_unsynced(dir: &Dir, name: &BStr, keep: &Backup) -> io::Result<Saved>
     if moved.is_none() {
         return save_at(dir, name, keep, beside, None);
     }
-    // A full repository must neither stop the change nor lose the old content. A link beside the file needs no room there, and
-    // the dot hides it from the wildcards of services.
-    let hidden = beside.with_file_name(std::ffi::OsStr::from_bytes(&[b".", saved.as_slice()].concat()));
-    let is_hidden = keep.made.0.borrow().contains(&hidden);
-    if !is_hidden {
+    // A full repository must neither stop the change nor lose the old content, which stays as private as it would be there.
+    let hidden = keep.hidden_path();
+    let is_new = !keep.made.0.borrow().contains(&hidden);
+    if is_new {
         match save_at(dir, name, keep, beside.clone(), moved) {
             Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {}
             result => return result,
         }
+        copy_privately(dir, name, hidden.file_name().unwrap_or_default().as_bytes().as_bstr())?;
+        keep.made.0.borrow_mut().insert(hidden.clone());
     }
-    let saved = save_at(dir, name, keep, hidden.clone(), None)?;
     Ok(Saved {
         beside,
         moved: Some(hidden),
-        ..saved
+        is_extra: is_new && keep.stamp.is_some(),
     })
+}
+
+fn copy_privately(dir: &Dir, name: &BStr, second: &BStr) -> io::Result<()> {
+    if !dir.meta(name)?.is_file() {
+        return link_or_copy(dir, name, dir, second);
+    }
+    let mut fresh = StagedFile::new(dir)?;
+    fresh.fill(&mut dir.read(name)?)?;
+    fresh.flush()?;
+    let wanted = Wanted {
+        mode: 0o600,
+        uid: Some(nix::unistd::geteuid().as_raw()),
+        carry: false,
+        ..Wanted::default()
+    };
+    fresh.commit(second, &wanted, None).map(drop)
 }
 
 fn save_at(dir: &Dir, name: &BStr, keep: &Backup, beside: PathBuf, moved: Option<PathBuf>) -> io::Result<Saved> {

@@ -183,10 +183,18 @@ fn remove(run: &mut Run<'_>, copy: &CopyContext<'_>, at: At<'_>) -> io::Result<(
 /// Backups of files that the source has, and directories that `exclude=` names. Excluded files are purged, as in cfengine 2;
 /// `ignore=` protects them.
 fn is_protected(copy: &CopyContext<'_>, source: &SourcePaths<'_>, dir: &Dir, name: &BStr, below: &BStr) -> bool {
-    if copy.options.backup
-        && let Some(original) = below.strip_suffix(BACKUP_SUFFIX)
-        && source.known.iter().any(|known| is_backup_of(original, known))
-    {
+    // With a full repository, the name of a backup begins with a dot.
+    let unhidden = [
+        &below[..below.len() - name.len()],
+        name.strip_prefix(b".").unwrap_or(name).as_bstr(),
+    ]
+    .map(|part| part.as_bytes())
+    .concat();
+    let is_backup = |path: &[u8]| {
+        let original = path.strip_suffix(BACKUP_SUFFIX);
+        original.is_some_and(|original| source.known.iter().any(|known| is_backup_of(original, known)))
+    };
+    if copy.options.backup && (is_backup(below) || is_backup(&unhidden)) {
         return true;
     }
     let is_dir = || matches!(copy.files.look(dir, name, &copy.target_path(below)), Ok(Some(meta)) if meta.is_dir());
