@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::references::template_tags;
 use crate::classes::hard_classes;
 use crate::program::uses::{self, Reader};
-use crate::role_paths::local_name_in;
+use crate::role_paths::{RolePath, local_name_in};
 use crate::substitution::reference::{all_references, steps, top_name};
 use crate::values::layer::{Kind, Layer, top_key};
 use crate::{Finding, Outline, Pos, Program};
@@ -201,6 +201,10 @@ impl<'l> Audit<'l> {
         let message = format!("nothing sets '{word}'");
         let mut finding = match hint {
             Some(_) => Finding::warning("unknown-name", pos, message, hint),
+            // A role has optional fields that this site does not use.
+            None if RolePath::of(pos.file.as_bytes()).is_some_and(|path| self.outline.uses_role(path.role)) => {
+                return None;
+            }
             None => Finding::note("unknown-name", pos, message),
         };
         finding.what.kind = Some(Box::new(DiagnosticKind::UnsetName(word.into())));
