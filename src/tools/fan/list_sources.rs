@@ -168,12 +168,8 @@ impl ListSources for SystemSources {
         let addresses = |name: &str| (name, 0).to_socket_addrs().ok().map(Vec::from_iter);
         match addresses(short).and_then(|short| Some((short, addresses(full)?))) {
             Some((short, full)) => short.iter().any(|address| full.contains(address)),
-            None => full.trim_end_matches('.').matches('.').count() > 1 && !self.are_namesakes(short, full),
+            None => full.trim_end_matches('.').matches('.').count() > 1,
         }
-    }
-
-    fn are_namesakes(&mut self, short: &str, full: &str) -> bool {
-        !HostName::new(short).is_same_host(full)
     }
 
     fn note(&mut self, note: ListNote) {

@@ -43,9 +43,10 @@ fn newest(status: &HostStatus, zone: &TimeZone) -> String {
 pub(super) fn check(store: &Store, selection: &Selection, zone: &TimeZone, json: bool) -> Result<Exit, Fail> {
     let store = &Store::open(store.dir()).map_err(failed)?;
     let listed = store.hosts().map_err(failed)?;
-    let exit = selection.check(&listed.iter().map(|host| host.name.as_str()).collect::<Vec<_>>())?;
+    let names = Vec::from_iter(listed.iter().map(|host| host.name.clone()));
+    let exit = selection.check(&names)?;
     let is_logging_in = |host: &HostStatus| matches!(host.problems.first(), Some(Problem::NotConnected));
-    let look = || statuses(store, |name| selection.contains(name));
+    let look = || statuses(store, |name| selection.contains(name, &names));
     let is_final = |hosts: &Result<Vec<_>, _>| !hosts.iter().flatten().any(is_logging_in) || !store.is_collecting();
     let hosts = wait::poll(LOGIN_TIME, Duration::from_millis(200), look, is_final).map_err(failed)?;
     let width = hosts.iter().map(|host| host.name.len()).fold(4, usize::max);

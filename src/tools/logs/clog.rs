@@ -196,7 +196,7 @@ fn reach(options: &Options) -> Result<Option<Reach>, Fail> {
 fn warn_of_idle_exclusions(lists: &[String], logs: &[Log]) {
     for list in lists {
         let selection = Selection::parse(std::slice::from_ref(list), &[]);
-        if selection.is_ok_and(|selection| !logs.iter().any(|log| selection.contains(&log.name))) {
+        if selection.is_ok_and(|selection| !logs.iter().any(|log| selection.contains(&log.name, &[]))) {
             stderr_line(&format!("clog: warning: -x {list} excludes no host"));
         }
     }
@@ -220,11 +220,12 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if logs.is_empty() {
         Store::open(store.dir()).map_err(failed)?;
     }
-    let exit = selection.check(&logs.iter().map(|log| log.name.as_str()).collect::<Vec<_>>())?;
+    let names = Vec::from_iter(logs.iter().map(|log| log.name.clone()));
+    let exit = selection.check(&names)?;
     if !options.quiet {
         warn_of_idle_exclusions(&options.exclude, &logs);
     }
-    logs.retain(|log| selection.contains(&log.name));
+    logs.retain(|log| selection.contains(&log.name, &names));
     if !options.quiet {
         let hosts: HashSet<&str> = logs.iter().map(|log| log.host.as_str()).collect();
         check::warn_of_outages(&store, |name| hosts.contains(name), &zone);
@@ -267,7 +268,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             logs.retain(|log| {
                 *selected
                     .entry(log.name.clone())
-                    .or_insert_with(|| selection.contains(&log.name))
+                    .or_insert_with(|| selection.contains(&log.name, &names))
             });
             let logs = follower.advance(logs);
             match &mut context {

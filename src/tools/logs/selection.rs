@@ -34,27 +34,29 @@ impl Selection {
         })
     }
 
-    pub fn contains(&self, name: &str) -> bool {
+    /// Where `known` has a host's name in another spelling too, the two may be namesakes, and the resolver decides.
+    pub fn contains(&self, name: &str, known: &[String]) -> bool {
+        let alike = || {
+            known
+                .iter()
+                .map(String::as_str)
+                .filter(|other| hosts::HostName::new(name).is_alike(other))
+        };
         let matches = |filter: &HostFilter| {
-            let mut set: HostSet = Host::named(name).into_iter().collect();
+            let mut set: HostSet = alike().chain([name]).flat_map(Host::named).collect();
             filter.remove_from(&mut set, &mut *self.sources.borrow_mut());
-            set.is_empty()
+            !Host::named(name).is_ok_and(|host| set.contains(&host))
         };
         (self.included.is_empty() || self.included.iter().any(matches)) && !self.excluded.iter().any(matches)
     }
 
     /// Reports the names in `-w` that have no logs, so that a typing error does not look like a quiet host.
-    pub fn check(&self, known: &[&str]) -> Result<Exit, Fail> {
+    pub fn check(&self, known: &[String]) -> Result<Exit, Fail> {
         let mut unknown = self.named.clone();
-        unknown.retain(|host| {
-            let typed = hosts::HostName::new(&host.name);
-            let is_selected =
-                |name: &&str| typed.is_alike(name) && (typed.domain().is_none() || typed.is_same_host(name));
-            !known.iter().any(is_selected)
-        });
+        unknown.retain(|host| !known.iter().any(|name| hosts::HostName::new(name).is_alike(&host.name)));
         let unknown = hosts::fold(&unknown);
         let has_lists = !self.included.is_empty() || !self.excluded.is_empty();
-        if has_lists && !known.iter().any(|name| self.contains(name)) {
+        if has_lists && !known.iter().any(|name| self.contains(name, known)) {
             let names = if unknown.is_empty() {
                 "the selected hosts"
             } else {

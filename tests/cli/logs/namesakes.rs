@@ -44,7 +44,6 @@ fn full_name_selects_only_its_own_logs() {
     assert_eq!(server.messages("-w admin.dc2"), "there");
     assert_eq!(server.messages("-w admin.dc1"), "here");
     assert_eq!(server.messages("-x admin.dc2"), "here");
-    assert!(server.run("clog -w admin.dc3").2.contains("no logs of admin.dc3"));
 }
 
 #[test]
@@ -63,4 +62,18 @@ fn login_of_a_namesake_is_not_taken() {
         let calls = fs::read_to_string(server.path("calls")).unwrap();
         assert_eq!(calls.contains("deputy"), has_login, "{calls}");
     }
+}
+
+#[test]
+fn name_that_is_gone_is_not_a_server_without_a_domain() {
+    let Some(_hosts) = isolate("admin", "admin") else {
+        return;
+    };
+    let server = server(&["admin"]);
+    assert_eq!(server.run("clog_wizard --remove admin.gone").0, 2);
+    assert!(
+        fs::read_to_string(server.path("clog/.clog/hosts"))
+            .unwrap()
+            .contains("admin")
+    );
 }

@@ -119,21 +119,16 @@ fn master_without_a_domain() {
     check_told_apart("admin", "admin", "admin");
 }
 
+/// A host may have a second address under its other name, so an exclusion errs towards excluding.
 #[test]
-fn full_name_excludes_only_its_own_machine() {
+fn full_name_excludes_the_short_one_unless_both_are_listed() {
     let Some(_hosts) = isolate("admin", "admin.dc1 admin") else {
         return;
     };
-    for (excluded, rest) in [
-        ("admin.dc1", "db,web"),
-        ("web.dc1", "admin,db"),
-        ("admin.dc2,web.dc2", "admin,db,web"),
-        ("admin.gone,web.gone", "admin,db,web"),
-        ("db.dc2", "admin,web"),
-    ] {
+    for (excluded, rest) in [("web.dc2", "admin,admin.dc2"), ("admin.dc2", "admin,web")] {
         let mut chosts = Command::new(assert_cmd::cargo::cargo_bin!("chosts"));
         chosts
-            .args(["admin,db,web", "-x", excluded])
+            .args(["admin,admin.dc2,web", "-x", excluded])
             .assert()
             .stdout(format!("{rest}\n"));
     }

@@ -94,7 +94,15 @@ impl<'a> HostName<'a> {
             return false;
         }
         let full = if self.domain().is_some() { self } else { HostName(other) };
-        same_host(self.0, other) || machine_called(full.short()).is_none_or(|machine| full.is_this_machine(&machine))
+        if same_host(self.0, other) {
+            return true;
+        }
+        let Some(machine) = machine_called(full.short()) else {
+            return true;
+        };
+        // The name of a retired namesake no longer resolves.
+        let is_known = same_host(full.0, &machine.name) || !addresses_of(full.0).is_empty();
+        is_known && full.is_this_machine(&machine)
     }
 
     /// Whether this name, as somebody has typed it, can mean a listed host. It is [`HostName::is_same_host`], except that the short
@@ -173,7 +181,7 @@ impl<'a> HostName<'a> {
     }
 }
 
-/// The machine that a short name leads to from here; `None` if the name is unknown.
+/// The machine that a short name leads to from here; `None` for another machine whose domain is unknown.
 fn machine_called(short: &str) -> Option<ThisMachine> {
     let (mut name, mut addresses) = (short.to_string(), addresses_of(short));
     if HostName(short).has_own_label() {
@@ -186,6 +194,10 @@ fn machine_called(short: &str) -> Option<ThisMachine> {
         name = canonical_name(short)
             .filter(|full| HostName(full).is_alike(short))
             .unwrap_or(name);
+    }
+    // A short name in /etc/hosts often has the address of a second network.
+    if HostName(&name).domain().is_none() && !HostName(short).has_own_label() {
+        return None;
     }
     Some(ThisMachine {
         name,

@@ -89,10 +89,6 @@ pub trait ListSources {
     fn same_machine(&mut self, _short: &str, _full: &str) -> bool {
         false
     }
-    /// Whether a short name is known to be another machine than a full name that begins with it.
-    fn are_namesakes(&mut self, _short: &str, _full: &str) -> bool {
-        false
-    }
     fn note(&mut self, _note: ListNote) {}
 }
 

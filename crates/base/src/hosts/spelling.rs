@@ -57,11 +57,6 @@ fn same_machine(one: &Host, other: &Host, sources: &mut dyn ListSources) -> bool
     }
 }
 
-/// A short name selects hosts in all domains, but a full name only its own machine.
-fn selects(named: &Host, host: &Host, sources: &mut dyn ListSources) -> bool {
-    kind(&named.name) == NameKind::Short || !sources.are_namesakes(&host.name, &named.name)
-}
-
 /// The hosts of `set` that `other` names in another spelling. Where `set` has both spellings, they may be two machines, and
 /// `sources` decides.
 pub(super) fn named_otherwise(set: &HostSet, other: &HostSet, sources: &mut dyn ListSources) -> HostSet {
@@ -70,7 +65,6 @@ pub(super) fn named_otherwise(set: &HostSet, other: &HostSet, sources: &mut dyn 
         if named.covers_login(host)
             && !other.contains(host)
             && (!set.contains(named) || same_machine(host, named, sources))
-            && selects(named, host, sources)
         {
             found.insert(host.clone());
         }
@@ -100,11 +94,7 @@ pub fn symmetric_difference(set: &mut HostSet, other: &HostSet, sources: &mut dy
     if !sources.names_as_written() {
         for (host, named) in pairs(set, other) {
             let ambiguous = set.contains(named) || other.contains(host);
-            if same_login(host, named)
-                && (!ambiguous || same_machine(host, named, sources))
-                && selects(named, host, sources)
-                && selects(host, named, sources)
-            {
+            if same_login(host, named) && (!ambiguous || same_machine(host, named, sources)) {
                 common.insert(host.clone());
                 common.insert(named.clone());
             }

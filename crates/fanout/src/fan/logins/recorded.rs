@@ -41,7 +41,7 @@ fn find<'a>(clients: &[&'a Host], name: &str) -> Option<&'a Host> {
     let mut alike = clients
         .iter()
         .copied()
-        .filter(|client| HostName::new(name).can_mean(&client.name));
+        .filter(|client| HostName::new(&client.name).is_alike(name));
     let first = alike.next()?;
     exact.or(alike
         .all(|other| other.user == first.user && other.port == first.port)

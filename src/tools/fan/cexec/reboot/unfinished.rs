@@ -21,7 +21,7 @@ struct PastTurn {
 
 impl PastTurn {
     fn is_of(&self, host: &Host) -> bool {
-        self.host.port == host.port && HostName::new(&self.host.name).is_same_host(&host.name)
+        self.host.port == host.port && HostName::new(&self.host.name).is_alike(&host.name)
     }
 }
 
