@@ -144,7 +144,7 @@ fn unwatched_copy_is_applied_and_listed() {
     assert_ran(&ran, 1, "The change of W/etc/motd was not recorded");
     let files = ["etc/added", "etc/motd", "etc/.motd.cfsaved"].map(|name| client.read(name));
     assert_eq!(files, ["new\n", "new\n", "own\n"]);
-    let backup = std::fs::metadata(client.w().join(name)).unwrap("etc/.motd.cfsaved")).unwrap();
+    let backup = std::fs::metadata(client.w().join("etc/.motd.cfsaved")).unwrap();
     assert_eq!(std::os::unix::fs::MetadataExt::mode(&backup) & 0o777, 0o600);
 }
 
