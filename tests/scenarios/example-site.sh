@@ -3,7 +3,7 @@
 
 # The machines share the packages of this one, so these are removed from them first.
 version=$(apt-cache depends postgresql | sed -n 's/.*Depends: postgresql-//p')
-PACKAGES=(haproxy nftables nginx nginx-common nginx-light postfix prometheus-node-exporter redis-server redis-tools postgresql
+PACKAGES=(haproxy libsasl2-modules nftables nginx nginx-common nginx-light postfix prometheus-node-exporter redis-server redis-tools postgresql
     "postgresql-$version" postgresql-client "postgresql-client-$version" postgresql-common postgresql-client-common ssl-cert)
 repository=$PROJECT/target/repository-$(cut -d. -f1 /etc/debian_version)
 
@@ -84,9 +84,9 @@ base_works() {
 }
 
 database_works() {
-    holds db 'PGPASSWORD=$(cat /var/opt/dsau/cfengine/values/shop/db_password) psql -XAtw -h localhost -U shop -c "SELECT user" | grep -x shop'
+    holds db 'PGPASSWORD=$(cat /var/opt/dsau/cfengine/values/shop/postgresql/users/shop/password) psql -XAtw -h localhost -U shop -c "SELECT user" | grep -x shop'
     must db 'PGPASSWORD=wrong psql -Xw -h localhost -U shop -c "" 2>&1 | grep "authentication failed"'
-    must db 'REDISCLI_AUTH=$(cat /var/opt/dsau/cfengine/values/shop/redis_password) redis-cli ping | grep PONG && redis-cli ping | grep NOAUTH'
+    must db 'REDISCLI_AUTH=$(cat /var/opt/dsau/cfengine/values/shop/redis/password) redis-cli ping | grep PONG && redis-cli ping | grep NOAUTH'
 }
 
 services_work() {

@@ -1,4 +1,5 @@
-//! The example site as share/doc/site.md sets it up, without a master.
+//! The example site as share/doc/site.md sets it up, without a master. Most tests use `tests/data/imported-site`, which has
+//! the same services in imported files instead of roles.
 
 use std::fs;
 use std::path::PathBuf;
@@ -8,7 +9,7 @@ use assert_cmd::assert::OutputAssertExt;
 use serde_json::Value;
 
 const SETUP: &str = r#"
-cp -r "$PROJECT/share/site/." .
+cp -rL "$PROJECT/$source/." .
 for name in cf.main update.conf cfagent.conf cfservd.conf; do
     "$CRENDER" -D POLICYHOST_NAME=master.example.com -D 'CFSERVD_DOMAIN_LIST=*.example.com' \
         -o inputs/$name "$PROJECT/share/templates/cfengine/$name.template"
@@ -17,8 +18,8 @@ sed -Ei '/^## Example (strict|files|schedule):/,/^$/s/^#([^#])/\1/' inputs/cf.ma
 echo 'import: any:: cf.site' >>inputs/cf.main
 printf '%s.example.com\n' lb web1 web2 db >inputs/cfrun.hosts
 age-keygen 2>/dev/null | age-keygen -y >recipients
-mkdir values/shop
-for name in values/shop/db_password values/shop/redis_password master_files/balancers/etc/haproxy/site.pem; do
+for name in $secrets master_files/balancers/etc/haproxy/site.pem; do
+    mkdir -p "$(dirname $name)"
     echo hunter2 | age -R recipients -o $name.age
 done"#;
 
@@ -26,8 +27,13 @@ pub struct Example(tempfile::TempDir);
 
 impl Example {
     pub fn new() -> Example {
+        let secrets = "values/shop/db_password values/shop/redis_password";
+        Example::copy_of("tests/data/imported-site", secrets)
+    }
+
+    fn copy_of(source: &str, secrets: &str) -> Example {
         let site = Example(tempfile::tempdir().unwrap());
-        site.sh(SETUP);
+        site.sh(&format!("source={source} secrets='{secrets}'{SETUP}"));
         site
     }
 
@@ -74,6 +80,13 @@ pub fn findings_of(command: &mut Command) -> (i32, Vec<Value>) {
 #[test]
 fn example_has_no_finding() {
     testkit::needs!("age");
+    let secrets = "values/shop/postgresql/users/shop/password values/shop/redis/password";
+    assert_eq!(Example::copy_of("share/site", secrets).check(&["-v"]), (0, Vec::new()));
+}
+
+#[test]
+fn imported_site_has_no_finding() {
+    testkit::needs!("age");
     assert_eq!(Example::new().check(&["-v"]), (0, Vec::new()));
 }
 
@@ -82,7 +95,7 @@ fn examples_of_the_wizard_have_no_finding() {
     testkit::needs!("age");
     let site = Example::new();
     site.sh(r#"
-        rm -r values templates master_files $(cd "$PROJECT/share/site" && echo inputs/*)
+        rm -r values templates master_files $(cd "$PROJECT/tests/data/imported-site" && echo inputs/*)
         sed -Ei '$d; /^## Example /,/^$/s/^#([^#])/\1/' inputs/cf.main
         for name in nginx ntp sshd user; do cp "$PROJECT/share/templates/cfengine/cf.$name.template" inputs/cf.$name; done
         for name in etc/motd etc/hosts etc/chrony.conf etc/ssh/sshd_config etc/nginx/nginx.conf etc/cmcluster/cmclnodelist \

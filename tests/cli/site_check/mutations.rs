@@ -1,4 +1,4 @@
-//! One mistake at a time in the example site. The check must fail, and name the file that has it, unless the rules stay the same.
+//! One mistake at a time in the imported site. The check must fail, and name the file that has it, unless the rules stay the same.
 //!
 //! `DSAU_SEED` chooses other mistakes. The names that cfcheck(7) lists under LIMITS are left alone, because they have no second
 //! place to be compared with.
@@ -163,7 +163,7 @@ fn try_mistakes(stride: usize) {
             missed.push(format!("{kind}: {file}: {what} (status {status})"));
         }
     };
-    site.sh("(cd \"$PROJECT/share/site\" && find * -type f) | LC_ALL=C sort >list");
+    site.sh("(cd \"$PROJECT/tests/data/imported-site\" && find * -type f) | LC_ALL=C sort >list");
     let list = fs::read_to_string(site.path("list")).unwrap();
     let mut harmless = 0;
     site.with(ADDED, || {
