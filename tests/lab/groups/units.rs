@@ -137,3 +137,16 @@ fn instances_end_with_their_template() {
     site.ok(ROLLBACK);
     site.client("systemctl is-enabled shop@manual; for shop in shop@red shop@blue; do systemctl is-active $shop; systemctl is-enabled $shop; done");
 }
+
+#[test]
+fn service_that_stays_keeps_its_drop_in() {
+    let Some(site) = Site::with_systemd() else { return };
+    site.0
+        .write("client1", "/etc/systemd/system/shop.service", "[Service]\nType=exec\n");
+    site.push(
+        r"put master_files/web/etc/systemd/system/shop.service.d/start.conf $'[Service]\nExecStart=/bin/sleep 7777'
+        rules 'services: web:: shop settle=0'",
+    );
+    site.push("web nobody");
+    site.client("systemctl daemon-reload; systemctl restart shop");
+}

@@ -83,8 +83,17 @@ pub(super) fn reader_of<'p>(query: &Query<'_>, promised: &'p Promised, path: &Pa
     let Subject::Service(name) = &promised.subject else {
         return None;
     };
-    let own = Spec::named(name).environment(query.paths);
-    Scope::below(promised.watch.iter().cloned().map(Into::into).chain(own))
-        .contains(path)
-        .then_some(name.as_str())
+    let spec = Spec::named(name);
+    let watched = Scope::below(
+        promised
+            .watch
+            .iter()
+            .cloned()
+            .map(Into::into)
+            .chain(spec.environment(query.paths)),
+    );
+    let is_drop_in = path.parent().and_then(Path::extension).is_some_and(|end| end == "d")
+        && path.extension().is_some_and(|end| end == "conf")
+        && spec.needs_daemon_reload(query.paths, &[path.into()].into());
+    (watched.contains(path) || is_drop_in).then_some(name.as_str())
 }
