@@ -110,5 +110,8 @@ pub fn local_name_in(file: &str, name: &str) -> Option<String> {
 
 /// The hint for a value that a role uses, and that nothing sets.
 pub fn required_value(name: &str) -> String {
-    format!("the role has no default for {name}, so it is required: set it in values/ for a class of these hosts")
+    let secret = name.replace('.', "/");
+    format!(
+        "the role has no default for {name}, so it is required: set it in values/GROUP.toml, or encrypt it to values/GROUP/{secret}.age"
+    )
 }

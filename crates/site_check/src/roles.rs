@@ -102,9 +102,17 @@ impl Site {
                     .iter()
                     .any(|source| source.starts_with(dir.as_bytes()) || source == ROLES)
             };
-            if (has("defaults.toml") || has("files")) && !is_copied() {
+            let is_empty = self
+                .tree
+                .entries
+                .get(dir.as_bytes())
+                .is_some_and(|entry| entry.kind == Kind::Dir)
+                && Tree::below(&self.tree.entries, dir.as_bytes()).next().is_none();
+            if (is_empty || has("defaults.toml") || has("files")) && !is_copied() {
                 let message = format!("{dir} has no {ROLE_RULES}, so it is not a role");
-                let hint = Some(format!("create {dir}/{ROLE_RULES}, which may be empty"));
+                let hint = Some(format!(
+                    "create {dir}/{ROLE_RULES}, which may be empty; for a submodule, run 'git submodule update --init'"
+                ));
                 found.push(Finding::warning(
                     UNUSED_ROLE,
                     &self.tree.pos(dir.as_bytes(), 1),
@@ -149,6 +157,12 @@ fn layout_mistake(place: RolePath<'_>, entry: &Entry) -> Option<(String, &'stati
         let hint = "files/ is laid out like a host, as in files/etc/motd; what a rule copies belongs in templates/";
         return Some((format!("the file would be installed as {}", path.as_bstr()), hint));
     }
+    if place.place() == Some(b"/all") {
+        return Some((
+            "the files in it would be installed below /all".into(),
+            "a role has no class directories; move them up into files/",
+        ));
+    }
     let name = entry
         .path
         .splitn_str(3, "/")
@@ -156,7 +170,10 @@ fn layout_mistake(place: RolePath<'_>, entry: &Entry) -> Option<(String, &'stati
         .to_str_lossy()
         .to_ascii_lowercase();
     let stem = name.split(['.', '_', '-']).next()?;
-    let is_meant = ["default", "defaults", "file", "files", "values", "vars"].contains(&stem)
+    let is_meant = [
+        "default", "defaults", "file", "files", "handlers", "tasks", "values", "vars",
+    ]
+    .contains(&stem)
         || is_typo(stem, "defaults")
         || name.ends_with(".cf");
     let hint = "a role has role.cf, defaults.toml, files/ and templates/; see cfroles(5)";

@@ -17,6 +17,8 @@ fn only_its_hosts_get_a_role() {
     (0..20).for_each(|number| site.write(&format!("roles/plain/files/{number}"), "plain"));
     symlink("../app/files", site.path("roles/plain/link")).unwrap();
     site.cfrun(&[]).success();
+    fs::remove_file(site.path("roles/app/role.cf")).unwrap();
+    site.cfrun(&[]).code(1).stderr(contains("has lost its role.cf"));
     for name in FILES {
         let [app, unused] = ["app", "unused"].map(|role| format!("roles/{role}/{name}"));
         assert_eq!(site.get(0, &app).unwrap(), "# app");

@@ -109,6 +109,8 @@ pub enum Doubt {
     LostLogin { host: String, file: BString },
     #[error("the group {0} is no longer defined, so its hosts will lose the files of master_files/{0}")]
     LostGroup(String),
+    #[error("roles/{0} has lost its role.cf, so its hosts will lose the role, and every host can read its files")]
+    LostRole(String),
 }
 
 fn shallow(is_shallow: bool) -> &'static str {

@@ -190,6 +190,9 @@ impl Prepared<'_> {
         if let (Some(group), Kind::Push) = (review.lost_group.clone(), request.kind) {
             request.settle(Doubt::LostGroup(group), operator)?;
         }
+        if let (Some(role), Kind::Push) = (review.lost_role.clone(), request.kind) {
+            request.settle(Doubt::LostRole(role), operator)?;
+        }
         if review.ends_strict && request.kind == Kind::Push {
             request.settle(Doubt::EndsStrict, operator)?;
         }

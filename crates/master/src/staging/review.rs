@@ -133,6 +133,8 @@ pub struct Review {
     pub lost_login: Option<(String, BString)>,
     /// On a strict site: a group that is no longer defined, while its directory still has files.
     pub lost_group: Option<String>,
+    /// A directory that is no longer a role.
+    pub lost_role: Option<String>,
     /// The opened files that a rule keeps private: by the last push, and after [`Review::opened`] by this one.
     private_by_rule: BTreeSet<BString>,
     /// Those of them that were never private on the master, under their former names.
@@ -363,6 +365,7 @@ impl Staging<'_> {
                     ))
                 };
                 review.lost_login = review.lost_login.or_else(|| moving.iter().find_map(lost));
+                review.lost_role = review.lost_role.or_else(|| losses::lost_role(sides));
                 review.lost_group = review.lost_group.or_else(|| losses::lost_group(sides, &moving));
             }
             review.ends_strict |= old_outline.site_rules().is_strict() && !rules.is_strict();

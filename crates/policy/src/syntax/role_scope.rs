@@ -206,6 +206,15 @@ impl RoleScope<'_> {
                 "$(role) is a directory of the master, which only a copy can read".into(),
                 "put the file below files/, as in files/usr/local/sbin, and name its path on the host",
             ),
+            Stmt::Rule(rule, _)
+                if rule.section == Section::Copy && !matches!(rule.promiser.first(), Some(b'/' | b'$')) =>
+            {
+                (
+                    &rule.pos,
+                    format!("the source {} is not an absolute path", rule.promiser),
+                    "a file of the role begins with $(role)/, as in $(role)/templates/NAME",
+                )
+            }
             _ => return None,
         };
         Some(source.error_at(pos.clone(), message).with_hint(Some(hint.into())))

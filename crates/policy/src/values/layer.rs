@@ -167,6 +167,15 @@ impl Layer {
                 format!("the defaults of a role cannot have {UNSET}"),
             ));
         }
+        if let Some(node) = table
+            .get(role)
+            .filter(|node| matches!(&node.kind, Kind::Table(keys) if !keys.is_empty()))
+        {
+            let hint = format!("leave out [{role}]: each key of this file gets the name of the role by itself");
+            return Err(
+                PolicyError::new(&node.pos, format!("these keys would be below {role}.{role}")).with_hint(Some(hint)),
+            );
+        }
         let mut layer = Layer::default();
         // A rule would take an empty table for a list without elements, and be skipped instead of asking for its value.
         if !table.is_empty() {

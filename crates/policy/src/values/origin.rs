@@ -19,6 +19,16 @@ pub struct Origin {
 }
 
 impl Origin {
+    /// For messages: the element for which a template is rendered.
+    pub fn element(&self) -> Option<String> {
+        let (list, key, node) = self.elements.last()?;
+        Some(format!(
+            "{list}{} ({})",
+            key.as_ref().map(|key| format!(".{key}")).unwrap_or_default(),
+            node.place()
+        ))
+    }
+
     /// The lists whose elements a template sees, each by the last part of its name.
     pub fn lists(&self) -> impl Iterator<Item = &str> {
         self.elements.iter().map(|(name, ..)| name.as_str())

@@ -85,7 +85,8 @@ impl<'s> Host<'s> {
                 if template.arguments().any(|name| data.is_unknown(name)) && !name.is_some_and(is_nowhere) {
                     return None;
                 }
-                let hint = name.and_then(|name| self.hint_for(name));
+                let of_element = || Some(format!("it is rendered for {}", source.origin()?.element()?));
+                let hint = name.and_then(|name| self.hint_for(name).or_else(of_element));
                 Some(tree.template_error(path, error).with_hint(hint))
             });
         error.clone()

@@ -1,5 +1,6 @@
 //! The paths of a host that several class directories have.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,7 +11,7 @@ use super::{Host, Prepared, Source, selection};
 use crate::tree::{ENCRYPTED, Tree};
 use dsau_agent::BytesPath;
 use dsau_policy::data::{Rank, TEMPLATE_SUFFIX};
-use dsau_policy::{Membership, PolicyError};
+use dsau_policy::{Finding, Membership, PolicyError};
 use dsau_transfer::fsx::{Entry, Kind};
 
 /// An object in a class directory.
@@ -84,6 +85,28 @@ impl Host<'_> {
             }
         }
         errors
+    }
+
+    /// The copies in roles whose destination comes from a value, and is a golden file too. The lint finds the fixed destinations.
+    pub fn copies_over_golden_files(&self, prepared: &Prepared) -> Vec<Finding> {
+        if self.site.tree.roles.is_empty() {
+            return Vec::new();
+        }
+        let sources = self.sources(prepared);
+        let golden = LazyCell::new(|| self.candidates_by_path(&sources, prepared));
+        let is_in_role = |source: &&Source<'_>| self.site.tree.role_path(source.rule.pos.file.as_bytes()).is_some();
+        let finding = |source: &Source<'_>| {
+            source.origin()?;
+            let file = golden.get(source.destination.as_path())?.last()?.entry;
+            let message = format!(
+                "{} is changed here and restored from {}: both happen on every run",
+                source.destination, file.path
+            );
+            let hint = "a golden file does not override a rule: change the values of the role, or drop the entry with dsau_unset";
+            (file.kind != Kind::Dir)
+                .then(|| Finding::warning("edited-copy", &source.rule.pos, message, Some(hint.into())))
+        };
+        sources.iter().filter(is_in_role).filter_map(finding).collect()
     }
 
     fn is_same(&self, one: &Entry, other: &Entry) -> bool {

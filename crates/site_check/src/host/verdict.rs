@@ -81,6 +81,7 @@ impl Host<'_> {
             }
         };
         verdict.findings.extend(self.ties(&prepared).into_iter().map(tie));
+        verdict.findings.extend(self.copies_over_golden_files(&prepared));
         verdict.findings.extend(prepared.errors.iter().cloned().map(site_error));
         verdict.findings.extend(prepared.context.values().ignored_tables());
         // An error is none if the values of one class that the host may have remove it.
@@ -144,6 +145,13 @@ impl Host<'_> {
 
     pub(super) fn hint_in_rule(&self, unknown: &UnknownReference<'_>) -> Option<String> {
         let written = unknown.written.to_str_lossy();
+        if let Some(path) = self.site.tree.role_path(unknown.pos.file.as_bytes()) {
+            let meant = format!("{}.{}", path.role, unknown.name);
+            let mut layers = self.site.tree.layers.values().flatten().flatten();
+            if layers.any(|layer| layer.dotted_names().contains(&meant)) {
+                return Some(format!("did you mean $({meant})?"));
+            }
+        }
         let whole = written.trim_matches(['$', '(', ')', '{', '}']);
         self.hint_for(if self.site.outline.uses_role(&unknown.name) {
             whole

@@ -106,9 +106,9 @@ pub fn failed(error: PushError) -> Fail {
         PushError::Staging(StagingError::Read { .. }) => {
             "restore the records, or start over with 'csync_wizard --enable staging'"
         }
-        PushError::Refused(Doubt::MassDeletion { .. } | Doubt::LostLogin { .. } | Doubt::LostGroup(_)) => {
-            "nothing was pushed; use --allow-deletions to confirm"
-        }
+        PushError::Refused(
+            Doubt::MassDeletion { .. } | Doubt::LostLogin { .. } | Doubt::LostGroup(_) | Doubt::LostRole(_),
+        ) => "nothing was pushed; use --allow-deletions to confirm",
         PushError::Refused(Doubt::Stopped(change)) if change.cause == StopCause::Rollback => {
             "nothing was pushed; revert or fix the change, name only hosts that still have it, or confirm it with --allow-stopped"
         }
@@ -289,7 +289,9 @@ impl Operator for Terminal<'_> {
 
     fn agrees(&mut self, doubt: &Doubt) -> bool {
         let is_allowed = match doubt {
-            Doubt::MassDeletion { .. } | Doubt::LostLogin { .. } | Doubt::LostGroup(_) => self.options.allow_deletions,
+            Doubt::MassDeletion { .. } | Doubt::LostLogin { .. } | Doubt::LostGroup(_) | Doubt::LostRole(_) => {
+                self.options.allow_deletions
+            }
             Doubt::Stopped(_) => self.options.allow_stopped,
             Doubt::Stale { .. } | Doubt::Outdated { .. } => self.options.allow_stale,
             Doubt::Readable(_) => self.options.allow_readable,

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bstr::{BStr, BString, ByteSlice};
 
 use super::{Warning, files_of_classes, golden_files};
-use crate::history::{Contents, MAX_POLICY, SECRET_SUFFIX, TreeState, class_of, place_of};
+use crate::history::{Contents, MAX_POLICY, ObjectKind, SECRET_SUFFIX, TreeState, class_of, place_of};
 use crate::registry::access::Site;
 use dsau_policy::data::TEMPLATE_SUFFIX;
+use dsau_policy::role_paths::ROLES;
 use dsau_policy::{KnownHost, Membership, canonify};
 
 /// Groups through which distributions grant sudo.
@@ -113,6 +114,20 @@ pub(super) fn lost_group([old, new]: [&Side<'_>; 2], hosts: &[KnownHost<'_>]) ->
     };
     undefined
         .find(|group| hosts.iter().any(|host| is_lost(group, host)) && has_directory(group))
+        .cloned()
+}
+
+/// A role that has lost its `role.cf`, but not its other files. They would no longer be private.
+pub(super) fn lost_role([old, new]: [&Side<'_>; 2]) -> Option<String> {
+    let has_files = |role: &&String| {
+        let inside = new.tree.below(&format!("{ROLES}/{role}"));
+        inside.objects.values().any(|object| object.kind != ObjectKind::Dir)
+    };
+    old.site
+        .outline
+        .roles()
+        .difference(new.site.outline.roles())
+        .find(has_files)
         .cloned()
 }
 

@@ -91,7 +91,8 @@ impl<'l> Audit<'l> {
         }
         let mut found = Vec::new();
         for (path, access, pos) in &usage.references {
-            match (resolve(&start, path), access) {
+            let own = self.role_of(pos).and_then(|_| self.start_in_role(path, lists));
+            match (resolve(own.as_ref().unwrap_or(&start), path), access) {
                 (Err(missing), _) => found.extend(self.unknown_name(&missing, pos)),
                 (Ok(keys), Access::Ordered) => found.extend(keys.iter().find_map(|key| key_order(key, pos))),
                 (Ok(keys), Access::Whole) => keys.iter().for_each(|key| key.is_wholly_used.set(true)),
@@ -106,6 +107,32 @@ impl<'l> Audit<'l> {
             found.extend(comparisons::check(comparison, &sides));
         }
         found
+    }
+
+    fn role_of<'p>(&self, pos: &'p Pos) -> Option<&'p str> {
+        Some(RolePath::of(pos.file.as_bytes())?.role).filter(|role| self.outline.uses_role(role))
+    }
+
+    /// Where a name begins in a repeated template of a role, unless it is that of the list. The field of an element hides any other
+    /// value of its name, so that one does not count as used.
+    fn start_in_role(&self, path: &[Step], lists: &BTreeSet<String>) -> Option<Vec<&Key<'l>>> {
+        let Some(Step::Key(word)) = path.first() else {
+            return None;
+        };
+        if lists.is_empty() || lists.contains(word) {
+            return None;
+        }
+        let tables = self
+            .root
+            .descendants()
+            .into_iter()
+            .filter(|(name, _)| lists.contains(*name));
+        let mut start = Vec::from_iter(tables.flat_map(|(_, table)| table.children.values()));
+        let is_field = start.iter().any(|element| element.children.contains_key(word.as_str()));
+        if !is_field || self.outline.uses_role(word) {
+            start.push(&self.root);
+        }
+        Some(start)
     }
 
     /// What an operand is on the hosts, as far as the site tells.
@@ -175,9 +202,18 @@ impl<'l> Audit<'l> {
             let stem = word.trim_end_matches(|c: char| c.is_ascii_digit() || c == '_');
             let class = || others().find(|name| is_typo(word, name) || is_typo(stem, name) && name.len() > 4);
             let moved = || self.root.descendants().into_iter().find(|(name, _)| *name == word);
+            let of_role = || self.root.children.get(self.role_of(pos)?)?.children.get(word);
             hint = hint
+                .or_else(|| suggest(of_role()?))
                 .or_else(|| Some(format!("did you mean '{}'?", class()?)))
-                .or_else(|| suggest(moved()?.1));
+                // The optional fields of a role must not depend on the other keys that a site has.
+                .or_else(|| {
+                    if self.role_of(pos).is_none() {
+                        suggest(moved()?.1)
+                    } else {
+                        None
+                    }
+                });
         } else if missing.is_bare_field && word == "item" {
             hint = Some("in a loop, write the field alone, or begin it with {{#each list as |item|}}".into());
         } else if missing.tables.iter().any(|table| table.name == "members") {
@@ -202,7 +238,7 @@ impl<'l> Audit<'l> {
         let mut finding = match hint {
             Some(_) => Finding::warning("unknown-name", pos, message, hint),
             // A role has optional fields that this site does not use.
-            None if RolePath::of(pos.file.as_bytes()).is_some_and(|path| self.outline.uses_role(path.role)) => {
+            None if self.role_of(pos).is_some() => {
                 return None;
             }
             None => Finding::note("unknown-name", pos, message),

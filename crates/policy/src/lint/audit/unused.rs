@@ -55,9 +55,16 @@ pub(super) fn find(
                 .map(String::as_str)
                 .find(|name| shares_words(word, name) || is_new && changes.former.contains(name))
         };
+        // The site has left out the name of the role whose value is missing.
+        let unprefixed = || {
+            missing.iter().map(String::as_str).find(|name| {
+                name.split_once('.')
+                    .is_some_and(|(top, rest)| roles.contains_key(top) && rest == key.name)
+            })
+        };
         Some(format!(
             "did you mean '{}'?",
-            misspelled.or_else(misplaced).or_else(renamed)?
+            misspelled.or_else(unprefixed).or_else(misplaced).or_else(renamed)?
         ))
     };
     let mut found = Vec::new();

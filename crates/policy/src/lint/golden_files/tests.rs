@@ -26,6 +26,7 @@ fn findings(policy: &str, files: &[(&str, u32, &str)]) -> Vec<String> {
             }
         }
         all.push(GoldenFile {
+            in_role: None,
             is_link: false,
             path: (*path).into(),
             is_dir: false,
