@@ -101,11 +101,15 @@ pub(crate) fn local_name(role: &str, name: &str) -> String {
     format!("{role}__{name}")
 }
 
-/// [`local_name`] for the role that has this file, whose path is absolute or below the top of the site.
-pub fn local_name_in(file: &str, name: &str) -> Option<String> {
+/// The role that may have this file, whose path is absolute or below the top of the site.
+pub(crate) fn role_of_file(file: &str) -> Option<&str> {
     let in_site = file.rsplit("/cfengine_master/").next()?;
-    let role = in_site.split('/').skip_while(|part| *part != ROLES).nth(1)?;
-    Some(local_name(role, name))
+    in_site.split('/').skip_while(|part| *part != ROLES).nth(1)
+}
+
+/// The name outside of its role, of a variable or class that this file uses.
+pub fn local_name_in(file: &str, name: &str) -> Option<String> {
+    Some(local_name(role_of_file(file)?, name))
 }
 
 /// The hint for a value that a role uses, and that nothing sets.

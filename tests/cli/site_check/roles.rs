@@ -127,6 +127,18 @@ fn names_of_a_role_are_its_own() {
 }
 
 #[test]
+fn repeated_template_names_its_element_as_the_rule_does() {
+    Site::with(&[
+        ("values/all.toml", "app.sites = { a.name = 'A', b.name = 'B' }"),
+        (
+            "roles/app/templates/site.cftemplate",
+            "{{app.sites}} {{app.sites.name}} {{default app.sites.size 1}} {{len @root.app.sites}}",
+        ),
+    ])
+    .gives(&[("web1/etc/app/b.conf", "B:80\nb B 1 2")]);
+}
+
+#[test]
 fn role_is_told_a_group() {
     Site::with(&[
         ("values/all.toml", "app.peers = 'web'"),

@@ -119,6 +119,17 @@ impl Data {
         self.replace(name, key.filter(|_| !element.is_object()).map_or(element, Value::from));
     }
 
+    /// After [`Data::set_element`]: if the list is in this table, its full name stands for the element too.
+    pub fn set_element_in(&mut self, table: &str, list: &str) {
+        if let (Some(Value::Object(keys)), Some(element)) = (self.values.get(table), self.values.get(list))
+            && keys.contains_key(list)
+        {
+            let mut keys = keys.clone();
+            keys.insert(list.into(), element.clone());
+            self.replace(table, keys.into());
+        }
+    }
+
     /// `rooted` are the names that follow `@root`.
     pub(super) fn to_json(&self, rooted: &BTreeSet<String>) -> Value {
         let (mut root, mut lists) = (self.values.clone(), self.lists.clone());

@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::reference::{Found, Resolver, Stop, pieces};
 use super::rules::{inline_variables, names_value};
 use crate::Context;
-use crate::role_paths::local_name_in;
+use crate::role_paths::{local_name_in, role_of_file};
 use crate::values::layer::{Kind, Node, Secret};
 use crate::values::origin::Origin;
 use dsau_base::template::{Data, GoldenTemplate, TemplateError, decimal};
@@ -94,6 +94,11 @@ impl TemplateInput<'_> {
         }
         for (name, key, element) in self.origin.iter().flat_map(|origin| &origin.elements) {
             data.set_element(name, key.as_deref(), json(element)?);
+            if let Some(role) =
+                role_of_file(template.file()).filter(|role| context.roles().iter().any(|own| own == role))
+            {
+                data.set_element_in(role, name);
+            }
         }
         Ok(data)
     }
