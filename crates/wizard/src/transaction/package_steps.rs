@@ -205,9 +205,11 @@ pub(super) fn bring_edits_back(
                 local::write(&master.join("inputs").join(name), &text, files::MODE)?;
             }
         }
-        let golden = |dir: &Path| dir.join("master_files");
-        if local::trees_differ(paths, &golden(&place), &golden(&master)) {
-            local::replace_tree(paths, &golden(&place), &golden(&master))?;
+        for name in ["master_files", "roles", "values"] {
+            let (edited, own) = (place.join(name), master.join(name));
+            if edited.exists() && local::trees_differ(paths, &edited, &own) {
+                local::replace_tree(paths, &edited, &own)?;
+            }
         }
     }
     mounted.end()
