@@ -82,3 +82,20 @@ fn checkout_may_have_only_roles() {
     site.ok("cfrun --revision $(head -n 1 /root/revisions) --allow-stale --exit-status; test ! -e roles");
     assert_eq!(site.client("cat /srv/port"), "81\n");
 }
+
+#[test]
+fn files_stay_while_their_role_cannot_be_fetched_or_may_return() {
+    let Some(site) = Site::new(STRICT) else { return };
+    site.push("put master_files/web/srv/file text");
+    site.client("touch /var/opt/dsau/cfengine/roles /run/wanted");
+    let push = site.master(
+        "put roles/app/role.cf ''; mv master_files/web roles/app/files
+        rules 'classes: web:: app = ( FileExists(/run/wanted) )'; cfrun --exit-status",
+    );
+    assert_eq!((push.code, site.files()), (1, "file".into()), "{}", push.all());
+    site.client("rm /var/opt/dsau/cfengine/roles");
+    site.push("put roles/app/files/srv/more text");
+    site.client("rm /run/wanted");
+    site.push("put master_files/all/srv/other text");
+    assert_eq!(site.files(), "file more other");
+}

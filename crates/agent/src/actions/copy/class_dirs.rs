@@ -13,6 +13,7 @@ use super::destination::taken_paths::TakenPaths;
 use super::ledger::dropped;
 use super::ledger::provider::{self, Provider};
 use super::options::CopyOptions;
+use super::source::class_paths::directory;
 use super::source::templates::Rendered;
 use super::tree::{self, Layers, Listing};
 use super::values::has_had_roles;
@@ -21,9 +22,6 @@ use dsau_policy::data::Rank;
 use dsau_policy::role_paths::{ROLES, RolePart, RolePath};
 use dsau_transfer::fsx::{Kind, Manifest, Select, Source, SourceError};
 use dsau_transfer::state::{Store, key_of};
-
-/// The source that the files of roles join.
-const GOLDEN: &str = "master_files";
 
 /// Copies the directories for this machine, the most specific one first. What cannot be read fails the rule, and is
 /// not taken from a less specific directory instead. An error is returned if the server does not answer.
@@ -42,7 +40,7 @@ pub(super) fn copy(
     let entries = match source.manifest(from, &select) {
         Ok(entries) => entries,
         // A site in git has no such directory if all its files are in roles.
-        Err(SourceError::Missing) if !of_roles.is_empty() || from.ends_with(GOLDEN) && has_had_roles(run) => Vec::new(),
+        Err(SourceError::Missing) if !of_roles.is_empty() || is_of_site(run, from) && has_had_roles(run) => Vec::new(),
         // The administrator has not created the directory yet.
         Err(SourceError::Missing) => {
             run.effects
@@ -140,18 +138,16 @@ pub(super) fn copy(
     .remove_dropped(run, source)
 }
 
-/// The path at the source of a class directory, or of one of a role.
-fn directory(from: &Path, name: &BString) -> PathBuf {
-    match RolePath::of(name) {
-        Some(_) => from.with_file_name(name.as_path()),
-        None => from.join(name.as_path()),
-    }
+/// Whether a source is the one that the files of roles join.
+fn is_of_site(run: &Run<'_>, from: &Path) -> bool {
+    from.ends_with("cfengine_master/master_files")
+        || run.query.current_context().expand("$(master_files)".into()).as_path() == from
 }
 
 /// The directories of golden files in the roles of this host, by their paths below the top of the site.
 fn role_directories(run: &Run<'_>, source: &mut dyn Source, from: &Path) -> Result<Vec<BString>, SourceError> {
     let roles = run.query.current_context().roles().to_vec();
-    if roles.is_empty() || !from.ends_with(GOLDEN) {
+    if roles.is_empty() || !is_of_site(run, from) {
         return Ok(Vec::new());
     }
     let select = Select {

@@ -17,6 +17,7 @@ use crate::run::Node;
 use crate::{BytesPath, Job, Outcome, Run};
 use dsau_base::sys::threads::{Tick, for_each};
 use dsau_policy::Phase;
+use dsau_policy::role_paths::ROLES;
 use dsau_transfer::fsx::{self, Backup, Digests, Dir, Meta, Place, Saved, SavedLink, Sync, Wanted};
 
 /// A batch is installed when it has this many files,
@@ -77,9 +78,11 @@ pub struct InstallReport {
 }
 
 impl InstallBatch {
-    /// An empty batch for a copy to `to`. What the update phase copies into the inputs directory is policy.
+    /// An empty batch for a copy to `to`. What the update phase copies into the directories of inputs and roles is policy.
     pub fn for_copy(run: &mut Run<'_>, to: &Path) -> InstallBatch {
-        let is_policy = run.query.phase == Phase::Update && to.starts_with(run.query.paths.inputs());
+        let inputs = run.query.paths.inputs();
+        let is_policy =
+            run.query.phase == Phase::Update && (to.starts_with(&inputs) || to == inputs.with_file_name(ROLES));
         let store = run.effects.state.store().filter(|_| is_policy);
         InstallBatch {
             is_policy,

@@ -13,12 +13,14 @@ use crate::actions::copy::destination::OpenDirs;
 use crate::actions::copy::destination::host_links::HostLinks;
 use crate::actions::copy::destination::taken_paths::TakenPaths;
 use crate::actions::copy::options::CopyOptions;
+use crate::actions::copy::source::class_paths;
 use crate::actions::removal::{self, Candidate, Cause, Remover};
 use crate::records::ledger::Copied;
 use crate::run::Planned;
 use crate::{BytesPath, Job, Query, Run};
 use dsau_policy::canonify;
 use dsau_policy::data::TEMPLATE_SUFFIX;
+use dsau_policy::role_paths::{ROLES, RolePath};
 use dsau_transfer::fsx::{Dir, Place, Select, Source, SourceError};
 
 #[derive(Clone, Copy, PartialEq)]
@@ -79,6 +81,14 @@ impl Listed<'_> {
         let unlisted = removal::select(&ledger, |path, entry| {
             entry.provider == provider.name && self.lacks(path)
         })?;
+        // A file may have moved into a role that this run could not fetch.
+        if !unlisted.is_empty()
+            && !run.effects.state.has_current_policy
+            && run.query.site_rules().has_roles
+            && look_up(source, &self.job.path().with_file_name(ROLES))? != AtSource::Missing
+        {
+            return Ok(());
+        }
         let mut classes = HashMap::new();
         let fates = unlisted
             .iter()
@@ -146,8 +156,9 @@ impl Listed<'_> {
             return Ok(Fate::Dropped { is_covered: true });
         }
         let class = BString::from(Vec::unescape_bytes(&entry.from));
-        let directory = self.job.path().join(class.as_path());
-        if class != "all" && !query.has(canonify(&class)) && !self.links.is_behind_other_link(rel) {
+        let directory = class_paths::directory(self.job.path(), &class);
+        let group = RolePath::of(&class).map_or_else(|| canonify(&class), |path| path.role.into());
+        if class != "all" && !query.has(group) && !self.links.is_behind_other_link(rel) {
             let found = match classes.get(&class) {
                 Some(found) => *found,
                 None => look_up(source, &directory)?,

@@ -1,9 +1,9 @@
 //! Records in the ledger what one copy provides.
 
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 
 use crate::actions::copy::context::CopyContext;
+use crate::actions::copy::source::class_paths;
 use crate::actions::copy::source::items::{Item, Items};
 use crate::records::ledger::{OF_ELEMENTS, provider_of};
 use crate::{BytesPath, Job, Run};
@@ -62,8 +62,11 @@ impl Provider {
         {
             return Ok(());
         }
-        let class = copy.roots[0].file_name().filter(|_| is_class_dirs);
-        let from = key_of(class.unwrap_or_default().as_bytes());
+        let from = if is_class_dirs {
+            key_of(class_paths::name(copy.job.path(), &copy.roots[0]))
+        } else {
+            String::new()
+        };
         let is_recorded = |item: &Item<'_>| {
             (item.root == 0 || !is_class_dirs)
                 && (!item.rel.is_empty() || item.entry.kind != Kind::Dir)
