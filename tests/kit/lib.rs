@@ -72,6 +72,7 @@ pub fn has(needs: &[&str]) -> bool {
 }
 
 /// The first need of [`has`] that the machine lacks.
+#[expect(clippy::disallowed_methods, reason = "the probe ends at once")]
 pub fn missing<'a>(needs: &[&'a str]) -> Option<&'a str> {
     let path = env::var_os("PATH").unwrap_or_default();
     needs.iter().copied().find(|need| match *need {

@@ -34,6 +34,19 @@ impl Site {
             };
             found.extend(mistake.map(|(message, hint)| self.role_error(path, message, hint)));
         }
+        let dir = self.tree.dir.join(ROLES);
+        if dir.is_symlink()
+            && self
+                .groups
+                .iter()
+                .any(|group| dir.join(group).join(ROLE_RULES).exists())
+        {
+            found.push(self.role_error(
+                ROLES.as_bytes(),
+                "the directory of the roles cannot be a link".into(),
+                "move or copy the roles here",
+            ));
+        }
         found.extend(self.roles_without_rules());
         found
     }

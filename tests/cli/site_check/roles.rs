@@ -159,7 +159,20 @@ fn role_without_hosts_is_only_a_warning() {
         ("roles/mail/role.cf", "directories: /$(mail.dir)"),
         ("roles/other/files/x.age", ""),
     ]);
-    site.check(&[]).success().stderr(contains("no host has the role"));
+    site.check(&[])
+        .success()
+        .stderr(contains("no host has the role [unused-role]"));
+}
+
+#[test]
+fn links_are_no_roles() {
+    for name in ["site/roles", "site/roles/app"] {
+        let site = Site::with(&[]);
+        let [link, target] = [name, "elsewhere"].map(|name| site.0.path().join(name));
+        fs::rename(&link, &target).unwrap();
+        std::os::unix::fs::symlink(target, link).unwrap();
+        site.check(&[]).code(1).stderr(contains("cannot be a link"));
+    }
 }
 
 /// The message names the first file.
@@ -191,6 +204,9 @@ const MISTAKES: &[(&str, Files)] = &[
     ("did you mean $(app.port)", &[(RULES, "directories: /$(port)")]),
     ("did you mean 'app.port'", &[(TEMPLATE, "{{port}}")]),
     ("begins with $(role)", &[(RULES, "copy: templates/x dest=/x")]),
+    ("did you mean 'sources'", &[("values/web.toml", "app.open.a.source = ['x']"), (TEMPLATE, "{{#each app.open}}{{#if this.sources}}{{/if}}{{/each}}")]),
+    ("did you mean 'paths'", &[("values/web.toml", "app.sites.a = { name = 'a', path = ['x'] }"), ("roles/app/templates/site.cftemplate", "{{#if app.sites.paths}}{{/if}}")]),
+    ("write 'app__on'", &[("master_files/web/etc/x.cftemplate", "{{#if on}}{{/if}}"), (RULES, "classes: on = ( linux )")]),
     ("mdoe", &[(RULES, "files: /x mdoe=644")]),
     ("never defined", &[(RULES, "shellcommands: etc_prot_changed:: \"/bin/true\"")]),
     ("differs between roles/app/files and", &[("roles/base/files/etc/a", "1"), ("roles/app/files/etc/a", "2")]),

@@ -82,6 +82,23 @@ impl Layer {
 
 /// The keys that a name may stand for, which count as used from now on. `start` are the tables in which it may begin.
 pub(super) fn resolve<'k, 'l>(start: &[&'k Key<'l>], path: &[Step]) -> Result<Vec<&'k Key<'l>>, Missing<'k, 'l>> {
+    resolve_with(start, path, |before| before.iter().any(|step| *step != Step::This))
+}
+
+/// As [`resolve`], but an element is never taken for a list. Otherwise the test of an optional field would make a misspelled one count as used.
+pub(super) fn resolve_in_role<'k, 'l>(
+    start: &[&'k Key<'l>],
+    path: &[Step],
+) -> Result<Vec<&'k Key<'l>>, Missing<'k, 'l>> {
+    resolve_with(start, path, |before| matches!(before.last(), Some(Step::Key(_))))
+}
+
+/// `may_be_list` gets the steps before a key.
+fn resolve_with<'k, 'l>(
+    start: &[&'k Key<'l>],
+    path: &[Step],
+    may_be_list: fn(&[Step]) -> bool,
+) -> Result<Vec<&'k Key<'l>>, Missing<'k, 'l>> {
     let elements = |keys: &[&'k Key<'l>]| Vec::from_iter(keys.iter().flat_map(|key| key.children.values()));
     let mut keys = start.to_vec();
     for (at, step) in path.iter().enumerate() {
@@ -90,8 +107,7 @@ pub(super) fn resolve<'k, 'l>(start: &[&'k Key<'l>], path: &[Step]) -> Result<Ve
             Step::Element => elements(&keys),
             Step::Key(word) => {
                 // A repeated rule names the field of an element as `list.field`.
-                if path[..at].iter().any(|step| *step != Step::This) && keys.iter().all(|key| key.child(word).is_none())
-                {
+                if may_be_list(&path[..at]) && keys.iter().all(|key| key.child(word).is_none()) {
                     keys.extend(elements(&keys).into_iter().filter(|key| !key.children.is_empty()));
                 }
                 for key in &keys {

@@ -14,11 +14,11 @@ use serde_json::Value;
 use super::references::template_tags;
 use crate::classes::hard_classes;
 use crate::program::uses::{self, Reader};
-use crate::role_paths::{RolePath, local_name_in};
+use crate::role_paths::{RolePath, local_name, local_name_in};
 use crate::substitution::reference::{all_references, steps, top_name};
 use crate::values::layer::{Kind, Layer, top_key};
 use crate::{Finding, Outline, Pos, Program};
-use catalog::{ELEMENT, Key, Missing, resolve};
+use catalog::{ELEMENT, Key, Missing, resolve, resolve_in_role};
 use dsau_base::hosts::HostName;
 use dsau_base::template::{Access, Operand, Step, Usage, is_helper};
 use dsau_base::text::DiagnosticKind;
@@ -91,8 +91,11 @@ impl<'l> Audit<'l> {
         }
         let mut found = Vec::new();
         for (path, access, pos) in &usage.references {
-            let own = self.role_of(pos).and_then(|_| self.start_in_role(path, lists));
-            match (resolve(own.as_ref().unwrap_or(&start), path), access) {
+            let keys = match self.role_of(pos) {
+                Some(_) => resolve_in_role(self.start_in_role(path, lists).as_ref().unwrap_or(&start), path),
+                None => resolve(&start, path),
+            };
+            match (keys, access) {
                 (Err(missing), _) => found.extend(self.unknown_name(&missing, pos)),
                 (Ok(keys), Access::Ordered) => found.extend(keys.iter().find_map(|key| key_order(key, pos))),
                 (Ok(keys), Access::Whole) => keys.iter().for_each(|key| key.is_wholly_used.set(true)),
@@ -100,10 +103,11 @@ impl<'l> Audit<'l> {
             }
         }
         for comparison in &usage.comparisons {
-            let sides = comparison
-                .operands
-                .each_ref()
-                .map(|side| side.iter().flat_map(|operand| self.samples(&start, operand)).collect());
+            let sides = comparison.operands.each_ref().map(|side| {
+                side.iter()
+                    .flat_map(|operand| self.samples(&start, operand, self.role_of(&comparison.pos).is_some()))
+                    .collect()
+            });
             found.extend(comparisons::check(comparison, &sides));
         }
         found
@@ -116,7 +120,7 @@ impl<'l> Audit<'l> {
     /// Where a name begins in a repeated template of a role, unless it is that of the list. The field of an element hides any other
     /// value of its name, so that one does not count as used.
     fn start_in_role(&self, path: &[Step], lists: &BTreeSet<String>) -> Option<Vec<&Key<'l>>> {
-        let Some(Step::Key(word)) = path.first() else {
+        let Some(Step::Key(word)) = path.iter().find(|step| **step != Step::This) else {
             return None;
         };
         if lists.is_empty() || lists.contains(word) {
@@ -136,7 +140,8 @@ impl<'l> Audit<'l> {
     }
 
     /// What an operand is on the hosts, as far as the site tells.
-    fn samples(&self, start: &[&Key<'l>], operand: &Operand) -> Vec<comparisons::Sample> {
+    fn samples(&self, start: &[&Key<'l>], operand: &Operand, is_in_role: bool) -> Vec<comparisons::Sample> {
+        let resolve_name = if is_in_role { resolve_in_role } else { resolve };
         let sample = |text: String, is_quantity: bool| comparisons::Sample { text, is_quantity };
         let of_key = |key: &Key<'_>| {
             let is_version = ["version", "release"].iter().any(|word| key.name.contains(word));
@@ -148,7 +153,7 @@ impl<'l> Audit<'l> {
         };
         match operand {
             Operand::Literal { text, is_number } => vec![sample(text.clone(), *is_number)],
-            Operand::Name(path) => match resolve(start, path) {
+            Operand::Name(path) => match resolve_name(start, path) {
                 Ok(keys) => keys.into_iter().flat_map(of_key).collect(),
                 Err(missing) if missing.is_first && missing.word == "host" => Vec::from_iter(
                     self.hosts
@@ -203,7 +208,13 @@ impl<'l> Audit<'l> {
             let class = || others().find(|name| is_typo(word, name) || is_typo(stem, name) && name.len() > 4);
             let moved = || self.root.descendants().into_iter().find(|(name, _)| *name == word);
             let of_role = || self.root.children.get(self.role_of(pos)?)?.children.get(word);
+            // The site has copied a template of a role.
+            let local = || {
+                let mut names = self.outline.roles().iter().map(|role| local_name(role, word));
+                names.find(|name| self.role_of(pos).is_none() && self.other_names.contains(name))
+            };
             hint = hint
+                .or_else(|| Some(format!("outside of its role, write '{}'", local()?)))
                 .or_else(|| suggest(of_role()?))
                 .or_else(|| Some(format!("did you mean '{}'?", class()?)))
                 // The optional fields of a role must not depend on the other keys that a site has.
