@@ -7,6 +7,7 @@ const GENERATOR: &str = r#"#!/bin/sh
 for source in $(find /etc/containers/systemd /etc/jobs -name '*.container' -o -name '*.pod' -o -name '*.job'); do
     name=$(basename "$source" | sed 's/\.pod$/-pod/; s/\..*//')
     text=$(cat "$source" "$source".d/*.conf | xargs)
+    [ "${text#invalid}" = "$text" ] || continue
     printf '%s\n' '[Unit]' "SourcePath=$source" '[Service]' "ExecStartPre=/bin/sh -c 'echo $text >/srv/%N; ! grep bad /srv/%N'" \
         'ExecStart=/bin/sleep 7777' 'ExecReload=/bin/true' 'ExecStopPost=/bin/rm -f /srv/%N' >"$1/$name.service"
 done
@@ -42,9 +43,11 @@ fn quadlet_follows_its_source() {
     ));
     site.push(&format!("put {QUADLETS}/shop.container.d/a.conf more"));
     assert_eq!(site.client("cat /srv/shop"), "two more\n");
-    let bad = site.master(&format!("put {QUADLETS}/shop.container bad; cfrun --exit-status"));
-    assert_ne!(bad.code, 0);
-    assert_eq!(site.client("cat /srv/shop"), "two more\n");
+    for text in ["bad", "invalid"] {
+        let bad = site.master(&format!("put {QUADLETS}/shop.container {text}; cfrun --exit-status"));
+        assert_ne!(bad.code, 0);
+        assert_eq!(site.client("cat /srv/shop"), "two more\n");
+    }
     site.push(&format!("put {QUADLETS}/shop.container three"));
 
     site.push("web nobody");

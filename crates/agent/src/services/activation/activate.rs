@@ -117,7 +117,20 @@ impl Activation<'_> {
         }
         if self.may_have_new_units(status) || status.is_stale && !steps.is_empty() {
             self.manager.reload_units().map_err(Failure::Status)?;
-            return self.status();
+            let after = self.status()?;
+            // A generator skips a source that it rejects. That is a bad change, not the removal of the service.
+            if status.is_generated
+                && !status.has_lost_file
+                && !after.installed
+                && self.spec.running
+                && self.files == Files::New
+            {
+                self.validate()?;
+                let text = "its generator makes no unit of the changed files";
+                let (exit, output) = (Exit::Status(1), vec![text.to_string()]);
+                return Err(Failure::Validate(Failed { exit, output }));
+            }
+            return Ok(after);
         }
         Ok(status)
     }
