@@ -87,13 +87,13 @@ fn checkout_may_have_only_roles() {
 fn files_stay_while_their_role_cannot_be_fetched_or_may_return() {
     let Some(site) = Site::new(STRICT) else { return };
     site.push("put master_files/web/srv/file text");
-    site.client("touch /var/opt/dsau/cfengine/roles /run/wanted");
+    site.client("cd /var/opt/dsau/cfengine; mkdir roles; mount -t tmpfs -o ro none roles; touch /run/wanted");
     let push = site.master(
-        "put roles/app/role.cf ''; mv master_files/web roles/app/files
+        "put roles/app/role.cf ''; mkdir roles/app/files; mv master_files/web/srv roles/app/files
         rules 'classes: web:: app = ( FileExists(/run/wanted) )'; cfrun --exit-status",
     );
     assert_eq!((push.code, site.files()), (1, "file".into()), "{}", push.all());
-    site.client("rm /var/opt/dsau/cfengine/roles");
+    site.client("umount /var/opt/dsau/cfengine/roles");
     site.push("put roles/app/files/srv/more text");
     site.client("rm /run/wanted");
     site.push("put master_files/all/srv/other text");
