@@ -327,10 +327,12 @@ impl Schedule {
         } else if self.pass == 1 || !action.once || self.has_released(run, action) {
             let before =
                 changes_files(action.section).then(|| (run.effects.report.tally.repaired, run.query.classes()));
-            let tally = run.effects.report.tally;
+            // The tally counts a package as repaired if it was installed already, so it does not show an installation.
+            let repairs = |run: &Run<'_>| (run.effects.counts.repaired, run.effects.report.tally.repaired);
+            let earlier = repairs(run);
             self.visit(run, action);
             let may_install = matches!(action.section, Section::Packages | Section::ShellCommands);
-            if may_install && !run.effects.dry && run.effects.report.tally.repaired != tally.repaired {
+            if may_install && !run.effects.dry && repairs(run) != earlier {
                 (self.actions.watch)(run);
             }
             if let Some((repaired, classes)) = before
