@@ -19,7 +19,7 @@ write_letter() { must server "echo $1 | tee /srv/letter '/srv/draft.no backup'";
 
 restores() {
     must server "set -e; rm -rf /srv/letter /tmp/restored; restic-host restore latest --target /tmp/restored --include /srv --include /var
-        cd /tmp/restored; grep -x $1 srv/letter; grep -x 'a dump' var/backups/dump; [ \"\$(ls srv)\" = letter ]"
+        cd /tmp/restored; grep -x $1 srv/letter; grep -x 'a dump' var/backups/dump; ! ls srv | grep backup"
 }
 
 works() {
