@@ -68,6 +68,20 @@ fn push_policy(client: &Client, text: &str, rules: &str) {
     push(client, None, || ());
 }
 
+/// A run that finds an unfinished revert starts a watchdog, which tries it once more. This waits for that too.
+fn run(client: &Client) -> Ran {
+    let ran = super::run(client);
+    let root = format!("DSAU_ROOT={}\0", client.root().display());
+    let is_watchdog = |process: fs::DirEntry| {
+        let has = |file, text: &str| fs::read_to_string(process.path().join(file)).is_ok_and(|all| all.contains(text));
+        has("cmdline", "--await-confirm") && has("environ", &root)
+    };
+    support::wait_for("the watchdog", || {
+        !fs::read_dir("/proc").unwrap().flatten().any(is_watchdog)
+    });
+    ran
+}
+
 fn roll_back(client: &Client) {
     withdraw_last(client);
     calls(client);
@@ -125,6 +139,8 @@ fn withdrawn_policy_never_runs() {
     }
     inputs.free();
     assert_ran(&run(client), 0, "Reverting revision");
+    let policy = fs::read_to_string(client.inputs().join("cf.main")).unwrap();
+    assert!(policy.starts_with("# old"), "{policy}");
     assert!(client.w().join("precious").exists());
 }
 
