@@ -172,7 +172,7 @@ fn enter_and_usr1_show_pending_hosts() {
         see(&mut child, "cexec: 1 of 2 hosts done; running: client2\r\n");
         lab.ok("master", "pkill -USR1 -x cexec");
         see(&mut child, "cexec: 1 of 2 hosts done; running: client2\r\n");
-        lab.ok("client2", "pkill -xf 'sleep 3203'");
+        lab.wait("client2", "pkill -xf 'sleep 3203'");
         assert_eq!(ended(child).code, 143);
         // Without a progress line and a terminal.
         let line = "cexec --no-gauge --stdin -w 'client[1-2]' 'sleep 3204; cat' <<<x";
