@@ -1,5 +1,6 @@
 //! `packages:` with the real apt, dnf and zypper and a local repository. Each test has package databases of its own.
 
+mod services;
 mod together;
 mod upgrade;
 

@@ -2,6 +2,7 @@
 
 mod checks;
 mod commands;
+mod draining;
 mod full_disk;
 mod held;
 mod io_faults;

@@ -60,10 +60,11 @@ pub use reporting::outcome::{Counts, Outcome, PromiseOutcome};
 pub use reporting::report::Sink;
 pub use rules::file_rules::FileRules;
 pub use rules::mode::ModeChange;
+pub use rules::path_text::absolute_paths;
 pub use rules::promise::{BadAttr, BytesPath, Job, boolean};
 pub use run::{Query, Run};
 pub use schedule::no_effect::names as without_effect;
-pub use services::{cluster, dismiss_rejections, owe_reloads};
+pub use services::{cluster, dismiss_rejections, drain, owe_reloads};
 pub use sources::servers::Servers;
 pub use sources::{OpenOptions, Sources};
 

@@ -48,6 +48,7 @@ mod tests;
 mod validate;
 mod values;
 
+pub use classes::changed::changed_classes;
 pub use classes::expression::{ClassExpr, ClassExprError, canonify};
 pub use classes::hard_classes::is_time_class;
 pub use context::arguments::inert;

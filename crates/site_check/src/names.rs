@@ -34,11 +34,12 @@ impl Site {
                     path,
                     ..GoldenFile::default()
                 };
-                if self.outline.asks_for(file.changed_class().as_bstr()) {
+                let classes = file.changed_classes().into_iter();
+                for class in classes.filter(|class| self.outline.asks_for(class.as_bstr())) {
                     survey.rule_classes.insert(canonify(file.parts().0));
                     survey
                         .triggers
-                        .entry(file.changed_class())
+                        .entry(class)
                         .or_default()
                         .push(Trigger::File(file.parts().0.into()));
                 }

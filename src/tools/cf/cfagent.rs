@@ -1,6 +1,7 @@
 //! `cfagent`: applies the policy to this machine.
 
 mod condition;
+mod drain;
 mod pause;
 mod pending;
 mod recorder;
@@ -16,6 +17,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bstr::{BString, ByteSlice};
 use clap::Args;
 
+use self::drain::DrainOptions;
 use self::pause::PauseOptions;
 use self::pending::PendingOptions;
 use self::recorder::Recorder;
@@ -192,6 +194,8 @@ struct Options {
     past: UndoOptions,
     #[command(flatten)]
     pause: PauseOptions,
+    #[command(flatten)]
+    drain: DrainOptions,
     /// Check that the services of the installed policy run and are healthy, and exit
     #[arg(long, conflicts_with_all = ["parse_only", "json", "lint", "explain", "update_only", "PauseOptions"])]
     health: bool,
@@ -243,6 +247,9 @@ fn execute(args: &[OsString]) -> Result<Exit, Fail> {
         return answered;
     }
     if let Some(answered) = pause::answer(&given.pause) {
+        return answered;
+    }
+    if let Some(answered) = drain::answer(&given.drain) {
         return answered;
     }
     if given.facts {

@@ -174,7 +174,7 @@ impl UndoHistory {
         let run = self.number(which)?;
         let (state, now) = (self.state.clone(), self.now.timestamp().as_second());
         let (mut printed, mut restored) = (Ok(()), std::collections::BTreeSet::new());
-        let undone = undo_run(&state, run, now, (dry, force), &mut |change, progress| {
+        let undone = undo_run(&state, run, now, (dry, force), &drain, &mut |change, progress| {
             let path = shown(change);
             let (event, text) = match progress {
                 Progress::Refused(why) => return self.refuse(change, &refusal(&path, &why)),
@@ -274,6 +274,24 @@ impl UndoHistory {
         let moment = Timestamp::from_second(at).unwrap_or_default();
         let moment = moment.to_zoned(self.now.time_zone().clone());
         moment.strftime("%Y-%m-%d %H:%M:%S").to_string()
+    }
+}
+
+/// Drains the services that watch these paths. A failure does not hold up the undo.
+fn drain(restored: &[PathBuf]) {
+    let results = match dsau_agent::drain::before_undo(&Paths::from_env(), restored) {
+        Ok(results) => results,
+        Err(error) => {
+            return stderr_line(&format!(
+                "cfagent: warning: cannot read which services to drain: {error}"
+            ));
+        }
+    };
+    for (service, result) in results {
+        match result {
+            Ok(()) => stderr_line(&format!("cfagent: service {service} is drained until the next run")),
+            Err(error) => stderr_line(&format!("cfagent: warning: service {service}: {error}")),
+        }
     }
 }
 

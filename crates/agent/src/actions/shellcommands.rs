@@ -1,7 +1,9 @@
 //! `shellcommands`: runs commands.
 
+use std::collections::{BTreeSet, HashSet};
 use std::ops::ControlFlow;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::time::Duration;
 
 use bstr::{BStr, BString, ByteSlice};
@@ -122,11 +124,12 @@ fn work(run: &mut Run<'_>, job: &Job) {
         owed::announce(run, std::slice::from_ref(job));
         let triggers = owed::triggers_of(run, &job.rule);
         // After a withdrawal, the restored rule runs with its own test and secrets.
-        let saved = Some(&command).filter(|_| test.is_none() && secrets_of(job).is_empty());
+        let saved = Some(&command).filter(|_| !owed::needs_policy(&job.rule));
         if let Err(error) = run.effects.state.trial.note_command(&job.object, saved, &triggers) {
             run.effects.report.error(error);
         }
     }
+    run.effects.reload_after_command();
     let id = |id: Option<u32>| id.map_or_else(|| "-1".to_string(), |id| id.to_string());
     run.effects.report.inform(format_args!(
         "\nExecuting script {}...(timeout={},uid={},gid={})",
@@ -209,6 +212,69 @@ fn work(run: &mut Run<'_>, job: &Job) {
     let success = exit.is_none();
     owed::conclude(run, job, exit.map(|exit| Failed { exit, output }));
     conclude(run, job, success);
+}
+
+/// After a service has reverted golden files: repeats the commands that their classes have triggered, so that what these have built
+/// fits the old files again. `is_resumed`: an interrupted run may have made the changes.
+pub(super) fn repeat_triggered(run: &mut Run<'_>, restored: &BTreeSet<PathBuf>, is_resumed: bool) {
+    let options = run.query.options;
+    if options.excludes(ACTION.name) || options.off.contains(&ACTION.name) {
+        return;
+    }
+    let classes = restored.iter().flat_map(|path| run.query.changed_classes(path));
+    let mut classes: HashSet<BString> = classes.collect();
+    for number in 0..run.query.all_rules().len() {
+        let rule = Rc::clone(&run.query.all_rules()[number]);
+        if rule.section != Section::ShellCommands || !owed::is_triggered_by(run, &rule, &classes) {
+            continue;
+        }
+        for (at, (object, other)) in commands(&run.query, &rule).into_iter().enumerate() {
+            let job = Job {
+                rule: Rc::clone(&rule),
+                id: (number, at),
+                object,
+                other,
+            };
+            let may_have_run = is_resumed && job.other.is_empty() && run.query.value_error(&rule).is_none();
+            if (may_have_run || owed::has_started(run, &job)) && repeat(run, &job) {
+                classes.extend(run.query.class_list(&job, "define"));
+            }
+        }
+    }
+}
+
+/// Returns whether the command has run and succeeded.
+fn repeat(run: &mut Run<'_>, job: &Job) -> bool {
+    // Its promise has reported this error.
+    let Ok(command) = prepare(run, job) else { return false };
+    if test_line(&run.query, job).is_some_and(|line| Test::of(line, &command).run().is_ok()) {
+        owed::conclude(run, job, None);
+        return false;
+    }
+    let line = job.object.to_string();
+    run.effects
+        .report
+        .inform(format_args!("Executing script {line} with the previous files"));
+    let Err(mut failed) = quiet_command::run(&command) else {
+        run.effects.changed(program_of(&line), ChangeKind::Executed, "");
+        owed::conclude(run, job, None);
+        return true;
+    };
+    let effects = &mut run.effects;
+    for line in &mut failed.output {
+        *line = effects
+            .report
+            .redaction
+            .output(line.as_bytes())
+            .to_str_lossy()
+            .into_owned();
+    }
+    effects.report.error(format_args!(
+        "Shellcommand {line} failed with the previous files {failed}"
+    ));
+    let cause = format_args!("failed with the previous files ({})", failed.exit);
+    effects.failed(program_of(&line), cause, &failed.output);
+    false
 }
 
 /// A list of the policy that the command and its test both name advances in step.

@@ -1,5 +1,7 @@
 //! Keeps the record of triggered commands ([`crate::records::triggers`]) during a run.
 
+use std::collections::HashSet;
+
 use bstr::{BString, ByteSlice};
 
 use crate::quiet_command::Failed;
@@ -53,6 +55,16 @@ pub fn is_triggered(run: &Run<'_>, rule: &Rule) -> bool {
     !classes.is_empty() && !rule.class.eval(&|name| run.query.has(name) && !classes.contains(name))
 }
 
+/// Whether a rule holds only because of changes, and those with these classes are among them.
+pub fn is_triggered_by(run: &Run<'_>, rule: &Rule, classes: &HashSet<BString>) -> bool {
+    let others = &run.effects.state.triggers.classes;
+    rule.class.names().iter().any(|name| classes.contains(*name))
+        && rule.class.eval(&|name| run.query.has(name) || classes.contains(name))
+        && !rule
+            .class
+            .eval(&|name| run.query.has(name) && !classes.contains(name) && !others.contains(name))
+}
+
 /// The classes by which changes of this run have triggered a rule.
 pub fn triggers_of(run: &Run<'_>, rule: &Rule) -> Vec<BString> {
     if !is_triggered(run, rule) {
@@ -64,6 +76,11 @@ pub fn triggers_of(run: &Run<'_>, rule: &Rule) -> Vec<BString> {
         .into_iter()
         .filter(|name| run.effects.state.triggers.classes.contains(*name));
     names.map(BString::from).collect()
+}
+
+/// Whether a command cannot be saved for a withdrawal, because it has a test or secrets.
+pub fn needs_policy(rule: &Rule) -> bool {
+    rule.attrs.get("unless").is_some() || rule.origin.as_ref().is_some_and(|origin| !origin.secrets.is_empty())
 }
 
 /// A command with `elsedefine=` is a test, whose failure the policy handles.
@@ -79,6 +96,8 @@ pub fn note_classes(run: &mut Run<'_>, before: &[BString]) {
     let lists = attrs.map(|attr| run.query.expand(attr.value.as_bstr()));
     let unchanged: Vec<BString> = lists.flat_map(|list| dsau_policy::class_list(&list)).collect();
     let mut classes = run.query.classes();
+    // Each file of a large tree has a class.
+    let before: HashSet<&BString> = before.iter().collect();
     classes.retain(|class| !before.contains(class) && !unchanged.contains(class));
     if run.query.phase == Phase::Main {
         run.effects.state.trial.note_classes(classes.iter());
@@ -102,6 +121,11 @@ pub fn announce(run: &mut Run<'_>, due: &[Job]) {
             .extend(new.iter().map(|(id, _)| id.clone()));
         update(run, |all| all.extend(new));
     }
+}
+
+/// Whether this run has carried out a command.
+pub fn has_started(run: &Run<'_>, job: &Job) -> bool {
+    run.effects.state.triggers.started.contains(&id_of(&run.query, job))
 }
 
 /// After a command has ended.

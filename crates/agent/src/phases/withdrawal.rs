@@ -177,6 +177,11 @@ impl AgentRun<'_> {
         for (object, cause) in &withdrawal.failures {
             report.error(format_args!("{object}, with the previous files: {cause}"));
         }
+        for warning in &withdrawal.warnings {
+            report.say(Level::Silent, format_args!("Warning: {warning}"));
+        }
+        parts.state.drains.results.extend(withdrawal.drains.results);
+        parts.state.drains.is_way_back = true;
         self.results.counts.repaired += u64::from(!withdrawal.changes.is_empty());
         let Some(error) = withdrawal.unfinished else {
             return Ok(());

@@ -66,10 +66,7 @@ pub fn dismiss_commands(state: &Path) -> io::Result<Vec<String>> {
     Ok(commands)
 }
 
-/// The class that is defined when a file has changed: `etc_motd_changed`.
-pub(crate) fn changed_class(path: &Path) -> BString {
-    let path = path.as_os_str().as_encoded_bytes();
-    let mut class = dsau_policy::canonify(path.strip_prefix(b"/").unwrap_or(path));
-    class.extend_from_slice(b"_changed");
-    class
+/// See [`dsau_policy::changed_classes`].
+pub(crate) fn changed_classes(path: &Path) -> impl Iterator<Item = BString> {
+    dsau_policy::changed_classes(path.as_os_str().as_encoded_bytes())
 }

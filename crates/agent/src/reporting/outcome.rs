@@ -51,6 +51,24 @@ impl Tally {
     }
 }
 
+/// Tells whether a phase has changed or failed at anything since an earlier look. Only the rise of a number has a meaning. A [`Tally`]
+/// cannot tell that: it counts a package that was installed already, and not one that the run installs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Activity {
+    pub repairs: u64,
+    pub failures: u64,
+}
+
+impl Activity {
+    pub fn add(&mut self, outcome: Outcome) {
+        match outcome {
+            Outcome::Kept => {}
+            Outcome::Repaired => self.repairs += 1,
+            Outcome::Failed => self.failures += 1,
+        }
+    }
+}
+
 /// Promises, each counted once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {

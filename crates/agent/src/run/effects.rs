@@ -16,7 +16,7 @@ use crate::records::ledger::Ledger;
 use crate::reporting::diff;
 use crate::reporting::event::PromiseLog;
 use crate::reporting::notice::Notice;
-use crate::reporting::outcome::{Counts, Outcome, PromiseOutcome, Tally};
+use crate::reporting::outcome::{Activity, Counts, Outcome, PromiseOutcome, Tally};
 use crate::reporting::report::{Level, Report};
 use crate::rules::promise::{BadAttr, Job};
 use crate::run::state::RunState;
@@ -61,6 +61,7 @@ pub struct Effects<'a> {
     /// `--diff`
     pub(super) shows_diffs: bool,
     pub(crate) counts: Counts,
+    pub(crate) activity: Activity,
     pub(crate) begun: HashMap<(usize, usize), OpenPromise>,
     pub(super) swept: HashSet<(u64, u64)>,
     pub(super) in_update_phase: bool,
@@ -202,6 +203,7 @@ impl Effects<'_> {
 impl Effects<'_> {
     /// Counts an object without setting classes.
     pub fn mark(&mut self, job: &Job, outcome: Outcome) {
+        self.activity.add(outcome);
         if let Some(begun) = self.begun.get_mut(&job.id) {
             begun.objects.add(outcome);
         }
@@ -218,6 +220,7 @@ impl Effects<'_> {
 
     /// Counts an object without a rule, such as a line of the mount table.
     pub fn count(&mut self, outcome: Outcome) {
+        self.activity.add(outcome);
         self.report.tally.add(outcome);
         match outcome {
             Outcome::Kept => self.counts.kept += 1,

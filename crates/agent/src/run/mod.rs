@@ -1,6 +1,7 @@
 //! What an action gets: [`Run`], with a part to ask, [`Query`], and a part that changes this machine, [`Effects`].
 
 mod conflicts;
+mod drains;
 mod effects;
 mod file_changes;
 mod findings;
@@ -19,6 +20,7 @@ pub(crate) use tentative::possible_and_certain;
 
 use std::cell::OnceCell;
 use std::collections::{HashMap, HashSet};
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -27,7 +29,7 @@ use bstr::{BStr, BString, ByteSlice};
 use crate::changes::{At, Operation};
 use crate::method_call::AgentId;
 use crate::options::RunOptions;
-use crate::reporting::outcome::{Counts, Outcome};
+use crate::reporting::outcome::{Activity, Counts, Outcome};
 use crate::reporting::report::{Report, RuleSwitches};
 use crate::rules::path_text::is_absolute_or_home;
 use crate::rules::promise::{BadAttr, BytesPath, Job, boolean};
@@ -129,6 +131,7 @@ impl<'a> Run<'a> {
             rules: program.rules.into_iter().map(Rc::new).collect(),
             sections: HashMap::new(),
             edited: OnceCell::new(),
+            classes_of_rules: OnceCell::new(),
             tentative: HashSet::new(),
             has_class_dirs: false,
         };
@@ -152,6 +155,7 @@ impl<'a> Run<'a> {
             called: None,
             shows_diffs: parts.options.diff,
             counts: Counts::default(),
+            activity: Activity::default(),
             begun: HashMap::new(),
             swept: HashSet::new(),
             in_update_phase: phase == Phase::Update,
@@ -273,6 +277,13 @@ impl Run<'_> {
         self.check_abort(class);
     }
 
+    /// After a golden file was created, changed or removed.
+    pub fn define_changed(&mut self, path: &Path) {
+        for class in self.query.changed_classes(path) {
+            self.define(class.as_bstr());
+        }
+    }
+
     /// Defines a class for one entry of the action sequence. It ends no run.
     pub(super) fn define_for_entry(&mut self, class: &[u8]) {
         self.query.context.define(class);
@@ -319,6 +330,12 @@ impl Run<'_> {
 
     /// Sets the classes of an outcome without counting an object.
     pub fn record_classes(&mut self, job: &Job, outcome: Outcome) {
+        self.effects.activity.add(outcome);
+        self.record_match(job, outcome);
+    }
+
+    /// The same for a test that changes nothing. As in cfengine 2, a match counts as repaired.
+    pub fn record_match(&mut self, job: &Job, outcome: Outcome) {
         // The rest of the promise checks the object again.
         if outcome == Outcome::Kept && self.effects.part_of(job).is_some() {
             return;

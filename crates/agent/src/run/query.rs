@@ -47,6 +47,8 @@ pub struct Query<'a> {
     pub(super) tentative: HashSet<BString>,
     /// The current promise has `classdirs=true`.
     pub(super) has_class_dirs: bool,
+    /// See [`Query::changed_classes`].
+    pub(super) classes_of_rules: OnceCell<HashSet<BString>>,
 }
 
 /// Classes and variables.
@@ -77,6 +79,29 @@ impl Query<'_> {
     /// As [`Query::context`], without a copy.
     pub fn current_context(&self) -> &Context {
         &self.context
+    }
+
+    /// The classes that the change of a golden file defines. A name that rules define is theirs, and not that of a directory.
+    pub(crate) fn changed_classes(&self, path: &Path) -> Vec<BString> {
+        let of_rules = self.classes_of_rules.get_or_init(|| {
+            let mut lists = Vec::new();
+            for rule in &self.rules {
+                for name in ["define", "elsedefine", "failover"] {
+                    lists.extend(rule.attrs.all(name).map(|attr| &attr.value));
+                }
+                if let Body::Edit(commands) = &rule.body {
+                    let defining = commands.iter().filter(|command| command.name.contains("Define"));
+                    lists.extend(defining.map(|command| &command.arg));
+                }
+            }
+            let lists = lists.into_iter().map(|list| self.expand(list.as_bstr()));
+            lists.flat_map(|list| dsau_policy::class_list(&list)).collect()
+        });
+        let mut classes = crate::records::triggers::changed_classes(path);
+        let own = classes.next();
+        own.into_iter()
+            .chain(classes.filter(|class| !of_rules.contains(class)))
+            .collect()
     }
 
     /// The classes that hold.

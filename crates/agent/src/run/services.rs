@@ -5,7 +5,6 @@ use std::path::Path;
 
 use super::Effects;
 use crate::changes::undo::Scope;
-use crate::quiet_command::Failed;
 use crate::services::Intent;
 use crate::services::links::with_links;
 use crate::services::{self, Activated, Change, Failure, Files, Retiring, Spec, Status, Step};
@@ -58,6 +57,12 @@ impl Effects<'_> {
 
     /// In a dry run, returns what would happen.
     pub(crate) fn activate(&mut self, spec: &Spec, paths: &Paths, change: Option<Change>, files: Files) -> Activated {
+        if let Err(failure) = self.drain_before_steps(spec, paths, change, files) {
+            return Activated {
+                failure: Some(failure),
+                ..Activated::default()
+            };
+        }
         let mut manager = services::manager_of(spec, paths);
         if self.dry {
             return services::forecast(spec, manager.as_mut(), change, files);
@@ -110,11 +115,8 @@ impl Effects<'_> {
             if !self.state.services.early_stops.contains_key(&key) {
                 let mut result = Activated::default();
                 // The promise repeats a later step that has failed.
-                let failed = self
-                    .stop(service, &mut result.steps)
-                    .err()
-                    .filter(|_| result.steps.is_empty());
-                result.failure = failed.map(|failed| Failure::Step(Step::Stop, failed));
+                let failure = self.stop(service, &mut result.steps).err();
+                result.failure = failure.filter(|_| result.steps.is_empty());
                 self.state.services.early_stops.insert(key.clone(), result);
             }
             if self.state.services.early_stops[&key].failure.is_some() && needs(service, path) {
@@ -126,19 +128,21 @@ impl Effects<'_> {
     }
 
     /// Unlike an activation it reads no unit files, so the service ends with the stop command that it has had.
-    fn stop(&mut self, Retiring { spec, paths, .. }: &Retiring, done: &mut Vec<Step>) -> Result<(), Failed> {
+    fn stop(&mut self, Retiring { spec, paths, .. }: &Retiring, done: &mut Vec<Step>) -> Result<(), Failure> {
+        let failure = |failed| Failure::Step(Step::Stop, failed);
         let mut manager = services::manager_of(spec, paths);
-        let status = manager.status()?;
+        let status = manager.status().map_err(failure)?;
         let steps = services::plan(spec, status, None);
         if !steps.contains(&Step::Stop) || manager.obstacle(Step::Stop).is_some() {
             return Ok(());
         }
+        self.drain_before_steps(spec, paths, None, Files::Unchanged)?;
         self.before_steps(spec, status, paths);
         let result = steps
             .into_iter()
             .try_for_each(|step| manager.perform(step).map(|()| done.push(step)));
         self.after_steps(spec, paths);
-        result
+        result.map_err(failure)
     }
 }
 

@@ -12,6 +12,7 @@ use crate::reporting::report::Report;
 use crate::revisions::trial::{Shortcut, Trial};
 use crate::rules::promise::Job;
 use crate::services::Watches;
+use crate::services::drain::{Drainer, Drains};
 use dsau_policy::Phase;
 use dsau_transfer::fsx::Digests;
 use dsau_transfer::state::{DamagedFile, Digests as FileDigests, Durability, Promises, Store, key_of};
@@ -46,6 +47,9 @@ pub struct RunState {
     pub history: RunRecord,
     /// The services that this phase watches.
     pub(crate) services: Watches,
+    /// The services that this phase drains before it interrupts them.
+    pub(crate) drainers: Rc<[Drainer]>,
+    pub(crate) drains: Drains,
     pub(crate) triggers: Triggers,
     pub(crate) trial: Trial,
     /// The policy of the main phase is the one that this run has fetched.
@@ -82,6 +86,8 @@ impl RunState {
             watched: WatchedDigests::default(),
             history: RunRecord::default(),
             services: Watches::default(),
+            drainers: Rc::default(),
+            drains: Drains::default(),
             triggers: Triggers::default(),
             trial: Trial::default(),
             has_current_policy: false,

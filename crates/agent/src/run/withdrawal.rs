@@ -53,6 +53,7 @@ impl Run<'_> {
             effects.state.shortcut.as_ref(),
         );
         effects.state.has_planned_withdrawal |= !withdrawal.revisions.is_empty();
+        effects.state.drains.results.extend(withdrawal.drains.results);
         for number in &withdrawal.revisions {
             effects
                 .report
@@ -77,6 +78,20 @@ impl Run<'_> {
                 .report
                 .say(Level::Silent, format_args!("Would not be undone: {line}"));
             effects.changed("not undone", ChangeKind::Changed, line);
+        }
+    }
+}
+
+impl Effects<'_> {
+    /// Before a command runs. After a withdrawal it may bring back what the restored services depend on, so they load their files again.
+    pub(crate) fn reload_after_command(&mut self) {
+        for (key, change) in self.state.trial.take_reloads() {
+            if let Some(watch) = self.state.services.by_key.get_mut(&key)
+                && let Err(error) = watch.add_owed(Some(change))
+            {
+                self.report
+                    .error(format_args!("Service {key}: cannot update its state: {error}"));
+            }
         }
     }
 }

@@ -131,15 +131,14 @@ impl Schedule {
                 if effects.stop.is_some() {
                     return false;
                 }
-                let before = effects.report.tally;
+                let before = effects.activity;
                 self.entry_before(run, entry, &sequence[at + 1..]);
                 for earlier in self.waiting.take_after(entry) {
                     self.entry_before(run, &earlier, &sequence[at + 1..]);
                 }
                 let effects = &mut run.effects;
-                let tally = effects.report.tally;
                 // After changes the locks are written at once, otherwise once a second.
-                if tally.repaired == before.repaired && tally.failed == before.failed {
+                if effects.activity == before {
                     effects.state.save_at_times(&mut effects.report);
                 } else {
                     effects.state.save(&mut effects.report);
@@ -325,18 +324,16 @@ impl Schedule {
             let report = &mut run.effects.report;
             report.verbose(format_args!("{} is disabled by an option", action.name));
         } else if self.pass == 1 || !action.once || self.has_released(run, action) {
-            let before =
-                changes_files(action.section).then(|| (run.effects.report.tally.repaired, run.query.classes()));
-            // The tally counts a package as repaired if it was installed already, so it does not show an installation.
-            let repairs = |run: &Run<'_>| (run.effects.counts.repaired, run.effects.report.tally.repaired);
-            let earlier = repairs(run);
+            let classes = changes_files(action.section).then(|| run.query.classes());
+            let repairs = run.effects.activity.repairs;
             self.visit(run, action);
+            let has_repaired = run.effects.activity.repairs != repairs;
             let may_install = matches!(action.section, Section::Packages | Section::ShellCommands);
-            if may_install && !run.effects.dry && repairs(run) != earlier {
+            if may_install && !run.effects.dry && has_repaired {
                 (self.actions.watch)(run);
             }
-            if let Some((repaired, classes)) = before
-                && run.effects.report.tally.repaired != repaired
+            if let Some(classes) = classes
+                && has_repaired
                 && let Some(commands) = self.actions.find(b"shellcommands")
             {
                 owed::note_classes(run, &classes);

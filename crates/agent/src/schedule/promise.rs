@@ -354,6 +354,7 @@ fn tell_trial(run: &mut Run<'_>, job: &Job, begun: &OpenPromise, outcome: Promis
         is_reversible: begun.is_reversible,
         // A command that has failed has run, too.
         has_acted: begun.objects.repaired > 0 || is_command && begun.objects.failed > 0,
+        needs_policy: owed::needs_policy(&job.rule),
         has_changed: begun.objects.repaired > 0 && run.query.phase == Phase::Main,
         is_routine: is_routine(job),
         durability: durability_of(job, begun),

@@ -14,12 +14,14 @@
 //! | `watched_paths`, `links` | the files of a service; those behind links |
 //! | `activation` | validate, start or reload, health check: [`activate()`] |
 //! | `state` | journals, owed reloads and rejected changes: [`Watches`] |
+//! | `drain` | taking the host out of its load balancer, and bringing it back |
 //! | `neighbours` | the other units that a step changes, for a withdrawal: [`Neighbours`] |
 //! | `cluster` | the units of cluster packages: what the owner has tried, for its standbys |
 
 mod activation;
 pub mod cluster;
 mod decisions;
+pub mod drain;
 pub mod links;
 mod managers;
 mod neighbours;

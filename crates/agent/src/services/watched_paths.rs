@@ -1,10 +1,11 @@
 //! The paths that a service watches, and what a change of them requires.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use super::decisions::plan::Change;
+use super::decisions::plan::{Change, interrupts};
 use super::decisions::spec::Spec;
+use super::decisions::status::Status;
 use super::links::{has_any, with_future_links, with_links};
 use super::managers::family::Family;
 use super::managers::unit::Unit;
@@ -118,6 +119,39 @@ impl Spec {
     pub fn scope(&self, paths: &Paths) -> Scope {
         let Sources { units, environment } = Sources::of(self, paths);
         Scope::below(with_future_links(&self.watch).chain(units).chain(environment))
+    }
+}
+
+/// The paths whose change is followed by a restart or stop of a service.
+#[derive(Debug)]
+pub(super) struct RestartScope {
+    units: Scope,
+    /// `None` if all of these need only a reload.
+    watched: Option<Scope>,
+    /// The paths of `onchange=reload` and of `onchange=restart`, if the service can reload.
+    onchange: Option<[Scope; 2]>,
+}
+
+impl RestartScope {
+    pub fn of(spec: &Spec, paths: &Paths, status: Status) -> RestartScope {
+        let Sources { units, environment } = Sources::of(spec, paths);
+        let reloading = Spec {
+            restart: false,
+            ..spec.clone()
+        };
+        let can_reload = !interrupts(&reloading, status, Some(Change::Files));
+        let below = |tops: &Vec<PathBuf>| Scope::below(with_future_links(tops));
+        RestartScope {
+            units: Scope::below(units.into_iter().chain(environment)),
+            watched: (spec.restart || !can_reload).then(|| below(&spec.watch)),
+            onchange: can_reload.then(|| [&spec.onchange.reload, &spec.onchange.restart].map(below)),
+        }
+    }
+
+    pub fn contains(&self, path: &Path) -> bool {
+        let has = |scope: &Scope| scope.contains(path) && scope.awaited_below(path).is_none();
+        let is_exempt = |[reload, restart]: &[Scope; 2]| has(reload) && !has(restart);
+        has(&self.units) || self.watched.as_ref().is_some_and(has) && !self.onchange.as_ref().is_some_and(is_exempt)
     }
 }
 

@@ -88,6 +88,9 @@ pub struct HostView {
     pub leftover_count: u64,
     #[serde(default)]
     pub pause: Option<Pause>,
+    /// The services that were drained at the end of its last run.
+    #[serde(default)]
+    pub drained: Vec<String>,
     /// Those of its last report, with their spans brought up to now.
     #[serde(default)]
     pub facts: Option<Facts>,
@@ -133,6 +136,20 @@ impl Overview {
                 .for_each(|line| hosts.entry(line).or_default().push(&host.name));
         }
         hosts
+    }
+
+    /// One sentence for each service that is drained somewhere.
+    pub fn drain_notes(&self, fold: Fold) -> Vec<String> {
+        let mut hosts = BTreeMap::<&str, Vec<&str>>::new();
+        for host in &self.hosts {
+            for service in &host.drained {
+                hosts.entry(service).or_default().push(&host.name);
+            }
+        }
+        hosts
+            .iter()
+            .map(|(service, hosts)| format!("service {service} is drained on {}", fold(hosts)))
+            .collect()
     }
 
     /// One sentence about an unfinished rollout.
@@ -361,6 +378,7 @@ impl Sources {
         if report.pause.is_some() {
             view.revision = view.runs.iter().rev().find_map(|run| run.revision);
         }
+        view.drained = report.drained().cloned().collect();
         view.pause = stored.pause(self.now);
         let age = u64::try_from(self.now / 1000 - stored.received).unwrap_or(0);
         view.facts = report.facts.clone().map(|facts| facts.aged(age));

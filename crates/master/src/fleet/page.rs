@@ -60,7 +60,7 @@ pub fn page(overview: &Overview, fold: Fold) -> Result<String, PageError> {
         "script": SCRIPT,
         "master": overview.master,
         "written": time(overview.now),
-        "notes": notes(overview),
+        "notes": ([notes(overview), overview.drain_notes(fold)].concat()),
         "upkeep": upkeep(overview, fold),
         "rollout": overview.rollout_note(),
         "revisions": overview.revisions().iter().map(revision).collect::<Vec<_>>(),

@@ -70,6 +70,9 @@ pub struct RunReport {
     /// Work that is still due, such as a reload.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub owed: Vec<PromiseNote>,
+    /// The services with `drain=`, each with whether it is drained.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub drains: BTreeMap<String, bool>,
     /// The host is a cluster node, and has the unit of a package that does not run on it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_standby: bool,
@@ -162,6 +165,23 @@ impl RunReport {
         } else {
             self.left_out += 1
         }
+    }
+
+    /// Beyond the limit, services that are not drained are left out first.
+    pub fn set_drains(&mut self, all: impl IntoIterator<Item = (String, bool)>) {
+        let mut all = Vec::from_iter(all);
+        all.sort_by_key(|(_, is_drained)| !is_drained);
+        all.truncate(MAX_NOTES);
+        all.iter_mut().for_each(|(service, _)| shorten(service));
+        self.drains = all.into_iter().collect();
+    }
+
+    /// The services that are drained.
+    pub fn drained(&self) -> impl Iterator<Item = &String> {
+        self.drains
+            .iter()
+            .filter(|(_, is_drained)| **is_drained)
+            .map(|(service, _)| service)
     }
 
     /// Those that do not fit are only counted; failures and new ones fit first.
@@ -290,6 +310,8 @@ impl RunReport {
         report.pause = Pause::of_all(pauses);
         let leftovers = std::mem::take(&mut report.leftovers);
         report.set_leftovers(leftovers);
+        let drains = std::mem::take(&mut report.drains);
+        report.set_drains(drains);
         Some(report)
     }
 }

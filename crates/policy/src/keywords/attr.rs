@@ -113,6 +113,8 @@ pub(crate) static NAMES: &[&str] = &[
     "passwordfile",
     "unless",
     "hold",
+    "drain",
+    "undrain",
 ];
 
 static COMMON: &[&str] = &[
@@ -221,6 +223,8 @@ pub(crate) fn allowed(section: Section) -> Option<&'static [&'static str]> {
             "timeout",
             "optional",
             "action",
+            "drain",
+            "undrain",
         ],
         Section::Users => &[
             "state",

@@ -55,6 +55,20 @@ impl Outline {
         self.all_rules.iter().map(|(_, guards)| host.passes_all(guards))
     }
 
+    /// Whether a host may read a file in which a rule has this attribute, whatever the class of that rule.
+    pub fn reads_attribute(&self, name: &str, host: &HostClasses<'_>) -> bool {
+        self.all_rules.iter().any(|(rule, guards)| {
+            // The class of the rule is its last guard.
+            let imports = &guards[..guards.len() - usize::from(!rule.class.is_any())];
+            rule.attrs.get(name).is_some() && host.passes_all(imports) != Membership::No
+        })
+    }
+
+    /// Whether any rule has this attribute.
+    pub fn has_attribute(&self, name: &str) -> bool {
+        self.all_rules().any(|rule| rule.attrs.get(name).is_some())
+    }
+
     /// The variables that another policy assigns differently. The results of functions count as equal.
     pub fn changed_variables<'a>(&'a self, other: &'a Outline) -> BTreeSet<&'a BString> {
         let names = self.texts.keys().chain(other.texts.keys());

@@ -80,7 +80,7 @@ pub(crate) fn rule_texts<'a>(rule: &'a Rule, look: &mut dyn FnMut(Used<'a>)) {
     };
     say(&rule.promiser, &rule.pos, promiser);
     for attr in &rule.attrs.0 {
-        let is_command = matches!(attr.name, "unless" | "validate" | "health");
+        let is_command = matches!(attr.name, "unless" | "validate" | "health" | "drain" | "undrain");
         say(&attr.value, &attr.pos, if is_command { Reader::Shell } else { agent });
     }
     match &rule.body {

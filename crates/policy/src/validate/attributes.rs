@@ -161,7 +161,7 @@ pub(super) fn attribute(section: Section, attr: &Attr, value: &BStr) -> Result<(
             format!("unless= must begin with an absolute path: {value}"),
         ),
         "passwordfile" => check(value.starts_with(b"/"), "passwordfile= must be an absolute path".into()),
-        "validate" | "health" | "watch" | "shell" | "home" | "sshkeyfile" => check(
+        "validate" | "health" | "drain" | "undrain" | "watch" | "shell" | "home" | "sshkeyfile" => check(
             value.starts_with(b"/"),
             format!("{}= must begin with an absolute path: {value}", attr.name),
         ),

@@ -94,6 +94,22 @@ fn whole_rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String
                 );
             }
         }
+        Section::Services if !missing("drain") && (missing("undrain") || missing("health")) => {
+            let hint = "undrain= brings the host back into service once health= has passed";
+            report(
+                rule.pos.clone(),
+                "drain= needs undrain= and health= in the same rule".into(),
+                Some(hint),
+            );
+        }
+        Section::Services if missing("drain") && !missing("undrain") => {
+            let hint = "drain= takes the host out of service before a restart";
+            report(
+                rule.pos.clone(),
+                "undrain= needs drain= in the same rule".into(),
+                Some(hint),
+            );
+        }
         Section::Alerts if rule.class.is_any() && !returns(rule) => {
             let text = "Alerts cannot be in class any - probably a mistake".into();
             report(rule.pos.clone(), text, Some("put a class predicate before the alert"));

@@ -1,6 +1,7 @@
 //! `cfagent --facts` and `--health`: the condition of this host.
 
 use dsau_agent::Ending;
+use dsau_agent::drain::{self, DrainState};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::sys::{Paths, clock};
 use dsau_base::text::duration_text;
@@ -28,6 +29,13 @@ pub fn facts(paths: &Paths) -> Result<Exit, Fail> {
 /// Prints the result of a run with [`dsau_agent::RunOptions::checks_health`]. cexec(1) reads these lines.
 pub fn health(paths: &Paths, ending: &Ending) -> Result<Exit, Fail> {
     let pause = Pause::current(&paths.state(), clock::seconds()).map(|pause| pause.to_string());
-    print(pause.into_iter().chain(ending.unhealthy.iter().cloned()))?;
+    let drains = drain::states(&paths.state())
+        .into_iter()
+        .map(|(service, state)| match state {
+            DrainState::InService => format!("in service: {service}"),
+            DrainState::Drained => format!("drained: {service}"),
+            DrainState::Held => format!("drained until --undrain: {service}"),
+        });
+    print(pause.into_iter().chain(drains).chain(ending.unhealthy.iter().cloned()))?;
     Ok(Exit::Code(u8::from(ending.status != 0 || !ending.unhealthy.is_empty())))
 }

@@ -85,7 +85,13 @@ fn describe(withdrawal: &Withdrawal) -> Vec<String> {
         .iter()
         .map(|(object, cause)| format!("{object}, with the previous files: {cause}"));
     let title = format!("revision {revision} was not confirmed in time: reverted it with {changes}");
-    [title].into_iter().chain(remains).chain(failures).collect()
+    let warnings = withdrawal.warnings.iter().map(|warning| format!("warning: {warning}"));
+    [title]
+        .into_iter()
+        .chain(warnings)
+        .chain(remains)
+        .chain(failures)
+        .collect()
 }
 
 /// Keeps the messages of a run, without the name of the host before each.
@@ -163,7 +169,11 @@ fn dismiss(paths: &Paths) -> Result<Exit, Fail> {
         .map(|name| format!("The next run will retry the reverted change to service {name}"));
     let leftovers = dsau_agent::dismiss_leftovers(&state).map_err(cannot)?;
     let leftovers = leftovers.iter().map(|leftover| format!("Dismissed: {}", leftover.text));
-    print(commands.chain(services).chain(leftovers))
+    let drained = dsau_agent::drain::dismiss(&state).map_err(cannot)?;
+    let drained = drained
+        .iter()
+        .map(|name| format!("Dismissed the undrain of service {name}"));
+    print(commands.chain(services).chain(drained).chain(leftovers))
 }
 
 pub fn print(lines: impl Iterator<Item = String>) -> Result<Exit, Fail> {

@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use bstr::ByteSlice;
 
+use dsau_agent::drain::{self, DrainState};
 use dsau_agent::event::{Finding, PromiseEvent};
 use dsau_agent::report::Listing;
 use dsau_agent::report::PolicyFile;
@@ -113,6 +114,8 @@ impl Recorder {
         report.dry = options.dry_run;
         report.unapplied &= !report.dry;
         report.is_standby = dsau_agent::cluster::is_standby(&self.paths);
+        let drains = drain::states(&self.paths.state()).into_iter();
+        report.set_drains(drains.map(|(service, state)| (service, state != DrainState::InService)));
         report.not_concerned = ending.not_concerned;
         report.generations = Some(super::pending::report_of(ending));
         report.set_leftovers(ending.leftovers.iter().map(|leftover| Leftover {

@@ -9,7 +9,6 @@ use bstr::ByteSlice;
 use super::context::CopyContext;
 use super::source::items::Item;
 use super::type_change;
-use crate::records::triggers::changed_class;
 use crate::reporting::diff;
 use crate::reporting::event::Digest;
 use crate::run::{NewObject, ShownDiff};
@@ -128,7 +127,7 @@ pub(super) fn plan_file(
     run.effects.foresee(&place.path, Some(new), diff)?;
     run.record(copy.job, Outcome::Repaired);
     if copy.options.class_dirs {
-        run.define(changed_class(&place.path).as_bstr());
+        run.define_changed(&place.path);
     }
     Ok(())
 }

@@ -150,7 +150,7 @@ pub(super) fn list(
         unread: unread.into_iter().map(|(path, _)| path).collect(),
         select,
         early,
-        prefetched: (run.effects.report.tally.repaired, prefetched),
+        prefetched: (run.effects.activity.repairs, prefetched),
     })
 }
 
@@ -170,7 +170,7 @@ pub(super) fn apply(
         mut early,
         prefetched: (repaired, mut prefetched),
     } = listing;
-    if repaired != run.effects.report.tally.repaired {
+    if repaired != run.effects.activity.repairs {
         (early, prefetched) = Default::default();
     }
     let to: PathBuf = to.components().collect();

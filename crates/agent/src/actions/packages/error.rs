@@ -55,6 +55,8 @@ pub(super) enum PackageError {
     File { path: &'static str, source: io::Error },
     #[error("changing {0} would restart the running cluster; halt this node first (cmhaltnode)")]
     WouldRestartCluster(BString),
+    #[error(transparent)]
+    NotDrained(io::Error),
     #[error("{state} after the package manager has run{requirement}")]
     Unmet { state: String, requirement: String },
 }

@@ -134,7 +134,7 @@ fn compare(run: &mut Run<'_>, job: &Job) -> Result<(Option<BatchKey>, Pending), 
     run.effects
         .report
         .verbose(format_args!("Package {} is {before}", rule.name));
-    run.record_classes(job, if matches { Outcome::Repaired } else { Outcome::Kept });
+    run.record_match(job, if matches { Outcome::Repaired } else { Outcome::Kept });
     let manager = database.manager;
     if rule.hold == Some(false) {
         Demands::of(run, manager).check_release(&rule)?;

@@ -14,6 +14,7 @@ use super::planner::{Forecast, Planner, Prepared};
 use super::program;
 use super::rule::{PackageAction, PackageRule};
 use super::tool::Tool;
+use crate::changes::undo::PackageOwners;
 use crate::commands::launch::label;
 use crate::reporting::event::ChangeKind;
 use crate::{Level, Run};
@@ -46,6 +47,7 @@ impl Transaction<'_, '_> {
             self.run.effects.report.say(Level::Silent, text);
         }
         if let Some(steps) = &steps {
+            self.drain_services(steps)?;
             self.report(steps);
             let forecast = self.history.forecasts.entry(self.database.manager).or_default();
             let installations = rules
@@ -132,9 +134,10 @@ impl Transaction<'_, '_> {
     }
 
     fn execute(&mut self, Prepared { words, steps }: Prepared) -> Result<(), PackageError> {
-        if steps.is_some_and(|steps| steps.is_empty()) {
+        if steps.as_ref().is_some_and(Vec::is_empty) {
             return Ok(());
         }
+        self.drain_services(&steps.unwrap_or_default())?;
         let shown = BString::from(bstr::join(" ", &words));
         self.run.effects.report.inform(format_args!("Executing {shown}"));
         let mut before = None;
@@ -158,6 +161,22 @@ impl Transaction<'_, '_> {
         } else {
             Err(PackageError::Command(output))
         }
+    }
+
+    /// The scripts of a package restart or stop its services.
+    fn drain_services(&mut self, steps: &[Step]) -> Result<(), PackageError> {
+        let replaced = steps.iter().filter(|step| step.kind != ChangeKind::Installed);
+        // The name may have an architecture.
+        let replaced = Vec::from_iter(replaced.filter_map(|step| step.name.split_str(":").next()));
+        if replaced.is_empty() {
+            return Ok(());
+        }
+        let owners = PackageOwners::default();
+        let drained = self.run.effects.drain_where(|drainer| {
+            let mut packages = drainer.program_files().into_iter().filter_map(|file| owners.of(&file));
+            packages.any(|package| replaced.contains(&package.as_bytes()))
+        });
+        drained.map_err(PackageError::NotDrained)
     }
 
     fn report(&mut self, steps: &[Step]) {

@@ -7,13 +7,10 @@ mod verdict;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use bstr::ByteSlice;
-
 use crate::changes::undo::PackageOwners;
 use crate::changes::{At, Operation};
 use crate::records::ledger::{Copied, Ledger};
 use crate::records::leftovers::Subject;
-use crate::records::triggers::changed_class;
 use crate::run::FileChange;
 use crate::services::{Intent, Spec};
 use crate::{BytesPath, Job, Level, Outcome, Run};
@@ -120,7 +117,7 @@ impl Remover {
         let change = FileChange::step(Operation::Remove { at, is_dir })
             .saying(format!("Removing {what}"), format!("remove {what}"));
         run.effects.change(change.showing(["deleted".into()]))?;
-        run.define(changed_class(path).as_bstr());
+        run.define_changed(path);
         run.record(job, Outcome::Repaired);
         Ok(verdict)
     }

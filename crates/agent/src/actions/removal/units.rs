@@ -134,6 +134,9 @@ impl Units {
         {
             return Ok(());
         }
+        if status.running {
+            run.effects.drain_where(|drainer| drainer.spec.key() == spec.key())?;
+        }
         let steps = [
             (status.running, Step::Stop),
             (status.enabled == Some(true), Step::Disable),

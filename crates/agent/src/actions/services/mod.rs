@@ -1,7 +1,9 @@
 //! `services:`: keeps services running or stopped, and has them load the watched files that other rules change. It runs after
 //! the passes. `rules` reads the attributes, `queue` orders a round of services, `settle` carries out the promise of one,
-//! `report` has its messages, `finish` ends the round, and `sharing` combines the rules of a policy and its methods.
+//! `report` has its messages, `finish` ends the round, and `sharing` combines the rules of a policy and its methods. `draining`
+//! finds the services with `drain=`, and undrains them at the end.
 
+mod draining;
 mod finish;
 mod queue;
 mod report;
@@ -84,6 +86,7 @@ pub fn watch(run: &mut Run<'_>) {
         run.effects.report.error(error);
     }
     run.effects.state.services.retiring = queue::retiring(run);
+    draining::watch(run);
     publish_rules(run);
 }
 
@@ -129,6 +132,7 @@ pub fn unwatch(run: &mut Run<'_>) {
     if !run.effects.dry && run.effects.stop.is_none() {
         record_end(run);
     }
+    draining::finish(run);
     let undo = run.effects.state.undo();
     run.effects.state.services.close(&undo);
 }
@@ -244,7 +248,7 @@ fn due_services(run: &mut Run<'_>, promises: &mut dyn Promises) -> Vec<Service> 
     let mut services: Vec<Service> = Vec::new();
     for job in promises.due(run) {
         let warns = rules::only_warns(&run.query, &job);
-        match rules::spec(&run.query, &job) {
+        match rules::spec(&run.query, &job).and_then(|spec| draining::check(run, spec)) {
             Ok(spec) => match services
                 .iter_mut()
                 .find(|other| other.spec.key() == spec.key() && other.warns == warns)
@@ -276,7 +280,7 @@ fn due_services(run: &mut Run<'_>, promises: &mut dyn Promises) -> Vec<Service> 
 
 /// The rule has an error, perhaps in its paths: any change of this run may be one for its service.
 fn owe_unwatched(run: &mut Run<'_>, job: &Job) {
-    let has_changes = !run.effects.dry && run.effects.report.tally.repaired > 0;
+    let has_changes = !run.effects.dry && run.effects.activity.repairs > 0;
     let key = job.object.to_str().ok().and_then(key_of_name).filter(|_| has_changes);
     if let Some(watch) = key.and_then(|key| run.effects.state.services.by_key.get_mut(key))
         && !watch.has_changes()

@@ -76,6 +76,8 @@ pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
         watch,
         validate: commands("validate")?,
         health: commands("health")?,
+        drain: commands("drain")?,
+        undrain: commands("undrain")?,
         restart,
         onchange,
         timeout: seconds("timeout")?.unwrap_or(TIMEOUT),

@@ -26,7 +26,7 @@ pub static CONCLUSION: Action = Action {
 
 /// Rises whenever the run may have changed something.
 pub(super) fn activity(run: &Run<'_>) -> u64 {
-    run.effects.report.tally.repaired + run.effects.report.tally.failed
+    run.effects.activity.repairs + run.effects.activity.failures
 }
 
 /// Whether a rule has to be applied again, because a later rule or service has changed what it relies on.

@@ -1,9 +1,9 @@
 //! `cfagent --undo`: checks every object of a run, and then restores all of them or none.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use super::{ObjectChange, Restore, Restored, Undo, Verdict};
+use super::{ObjectChange, Restore, Restored, Undo, Verdict, path_of};
 use dsau_transfer::state::AgentLock;
 
 /// What became of one object.
@@ -45,11 +45,13 @@ pub struct Undone {
 }
 
 /// With `force`, objects that were changed since are overwritten, and those that cannot be restored do not stop the others.
+/// `prepare` gets the paths before the first one is restored.
 pub fn undo_run(
     state: &Path,
     run: u32,
     now: i64,
     (dry, force): (bool, bool),
+    prepare: &dyn Fn(&[PathBuf]),
     report: &mut dyn FnMut(&ObjectChange, Progress),
 ) -> Result<Undone, UndoError> {
     let (undo, _lock) = if dry {
@@ -76,6 +78,9 @@ pub fn undo_run(
     }
     if failed > 0 && !force {
         return Err(UndoError::Refused(run));
+    }
+    if !dry {
+        prepare(&Vec::from_iter(wanted.iter().map(|change| path_of(&change.path))));
     }
     for change in wanted {
         let progress = match (!dry).then(|| restore.put(change, force)) {

@@ -66,6 +66,8 @@ pub enum ChangeKind {
     Disabled,
     Reloaded,
     Restarted,
+    Drained,
+    Undrained,
     /// An earlier change of this run was taken back.
     Reverted,
     /// Anything else; the detail says what.
@@ -93,6 +95,8 @@ impl ChangeKind {
             ChangeKind::Disabled => "disabled",
             ChangeKind::Reloaded => "reloaded",
             ChangeKind::Restarted => "restarted",
+            ChangeKind::Drained => "drained",
+            ChangeKind::Undrained => "undrained",
             ChangeKind::Reverted => "reverted",
             ChangeKind::Changed => "changed",
         }

@@ -51,6 +51,16 @@ pub(super) fn neighbours<'a>(withdrawn: impl Iterator<Item = &'a Record>) -> Nei
 }
 
 impl Goal {
+    /// Whether one of its two rules has `drain=`.
+    pub fn drains(&self) -> bool {
+        self.service.spec.drains() || self.earlier.as_ref().is_some_and(Spec::drains)
+    }
+
+    /// Whether the earlier policy keeps it running.
+    pub fn has_earlier_rule(&self) -> bool {
+        self.earlier.as_ref().is_some_and(|earlier| earlier.running)
+    }
+
     /// The state and the checks of its earlier rule, else the state that it had. The checks of a withdrawn rule say nothing about
     /// the old files. What is not known stays as it is now.
     pub fn spec(&self, paths: &Paths) -> Spec {
@@ -76,6 +86,9 @@ impl Goal {
             (spec.validate, spec.health) = (earlier.validate.clone(), earlier.health.clone());
             (spec.health_timeout, spec.settle) = (earlier.health_timeout, earlier.settle);
             spec.restart |= earlier.restart;
+            if !spec.drains() {
+                (spec.drain, spec.undrain) = (earlier.drain.clone(), earlier.undrain.clone());
+            }
         }
         spec
     }

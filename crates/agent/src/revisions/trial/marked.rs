@@ -70,6 +70,17 @@ impl Marked {
         commands
     }
 
+    /// The services that may work with their restored files only after commands of the earlier policy, with what they have to load.
+    pub fn awaiting_commands(&self) -> BTreeMap<String, Change> {
+        if !self.generations.iter().any(|(_, record)| record.needs_earlier_commands) {
+            return BTreeMap::new();
+        }
+        let services = self.services().filter(|(goal, _)| goal.has_earlier_rule());
+        services
+            .filter_map(|(goal, change)| Some((goal.service.spec.key().into(), change?)))
+            .collect()
+    }
+
     /// The services that need a step or a reload.
     pub fn services(&self) -> impl Iterator<Item = (&Goal, Option<Change>)> {
         self.goals.iter().filter_map(|(key, goal)| {

@@ -66,6 +66,7 @@ pub fn preview(
         .extend(programs.map(|program| (program, ChangeKind::Executed)));
     for (goal, change) in marked.services() {
         let spec = goal.spec_after(paths, &restored);
+        withdrawal.drain(&spec, paths, change, true);
         let result = services::forecast(
             &spec,
             services::manager_of(&spec, paths).as_mut(),

@@ -38,6 +38,8 @@ pub struct PromiseEnd<'a> {
     pub is_reversible: bool,
     /// It has repaired something or run a command.
     pub has_acted: bool,
+    /// It is a command with a test or with secrets, which only a run of the policy can repeat.
+    pub needs_policy: bool,
     /// The classes that changes have defined, and without which its rule would not hold.
     pub triggers: Vec<BString>,
     /// The classes of `define=`, if it has changed something.
@@ -190,6 +192,7 @@ impl Trial {
         let may_have_acted = end.has_acted || objection.is_some();
         if !end.is_reversible && may_have_acted && (records || is_triggered && open.is_affected()) {
             open.ran_programs = true;
+            open.record.needs_earlier_commands |= end.action == "shellcommands" && (is_new || end.needs_policy);
             open.record.has_triggered_processes |= is_triggered && end.action == "processes";
             // A reload that the earlier revision has, too, is undone by running it again.
             if !(is_triggered && !is_new && end.action == "shellcommands") {

@@ -8,7 +8,7 @@ use bstr::{BString, ByteSlice};
 use serde::{Deserialize, Serialize};
 
 use crate::records::leftovers::Remnant;
-use crate::records::triggers::changed_class;
+use crate::records::triggers::changed_classes;
 use crate::reporting::event::program_of;
 use crate::services::{Change, Neighbours, Spec};
 use dsau_base::sys::process::{Argv, Command};
@@ -38,6 +38,8 @@ pub(super) struct Record {
     pub sources: BTreeMap<String, BTreeSet<PathBuf>>,
     /// A change has triggered a `processes` rule.
     pub has_triggered_processes: bool,
+    /// It has run a command whose effect only the commands of the earlier policy may take back, such as the checkout of a version.
+    pub needs_earlier_commands: bool,
     /// What a revert does not take back: `packages nginx`.
     pub irreversible: BTreeSet<String>,
     /// The files that it has installed with a secret, escaped. A revert keeps no copy of them.
@@ -152,8 +154,9 @@ impl SavedCommand {
     }
 }
 
-fn classes_of(changed: &BTreeSet<PathBuf>) -> BTreeSet<String> {
-    changed.iter().map(|path| key_of(&changed_class(path))).collect()
+pub(super) fn classes_of(changed: &BTreeSet<PathBuf>) -> BTreeSet<String> {
+    let classes = changed.iter().flat_map(|path| changed_classes(path));
+    classes.map(|class| key_of(&class)).collect()
 }
 
 impl Record {

@@ -132,6 +132,7 @@ impl<'a> Restorer<'a> {
         // Without the record of what the revision has started, stopping that would look like a side effect.
         let is_stop_safe = spec.running || goal.service.has_neighbours || goal.service.before.is_none();
         let mut begin = |_| survey = survey.take().or_else(|| is_stop_safe.then(|| Survey::take(paths)));
+        out.drain(spec, paths, change, false);
         let restart = spec.restart;
         machine::drive(State::Idle, Event::Withdrawn(Load { change, restart }), |action| {
             match action {

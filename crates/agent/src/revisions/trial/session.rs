@@ -1,7 +1,7 @@
 //! A run's part in its generation. The journal gets all changes until a run has gone through the whole policy. After that it
 //! gets those of promises that have never succeeded, and further changes of its own paths, but no repairs of drift.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -14,7 +14,7 @@ use super::stack::{FollowUp, Generations, Leftovers};
 use crate::changes::undo::{MissingJournal, Undo};
 use crate::options::RunOptions;
 use crate::quiet_command::Failed;
-use crate::services::{Neighbours, Spec, Status, Survey, manager_of};
+use crate::services::{Change, Neighbours, Spec, Status, Survey, manager_of};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::Command;
 use dsau_transfer::fsx::Revision;
@@ -105,7 +105,7 @@ impl Trial {
 
         // The server may name another generation than the one that the run has continued. An error has marked that as incomplete.
         let _ = self.finish(paths, undo, false);
-        self.open = None;
+        let has_continued = self.open.take().is_some();
         let state = &paths.state();
         let entered = match Open::begin(state, revision, options) {
             Ok(Some(open)) => {
@@ -122,7 +122,13 @@ impl Trial {
                 undo.set_missing(Some(MissingJournal::Optional { marker }));
                 Entered::ApplyUnrecorded(error)
             }
-            Err(error) => return Err(error),
+            Err(error) => {
+                if has_continued {
+                    // The rest of the policy is still that of the last generation, and may have to follow a revert.
+                    self.continue_last(state, undo, options)?;
+                }
+                return Err(error);
+            }
         };
         self.revision = Some(revision.clone());
         Ok(entered)
@@ -219,6 +225,15 @@ impl Trial {
             let is_repeated = |follow_up: &FollowUp| follow_up.commands.contains(line);
             open.changes_before == undo.changes() && open.follow_up.as_ref().is_some_and(is_repeated)
         })
+    }
+
+    /// Takes [`FollowUp::reloads`], if this phase watches services.
+    pub fn take_reloads(&mut self) -> BTreeMap<String, Change> {
+        let open = self.open.as_mut().filter(|_| !self.watched.is_empty());
+        let follow_up = open.and_then(|open| open.follow_up.as_mut());
+        follow_up
+            .map(|follow_up| std::mem::take(&mut follow_up.reloads))
+            .unwrap_or_default()
     }
 
     /// The update phase has compared a file with its source.

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use super::files::{RevertedFiles, is_shown};
 use super::goals::{Goal, changes_for};
 use super::marked::{Marked, net_changes};
-use super::record::{INTERRUPTED, Record, Reverted, SavedCommand};
+use super::record::{INTERRUPTED, Record, Reverted, SavedCommand, classes_of};
 use super::restorer::Restorer;
 use super::stack::{Generation, Generations, Stack, generation_of};
 use super::state::State;
@@ -20,11 +20,9 @@ use crate::changes::planned::{Node, Planned};
 use crate::changes::undo::{NetChange, ObjectState, Undo};
 use crate::records::ledger::Ledger;
 use crate::records::leftovers::{self, Remnant};
-use crate::records::triggers::changed_class;
 use crate::services::Watch;
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Revision, digest_of};
-use dsau_transfer::state::key_of;
 
 /// What the rules of a dry run have promised.
 #[derive(Debug, Default)]
@@ -198,7 +196,7 @@ impl Shortcut {
         restored: &BTreeSet<PathBuf>,
         remains: Vec<Remnant>,
     ) -> Reverted {
-        let by_name = BTreeSet::from_iter(restored.iter().map(|path| key_of(&changed_class(path))));
+        let by_name = classes_of(restored);
         let has_source = |class: &String| {
             record
                 .sources
@@ -281,6 +279,8 @@ impl Shortcut {
         for (generation, record) in &mut marked.generations {
             let mut changes = net_changes(generations, generation, undo);
             self.spare(paths, &mut changes);
+            withdrawal.drain_before(paths, own, &changes);
+            withdrawal.drain_before(paths, &marked.goals, &changes);
             for (key, change) in changes_for(paths, own, &changes) {
                 Watch::open(&paths.state(), &key, own[&key].service.spec.scope(paths)).add_owed(Some(change))?;
             }
@@ -315,6 +315,7 @@ impl Shortcut {
                     .filter(|_| marked.spares_neighbours)
                     .unwrap_or_default(),
                 commands: old.commands,
+                needs_earlier_commands: old.needs_earlier_commands,
                 classes: old.classes,
                 sources: old.sources,
                 irreversible: old.irreversible,

@@ -1,7 +1,7 @@
 //! The generations of this host, in `revisions` of the state directory: the file `stack`, and for each generation a directory
 //! with its record and its journal. Whoever changes the stack holds its lock.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::record::{Record, UNWRITTEN};
 use super::state::{Event, State};
 use crate::changes::undo::{Journal, Scope};
+use crate::services::Change;
 use dsau_transfer::fsx::{Dir, Place, Revision, remove_tree};
 use dsau_transfer::state::{Durability, Store};
 
@@ -76,6 +77,9 @@ pub(super) struct FollowUp {
     pub classes: BTreeSet<String>,
     /// The commands that have succeeded with the restored files already.
     pub commands: BTreeSet<Vec<u8>>,
+    /// What services must load again if that run executes a further command; by their keys.
+    #[serde(default)]
+    pub reloads: BTreeMap<String, Change>,
 }
 
 /// A master of version 0.3 names no generations, and a later one uses the number for those that it took over.

@@ -1,6 +1,7 @@
 //! Reverts generations: their files, the commands that those triggered, and their services. Each step can be repeated after a
 //! crash, because a generation leaves the stack last. A full disk postpones only the steps that need room on it.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
@@ -9,8 +10,9 @@ use super::restorer::Restorer;
 use super::stack::{Generations, Stack};
 use super::state::State;
 use super::withdrawal::Withdrawal;
-use crate::changes::undo::Undo;
+use crate::changes::undo::{Scope, Undo};
 use crate::records::leftovers;
+use crate::services::{Change, Watch, key_of_name};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::Revision;
 
@@ -76,7 +78,19 @@ fn revert(
     let is_loaded = withdrawal.changes.is_empty() && generations.is_restored(&oldest);
     withdrawal.repeat_commands(&marked, &mut stack, |_| !is_loaded);
     if !is_loaded {
-        restorer.restore_all(marked.services(), &watched, withdrawal)?;
+        let mut reloads = marked.awaiting_commands();
+        withdrawal.needs_run |= !reloads.is_empty();
+        // Only a drained service waits for those commands. The host may need any other one to fetch and run the earlier policy.
+        let deferred = owe_drained(paths, &mut reloads, withdrawal);
+        let services = marked
+            .services()
+            .filter(|(goal, _)| !deferred.contains(goal.service.spec.key()));
+        restorer.restore_all(services, &watched, withdrawal)?;
+        // The run that follows tries these again, and reports the result.
+        withdrawal
+            .failures
+            .retain(|(name, _)| key_of_name(name).is_none_or(|key| !reloads.contains_key(key)));
+        stack.follow_up.get_or_insert_default().reloads.extend(reloads);
     }
     if let Err(error) = withdrawal.conclude(generations, marked, stack) {
         if withdrawal.failures.is_empty() {
@@ -88,4 +102,20 @@ fn revert(
     // With a full disk the push still lists them.
     let _ = leftovers::add_not_undone(&paths.state(), &withdrawal.remains);
     Ok(())
+}
+
+/// Takes the drained services out of `reloads`, and leaves their restarts to the next run. Returns their keys.
+fn owe_drained(paths: &Paths, reloads: &mut BTreeMap<String, Change>, withdrawal: &Withdrawal) -> BTreeSet<String> {
+    let mut deferred = BTreeSet::new();
+    for (key, change) in reloads.iter().filter(|(key, _)| withdrawal.drains.has_drained(key)) {
+        // Without room for the record, it is restarted at once.
+        if Watch::open(&paths.state(), key, Scope::Below(Vec::new()))
+            .add_owed(Some(*change))
+            .is_ok()
+        {
+            deferred.insert(key.clone());
+        }
+    }
+    reloads.retain(|key, _| !deferred.contains(key));
+    deferred
 }

@@ -1,12 +1,12 @@
 //! The result of a revert or a shortcut, and the steps that add to it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::Path;
 
 use super::files::RevertedFiles;
-use super::goals::changes_for;
+use super::goals::{Goal, changes_for};
 use super::marked::{Marked, net_changes};
 use super::record::{Reverted, SavedCommand};
 use super::stack::{Generations, Leftovers, Stack};
@@ -16,7 +16,8 @@ use crate::quiet_command;
 use crate::records::ledger::DIR as LEDGERS;
 use crate::records::leftovers::Remnant;
 use crate::reporting::event::ChangeKind;
-use crate::services::Step;
+use crate::services::drain::{Drains, needs_drain};
+use crate::services::{Change, Spec, Step};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Dir, remove_tree};
 
@@ -37,7 +38,10 @@ pub struct Withdrawal {
     pub remains: Vec<Remnant>,
     /// Commands and services that fail with the restored files, each with the cause.
     pub failures: Vec<(String, String)>,
-    /// A daemon gets the restored files only by a `processes` rule, in a run of the earlier policy.
+    /// Drain commands that have failed.
+    pub warnings: Vec<String>,
+    pub(crate) drains: Drains,
+    /// A run of the earlier policy must follow: for its `processes` rules or its commands, or to undrain.
     pub needs_run: bool,
     /// Why the generations are still on the stack. The next run continues.
     pub(crate) unfinished: Option<io::Error>,
@@ -85,6 +89,31 @@ impl Withdrawal {
             .extend(steps.map(|(name, step)| (name, step.change_kind())));
     }
 
+    /// Drains the services that the revert of these changes will restart.
+    pub(super) fn drain_before(&mut self, paths: &Paths, goals: &BTreeMap<String, Goal>, changes: &[NetChange]) {
+        if !goals.values().any(Goal::drains) {
+            return;
+        }
+        let reverted = changes.iter().map(NetChange::path).collect();
+        for (key, change) in changes_for(paths, goals, changes) {
+            if goals[&key].drains() {
+                self.drain(&goals[&key].spec_after(paths, &reverted), paths, Some(change), false);
+            }
+        }
+    }
+
+    /// Drains a service if this change interrupts it. A failure does not hold up the way back.
+    pub(super) fn drain(&mut self, spec: &Spec, paths: &Paths, change: Option<Change>, is_dry: bool) {
+        if !needs_drain(spec, paths, change) {
+            return;
+        }
+        match self.drains.drain_once(spec, paths, is_dry) {
+            Some(Ok(())) => self.changes.push((spec.name.clone(), ChangeKind::Drained)),
+            Some(Err(failure)) => self.warnings.push(format!("service {}: {failure}", spec.name)),
+            None => {}
+        }
+    }
+
     /// Reverts the files of each generation once: a later attempt would take the revert of an earlier generation for a change.
     /// It stops after a generation with postponed files, and returns the files of that one.
     pub(super) fn revert_files(
@@ -106,6 +135,7 @@ impl Withdrawal {
         {
             undo.set_secrets(record.secrets.clone());
             let changes = net_changes(generations, generation, undo);
+            self.drain_before(paths, &marked.goals, &changes);
             let services = changes_for(paths, &marked.goals, &changes);
             let scopes = Vec::from_iter(marked.goals.values().map(|goal| goal.service.spec.scope(paths)));
             let watched = changes.iter().map(NetChange::path);
@@ -157,6 +187,7 @@ impl Withdrawal {
     }
 
     pub(super) fn add_leftovers(&mut self, marked: &Marked, stack: &mut Stack) {
+        self.needs_run |= marked.goals.values().any(Goal::drains);
         let failures = self
             .failures
             .iter()

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -65,8 +65,8 @@ pub struct InstallReport {
     pub old: Option<Box<Node>>,
     /// Messages at inform level.
     pub messages: Vec<String>,
-    /// A class to define.
-    pub class: Option<BString>,
+    /// For a golden file: the path whose classes it defines.
+    pub golden_path: Option<PathBuf>,
     /// The rule compares content, so it restores that of the source in every run.
     pub restores: bool,
     /// Digests of the old and the new content, for events; none where nobody listens.
@@ -154,6 +154,7 @@ impl InstallBatch {
             fsx::sync_staged(self.files.iter().map(|file| (&*file.place.dir, file.temp.as_bstr())))?;
         }
         self.bytes = 0;
+        self.drain_services(run, job);
         self.record_for_undo(&run.effects.undo());
         if self.is_policy {
             self.commit_policy(run, job)?;
@@ -162,6 +163,18 @@ impl InstallBatch {
         }
         self.dirs.clear();
         Ok(())
+    }
+
+    /// Drains the services that these files will restart. The files of one that cannot be drained are discarded.
+    fn drain_services(&mut self, run: &mut Run<'_>, job: &Job) {
+        self.files.retain(|file| {
+            if run.effects.drain_before_change(&file.place.path).is_ok() {
+                return true;
+            }
+            let _ = file.place.dir.unlink(file.temp.as_bstr());
+            run.copy_failed(job);
+            false
+        });
     }
 
     /// Writes the undo log for the whole batch before its first file is installed.
@@ -350,8 +363,8 @@ impl BatchFile {
         for text in self.report.messages {
             run.effects.report.inform(text);
         }
-        if let Some(class) = &self.report.class {
-            run.define(class.as_bstr());
+        if let Some(path) = &self.report.golden_path {
+            run.define_changed(path);
         }
         run.effects.conflicts.gave_content(
             &mut run.effects.report,

@@ -47,6 +47,7 @@ impl Effects<'_> {
         if change.may_be_held && self.holds_back(operation) {
             return Ok(false);
         }
+        self.drain_before_operation(operation)?;
         change.before.into_iter().for_each(|notice| self.say(notice));
         let old = operation.written().and_then(|at| self.object_at(at));
         match operation {
@@ -216,6 +217,7 @@ impl Effects<'_> {
         } else if depth > 0 {
             self.say(Notice::Done(format!("Deleting file {shown}")));
         }
+        self.drain_before_change(at.path)?;
         self.conflicts.removed_file(&mut self.report, at.path);
         match self.apply_or_plan(Operation::Remove { at, is_dir }, false) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -258,6 +260,7 @@ impl Effects<'_> {
 
     /// For a dry run: plans and reports what a batch, a revert or another program would leave at a path.
     pub fn foresee(&mut self, path: &Path, new: Option<NewObject>, diff: ShownDiff) -> io::Result<()> {
+        self.drain_before_change(path)?;
         let old = self.files.node(path)?;
         match new {
             Some(new) => self.files.create(path, new)?,

@@ -13,6 +13,8 @@ pub enum Failure {
     /// The service manager cannot be asked.
     Status(Failed),
     Validate(Failed),
+    Drain(Failed),
+    Undrain(Failed),
     Step(Step, Failed),
     /// It is not running after this step; with its log.
     Died(Step, Vec<String>),
@@ -49,7 +51,10 @@ impl Failure {
 
     /// Whether the files were refused before the service got them.
     pub fn precedes_load(&self) -> bool {
-        matches!(self, Failure::Validate(_) | Failure::Aborted(_) | Failure::Owner(_))
+        matches!(
+            self,
+            Failure::Validate(_) | Failure::Drain(_) | Failure::Aborted(_) | Failure::Owner(_)
+        )
     }
 
     /// Whether a reload is still owed after this failure.
@@ -63,6 +68,8 @@ impl Failure {
             Failure::NotInstalled => "no such service is installed".into(),
             Failure::Status(failed) => format!("cannot get its status ({})", failed.exit),
             Failure::Validate(failed) => format!("validation failed ({})", failed.exit),
+            Failure::Drain(failed) => format!("drain failed ({})", failed.exit),
+            Failure::Undrain(failed) => format!("undrain failed ({})", failed.exit),
             Failure::Step(step, failed) => format!("{} failed ({})", step.verb(), failed.exit),
             Failure::Died(step, _) => format!("not running after the {}", step.verb()),
             Failure::Health(failed) => format!("health check failed ({})", failed.exit),
@@ -97,6 +104,8 @@ impl Failure {
             Failure::Status(failed)
             | Failure::Dependents(failed)
             | Failure::Validate(failed)
+            | Failure::Drain(failed)
+            | Failure::Undrain(failed)
             | Failure::Step(_, failed)
             | Failure::Health(failed) => &failed.output,
         }

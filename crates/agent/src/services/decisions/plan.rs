@@ -56,6 +56,13 @@ pub fn plan(spec: &Spec, status: Status, change: Option<Change>) -> Vec<Step> {
     now.into_iter().chain(at_boot).collect()
 }
 
+/// Whether these steps end the processes of a service.
+pub fn interrupts(spec: &Spec, status: Status, change: Option<Change>) -> bool {
+    plan(spec, status, change)
+        .iter()
+        .any(|step| matches!(step, Step::Restart | Step::Stop))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -30,6 +30,11 @@ pub struct Spec {
     pub watch: Vec<PathBuf>,
     pub validate: Vec<String>,
     pub health: Vec<String>,
+    /// The commands that take the host out of service before a restart or stop, and those that bring it back.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub drain: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub undrain: Vec<String>,
     /// One of its rules has `onchange=restart`.
     pub restart: bool,
     /// Empty in the records of version 0.4.0, so that `restart` applies to all files.
@@ -97,6 +102,10 @@ impl Spec {
         Some(typed.map_or(rest, |(instance, _)| instance))
     }
 
+    pub fn drains(&self) -> bool {
+        !self.drain.is_empty()
+    }
+
     pub fn is_template(&self) -> bool {
         self.instance() == Some("")
     }
@@ -138,6 +147,7 @@ impl Spec {
             name: format!("{name}.socket"),
             validate: Vec::new(),
             health: Vec::new(),
+            drain: Vec::new(),
             ..self.clone()
         };
         self.names().into_iter().map(socket).collect()
@@ -147,7 +157,12 @@ impl Spec {
     pub fn merge(&mut self, later: Spec) {
         (self.running, self.enabled) = (later.running, later.enabled);
         self.watch.extend(later.watch);
-        for (own, more) in [(&mut self.validate, later.validate), (&mut self.health, later.health)] {
+        for (own, more) in [
+            (&mut self.validate, later.validate),
+            (&mut self.health, later.health),
+            (&mut self.drain, later.drain),
+            (&mut self.undrain, later.undrain),
+        ] {
             own.retain(|command| !more.contains(command));
             own.extend(more);
         }

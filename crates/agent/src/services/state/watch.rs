@@ -9,6 +9,7 @@ use std::time::Duration;
 use bstr::BString;
 use serde::{Deserialize, Serialize};
 
+use super::checks::AcceptedChecks;
 use super::rejection::{Hold, Rejection, Stated, baseline, is_stable, key_of_path};
 use crate::changes::undo::{Journal, Scope, Undo};
 use crate::method_call::AgentId;
@@ -233,6 +234,11 @@ impl Watch {
     /// Whether the service has files to load: from this run, or from an earlier one that did not finish.
     pub fn has_changes(&self) -> bool {
         self.journal.is_touched() || !self.is_loaded() && !self.journal.is_empty() || self.record.owed.is_some()
+    }
+
+    /// The spec with the checks that have accepted the files which it runs with, if these are known.
+    pub fn with_accepted_checks(&self, spec: &Spec) -> Spec {
+        AcceptedChecks::read(self.journal.dir()).map_or_else(|| spec.clone(), |checks| checks.apply_to(spec))
     }
 
     /// Whether it has loaded the changes in its journal, and waits for the services that share them.

@@ -4,7 +4,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use crate::lint::tokens;
 use crate::substitution::template::TEMPLATE_SUFFIX;
-use crate::{Flaw, canonify, has_private_key};
+use crate::{Flaw, changed_classes, has_private_key};
 
 /// Bytes at the beginning of a golden file that the checks look at.
 pub const LINTED_BYTES: u64 = 64 * 1024;
@@ -36,9 +36,9 @@ pub struct GoldenFile {
 }
 
 impl GoldenFile {
-    /// The class that a copy defines when it has changed the file.
-    pub fn changed_class(&self) -> BString {
-        [&canonify(&self.parts().1[1..]), &b"_changed"[..]].concat().into()
+    /// The classes that a copy defines when it has changed the file.
+    pub fn changed_classes(&self) -> Vec<BString> {
+        changed_classes(&self.parts().1).collect()
     }
 
     /// The class directory, and the path on the machines.

@@ -117,7 +117,7 @@ impl Check<'_> {
         let made: BTreeSet<BString> = files
             .iter()
             .filter(|file| !file.is_dir)
-            .map(GoldenFile::changed_class)
+            .flat_map(GoldenFile::changed_classes)
             .collect();
         let mut asked: BTreeMap<BString, Pos> = BTreeMap::new();
         uses::predicates(program, &mut |class, pos, _| {

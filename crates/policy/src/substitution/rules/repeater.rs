@@ -164,7 +164,7 @@ impl<'v> Repeater<'v> {
         self.pos = &attr.pos;
         let syntax = match attr.name {
             "unless" => self.own_command_syntax(),
-            "validate" | "health" => Syntax::Shell,
+            "validate" | "health" | "drain" | "undrain" => Syntax::Shell,
             "destination" | "watch" | "home" | "shell" | "sshkeyfile" | "passwordfile" | "chdir" | "chroot"
             | "repository" => Syntax::Path,
             "pattern" | "include" | "exclude" | "ignore" => Syntax::Selector,

@@ -32,6 +32,7 @@ pub(super) fn line(host: &HostView, overview: &Overview, with_runs: bool) -> Str
         "pause": host.pause.as_ref().map(pause),
         "pauses": Vec::from_iter(host.pause.iter().flat_map(Pause::all).map(|one| pause(&one))),
         "facts": host.facts.as_ref().map(|facts| upkeep(facts, overview.now)),
+        "drained": host.drained,
         "leftovers": host.leftovers,
         "changed": host.last_change.as_ref().and_then(|last| time(last.at)),
         "changes": host.last_change.as_ref().map(|last| &last.changes),

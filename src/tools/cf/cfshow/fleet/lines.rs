@@ -53,6 +53,7 @@ pub(super) fn summary(overview: &Overview) -> Vec<String> {
         lines.push(format!("revision {number}: {}", folded(hosts)));
     }
     lines.extend(overview.rollout_note());
+    lines.extend(overview.drain_notes(folded));
     let leftovers = overview.leftovers();
     lines.extend(
         leftovers
@@ -130,6 +131,11 @@ pub(super) fn history(host: &HostView, now: i64) -> Vec<String> {
     ];
     let facts: Vec<String> = facts.into_iter().flatten().filter(|fact| !fact.is_empty()).collect();
     lines.push(format!("  {}", facts.join(", ")));
+    lines.extend(
+        host.drained
+            .iter()
+            .map(|service| format!("  service {service} is drained")),
+    );
     lines.extend(host.leftovers.iter().map(|line| format!("  {line}")));
     let is_same = |one: &PastRun, other: &PastRun| {
         (one.outcome, one.is_paused, one.revision, &one.changes, &one.failures)

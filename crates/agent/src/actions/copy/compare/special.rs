@@ -72,6 +72,9 @@ pub fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, tar
     let (at, done) = (At::of(&place), format!("Linking files {} -> {target}", shown.display()));
     run.effects
         .change(FileChange::step(Operation::Link { at, target, owner }).before(Notice::Done(done)))?;
+    if copy.options.class_dirs {
+        run.define_changed(&shown);
+    }
     run.record(copy.job, Outcome::Repaired);
     Ok(())
 }

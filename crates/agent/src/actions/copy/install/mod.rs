@@ -283,10 +283,7 @@ fn stage(
             .flatten()
             .map(Box::new),
         messages,
-        class: copy
-            .options
-            .class_dirs
-            .then(|| crate::records::triggers::changed_class(&shown)),
+        golden_path: copy.options.class_dirs.then(|| shown.to_path_buf()),
         restores: matches!(copy.compare, Compare::Content | Compare::Any),
         digests,
         digest: new_digest,

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 
 use super::Promise;
 use crate::actions::services::{report, sharing};
-use crate::actions::users;
+use crate::actions::{shellcommands, users};
 use crate::changes::undo::ObjectState;
 use crate::commands::owed;
 use crate::reporting::event::ChangeKind;
 use crate::services::machine::{Assessment, Reverted};
-use crate::services::{self, Failure, PromiseId, Step, Watch};
+use crate::services::{self, Failure, Inherited, PromiseId, Step, Watch};
 use crate::{Level, Query};
 
 /// Changed paths that a message names.
@@ -148,6 +148,7 @@ impl Promise<'_, '_> {
     pub(super) fn revert(&mut self, level: Level) -> io::Result<Reverted> {
         let name = &self.spec.name;
         let spared = users::managed_files(self.run, &self.watch.journal);
+        self.run.effects.drain_before_revert(&self.changed);
         let undo = self.run.effects.undo();
         undo.set_secrets(self.run.effects.report.redaction.files().clone());
         let reverted = self.watch.journal.revert(&undo, &spared);
@@ -174,6 +175,7 @@ impl Promise<'_, '_> {
         let owed = sharing::owe_reverted(self.run, self.watch, &reverted.restored);
         let recorded = self.watch.spare_directories(&self.changed, &spared);
         self.attempt(owed.and(recorded));
+        shellcommands::repeat_triggered(self.run, &reverted.restored, self.watch.inherited == Inherited::Journal);
         self.to_load = reverted.restored;
         Ok(Reverted {
             is_complete: reverted.failed.is_empty(),

@@ -1,0 +1,127 @@
+//! The part of a phase in `services/drain`: it names the services to drain, and undrains at its end.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use super::rules;
+use crate::reporting::event::ChangeKind;
+use crate::revisions::trial;
+use crate::run::StopReason;
+use crate::services::drain::{self, DrainState, Drainer, Record};
+use crate::services::{Spec, manager_of};
+use crate::{BadAttr, Outcome, Run};
+use dsau_policy::Phase;
+
+/// Whether this is the main phase of the host's own policy.
+fn is_main(run: &Run<'_>) -> bool {
+    run.query.phase == Phase::Main && run.query.options.applies_revision()
+}
+
+pub(super) fn check(run: &Run<'_>, spec: Spec) -> Result<Spec, BadAttr> {
+    if spec.drains()
+        && manager_of(&spec, run.query.paths)
+            .status()
+            .is_ok_and(|status| status.is_clustered)
+    {
+        return Err(BadAttr(format!(
+            "drain= cannot be used for {}, which belongs to a cluster package; remove it",
+            spec.name
+        )));
+    }
+    Ok(spec)
+}
+
+pub(super) fn watch(run: &mut Run<'_>) {
+    let (paths, mut specs) = (run.query.paths, rules::applying(run));
+    // An error is reported at the end of the phase.
+    for (key, last) in Record::read(&paths.state()).unwrap_or_default().rules {
+        let own = specs.get(&key);
+        if own.is_some_and(Spec::drains) {
+            continue;
+        }
+        if run.effects.called.is_some() {
+            // A method may change the files of its caller's service.
+            specs.insert(key, last);
+        } else if is_main(run) && own.is_none_or(|spec| !spec.running) {
+            // A service that is being retired is drained by the rule that it has had.
+            specs.insert(key, Spec { running: false, ..last });
+        }
+    }
+    let draining = specs.into_values().filter(Spec::drains);
+    run.effects.state.drainers = draining.map(|spec| Drainer::new(spec, paths)).collect();
+}
+
+/// Comes after all rules, because any of them may interrupt a service again.
+pub(super) fn finish(run: &mut Run<'_>) {
+    if run.query.phase != Phase::Main
+        || run.effects.called.is_some()
+        || run.effects.stop == Some(StopReason::Withdrawal)
+    {
+        return;
+    }
+    if run.effects.dry {
+        forecast(run);
+    } else if run.effects.state.writable_store().is_some()
+        && let Err(error) = undrain(run)
+    {
+        run.effects
+            .report
+            .error(format_args!("Cannot update the record of drained services: {error}"));
+        run.effects.count(Outcome::Failed);
+    }
+}
+
+fn forecast(run: &mut Run<'_>) {
+    let (state, states) = (&run.effects.state, drain::states(&run.query.paths.state()));
+    let owed = states
+        .iter()
+        .filter(|(_, state)| **state == DrainState::Drained)
+        .map(|(key, _)| key);
+    let mut keys = BTreeSet::from_iter(owed.chain(state.drains.results.keys()).cloned());
+    keys.retain(|key| states.get(key) != Some(&DrainState::Held));
+    for retired in state.drainers.iter().filter(|drainer| !drainer.spec.running) {
+        keys.remove(retired.spec.key());
+    }
+    for key in keys {
+        report_undrained(run, &key);
+    }
+}
+
+fn undrain(run: &mut Run<'_>) -> io::Result<()> {
+    let (paths, state) = (run.query.paths, run.query.paths.state());
+    if is_main(run) {
+        let mut specs = rules::applying(run);
+        specs.retain(|_, spec| spec.drains());
+        Record::set_rules(&state, &specs)?;
+    }
+    // An unfinished revert may have left a mixture of old and new files.
+    if !drain::states(&state).is_empty() && trial::is_due(&state, &[]) {
+        return Ok(());
+    }
+    for (key, result) in drain::undrain_all(paths, &mut run.effects.state.services.by_key)? {
+        match result {
+            Ok(()) => report_undrained(run, &key),
+            Err(error) => {
+                run.effects
+                    .report
+                    .error(format_args!("Service {key} stays drained: {error}"));
+                run.effects.owes(&key, format_args!("stays drained: {}", error.cause()));
+                run.effects.count(Outcome::Failed);
+            }
+        }
+    }
+    Ok(())
+}
+
+fn report_undrained(run: &mut Run<'_>, key: &str) {
+    let effects = &mut run.effects;
+    effects.say_change(
+        format_args!("Undrained service {key}"),
+        format_args!("undrain service {key}"),
+    );
+    effects.changed(key, ChangeKind::Undrained, "");
+    // A drain of this run belongs to the promise that has needed it.
+    if !effects.state.drains.results.contains_key(key) {
+        effects.count(Outcome::Repaired);
+    }
+}

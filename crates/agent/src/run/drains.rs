@@ -1,0 +1,105 @@
+//! Drains a service before the run interrupts it. After an error the caller must not make its change.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use super::Effects;
+use crate::changes::Operation;
+use crate::reporting::event::ChangeKind;
+use crate::reporting::report::Level;
+use crate::services::drain::{Drainer, needs_drain};
+use crate::services::{Change, Failure, Files, Spec};
+use dsau_base::sys::Paths;
+
+impl Effects<'_> {
+    pub(super) fn drain_before_operation(&mut self, operation: Operation<'_>) -> io::Result<()> {
+        match operation {
+            Operation::BackUp { .. } | Operation::Attribute { .. } | Operation::Touch { .. } => return Ok(()),
+            Operation::Rename { to, .. } => self.drain_before_change(&to.path)?,
+            _ => {}
+        }
+        self.drain_before_change(operation.path())
+    }
+
+    pub(super) fn drain_before_change(&mut self, path: &Path) -> io::Result<()> {
+        self.drain_where(|drainer| drainer.is_interrupted_by(path))
+    }
+
+    /// The cause of a failure is reported once.
+    pub(crate) fn drain_where(&mut self, is_interrupted: impl Fn(&Drainer) -> bool) -> io::Result<()> {
+        for drainer @ Drainer { spec, paths, .. } in Rc::clone(&self.state.drainers).iter() {
+            if self.state.drains.has_drained(spec.key()) || !is_interrupted(drainer) {
+                continue;
+            }
+            if let Some(watch) = self.state.services.by_key.get(spec.key()).filter(|_| !self.dry) {
+                watch.journal.lock()?;
+            }
+            let (name, is_reported) = (&spec.name, self.state.drains.results.contains_key(spec.key()));
+            if let Err(failure) = self.drain(spec, paths, false) {
+                if !is_reported {
+                    self.report
+                        .error(format_args!("Service {name} keeps its files: {failure}"));
+                    self.failed(name, failure.cause(), failure.output());
+                }
+                return Err(io::Error::other(format!("service {name} is not drained")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Before a service reverts these paths, which other services may watch too.
+    pub(crate) fn drain_before_revert(&mut self, reverted: &BTreeSet<PathBuf>) {
+        for drainer in Rc::clone(&self.state.drainers).iter() {
+            if reverted.iter().any(|path| drainer.is_interrupted_by(path)) {
+                // A failure is only a warning.
+                let _ = self.drain(&drainer.spec, &drainer.paths, true);
+            }
+        }
+    }
+
+    /// For the restarts and stops that no change of this run has announced.
+    pub(super) fn drain_before_steps(
+        &mut self,
+        spec: &Spec,
+        paths: &Paths,
+        change: Option<Change>,
+        files: Files,
+    ) -> Result<(), Failure> {
+        let drainers = Rc::clone(&self.state.drainers);
+        let retired = drainers
+            .iter()
+            .map(|drainer| &drainer.spec)
+            .find(|other| !spec.running && !other.running && other.key() == spec.key());
+        let spec = retired.unwrap_or(spec);
+        if self.state.drains.has_drained(spec.key()) || !needs_drain(spec, paths, change) {
+            return Ok(());
+        }
+        // A restart without new files is owed for restored ones.
+        self.drain(spec, paths, spec.running && files != Files::New)
+    }
+
+    fn drain(&mut self, spec: &Spec, paths: &Paths, is_way_back: bool) -> Result<(), Failure> {
+        let (name, is_way_back) = (&spec.name, is_way_back || self.state.drains.is_way_back);
+        match self.state.drains.drain_once(spec, paths, self.dry) {
+            Some(Ok(())) => {
+                self.say_change(
+                    format_args!("Drained service {name}"),
+                    format_args!("drain service {name}"),
+                );
+                self.changed(name, ChangeKind::Drained, "");
+            }
+            Some(Err(failure)) if is_way_back => {
+                self.report
+                    .say(Level::Silent, format_args!("Warning: service {name}: {failure}"));
+            }
+            _ => {}
+        }
+        if is_way_back {
+            Ok(())
+        } else {
+            self.state.drains.results[spec.key()].clone()
+        }
+    }
+}

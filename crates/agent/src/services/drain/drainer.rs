@@ -1,0 +1,119 @@
+//! Decides whether a change interrupts a service, and drains it.
+
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use super::record::Record;
+use crate::quiet_command::{self, Exit, Failed};
+use crate::services::decisions::failure::Failure;
+use crate::services::decisions::plan::{Change, interrupts};
+use crate::services::decisions::spec::Spec;
+use crate::services::decisions::status::Status;
+use crate::services::managers::manager_of;
+use crate::services::watched_paths::RestartScope;
+use dsau_base::sys::Paths;
+
+/// A service with `drain=`.
+#[derive(Debug)]
+pub(crate) struct Drainer {
+    pub spec: Spec,
+    pub paths: Paths,
+    /// Found at the first change of any file; `None` if the service needs no drain.
+    scope: OnceCell<Option<RestartScope>>,
+}
+
+/// The drains of one process. That of an earlier one is repeated: it may have been cut off, or undone by a reboot or by hand.
+#[derive(Debug, Default)]
+pub(crate) struct Drains {
+    /// By key.
+    pub results: BTreeMap<String, Result<(), Failure>>,
+    /// A revision has been withdrawn, so a failure is only a warning.
+    pub is_way_back: bool,
+}
+
+/// `None` if the service takes no requests, or belongs to a cluster. Its promise reports a status that is not available.
+pub(super) fn serving_status(spec: &Spec, paths: &Paths) -> Option<Status> {
+    let status = manager_of(spec, paths).status().ok()?;
+    (!status.stopped && !status.is_clustered).then_some(status)
+}
+
+/// Whether a service must be drained before it is brought to its spec.
+pub(crate) fn needs_drain(spec: &Spec, paths: &Paths, change: Option<Change>) -> bool {
+    spec.drains() && serving_status(spec, paths).is_some_and(|status| interrupts(spec, status, change))
+}
+
+impl Drainer {
+    pub fn new(spec: Spec, paths: &Paths) -> Drainer {
+        Drainer {
+            spec,
+            paths: paths.clone(),
+            scope: OnceCell::new(),
+        }
+    }
+
+    pub fn is_interrupted_by(&self, path: &Path) -> bool {
+        let find = || {
+            Some(RestartScope::of(
+                &self.spec,
+                &self.paths,
+                serving_status(&self.spec, &self.paths)?,
+            ))
+        };
+        self.scope
+            .get_or_init(find)
+            .as_ref()
+            .is_some_and(|scope| scope.contains(path))
+    }
+
+    /// Its unit file or start script, and the files that its start commands name. Empty if it needs no drain.
+    pub fn program_files(&self) -> Vec<PathBuf> {
+        let mut manager = manager_of(&self.spec, &self.paths);
+        if !manager
+            .status()
+            .is_ok_and(|status| !status.stopped && !status.is_clustered)
+        {
+            return Vec::new();
+        }
+        let scripts = self
+            .spec
+            .names()
+            .into_iter()
+            .map(|name| self.paths.at("/etc/init.d").join(name));
+        let files = scripts
+            .chain(manager.unit_file())
+            .chain(self.spec.start_files(&self.paths));
+        files.filter(|path| path.is_file()).collect()
+    }
+}
+
+impl Drains {
+    /// Returns `None` if this process has tried it before.
+    pub fn drain_once(&mut self, spec: &Spec, paths: &Paths, is_dry: bool) -> Option<Result<(), Failure>> {
+        if self.results.contains_key(spec.key()) {
+            return None;
+        }
+        let result = if is_dry { Ok(()) } else { drain(spec, paths) };
+        self.results.insert(spec.key().into(), result.clone());
+        Some(result)
+    }
+
+    pub fn has_drained(&self, key: &str) -> bool {
+        self.results.get(key).is_some_and(Result::is_ok)
+    }
+}
+
+/// A command that fails may have done half of its work, so the undrain stays owed.
+pub(super) fn drain(spec: &Spec, paths: &Paths) -> Result<(), Failure> {
+    Record::update(&paths.state(), |record| record.add(spec)).map_err(|error| {
+        let exit = Exit::NotStarted(format!("cannot update {}: {error}", paths.state().display()));
+        Failure::Drain(Failed {
+            exit,
+            output: Vec::new(),
+        })
+    })?;
+    for command in &spec.drain {
+        quiet_command::shell(command.as_str(), spec.timeout).map_err(Failure::Drain)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,108 @@
+//! Brings drained services back: those that have loaded their files and are healthy.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use super::record::{Drained, Record};
+use crate::changes::undo::Scope;
+use crate::quiet_command;
+use crate::services::activation::verify::check_health;
+use crate::services::decisions::failure::Failure;
+use crate::services::decisions::spec::Spec;
+use crate::services::managers::manager_of;
+use crate::services::state::watch::Watch;
+use dsau_base::sys::Paths;
+
+/// Why a service was not drained, or not undrained.
+#[derive(Debug, thiserror::Error)]
+pub enum DrainError {
+    #[error("it is not running")]
+    NotRunning,
+    #[error("it has yet to load its changed files")]
+    PendingChange,
+    #[error("it has the same undrain command as {0}, which is not ready")]
+    Shared(String),
+    #[error("{0}")]
+    Failed(Failure),
+    #[error("cannot update its state: {0}")]
+    State(#[from] io::Error),
+}
+
+impl DrainError {
+    /// Without the output of any program.
+    pub(crate) fn cause(&self) -> String {
+        match self {
+            DrainError::Failed(failure) => failure.cause(),
+            other => other.to_string(),
+        }
+    }
+}
+
+/// Returns the result for each service that is neither held nor retired, by its key. `watches` are those of the run, if there is one.
+pub(crate) fn undrain_all(
+    paths: &Paths,
+    watches: &mut BTreeMap<String, Watch>,
+) -> io::Result<BTreeMap<String, Result<(), DrainError>>> {
+    let (state, mut results) = (paths.state(), BTreeMap::new());
+    let record = Record::read(&state)?;
+    for (key, drained) in record.drained.iter().filter(|(_, drained)| !drained.is_held) {
+        let rule = record.rules.get(key);
+        let status = manager_of(&drained.spec, paths).status();
+        let is_stopped = status.is_ok_and(|status| status.stopped);
+        let is_retired = is_stopped && rule.is_none_or(|rule| !rule.running);
+        Record::update(&state, |record| {
+            record
+                .drained
+                .entry(key.clone())
+                .and_modify(|drained| drained.is_retired = is_retired);
+        })?;
+        if !is_retired {
+            let open = || Watch::open(&state, key, Scope::Below(Vec::new()));
+            let watch = watches.entry(key.clone()).or_insert_with(open);
+            results.insert(key.clone(), check_readiness(drained, rule, watch, paths));
+        }
+    }
+    let unready = record
+        .drained
+        .iter()
+        .filter(|(key, drained)| drained.is_held || results.get(*key).is_some_and(Result::is_err));
+    let unready = Vec::from_iter(unready);
+    for (key, result) in results.iter_mut().filter(|(_, result)| result.is_ok()) {
+        let drained = &record.drained[key];
+        let shares = |other: &Drained| other.owed.iter().any(|command| drained.owed.contains(command));
+        *result = match unready.iter().find(|(_, other)| shares(other)) {
+            Some((other, _)) => Err(DrainError::Shared(other.to_string())),
+            None => undrain(drained, record.rules.get(key).unwrap_or(&drained.spec), paths),
+        };
+    }
+    Ok(results)
+}
+
+fn check_readiness(drained: &Drained, rule: Option<&Spec>, watch: &mut Watch, paths: &Paths) -> Result<(), DrainError> {
+    // Another agent holds this lock from its drain to the end of its run.
+    watch.lock()?;
+    let spec = match rule {
+        Some(rule) if watch.record.rejection.is_none() => rule.clone(),
+        _ => watch.with_accepted_checks(&drained.spec),
+    };
+    match check_health(&spec, paths) {
+        Err(Failure::Died(..)) => Err(DrainError::NotRunning),
+        Err(failure) => Err(DrainError::Failed(failure)),
+        Ok(()) if watch.has_changes() => Err(DrainError::PendingChange),
+        Ok(()) => Ok(()),
+    }
+}
+
+fn undrain(drained: &Drained, rule: &Spec, paths: &Paths) -> Result<(), DrainError> {
+    let run = |command: &String| quiet_command::shell(command.as_str(), rule.timeout);
+    // The command of an earlier rule may have been replaced because it fails.
+    for command in drained.owed.iter().filter(|command| !rule.undrain.contains(command)) {
+        let _ = run(command);
+    }
+    for command in &rule.undrain {
+        run(command).map_err(|failed| DrainError::Failed(Failure::Undrain(failed)))?;
+    }
+    Ok(Record::update(&paths.state(), |record| {
+        drop(record.drained.remove(rule.key()))
+    })?)
+}
