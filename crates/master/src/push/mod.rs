@@ -17,11 +17,13 @@
 //! | `replaced` | what the hosts have now, for that check |
 //! | `live` | the same without staging, where hosts read the working tree |
 //! | `rollback` | restoring the working tree, and preparing a rollback |
-//! | `old_agents` | the hosts that are too old for their roles |
+//! | `old_agents` | the hosts that are too old for their roles, or for `drain=` |
+//! | `draining` | the hosts that a push without batches may drain together |
 //! | `standbys` | the second call of cluster nodes that wait for the owner of a package |
 
 mod check;
 mod deployed;
+mod draining;
 mod live;
 mod old_agents;
 mod passed_check;
@@ -40,7 +42,7 @@ use bstr::BString;
 use crate::calls::{CallResult, Connector, Run};
 use crate::checkout::{Gap, GitError};
 use crate::history::{Push, TreeState};
-use crate::rollout::{Batches, Event, Rollout, RolloutError, Stopped};
+use crate::rollout::{Batches, DrainLimit, Event, Rollout, RolloutError, Stopped};
 use crate::staging::{Departures, NewHosts, Plan, Review, RollbackError, Staging, StagingError, StoppedChange};
 use crate::{Master, PushLock};
 use dsau_base::sys::memory::release_free_heap;
@@ -175,6 +177,8 @@ pub enum Notice<'a> {
         is_shallow: bool,
     },
     NewHosts(&'a NewHosts),
+    /// A push without batches may drain these hosts at the same time.
+    Drains(&'a [&'a str]),
     /// These hosts leave a group of the push, and are not among its hosts.
     Departed(&'a Departures),
     /// A rollback changes the members of these groups, but these hosts of them are not rolled back.
@@ -217,6 +221,8 @@ pub enum PushError {
     OldAgents(Vec<String>),
     #[error("these nodes can become the master, but their dsau is too old for roles")]
     OldNodes(Vec<String>),
+    #[error("these hosts would read a rule with drain=, but their dsau is too old for it")]
+    CannotDrain(Vec<String>),
     #[error(transparent)]
     Refused(Doubt),
     #[error("cannot read the push history: {0}")]
@@ -244,6 +250,8 @@ pub struct Prepared<'a> {
     rules: SiteRules,
     /// If this rollback fails, the next one completes it.
     is_repeatable: bool,
+    /// This is a rollback that changes hosts.
+    limits_drains: bool,
 }
 
 impl Drop for Prepared<'_> {
@@ -274,6 +282,7 @@ impl<'a> Prepared<'a> {
             contents: None,
             rules: SiteRules::default(),
             is_repeatable: false,
+            limits_drains: matches!(request.kind, Kind::Rollback(_)) && request.pace != Pace::Preview,
         };
         if request.kind == Kind::Push && *source.origin() == Origin::WorkingTree && !source.gaps().is_empty() {
             operator.tell(Notice::Incomplete(source.gaps()));
@@ -400,8 +409,11 @@ impl<'a> Prepared<'a> {
             }
             return Ok(ended);
         }
-        let all: Vec<usize> = (0..run.hosts.len()).collect();
-        run.each(&all, &self.caller(run), &mut |progress| observe(Event::Call(progress)));
+        let drains = match (&self.staging, &self.plan) {
+            (Some(staging), Some(plan)) if self.limits_drains => DrainLimit::new(staging, plan, run),
+            _ => DrainLimit::default(),
+        };
+        drains.call_all(run, &self.caller(run), &mut |progress| observe(Event::Call(progress)));
         Ok(None)
     }
 

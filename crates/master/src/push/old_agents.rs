@@ -1,5 +1,7 @@
-//! Stops a push that would give a role to a host whose dsau does not know roles. The master knows that from the host's last report.
-//! `cfservd` refuses an old agent that has not reported yet.
+//! Stops a push that would give a role or `drain=` to a host whose dsau knows neither. The master knows that from the host's last report.
+//! `cfservd` refuses an old agent with a role that has not reported yet. One that cannot parse `drain=` keeps its last policy.
+
+use bstr::BStr;
 
 use super::{Operator, PushError, Request};
 use crate::fleet::NewestReports;
@@ -7,6 +9,8 @@ use crate::history::TreeState;
 use crate::registry::access::Site;
 use crate::staging::{Staging, StagingError};
 use dsau_base::text::normalized_host_name;
+use dsau_policy::Membership;
+use dsau_policy::facts::ROLES_CLASS;
 
 pub(super) fn check(
     staging: &Staging<'_>,
@@ -15,7 +19,7 @@ pub(super) fn check(
     operator: &dyn Operator,
 ) -> Result<(), PushError> {
     let (master, outline) = (staging.master(), staging.outline(frozen));
-    if outline.roles().is_empty() {
+    if outline.roles().is_empty() && !outline.has_attribute("drain") {
         return Ok(());
     }
     let reports = NewestReports::read(master).map_err(|source| StagingError::Read {
@@ -28,7 +32,7 @@ pub(super) fn check(
             .is_some_and(|report| !report.version.is_empty() && !report.knows_roles)
     };
     // After a failover, such a node would serve all roles to all hosts.
-    if master.is_package() {
+    if master.is_package() && !outline.roles().is_empty() {
         let nodes = Vec::from_iter(operator.cluster_nodes().into_iter().filter(|node| is_old(node)));
         if !nodes.is_empty() {
             return Err(PushError::OldNodes(nodes));
@@ -40,11 +44,27 @@ pub(super) fn check(
         site.role_of_old_agent(registry.known_host(&normalized_host_name(host)))
             .is_some()
     };
-    let old = request.hosts.iter().filter(|host| is_old(host) && gets_role(host));
-    let old = Vec::from_iter(old.map(ToString::to_string));
-    if old.is_empty() {
-        Ok(())
-    } else {
-        Err(PushError::OldAgents(old))
+    let reads_drain = |host: &str| {
+        let name = normalized_host_name(host);
+        let other = |class: &BStr| {
+            (class == ROLES_CLASS)
+                .then_some(Membership::No)
+                .or_else(|| site.address_class(class))
+        };
+        outline.reads_attribute("drain", &outline.classes_with(registry.known_host(&name), &other))
+    };
+    let old = request
+        .hosts
+        .iter()
+        .filter(|host| is_old(host))
+        .map(ToString::to_string);
+    let (with_roles, mut others): (Vec<_>, Vec<_>) = old.partition(|host| gets_role(host));
+    if !with_roles.is_empty() {
+        return Err(PushError::OldAgents(with_roles));
     }
+    others.retain(|host| reads_drain(host));
+    if !others.is_empty() {
+        return Err(PushError::CannotDrain(others));
+    }
+    Ok(())
 }

@@ -142,6 +142,9 @@ impl Prepared<'_> {
         if !request.is_partial {
             staging.forgive(&mut plan, &frozen)?;
         }
+        if request.pace == Pace::AtOnce {
+            super::draining::warn(staging, &plan, &frozen, request, operator);
+        }
         plan.candidate = Some(frozen).filter(|_| revision.number == 0);
         self.start(staging, plan, request)?;
         if request.pace != Pace::Preview {

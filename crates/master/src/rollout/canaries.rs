@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use super::drain_limit::DrainLimit;
 use crate::calls::CallResult;
 use crate::fleet::PromiseNote;
 use crate::staging::changes::{Changes, Evidence};
@@ -78,8 +79,9 @@ impl<'a> Canaries<'a> {
         }
     }
 
-    /// Takes up to `size` hosts out of `rest`, in their order, and passes over those that must wait for a proof.
-    pub fn next_batch(&mut self, rest: &mut Vec<usize>, size: usize) -> Vec<usize> {
+    /// Takes up to `size` hosts out of `rest`, in their order, and passes over those that must wait for a proof or for drained hosts.
+    pub fn next_batch(&mut self, rest: &mut Vec<usize>, size: usize, drains: &DrainLimit) -> Vec<usize> {
+        drains.sort(rest);
         self.open
             .iter_mut()
             .for_each(|open| open.retain(|subject| !self.proved.contains(subject)));
@@ -92,7 +94,7 @@ impl<'a> Canaries<'a> {
                     .get(subject)
                     .is_none_or(|tried| *tried < self.limit + misses / MISSES_PER_HOST)
             };
-            let is_taken = batch.len() < size && open.iter().all(has_room);
+            let is_taken = batch.len() < size && open.iter().all(has_room) && drains.admits(*host, &batch);
             if is_taken {
                 open.iter().for_each(|subject| *tried.entry(*subject).or_default() += 1);
                 batch.push(*host);

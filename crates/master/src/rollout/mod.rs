@@ -9,11 +9,13 @@
 //! | file | owns |
 //! |---|---|
 //! | `canaries` | which hosts may be in one batch, and what stays untested |
+//! | `drain_limit` | how many hosts of a service may be drained together, also in a rollback |
 //! | `proof` | when a host is good |
 //! | `witnesses` | whether the master still serves its clients |
 //! | `stop` | the way back |
 
 mod canaries;
+mod drain_limit;
 mod proof;
 mod stop;
 mod witnesses;
@@ -26,6 +28,7 @@ use crate::fleet::{MAX_NOTES, NewestReports};
 use crate::staging::changes::Changes;
 use crate::staging::{Plan, Staging, StagingError};
 use canaries::{Canaries, batch_size};
+pub(crate) use drain_limit::DrainLimit;
 use dsau_base::hosts::BatchSizes;
 use dsau_base::sys::memory::release_free_heap;
 use dsau_policy::SiteRules;
@@ -99,7 +102,8 @@ impl Rollout<'_> {
         staging: &mut Staging<'_>,
         observe: &mut dyn FnMut(Event<'_>),
     ) -> Result<Option<Stopped>, RolloutError> {
-        let (mut rest, mut master) = self.probe(observe)?;
+        let mut drains = DrainLimit::new(staging, self.plan, self.run);
+        let (mut rest, mut master) = self.probe(&mut drains, observe)?;
         let (own, sizes, clients) = (staging.master().clone(), &self.batches.sizes, rest.len());
         let all = Vec::from_iter(0..self.run.hosts.len());
         let limit = if self.rules.single_canary {
@@ -130,11 +134,17 @@ impl Rollout<'_> {
             let mut batch = if rest.is_empty() {
                 Vec::from_iter(master.take())
             } else {
-                canaries.next_batch(&mut rest, batch_size(sizes, index, clients, touched.len()))
+                canaries.next_batch(&mut rest, batch_size(sizes, index, clients, touched.len()), &drains)
             };
             staging.try_out(self.plan, &self.names(&batch), self.batches.confirm_timeout)?;
             observe(Event::Batch(index + 1, count, &batch));
-            let (mut bad, paused) = proofs.run_batch(&batch, &mut canaries, observe);
+            drains.warn_of_last(self.run, &batch);
+            let (mut bad, paused) = proofs.run_batch(&batch, &mut canaries, &mut |event| {
+                if let Event::Call(Progress::Ended(host, result)) = &event {
+                    drains.note(*host, result);
+                }
+                observe(event);
+            });
             if !paused.is_empty() {
                 // From here on they are like hosts that did not answer.
                 staging.leave_out(self.plan, &self.names(&paused))?;
@@ -155,10 +165,11 @@ impl Rollout<'_> {
                 // A batch that has just been confirmed need not be asked again.
                 let fresh = if self.batches.wait.is_zero() { batch.len() } else { 0 };
                 bad = proofs.check_again(&touched[..touched.len() - fresh], observe);
+                bad.iter().for_each(|host| drains.set_out(*host));
             }
             if !bad.is_empty() {
                 observe(Event::Stopping(&bad));
-                return Ok(Some(self.take_back(staging, &touched, &bad, observe)?));
+                return Ok(Some(self.take_back(staging, &touched, &bad, &mut drains, observe)?));
             }
             staging.keep(&self.names(batch))?;
             if index == 0 && !is_tested && rest.iter().any(|host| self.moves(*host)) {
@@ -190,12 +201,19 @@ impl Rollout<'_> {
     }
 
     /// The clients that answer, and the master if it does.
-    fn probe(&self, observe: &mut dyn FnMut(Event<'_>)) -> Result<(Vec<usize>, Option<usize>), RolloutError> {
+    fn probe(
+        &self,
+        drains: &mut DrainLimit,
+        observe: &mut dyn FnMut(Event<'_>),
+    ) -> Result<(Vec<usize>, Option<usize>), RolloutError> {
         let all: Vec<usize> = (0..self.run.hosts.len()).collect();
         let mut is_old = BTreeMap::new();
         self.run
             .each(&all, &|host| self.run.probe(host), &mut |progress| match progress {
-                Progress::Ended(host, result) if result.failure.is_some() => observe(Event::Skipped(host, result)),
+                Progress::Ended(host, result) if result.failure.is_some() => {
+                    drains.set_out(host);
+                    observe(Event::Skipped(host, result));
+                }
                 Progress::Ended(host, result) => drop(is_old.insert(host, result.lacks_generations)),
                 Progress::Began(_) => {}
             });

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{Event, Rollout};
+use super::{DrainLimit, Event, Rollout};
 use crate::calls::{CallResult, Progress};
 use crate::staging::{Staging, StagingError};
 use dsau_transfer::fsx::Revision;
@@ -47,6 +47,7 @@ impl Rollout<'_> {
         staging: &mut Staging<'_>,
         touched: &[usize],
         failed: &[usize],
+        drains: &mut DrainLimit,
         observe: &mut dyn FnMut(Event<'_>),
     ) -> Result<Stopped, StagingError> {
         let all = 0..self.run.hosts.len();
@@ -60,7 +61,7 @@ impl Rollout<'_> {
         let moved = touched.iter().filter(|host| self.moves(**host));
         let (master, clients): (Vec<usize>, _) = moved.partition(|host| Some(**host) == self.batches.master);
         for hosts in [master, clients] {
-            self.call_back(staging, hosts, &mut stopped, observe);
+            self.call_back(staging, hosts, drains, &mut stopped, observe);
         }
         stopped.returned.sort_unstable();
         stopped.pending.sort_unstable();
@@ -72,6 +73,7 @@ impl Rollout<'_> {
         &self,
         staging: &Staging<'_>,
         mut waiting: Vec<usize>,
+        drains: &mut DrainLimit,
         stopped: &mut Stopped,
         observe: &mut dyn FnMut(Event<'_>),
     ) {
@@ -82,10 +84,11 @@ impl Rollout<'_> {
             let is_last = began.elapsed() > patience;
             let mut silent = Vec::new();
             let call = |host| self.run.call_back(host, &previous(host));
-            self.run.each(&waiting, &call, &mut |progress| {
+            self.run.each(&drains.next_batch(&mut waiting), &call, &mut |progress| {
                 let Progress::Ended(host, result) = progress else {
                     return;
                 };
+                drains.note(host, &result);
                 // A host that has cut itself off may still count the broken connection, and refuse a second one.
                 if result.failure.is_some() && result.report.is_none() && !is_last {
                     return silent.push(host);
@@ -101,11 +104,11 @@ impl Rollout<'_> {
                 }
                 observe(Event::Returned(host, result));
             });
-            waiting = silent;
-            waiting.sort_unstable();
-            if !waiting.is_empty() {
+            silent.sort_unstable();
+            waiting.extend(&silent);
+            if !silent.is_empty() {
                 if std::mem::take(&mut is_first) {
-                    observe(Event::Waiting(&waiting, patience.saturating_sub(began.elapsed())));
+                    observe(Event::Waiting(&silent, patience.saturating_sub(began.elapsed())));
                 }
                 thread::sleep(RECALL);
             }

@@ -143,7 +143,7 @@ impl Side {
 }
 
 /// The digests of the rules that name a path, or one above it. What follows a variable or a wildcard may be anything.
-fn covering<'a>(named: &'a [(BString, u64)], path: &'a [u8]) -> impl Iterator<Item = u64> {
+pub(crate) fn covering<'a>(named: &'a [(BString, u64)], path: &'a [u8]) -> impl Iterator<Item = u64> {
     let covers = |named: &BString| match named.find_byteset("$*?[") {
         Some(end) => end > 0 && path.starts_with(&named[..end]),
         None => path
@@ -154,6 +154,15 @@ fn covering<'a>(named: &'a [(BString, u64)], path: &'a [u8]) -> impl Iterator<It
         .iter()
         .filter(move |(named, _)| covers(named))
         .map(|(_, digest)| *digest)
+}
+
+fn place_of_rule(rule: &Rule) -> String {
+    format!("{}:{}", short_policy_name(&rule.pos.file), rule.pos.line)
+}
+
+/// [`Change::name`] for a rule.
+pub(crate) fn name_of_rule(rule: &Rule) -> String {
+    format!("the rule at {}", place_of_rule(rule))
 }
 
 fn differs_on_hosts(path: &[u8], [old, new]: [Option<&TreeObject>; 2]) -> bool {
@@ -206,10 +215,10 @@ impl Difference {
                 }
                 let changes = by_class.entry(key).or_default();
                 if let Some(place) = place_of(&path) {
-                    let trigger = BString::from([&canonify(&place[1..])[..], b"_changed"].concat());
+                    let triggers = dsau_policy::changed_classes(place);
                     changes
                         .triggers
-                        .extend(new.outline.asks_for(trigger.as_bstr()).then_some(trigger));
+                        .extend(triggers.filter(|class| new.outline.asks_for(class.as_bstr())));
                     changes.watchers.extend(covering(&watched, place));
                 }
                 changes.paths.push(path.clone());
@@ -308,13 +317,12 @@ impl Difference {
             gone.remove(&digest);
             let uses_change = self.copiers.contains(&digest) || changed().any(|class| class.watchers.contains(&digest));
             if uses_change || !had.contains(&digest) {
-                let place = format!("{}:{}", short_policy_name(&rule.pos.file), rule.pos.line);
                 let evidence = if applies == Membership::Yes {
                     Evidence::Effect
                 } else {
-                    Evidence::Rule(place.clone())
+                    Evidence::Rule(place_of_rule(rule))
                 };
-                add(format!("the rule at {place}"), evidence, applies, false);
+                add(name_of_rule(rule), evidence, applies, false);
             }
         }
         for rule in gone.values() {

@@ -83,6 +83,11 @@ pub fn failed(error: PushError) -> Fail {
             return Fail::new(Exit::Failed, format!("{error}: {hosts}"))
                 .hint("nothing was pushed; upgrade dsau there, and have them report with 'cfrun --no-freeze'");
         }
+        PushError::CannotDrain(hosts) => {
+            let hosts = folded(&Vec::from_iter(hosts.iter().map(String::as_str)));
+            return Fail::new(Exit::Failed, format!("{error}: {hosts}"))
+                .hint("nothing was pushed; upgrade dsau there, or move the rule to a file that they do not import");
+        }
         PushError::Source(SourceError::Checkout(refusal)) => {
             return Fail::new(Exit::Failed, refusal).hint(format!("{NOT_PUSHED}; {}", remedy(refusal)));
         }
@@ -388,6 +393,13 @@ impl Operator for Terminal<'_> {
                 stderr_line(&format!(
                     "cfrun: warning: {what} the commit of revision {revision}, which it replaces: {commit}"
                 ));
+            }
+            Notice::Drains(hosts) => {
+                stderr_line(&format!(
+                    "cfrun: warning: this push may drain {} all at once",
+                    folded(hosts)
+                ));
+                stderr_line("  hint: --batch keeps half of the hosts of a service in service");
             }
             Notice::NewHosts(hosts) => stderr_line(&format!("cfrun: warning: {hosts}")),
             Notice::Departed(departures) => departures

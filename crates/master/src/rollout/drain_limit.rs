@@ -1,0 +1,247 @@
+//! Keeps half of the hosts of a service with `drain=` in service.
+//!
+//! The master cannot know whether a call will drain its host, so each one counts. Reports give the exact names of services, and the
+//! policy knows the rules that hosts have yet to get. Each of the two gives pools, and a host must fit into all of its pools.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use crate::calls::{CallResult, Progress, Run};
+use crate::fleet::NewestReports;
+use crate::staging::{Plan, Staging};
+use dsau_base::text::normalized_host_name;
+use dsau_policy::Membership;
+
+/// The hosts that have or get each rule with `drain=`, by its service, its file and its class as they are written.
+fn hosts_of_rules(staging: &Staging<'_>, plan: &Plan, names: &[&str]) -> BTreeMap<[String; 3], BTreeSet<usize>> {
+    let (mut pools, mut outlines) = (BTreeMap::<_, BTreeSet<usize>>::new(), HashMap::new());
+    for (host, name) in names.iter().enumerate() {
+        for number in [plan.revision_before(name).number, plan.revision_of(name).number] {
+            let read = || {
+                let outline = staging.outline(&staging.tree_of(number).ok()?);
+                outline.has_attribute("drain").then_some(outline)
+            };
+            let Some(outline) = outlines.entry(number).or_insert_with(read) else {
+                continue;
+            };
+            let name = normalized_host_name(name);
+            let classes = outline.classes_with(staging.targets().registry.known_host(&name), &|_| None);
+            for (rule, applies) in outline.all_rules().zip(outline.memberships_of_rules(&classes)) {
+                if applies != Membership::No && rule.attrs.get("drain").is_some() {
+                    let rule = [
+                        rule.promiser.to_string(),
+                        rule.pos.file.to_string(),
+                        rule.class.text().to_string(),
+                    ];
+                    pools.entry(rule).or_default().insert(host);
+                }
+            }
+        }
+    }
+    pools
+}
+
+/// Hosts are indices into [`Run::hosts`]. The other hosts of the list follow those.
+#[derive(Default)]
+pub(crate) struct DrainLimit {
+    of_services: BTreeMap<String, BTreeSet<usize>>,
+    of_rules: Vec<BTreeSet<usize>>,
+    /// The hosts of rules that name their services by a variable, which may be an empty list. They become a pool when one of them
+    /// reports a new service.
+    of_variables: Vec<BTreeSet<usize>>,
+    /// The hosts that are drained, or have not answered.
+    out: BTreeSet<usize>,
+}
+
+impl DrainLimit {
+    pub fn new(staging: &Staging<'_>, plan: &Plan, run: &Run<'_>) -> DrainLimit {
+        let mut names = Vec::from_iter(run.hosts.iter().map(|host| host.name.as_str()));
+        let called = BTreeSet::from_iter(names.clone());
+        names.extend(
+            run.list
+                .hosts
+                .iter()
+                .map(|host| host.name.as_str())
+                .filter(|name| !called.contains(name)),
+        );
+        let (mut limit, rules) = (DrainLimit::default(), hosts_of_rules(staging, plan, &names));
+        if rules.is_empty() {
+            return limit;
+        }
+        for ([service, ..], hosts) in rules {
+            if service.contains('$') {
+                limit.of_variables.push(hosts);
+            } else {
+                limit.of_rules.push(hosts);
+            }
+        }
+        // Without the reports, the pools of the policy remain.
+        let reports = NewestReports::read(staging.master()).unwrap_or_default();
+        for (host, name) in names.iter().enumerate() {
+            for (service, is_drained) in reports.of(name).unwrap_or_default().drains {
+                limit.of_services.entry(service).or_default().insert(host);
+                limit.out.extend(is_drained.then_some(host));
+            }
+        }
+        limit
+    }
+
+    fn pools_of(&self, host: usize) -> impl Iterator<Item = &BTreeSet<usize>> {
+        let pools = self.of_rules.iter().chain(self.of_services.values());
+        pools.filter(move |pool| pool.contains(&host))
+    }
+
+    /// Takes the result of a call.
+    pub fn note(&mut self, host: usize, result: &CallResult) {
+        for service in result.report.iter().flat_map(|report| report.drains.keys()) {
+            if self.of_services.entry(service.clone()).or_default().insert(host) {
+                self.of_rules
+                    .extend(self.of_variables.extract_if(.., |hosts| hosts.contains(&host)));
+            }
+        }
+        let is_out = result
+            .report
+            .as_ref()
+            .map_or(result.failure.is_some(), |report| report.drained().next().is_some());
+        if is_out {
+            self.set_out(host);
+        } else {
+            self.out.remove(&host);
+        }
+    }
+
+    /// The host may not take requests.
+    pub fn set_out(&mut self, host: usize) {
+        if self.pools_of(host).next().is_some() {
+            self.out.insert(host);
+        }
+    }
+
+    /// Puts the hosts first that are out of service: their calls cost nothing, and may bring them back.
+    pub fn sort(&self, hosts: &mut [usize]) {
+        hosts.sort_by_key(|host| !self.out.contains(host));
+    }
+
+    /// Whether a host may be called together with these. The first host of a pool always may.
+    pub fn admits(&self, host: usize, batch: &[usize]) -> bool {
+        self.pools_of(host).all(|pool| {
+            let called = Vec::from_iter(batch.iter().filter(|other| pool.contains(other)));
+            let going = called.iter().filter(|other| !self.out.contains(other)).count();
+            // A host may be back since its last report, so those that are out keep to the limit too.
+            let absent = if self.out.contains(&host) {
+                called.len()
+            } else {
+                pool.intersection(&self.out).count() + going
+            };
+            called.is_empty() || absent < pool.len() / 2
+        })
+    }
+
+    /// Those of these hosts that are the last of a pool of several to be in service.
+    fn last_in_service(&self, hosts: &[usize]) -> Vec<usize> {
+        let is_last = |host: &usize| {
+            self.pools_of(*host)
+                .any(|pool| pool.len() > 1 && pool.difference(&self.out).eq([host]))
+        };
+        hosts.iter().copied().filter(is_last).collect()
+    }
+
+    /// Takes as many hosts out of `rest` as may be called together.
+    pub fn next_batch(&self, rest: &mut Vec<usize>) -> Vec<usize> {
+        self.sort(rest);
+        let mut batch = Vec::new();
+        for host in std::mem::take(rest) {
+            if self.admits(host, &batch) {
+                batch.push(host);
+            } else {
+                rest.push(host);
+            }
+        }
+        batch
+    }
+
+    /// Calls all hosts, in as few batches as the limit allows.
+    pub fn call_all(
+        mut self,
+        run: &Run<'_>,
+        call: &(dyn Fn(usize) -> CallResult + Sync),
+        observe: &mut dyn FnMut(Progress<CallResult>),
+    ) {
+        let mut rest = Vec::from_iter(0..run.hosts.len());
+        while !rest.is_empty() {
+            let batch = self.next_batch(&mut rest);
+            self.warn_of_last(run, &batch);
+            run.each(&batch, call, &mut |progress| {
+                if let Progress::Ended(host, result) = &progress {
+                    self.note(*host, result);
+                }
+                observe(progress);
+            });
+        }
+    }
+
+    pub fn warn_of_last(&self, run: &Run<'_>, batch: &[usize]) {
+        for host in self.last_in_service(batch) {
+            (run.note)(
+                run.hosts[host],
+                "warning: it may be drained now, and the other hosts of its service are drained or do not answer",
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn limit(pools: &[&[usize]], out: &[usize]) -> DrainLimit {
+        DrainLimit {
+            of_rules: pools.iter().map(|pool| pool.iter().copied().collect()).collect(),
+            out: out.iter().copied().collect(),
+            ..DrainLimit::default()
+        }
+    }
+
+    /// The batches of five hosts, of which those that are out stay so.
+    fn batches(pools: &[&[usize]], out: &[usize]) -> String {
+        let (limit, mut rest, mut batches) = (limit(pools, out), Vec::from_iter(0..5), Vec::new());
+        while !rest.is_empty() {
+            batches.push(String::from_iter(
+                limit.next_batch(&mut rest).iter().map(usize::to_string),
+            ));
+        }
+        batches.join(" ")
+    }
+
+    #[test]
+    fn half_of_each_pool_stays_in_service() {
+        assert_eq!(batches(&[], &[]), "01234");
+        assert_eq!(batches(&[&[0, 1, 2, 3, 4]], &[]), "01 23 4");
+        assert_eq!(batches(&[&[0, 1], &[2, 3], &[4]], &[]), "024 13");
+        assert_eq!(batches(&[&[0, 1], &[0, 1, 2, 3]], &[]), "024 13");
+    }
+
+    #[test]
+    fn rule_with_a_variable_counts_once_a_host_has_its_service() {
+        let mut limit = DrainLimit {
+            of_variables: vec![[0, 1, 2].into()],
+            ..DrainLimit::default()
+        };
+        assert!(limit.admits(2, &[1]));
+        let mut result = CallResult::default();
+        result
+            .report
+            .get_or_insert_default()
+            .set_drains([("shop".into(), false)]);
+        limit.note(0, &result);
+        assert!(!limit.admits(2, &[1]));
+    }
+
+    #[test]
+    fn drained_hosts_count_and_go_first() {
+        assert_eq!(batches(&[&[0, 1, 2, 3]], &[3]), "304 1 2");
+        assert_eq!(batches(&[&[0, 1, 2, 9]], &[9]), "034 1 2");
+        assert_eq!(batches(&[&[0, 1]], &[0, 1]), "0234 1");
+        assert_eq!(batches(&[&[0, 1]], &[1]), "1234 0");
+        assert_eq!(limit(&[&[0, 1], &[2]], &[1]).last_in_service(&[0, 1, 2]), [0]);
+    }
+}

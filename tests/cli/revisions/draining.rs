@@ -1,0 +1,89 @@
+//! What the master does for services with `drain=`.
+
+use dsau::master::fleet::{Archive, RunReport};
+use predicates::prelude::PredicateBooleanExt;
+
+use super::*;
+
+const RULE: &str =
+    "services: any:: shop watch=/motd onchange=restart health=/bin/true drain=/bin/true undrain=/bin/true\n";
+
+fn site(clients: usize) -> Site {
+    let site = Site::live(clients, "");
+    site.write("inputs/cfagent.conf", RULE);
+    staging::enable(&site.master()).unwrap();
+    site
+}
+
+/// Without a state of the service, the report is that of an old agent.
+fn report(site: &Site, client: usize, is_drained: Option<bool>) {
+    let mut report = RunReport {
+        version: "0.5.0".into(),
+        knows_roles: is_drained.is_some(),
+        ..RunReport::default()
+    };
+    report.set_drains(is_drained.map(|is_drained| ("shop".into(), is_drained)));
+    let name = site.clients[client].host.address.to_string();
+    Archive::of_master(&site.master()).file_pushed(&name, report).unwrap();
+}
+
+#[test]
+fn half_of_the_hosts_run_at_a_time() {
+    let site = site(4);
+    let dir = tempfile::tempdir().unwrap();
+    let hook = format!(
+        "(cd {}; touch run.$$; sleep 0.2; ls run.* | wc -l >>counts; rm run.$$)",
+        dir.path().display()
+    );
+    (0..4).for_each(|client| site.hook(client, &hook));
+    site.write(MOTD, "two");
+    site.cfrun(&["--batch", "100%"]).success();
+    site.cfrun(&["--rollback"]).success();
+    site.hook(3, "rm hook; exit 1");
+    site.write(MOTD, "three");
+    site.cfrun(&["--batch", "100%"]).code(1);
+    assert_eq!(site.motds(), ["one"; 4]);
+    let counts = fs::read_to_string(dir.path().join("counts")).unwrap();
+    assert!(counts.lines().all(|count| count <= "2"), "{counts}");
+}
+
+#[test]
+fn drained_host_goes_first() {
+    let site = site(2);
+    report(&site, 1, Some(true));
+    site.write(MOTD, "two");
+    site.hook(1, "rm hook; exit 1");
+    site.cfrun(&["--batch", "2"]).code(1);
+    assert!(site.calls(0).is_empty());
+}
+
+#[test]
+fn push_without_batches_warns_if_it_may_drain() {
+    let site = site(2);
+    let by_variable = RULE.replace("health=", "$(drained) health=");
+    site.write(
+        "inputs/cfagent.conf",
+        &format!("control: drained = ( shop )\n{by_variable}"),
+    );
+    report(&site, 0, Some(false));
+    for path in [MOTD, "master_files/all/etc/systemd/system/shop.service"] {
+        site.write(path, "two");
+        site.cfrun(&[]).success().stderr(contains("may drain 127.0.0.2 "));
+    }
+    site.write("master_files/all/etc/issue", "two");
+    site.cfrun(&[]).success().stderr(contains("may drain").not());
+}
+
+#[test]
+fn old_agent_must_not_read_the_rule() {
+    let site = site(2);
+    report(&site, 1, None);
+    let group = "classes: web = ( IPRange(127.0.0.2) )\n";
+    site.write("inputs/cfagent.conf", &format!("{group}{}", RULE.replace("any", "web")));
+    site.cfrun(&[]).code(1).stderr(contains("too old for it: 127.0.0.3"));
+    site.write("inputs/cf.shop", RULE);
+    for class in ["web", "dsau_roles"] {
+        site.write("inputs/cfagent.conf", &format!("{group}import: {class}:: cf.shop\n"));
+        site.cfrun(&[]).success();
+    }
+}
