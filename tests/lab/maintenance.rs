@@ -283,3 +283,40 @@ fn run_reports_facts_without_starting_a_program() {
     let host = objects(&lab.ok("master", "cfshow --fleet --json client1")).remove(0);
     assert_eq!(host["facts"]["reboot_needed"], "yes");
 }
+
+#[test]
+fn no_host_stops_its_service_undrained() {
+    let Some(lab) = machines() else { return };
+    let rule = r#"services: a|b:: app watch=/opt/app onchange=restart health="/bin/grep -v bad /opt/app/code" healthtimeout=1 settle=0
+        drain="/usr/bin/touch /etc/app.out" undrain="/bin/rm -f /etc/app.out""#;
+    let logging = "[Service]\nExecStopPost=/bin/sh -c 'test -e /etc/app.out && echo drained >>/etc/stops || echo serving >>/etc/stops'\n";
+    for host in ["a", "b"] {
+        lab.write(host, "/etc/systemd/system/app.service", &format!("{UNIT}{logging}"));
+        lab.ok(host, "systemctl daemon-reload");
+    }
+    lab.ok(
+        "master",
+        &format!("csync_wizard --quick a b && echo '\n{rule}' >>{INPUTS}/cf.main"),
+    );
+    let release =
+        |text: &str| format!("echo {text} | install -D -m 644 /dev/stdin {FILES}/all/opt/app/code; cfrun --batch 100%");
+    for command in [
+        release("one"),
+        release("two"),
+        "cfrun --rollback --exit-status".into(),
+        "cexec --reboot --batch 100% -w a,b systemctl restart app".into(),
+        release("bad") + "; test $? = 1",
+    ] {
+        lab.ok("master", &command);
+        for host in ["a", "b"] {
+            assert_eq!(
+                lab.ok(host, "test ! -e /etc/app.out && sort -u /etc/stops").trim(),
+                "drained",
+                "{command}"
+            );
+        }
+    }
+    assert_eq!(boots(&lab), [2, 2]);
+    lab.ok("b", "cfagent --drain && cfagent -qK");
+    lab.ok("master", "cfshow --fleet | grep 'service app is drained on b'");
+}

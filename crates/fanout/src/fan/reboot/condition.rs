@@ -1,5 +1,7 @@
 //! The condition of a host, from the lines that `look` in host.sh prints.
 
+use std::collections::BTreeMap;
+
 use super::cluster::{Cluster, Obstacle};
 use super::record::Baseline;
 use dsau_base::log::clean;
@@ -47,6 +49,10 @@ pub struct Condition {
     stopped_services: Vec<String>,
     /// A sentence for each service of the policy that fails its checks.
     pub unhealthy: Vec<String>,
+    /// The services of its policy that have `drain=`, each with whether it is drained.
+    pub(super) drains: BTreeMap<String, bool>,
+    /// They stay drained until `cfagent --undrain`.
+    pub(super) is_held: bool,
     /// Its agent is too old to check the services of its policy.
     pub has_old_agent: bool,
     pub(super) cluster: Option<Cluster>,
@@ -89,6 +95,10 @@ impl Condition {
                 "running" => condition.running_services.push(value),
                 "stopped" => condition.stopped_services.push(value),
                 "unhealthy" => condition.unhealthy.push(value),
+                "in-service" | "drained" | "held" => {
+                    condition.drains.insert(value, key != "in-service");
+                    condition.is_held |= key == "held";
+                }
                 "old-agent" => condition.has_old_agent = true,
                 "quorum-server" => condition.is_quorum_server = true,
                 "node" => condition.cluster = Some(Cluster::of_node(value)),

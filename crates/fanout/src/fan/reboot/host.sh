@@ -106,6 +106,9 @@ policy_services() {
     has_option /opt/dsau/sbin/cfagent --health || { say old-agent; return; }
     output=$(/opt/dsau/sbin/cfagent --health 2>&1) ||
         { printf '%s\n' "$output" | grep '^service ' || echo "'cfagent --health' fails"; } | say_each unhealthy
+    printf '%s\n' "$output" | sed -n 's/^in service: //p' | say_each in-service
+    printf '%s\n' "$output" | sed -n 's/^drained: //p' | say_each drained
+    printf '%s\n' "$output" | sed -n 's/^drained until --undrain: //p' | say_each held
 }
 
 cluster() {
@@ -218,6 +221,9 @@ halt_node() {
 
 # start_node RUN
 start_node() { task "$1-start-$$" 'cd / && cmrunnode'; }
+
+drain() { /opt/dsau/sbin/cfagent --drain; }
+undrain() { /opt/dsau/sbin/cfagent --undrain; }
 
 # reboot_from BOOT_ID. The status 75 means that other work has begun since the last look.
 reboot_from() {

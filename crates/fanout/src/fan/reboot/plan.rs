@@ -145,6 +145,22 @@ fn kind(host: &Host) -> String {
     host.name.replace(|c: char| c.is_ascii_digit(), "")
 }
 
+/// Whether half of the hosts of each service with `drain=` stay in service if this host joins a batch. The first of a service always may.
+fn can_drain(entries: &[Entry], host: usize, batch: &[usize]) -> bool {
+    let mut services = entries[host]
+        .condition()
+        .into_iter()
+        .flat_map(|condition| condition.drains.keys());
+    services.all(|service| {
+        let is_drained = |at: usize| entries[at].condition()?.drains.get(service).copied();
+        let pool = Vec::from_iter((0..entries.len()).filter(|at| is_drained(*at).is_some()));
+        let out = pool
+            .iter()
+            .filter(|at| **at == host || batch.contains(at) || is_drained(**at) == Some(true));
+        batch.iter().all(|at| is_drained(*at).is_none()) || out.count() <= pool.len() / 2
+    })
+}
+
 /// A batch takes no larger part of one kind than of all hosts, rounded up.
 fn divide(entries: &[Entry], hosts: Vec<usize>, all: &[Host], size: impl Fn(usize) -> usize) -> Vec<Vec<usize>> {
     let mut counts: HashMap<String, usize> = HashMap::new();
@@ -158,7 +174,10 @@ fn divide(entries: &[Entry], hosts: Vec<usize>, all: &[Host], size: impl Fn(usiz
             && let Some(at) = rest.pop_front()
         {
             let room = room.entry(kind(&entries[at].host)).or_insert_with_key(share);
-            if *room == 0 || batch.iter().any(|other| entries[*other].conflicts_with(&entries[at])) {
+            if *room == 0
+                || !can_drain(entries, at, &batch)
+                || batch.iter().any(|other| entries[*other].conflicts_with(&entries[at]))
+            {
                 deferred.push(at);
             } else {
                 *room -= 1;

@@ -113,6 +113,9 @@ pub struct Progress {
     pub is_quorum_server: bool,
     /// A run has halted the node, and this one must start it again.
     pub is_halted: bool,
+    /// A run has drained the host, and this one must undrain it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_drained: bool,
     /// Somebody else has halted the node, and it has not joined at its boot.
     pub stays_halted: bool,
     /// The login that has worked. A host that is down cannot be probed for it.
@@ -125,6 +128,7 @@ impl Progress {
         Progress {
             baseline: self.baseline,
             is_halted: self.is_halted,
+            is_drained: self.is_drained,
             ..Progress::default()
         }
     }

@@ -293,6 +293,9 @@ impl Machine for Remote<'_> {
             // The cluster's own timeouts limit these two.
             Action::Halt => outcome("the halt", &self.call(&[b"halt_node", run], None)?),
             Action::Join => outcome("the start", &self.call(&[b"start_node", run], None)?),
+            // The rules of the services limit these two.
+            Action::Drain => outcome("the drain", &self.call(&[b"drain"], None)?),
+            Action::Undrain => outcome("the undrain", &self.call(&[b"undrain"], None)?),
             Action::Command => self.run_command(progress),
             Action::Reboot => {
                 let output = self.call(&[b"reboot_from", progress.boot_id.as_bytes()], Some(self.short_step()))?;

@@ -49,6 +49,8 @@ fn cluster(own: &str) -> String {
 struct Fake {
     boots: u32,
     is_halted: bool,
+    /// `None` without `drain=`.
+    is_drained: Option<bool>,
     /// The names of the commands that have run in this boot.
     results: Vec<u32>,
     commands: u32,
@@ -108,6 +110,11 @@ impl Machine for Fake {
     fn look(&mut self, _: Depth) -> Result<Condition, State> {
         self.login()?;
         let mut lines = format!("boot b{}\n{}{}\n", self.boots, cluster("n1"), self.always);
+        lines += match self.is_drained {
+            Some(true) => "held shop\n",
+            Some(false) => "in-service shop\n",
+            None => "",
+        };
         if self.is_halted {
             lines += &format!("status node:n1|state=halted\n{}\n", self.while_halted);
         }
@@ -130,7 +137,11 @@ impl Machine for Fake {
 
     fn act(&mut self, action: Action, progress: &Progress) -> Result<(), State> {
         self.login()?;
+        if matches!(action, Action::Command | Action::Reboot) {
+            assert_ne!(self.is_drained, Some(false), "interrupted while in service");
+        }
         match action {
+            Action::Drain | Action::Undrain => self.is_drained = Some(action == Action::Drain),
             Action::Halt | Action::Join => {
                 assert!(self.now >= self.for_a_while.1, "halted while it was busy");
                 self.is_halted = action == Action::Halt;
@@ -193,6 +204,36 @@ fn kills_at_any_point_repeat_nothing() {
         );
         assert_eq!(result, (1, 1, false, Phase::Done, true), "{first} {second}");
     }
+}
+
+#[test]
+fn host_is_drained_for_its_whole_turn() {
+    for calls in 0..50 {
+        // One that the administrator has drained stays so.
+        for is_drained in [Some(false), Some(true)] {
+            let mut fake = Fake {
+                is_drained,
+                calls_left: Some(calls),
+                ..Fake::default()
+            };
+            if fake.turn(When::Always) != Ending::Done {
+                fake.calls_left = None;
+                assert_eq!(fake.turn(When::Always), Ending::Done);
+            }
+            assert_eq!((fake.boots, fake.is_drained), (1, is_drained), "{calls}");
+        }
+    }
+}
+
+#[test]
+fn unhealthy_host_stays_drained() {
+    let mut fake = Fake {
+        is_drained: Some(false),
+        after_reboot: "unit shop.service",
+        ..Fake::default()
+    };
+    assert!(fake.failure().contains("shop.service"));
+    assert!(fake.is_drained == Some(true) && fake.recorded.handed_over().is_drained);
 }
 
 #[test]
@@ -461,6 +502,15 @@ fn servers_of_one_kind_are_spread() {
     assert_eq!(batches(&entries, "50%"), "lb1 web1 web2, lb2 web3 web4");
     assert_eq!(batches(&entries, "99"), "lb1 lb2 web1 web2 web3 web4");
     assert_eq!(batches(&entries[2..], "3"), "web1 web2 web3, web4");
+}
+
+#[test]
+fn half_of_a_service_stays_undrained() {
+    let mut entries = ["a", "b", "c", "d", "db"].map(|name| entry(name, "in-service shop"));
+    entries[4] = entry("db", "");
+    assert_eq!(batches(&entries, "100%"), "a b db, c d");
+    entries[3] = entry("d", "held shop");
+    assert_eq!(batches(&entries, "100%"), "a d db, b, c");
 }
 
 #[test]

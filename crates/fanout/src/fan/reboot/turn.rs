@@ -37,6 +37,8 @@ pub(super) enum Depth {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Halt,
+    Drain,
+    Undrain,
     /// Starts the command unless it has been started, and waits for its result.
     Command,
     /// Does nothing unless the host still has [`Progress::boot_id`].
@@ -104,8 +106,12 @@ impl<M: Machine> Turn<'_, M> {
         if self.progress.phase <= Phase::Command {
             let condition = self.take_out()?;
             self.progress.baseline.get_or_insert_with(|| condition.baseline());
-            self.progress.boot_id = condition.boot_id;
+            self.progress.boot_id.clone_from(&condition.boot_id);
             self.enter(Phase::Command)?;
+            // An upgrade restarts services.
+            if self.has_command {
+                self.drain(&condition)?;
+            }
             self.run_command()?;
             self.enter(Phase::Rebooting)?;
         }
@@ -118,6 +124,7 @@ impl<M: Machine> Turn<'_, M> {
         }
         self.enter(Phase::Checking)?;
         self.check_health()?;
+        self.undrain()?;
         let condition = self.wait(self.settings.health_timeout, "it is not healthy", |turn| {
             turn.machine.look(Depth::Upkeep).map(Ok)
         })?;
@@ -247,6 +254,28 @@ impl<M: Machine> Turn<'_, M> {
         }
     }
 
+    /// A host that somebody else keeps drained stays so.
+    fn drain(&mut self, condition: &Condition) -> Result<(), State> {
+        if condition.drains.is_empty() || condition.is_held {
+            return Ok(());
+        }
+        self.progress.is_drained = true;
+        self.machine.record(&self.progress)?;
+        self.machine.say("draining");
+        self.machine.act(Action::Drain, &self.progress)
+    }
+
+    fn undrain(&mut self) -> Result<(), State> {
+        if self.progress.is_drained {
+            self.machine.say("undraining");
+            self.wait(self.settings.health_timeout, "it is still drained", |turn| {
+                turn.attempt(Action::Undrain)
+            })?;
+            self.progress.is_drained = false;
+        }
+        Ok(())
+    }
+
     fn run_command(&mut self) -> Result<(), State> {
         if !self.has_command {
             return Ok(());
@@ -321,6 +350,7 @@ impl<M: Machine> Turn<'_, M> {
                 // Since the command began, another node may have failed, or somebody may have started this one.
                 let condition = turn.take_out()?;
                 turn.forget_temporary_mounts(&condition)?;
+                turn.drain(&condition)?;
                 turn.machine.say("rebooting");
                 match turn.machine.act(Action::Reboot, &turn.progress) {
                     Err(State::Exited(BUSY)) => _ = turn.prepare_reboot()?,
