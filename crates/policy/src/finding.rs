@@ -41,8 +41,11 @@ impl Finding {
     pub fn is_advisory(&self) -> bool {
         match self.severity {
             Severity::Error => false,
-            // Policies of cfengine 2 rely on the default action, which only reports.
-            Severity::Warning => self.check == "missing-action",
+            // Policies of cfengine 2 rely on the default action, which only reports, and deploy by commands.
+            Severity::Warning => matches!(
+                self.check,
+                "missing-action" | "watch-of-command" | "link-before-command"
+            ),
             Severity::Note => true,
         }
     }
@@ -94,6 +97,14 @@ pub static CHECKS: &[Check] = &[
     ("unknown-value", "cfagent.conf(5) lists the valid words"),
     ("chooses-nothing", "add a pattern"),
     ("missing-action", "add action="),
+    (
+        "watch-of-command",
+        "install the files as a download, see cfdownload(5), or watch a golden file that has their version",
+    ),
+    (
+        "link-before-command",
+        "install the target as a download, see cfdownload(5), or give the command define= and put the link under that class",
+    ),
     ("group-is-host", "rename the group"),
     ("split-url", "escape the colons"),
     ("unfilled-token", "replace the token by its value"),

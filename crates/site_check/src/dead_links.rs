@@ -105,6 +105,11 @@ impl<'a> Links<'a> {
 
 impl Host<'_> {
     pub(super) fn provided_paths(&self) -> Provided {
+        self.provided_by(&[Section::Directories, Section::Files, Section::EditFiles])
+    }
+
+    /// The golden files, copies and links, and the objects of the rules of these sections.
+    pub(super) fn provided_by(&self, sections: &[Section]) -> Provided {
         let installed = self.installed(&|_| true, Templates::Named);
         let links = installed.iter().filter(|(_, file)| file.entry.kind == Kind::Link);
         let mut provided = Provided {
@@ -121,7 +126,7 @@ impl Host<'_> {
             match (rule.section, rule.attrs.get("destination")) {
                 (Section::Copy, Some(to)) if !is_from_site() => provided.opaque.extend(paths(&to.value)),
                 (Section::Links, _) => provided.opaque.extend(paths(&rule.promiser)),
-                (Section::Directories | Section::Files | Section::EditFiles, _) => {
+                (section, _) if sections.contains(&section) => {
                     provided.paths.extend(paths(&rule.promiser));
                 }
                 _ => {}

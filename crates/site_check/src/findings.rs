@@ -69,6 +69,9 @@ impl Site {
             for (finding, hosts) in self.unusable_files(replaced) {
                 all.add([finding], hosts);
             }
+            for (host, names) in self.representatives().zip(self.kinds()) {
+                all.add(host.reliances_on_commands(), names);
+            }
             all.add(self.common_findings(purpose), &[]);
         }
         all.add(self.role_findings(), &[]);

@@ -16,6 +16,7 @@
 //! | `common` | the findings that concern no single host |
 //! | `roles` | the names and directories of roles |
 //! | `unusable`, `dead_links` | the files that cannot work on a host, or expose a key |
+//! | `deploying` | rules that rely on files which only a command brings |
 //! | `findings`, `allow` | the one list of findings and their severities; the comments that allow one |
 //! | `encrypted` | what a secret shows without the key |
 //! | `output` | the golden files of a host as it would install them |
@@ -26,6 +27,7 @@
 mod allow;
 mod common;
 mod dead_links;
+mod deploying;
 mod encrypted;
 mod findings;
 mod golden_files;

@@ -277,3 +277,33 @@ fn missing_action_changes_no_status() {
         }
     });
 }
+
+#[test]
+fn reliance_on_a_command_changes_no_status() {
+    testkit::needs!("age");
+    let site = Example::new();
+    let command = "shellcommands: web:: \"/usr/bin/git clone x /srv/v1\" unless=\"/bin/test -d /srv/v1/.git\"";
+    let (watch, link) = ("services: web:: v1 watch=/srv/v1", "links: web:: /srv/now -> /srv/v1");
+    for (rules, golden, expected) in [
+        (watch, "x", "watch-of-command"),
+        (
+            "directories: web:: /srv/v1 services: web:: v1 watch=/srv/v1",
+            "x",
+            "watch-of-command",
+        ),
+        (watch, "v1/version", ""),
+        ("services: web:: v1 watch=/srv/v", "x", ""),
+        (link, "x", "link-before-command"),
+        (link, "v1/version", ""),
+        ("define=cloned links: cloned:: /srv/now -> /srv/v1", "x", ""),
+        ("links: web:: /srv/git -> /usr/bin/git", "x", ""),
+        ("shellcommands: srv_v1_changed:: \"/bin/true\"", "v1/lib/version", ""),
+    ] {
+        let (policy, golden) = (format!("{command} {rules}"), format!("master_files/web/srv/{golden}"));
+        site.with(&[(MAIN, &policy), (&golden, "1")], || {
+            let (status, found) = site.check(&[]);
+            assert_eq!((status, summary(&found, "check").as_str()), (0, expected), "{rules}");
+        });
+        site.sh("rm -rf master_files/web/srv/v1");
+    }
+}
