@@ -69,7 +69,7 @@ impl Backup {
             );
         }
         saved.extend_from_slice(&self.suffix);
-        saved
+        fitted(saved)
     }
 }
 
@@ -104,11 +104,27 @@ impl Saved {
 /// A path as one name: every `/` becomes the given character.
 pub fn canonical(path: &Path, rep_char: u8) -> BString {
     let bytes = path.as_os_str().as_bytes().iter();
-    BString::from(
-        bytes
-            .map(|byte| if *byte == b'/' { rep_char } else { *byte })
-            .collect::<Vec<u8>>(),
-    )
+    fitted(bytes.map(|byte| if *byte == b'/' { rep_char } else { *byte }).collect())
+}
+
+/// A name that is too long for a directory becomes its digest and its end, which has the suffix.
+fn fitted(name: BString) -> BString {
+    const NAME_MAX: usize = 255;
+    const KEPT: usize = 200;
+    if name.len() <= NAME_MAX {
+        return name;
+    }
+    let start = name
+        .char_indices()
+        .map(|(start, ..)| start)
+        .find(|start| name.len() - start <= KEPT);
+    [
+        &blake3::hash(&name).to_hex().as_bytes()[..32],
+        b"_",
+        &name[start.unwrap_or_default()..],
+    ]
+    .concat()
+    .into()
 }
 
 /// Gives an object a second name; where there are no hard links, a copy. The caller then renames the new object over it.

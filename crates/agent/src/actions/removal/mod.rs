@@ -162,7 +162,7 @@ fn remove_backups(run: &mut Run<'_>, path: &Path, entry: &Copied) -> io::Result<
     let repository = run.query.repository(None).zip(beside.as_ref());
     let moved = repository.map(|((dir, separator), beside)| dir.join(canonical(beside, separator).as_path()));
     for backup in beside.iter().chain(&moved).chain([&Backup::beside(path).hidden_path()]) {
-        // The repository may not exist, or the name may be too long for it.
+        // The repository may not exist.
         if let Ok(place) = run.effects.files.place(backup)
             && (run.effects.files.is_empty() || run.effects.files.look_at(&place).is_ok_and(|meta| meta.is_some()))
             && let Ok(Some(meta)) = place.dir.look(place.name())
