@@ -18,6 +18,7 @@
 //! | `program` | a policy that has been read: [`Program`] |
 //! | `validate` | semantic errors of rules |
 //! | `substitution` | values in rules and templates |
+//! | `download` | the files that stand for downloads |
 //! | `evaluation` | loading a policy with its imports; `control:`, `groups:` and their functions |
 //! | `outline` | groups and constants as a master can evaluate them for other hosts |
 //! | `lint` | valid but probably unintended statements, values and golden files: `cfagent -p --lint` |
@@ -30,6 +31,7 @@
 mod classes;
 mod context;
 pub mod data;
+pub mod download;
 mod ere;
 mod evaluation;
 mod explain;

@@ -15,6 +15,8 @@ pub struct SiteRules {
     pub subgroups_win: bool,
     /// The directories of `roles` add rules, values and golden files.
     pub has_roles: bool,
+    /// A golden file that ends in `.cfdownload` stands for what the master fetches.
+    pub has_downloads: bool,
 
     // The hosts
     /// A host goes by the names that its master lists, and a host that a group names has its private files before it is added.
@@ -60,6 +62,7 @@ impl SiteRules {
         refuses_unknown_names: true,
         subgroups_win: true,
         has_roles: true,
+        has_downloads: true,
         names_from_master: true,
         owners_by_name: true,
         refuses_exposed_files: true,

@@ -21,10 +21,9 @@ use super::config::Config;
 use super::rules::{AccessRules, Decision, Peer, ResolvedPaths, covers};
 use super::session::{Refusal, denied};
 use super::trees::{self, TreeCache, TreeSnapshot};
-use dsau_master::history::is_work_file;
 use dsau_master::staging::RevisionView;
 use dsau_transfer::fsx::WORK_FILES;
-use dsau_transfer::fsx::{Digests, Dir, EntryRef, Manifest, PERSON, Select};
+use dsau_transfer::fsx::{Digests, Dir, EntryRef, Manifest, PERSON, Select, is_work_file};
 use dsau_transfer::wire::{Code, FileRequest, WireError};
 
 pub use send::{check_sent, copy_checked};

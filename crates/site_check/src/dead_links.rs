@@ -12,6 +12,7 @@ use crate::output::Templates;
 use crate::tree::{ENCRYPTED, Tree};
 use dsau_agent::BytesPath;
 use dsau_policy::data::TEMPLATE_SUFFIX;
+use dsau_policy::download::served_path;
 use dsau_policy::{GoldenFile, Section};
 use dsau_transfer::fsx::{Entry, Kind};
 
@@ -32,7 +33,7 @@ pub(super) struct Links<'a> {
 /// What the rules of a host put there.
 pub(super) struct Provided {
     paths: BTreeSet<PathBuf>,
-    /// Links, and the destinations of rules that the check cannot follow. Anything may be below them.
+    /// Links, downloads, and the destinations of rules that the check cannot follow. Anything may be below them.
     opaque: HashSet<PathBuf>,
 }
 
@@ -112,8 +113,10 @@ impl Host<'_> {
     pub(super) fn provided_by(&self, sections: &[Section]) -> Provided {
         let installed = self.installed(&|_| true, Templates::Named);
         let links = installed.iter().filter(|(_, file)| file.entry.kind == Kind::Link);
+        let downloads = installed.iter().filter(|(_, file)| served_path(&file.path).is_some());
+        let downloads = downloads.map(|(path, _)| path.with_extension(""));
         let mut provided = Provided {
-            opaque: links.map(|(path, _)| path.clone()).collect(),
+            opaque: links.map(|(path, _)| path.clone()).chain(downloads).collect(),
             paths: installed.into_iter().map(|(path, _)| path).collect(),
         };
         let Ok(prepared) = self.prepare() else { return provided };

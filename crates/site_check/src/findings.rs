@@ -53,6 +53,7 @@ impl Site {
                 .errors()
                 .into_iter()
                 .chain(self.undecided_strict())
+                .chain(self.download_errors())
                 .map(site_error),
             &[],
         );

@@ -15,6 +15,7 @@
 //! | `purpose`, `problem` | why a site is checked; one finding with its hosts |
 //! | `common` | the findings that concern no single host |
 //! | `roles` | the names and directories of roles |
+//! | `downloads` | the files that stand for downloads |
 //! | `unusable`, `dead_links` | the files that cannot work on a host, or expose a key |
 //! | `deploying` | rules that rely on files which only a command brings |
 //! | `findings`, `allow` | the one list of findings and their severities; the comments that allow one |
@@ -28,6 +29,7 @@ mod allow;
 mod common;
 mod dead_links;
 mod deploying;
+mod downloads;
 mod encrypted;
 mod findings;
 mod golden_files;

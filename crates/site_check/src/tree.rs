@@ -18,6 +18,7 @@ use dsau_base::text::{did_you_mean, error_text, is_typo, read_to_limit};
 use dsau_policy::data::{
     Layer, MAX_VALUE_FILE, TEMPLATE_SUFFIX, ValueFile, ValueNames, looks_up_members, member_groups,
 };
+use dsau_policy::download::DOWNLOAD_SUFFIX;
 use dsau_policy::role_paths::{ROLES, RolePart, RolePath, rules_of_role};
 use dsau_policy::{Finding, Outline, PolicyError, PolicyFiles, Pos, canonify, has_private_key};
 use dsau_transfer::fsx::{Entry, Kind, Select, WORK_FILES, scan};
@@ -356,10 +357,15 @@ impl Tree {
                 .get(&path[..end])
                 .is_some_and(|entry| entry.kind == Kind::Link)
         };
+        let is_download = |end: usize| {
+            self.entries
+                .contains_key([&path[..end], DOWNLOAD_SUFFIX.as_bytes()].concat().as_bstr())
+        };
         self.entries.contains_key(path)
             || self.entries.contains_key([path, ENCRYPTED].concat().as_bstr())
             || path.contains(&b'$')
             || path.find_iter("/").any(is_link)
+            || path.find_iter("/").chain([path.len()]).any(is_download)
     }
 
     /// That of a rule whose source does not exist.

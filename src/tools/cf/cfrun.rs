@@ -2,6 +2,7 @@
 
 mod call;
 mod check;
+mod fetching;
 mod history;
 mod interrupt;
 mod mode;
@@ -9,6 +10,7 @@ mod operator;
 mod outcome;
 mod output;
 mod own_host;
+mod pin;
 mod results;
 mod revisions;
 pub mod role;
@@ -122,6 +124,9 @@ struct Options {
     /// Print the content of files that are not world-readable
     #[arg(long)]
     show_private: bool,
+    /// Fetch these downloads and write their sha256 or commit; in a directory, those that lack one. Needs no master
+    #[arg(long, value_name = "PATH", num_args = 1.., exclusive = true)]
+    pin: Vec<PathBuf>,
     #[command(flatten)]
     pushes: HistoryOptions,
     #[command(flatten)]
@@ -162,6 +167,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     memory::map_large_buffers();
     if let Some(dir) = &given.site.check {
         return check::run(dir, &given);
+    }
+    if !given.pin.is_empty() {
+        return pin::run(&given.pin);
     }
     let paths = Paths::from_env();
     if let Some(answered) = history::answer(&given.pushes, given.json, given.show_private, &paths) {

@@ -21,6 +21,7 @@ use self::policy::{Policy, time};
 use super::policy_report::PolicyQuery;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
+use dsau_base::sys::accounts::UNPRIVILEGED_USERS;
 use dsau_base::sys::pid_file::PidFile;
 use dsau_base::sys::{Paths, memory, wait};
 use dsau_policy::PolicyError;
@@ -80,9 +81,6 @@ pub(super) struct Options {
     #[arg(short = 'L', long, value_name = "PATH")]
     ld_library_path: Option<OsString>,
 }
-
-/// Users for the network process; the first that exists.
-const NETWORK_USERS: &[&str] = &["dsau", "nobody"];
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if args.get(1).is_some_and(|word| word == dsau_server::NETWORK_PROCESS_ARG) {
@@ -150,14 +148,14 @@ fn separate_privileges(server: Server) -> Result<Server, Fail> {
             .because(why)
             .hint("--one-process disables privilege separation")
     };
-    let user = UnprivilegedUser::first_of(NETWORK_USERS)
-        .ok_or_else(|| failed(format!("there is no user {}", NETWORK_USERS.join(" nor "))))?;
-    let fallback = (user.name != NETWORK_USERS[0]).then(|| user.name.clone());
+    let user = UnprivilegedUser::first_of(UNPRIVILEGED_USERS)
+        .ok_or_else(|| failed(format!("there is no user {}", UNPRIVILEGED_USERS.join(" nor "))))?;
+    let fallback = (user.name != UNPRIVILEGED_USERS[0]).then(|| user.name.clone());
     let server = server.separate_privileges(user).map_err(|e| failed(e.to_string()))?;
     if let Some(name) = fallback {
         info!(
             "user {} does not exist: the network process will run as {name}",
-            NETWORK_USERS[0]
+            UNPRIVILEGED_USERS[0]
         );
     }
     Ok(server)

@@ -7,6 +7,9 @@ use nix::unistd::{User, getuid};
 
 use super::Paths;
 
+/// The accounts for processes that read the bytes of strangers. The first that exists is used.
+pub const UNPRIVILEGED_USERS: &[&str] = &["dsau", "nobody"];
+
 pub const LOGIN_DEFS: &str = "/etc/login.defs";
 /// Debian and systemd reserve these IDs for services and `nobody`.
 const RESERVED: std::ops::RangeInclusive<u32> = 61_184..=65_535;

@@ -219,7 +219,8 @@ pub fn output(command: &Command, input: &[u8]) -> io::Result<Output> {
     child::communicate(running, input, command.timeout.unwrap_or(Duration::MAX), usize::MAX)
 }
 
-fn build(command: &Command) -> io::Result<std::process::Command> {
+/// For a caller that needs the streams. It has to wait for the child, and to enforce the time limit.
+pub fn build(command: &Command) -> io::Result<std::process::Command> {
     let invalid = |text: &str| io::Error::new(io::ErrorKind::InvalidInput, text.to_string());
     let mut builder = match &command.argv {
         Argv::Shell(line) => {

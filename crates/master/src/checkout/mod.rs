@@ -25,7 +25,8 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BString, ByteSlice};
 
-use crate::history::is_work_file;
+use dsau_transfer::fsx::is_work_file;
+
 pub(crate) use ancestry::{Ancestry, hash_of, recorded_ancestry};
 pub use gap::{Gap, GapKind};
 pub use git::GitError;

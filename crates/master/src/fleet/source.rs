@@ -6,8 +6,7 @@ use std::path::Path;
 use bstr::BString;
 use serde::{Deserialize, Serialize};
 
-use crate::history::is_work_file;
-use dsau_transfer::fsx::{EntryRef, Kind, Select};
+use dsau_transfer::fsx::{EntryRef, Kind, Select, is_work_file};
 
 /// The list of hosts is copied with the policy, but means nothing to a client.
 pub(super) const HOST_LIST: &[u8] = b"cfrun.hosts";

@@ -34,9 +34,9 @@ impl Retention {
 pub(crate) struct Contents(PathBuf);
 
 impl Contents {
-    /// The contents in the directory of a history.
-    pub fn of(pushes: &Path) -> Self {
-        Contents(pushes.join("contents"))
+    /// The contents in the directory of a history, or in that of the downloads.
+    pub fn of(dir: &Path) -> Self {
+        Contents(dir.join("contents"))
     }
 
     pub fn path(&self, digest: &str) -> PathBuf {

@@ -7,12 +7,11 @@ use std::sync::Arc;
 use bstr::{BString, ByteSlice};
 
 use super::content::Contents;
-use super::tree::{
-    MAX_POLICY, MEMBERS, ObjectKind, SECRET_SUFFIX, TreeObject, TreeState, installed_name, path_of, place_of,
-};
+use super::tree::{MAX_POLICY, MEMBERS, ObjectKind, SECRET_SUFFIX, TreeObject, TreeState, path_of, place_of};
 use dsau_base::template::GoldenTemplate;
 use dsau_base::text::wildcard::matches;
 use dsau_policy::data::{TEMPLATE_SUFFIX, ValueFile};
+use dsau_policy::download::installed_name;
 use dsau_policy::role_paths::{RolePart, RolePath, policy_file_in_site};
 use dsau_policy::{Outline, Statement, canonify, may_be_within};
 use dsau_transfer::state::key_of;

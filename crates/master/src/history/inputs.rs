@@ -9,10 +9,11 @@ use std::sync::Arc;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::content::Contents;
-use super::tree::{MAX_POLICY, ObjectKind, TreeState, is_work_file, path_of};
+use super::tree::{MAX_POLICY, ObjectKind, TreeState, path_of};
 use dsau_base::text::read_file;
 use dsau_policy::role_paths::{ROLE_RULES, ROLES};
 use dsau_policy::{Outline, PolicyFiles};
+use dsau_transfer::fsx::is_work_file;
 use dsau_transfer::state::key_of;
 
 /// Links that are followed for one path, as in Linux.

@@ -46,4 +46,4 @@ pub use log::{HostMove, Push, PushLog};
 pub use outcome::Outcome;
 pub use paths::PathChange;
 pub(crate) use snapshot::Snapshot;
-pub use tree::{Change, TreeState, is_work_file};
+pub use tree::{Change, TreeState};

@@ -10,6 +10,7 @@ use super::influences::{Influences, influences};
 use super::log::{HostMove, Push, PushLog};
 use super::outcome::Outcome;
 use super::tree::{Change, TreeState, path_of, place_of};
+use dsau_policy::download::served_path;
 use dsau_transfer::state::key_of;
 
 /// A push with only the changes and hosts that concern a path.
@@ -26,7 +27,10 @@ fn is_meant(path: &[u8], wanted: &[u8]) -> bool {
         let rest = path.strip_prefix(wanted);
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(b"/"))
     };
-    is_below(path) || place_of(path).is_some_and(|place| is_below(place) || is_below(&place[1..]))
+    // The history does not say which members of a download have changed.
+    let contains =
+        |top: &[u8]| served_path(path).is_some() && matches!(wanted.strip_prefix(top), Some([] | [b'/', ..]));
+    is_below(path) || place_of(path).is_some_and(|place| is_below(place) || is_below(&place[1..]) || contains(place))
 }
 
 /// The changes of one move, each with its letter and its escaped path.

@@ -12,7 +12,8 @@ use super::content::{Contents, Retention};
 use crate::shared::{Shared, dense_map};
 use dsau_base::sys::at::file_meta;
 use dsau_base::sys::clock;
-use dsau_policy::data::{Layer, TEMPLATE_SUFFIX, ValueFile, ValueNames};
+use dsau_policy::data::{Layer, ValueFile, ValueNames};
+use dsau_policy::download::installed_name;
 use dsau_policy::role_paths::{RolePath, rules_of_role};
 use dsau_transfer::fsx::{self, Dir, Entry, EntryRef, Kind, PERSON, Select, Stamp, WORK_FILES};
 use dsau_transfer::state::key_of;
@@ -143,19 +144,6 @@ pub(crate) fn place_of(path: &[u8]) -> Option<&[u8]> {
     }
     let rest = path.strip_prefix(b"master_files/")?;
     Some(installed_name(&rest[rest.find_byte(b'/')?..]))
-}
-
-/// A path without the suffixes of a secret and a template.
-pub(super) fn installed_name(path: &[u8]) -> &[u8] {
-    let path = path.strip_suffix(SECRET_SUFFIX.as_bytes()).unwrap_or(path);
-    path.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(path)
-}
-
-/// Whether a name is that of a version control directory, or of an editor's backup, swap or lock file.
-pub fn is_work_file(name: &[u8]) -> bool {
-    // Most names are ruled out at once: clients call this for every entry of a manifest.
-    matches!(name, [b'.' | b'#', ..] | [.., b'~'] | b"CVS")
-        && WORK_FILES.iter().any(|pattern| fsx::matches(pattern.as_bytes(), name))
 }
 
 fn in_path(path: &BStr, error: &io::Error) -> io::Error {

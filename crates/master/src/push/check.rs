@@ -1,4 +1,4 @@
-//! Freezes the tree of a push with staging, and has it checked.
+//! Freezes the tree of a push with staging, has it checked, and fetches its downloads.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::staging::{Staging, StagingError};
 use dsau_policy::role_paths::ROLES;
 
 impl Prepared<'_> {
-    /// Returns the stored tree of the source, and [`Operator::closed_by_rules`]. If the check fails, the new contents are removed.
+    /// Returns the stored tree of the source, and [`Operator::closed_by_rules`]. If it is refused, the new contents are removed.
     pub(super) fn freeze_checked(
         &self,
         staging: &Staging<'_>,
@@ -38,11 +38,13 @@ impl Prepared<'_> {
                 operator.check_policy(source.dir(), &source.name(), replaced.as_ref())
             }
         };
+        let discard = || {
+            if let Ok(log) = self.master.push_log() {
+                log.drop_contents_since(&contents);
+            }
+        };
         if !is_accepted {
-            self.master
-                .push_log()
-                .inspect(|log| log.drop_contents_since(&contents))
-                .ok();
+            discard();
             return Err(PushError::Policy);
         }
         // The working tree is checked in place, where somebody may be editing it.
@@ -64,6 +66,7 @@ impl Prepared<'_> {
         {
             return Err(PushError::PolicyChanged);
         }
+        super::fetch::downloads(staging, std::slice::from_ref(&frozen), operator).inspect_err(|_| discard())?;
         if request.pace == Pace::Preview {
             return Ok((frozen, None));
         }

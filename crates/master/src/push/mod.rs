@@ -14,6 +14,7 @@
 //! | `deployed` | whether that tree is older than what hosts have got from checkouts |
 //! | `staged` | preparing a push with staging |
 //! | `check`, `passed_check` | freezing and checking its tree; when the last check still holds |
+//! | `fetch` | fetching its downloads |
 //! | `replaced` | what the hosts have now, for that check |
 //! | `live` | the same without staging, where hosts read the working tree |
 //! | `rollback` | restoring the working tree, and preparing a rollback |
@@ -24,6 +25,7 @@
 mod check;
 mod deployed;
 mod draining;
+mod fetch;
 mod live;
 mod old_agents;
 mod passed_check;
@@ -46,7 +48,9 @@ use crate::rollout::{Batches, DrainLimit, Event, Rollout, RolloutError, Stopped}
 use crate::staging::{Departures, NewHosts, Plan, Review, RollbackError, Staging, StagingError, StoppedChange};
 use crate::{Master, PushLock};
 use dsau_base::sys::memory::release_free_heap;
-use dsau_policy::SiteRules;
+use dsau_download::Progress;
+use dsau_policy::download::Download;
+use dsau_policy::{PolicyError, SiteRules};
 use dsau_transfer::fsx::Revision;
 pub use replaced::Replaced;
 pub use source::{Origin, Source, SourceError};
@@ -176,6 +180,9 @@ pub enum Notice<'a> {
         commit: &'a str,
         is_shallow: bool,
     },
+    Fetching(&'a Download),
+    /// Comes many times a second.
+    Fetched(Progress),
     NewHosts(&'a NewHosts),
     /// A push without batches may drain these hosts at the same time.
     Drains(&'a [&'a str]),
@@ -219,12 +226,14 @@ pub enum PushError {
     PolicyChanged,
     #[error("these hosts would get a role, but their dsau is too old for roles")]
     OldAgents(Vec<String>),
-    #[error("these nodes can become the master, but their dsau is too old for roles")]
+    #[error("these nodes can become the master, but their dsau is too old for downloads and roles")]
     OldNodes(Vec<String>),
     #[error("these hosts would read a rule with drain=, but their dsau is too old for it")]
     CannotDrain(Vec<String>),
     #[error(transparent)]
     Refused(Doubt),
+    #[error(transparent)]
+    Download(PolicyError),
     #[error("cannot read the push history: {0}")]
     History(#[source] io::Error),
     #[error(transparent)]

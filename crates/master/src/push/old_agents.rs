@@ -4,6 +4,7 @@
 use bstr::BStr;
 
 use super::{Operator, PushError, Request};
+use crate::downloads;
 use crate::fleet::NewestReports;
 use crate::history::TreeState;
 use crate::registry::access::Site;
@@ -19,7 +20,8 @@ pub(super) fn check(
     operator: &dyn Operator,
 ) -> Result<(), PushError> {
     let (master, outline) = (staging.master(), staging.outline(frozen));
-    if outline.roles().is_empty() && !outline.has_attribute("drain") {
+    let needs_new_master = !outline.roles().is_empty() || !downloads::of_tree(master, frozen, &outline).is_empty();
+    if !needs_new_master && !outline.has_attribute("drain") {
         return Ok(());
     }
     let reports = NewestReports::read(master).map_err(|source| StagingError::Read {
@@ -31,8 +33,8 @@ pub(super) fn check(
             .of(host)
             .is_some_and(|report| !report.version.is_empty() && !report.knows_roles)
     };
-    // After a failover, such a node would serve all roles to all hosts.
-    if master.is_package() && !outline.roles().is_empty() {
+    // After a failover, such a node would serve all roles to all hosts, and no download.
+    if master.is_package() && needs_new_master {
         let nodes = Vec::from_iter(operator.cluster_nodes().into_iter().filter(|node| is_old(node)));
         if !nodes.is_empty() {
             return Err(PushError::OldNodes(nodes));

@@ -1,6 +1,6 @@
 //! Spares a push the check of all hosts if the check would have the same input as the last time, when it found nothing.
 //!
-//! The check reads the policy, the values, the templates, the secrets, and the name, type and mode of every other file. In the content
+//! The check reads the policy, the values, the templates, secrets and downloads, and the name, type and mode of every other file. In the content
 //! of such a plain file it only looks for stray text, keys and what cannot work, so a new content matters only if it may have these.
 
 use std::collections::BTreeSet;
@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use super::ClosedByRules;
 use crate::Master;
-use crate::history::{MEMBERS, ObjectKind, SECRET_SUFFIX, TreeState, path_of, stamp_of};
-use dsau_policy::data::TEMPLATE_SUFFIX;
+use crate::history::{MEMBERS, ObjectKind, TreeState, path_of, stamp_of};
+use dsau_policy::download::installed_name;
 use dsau_policy::facts::HostFacts;
 use dsau_policy::role_paths::RolePath;
 use dsau_policy::{LINTED_BYTES, may_have_finding};
@@ -42,7 +42,7 @@ fn is_plain(key: &str) -> bool {
     let is_read = key.starts_with("inputs/")
         || key.starts_with("values/")
         || RolePath::of(key.as_bytes()).is_some_and(|path| path.is_policy());
-    !is_read && !key.as_bytes().ends_with(TEMPLATE_SUFFIX) && !key.ends_with(SECRET_SUFFIX) && key != MEMBERS
+    !is_read && installed_name(key.as_bytes()) == key.as_bytes() && key != MEMBERS
 }
 
 fn digest_of(parts: impl FnOnce(&mut dyn FnMut(&[u8]))) -> String {

@@ -73,6 +73,11 @@ impl Prepared<'_> {
                 )));
             }
         }
+        let mut returning = vec![rollback.tree.clone()];
+        for Move { to, .. } in moves.iter().filter(|_| !rollback.is_new) {
+            returning.push(self.master.push_log().map_err(PushError::History)?.tree_or_empty(*to));
+        }
+        super::fetch::downloads(staging, &returning, operator)?;
         // On a strict site the next push must not take a change from the hosts that keep it.
         let in_use = if self.rules.rollback_spares_others {
             rollback.still_in_use()

@@ -10,8 +10,9 @@ use bstr::{BString, ByteSlice};
 use crate::Master;
 use crate::checkout::{Ancestry, Checkout, Commit, Gap, GitError, Refusal};
 use crate::groups::Groups;
-use crate::history::{MAX_PATHS, Push, PushLog, Snapshot, TreeState, is_work_file};
+use crate::history::{MAX_PATHS, Push, PushLog, Snapshot, TreeState};
 use crate::staging::assembly::{self, CopyOf};
+use dsau_transfer::fsx::is_work_file;
 use dsau_transfer::state::key_of;
 
 #[derive(Debug, thiserror::Error)]

@@ -16,6 +16,7 @@ use crate::history::{
     Contents, Inputs, MASTER_ONLY, ObjectKind, TreeObject, TreeState, class_name, class_of, place_of,
 };
 use crate::registry::names::own_directories;
+use dsau_policy::download::served_path;
 use dsau_policy::role_paths::{RolePart, short_policy_name};
 use dsau_policy::{ClassExpr, HostClasses, KnownHost, Membership, Outline, Rule, Section, canonify, is_time_class};
 
@@ -220,6 +221,11 @@ impl Difference {
                         .triggers
                         .extend(triggers.filter(|class| new.outline.asks_for(class.as_bstr())));
                     changes.watchers.extend(covering(&watched, place));
+                    // Any member of a download may have changed.
+                    let within = watched
+                        .iter()
+                        .filter(|(named, _)| matches!(named.strip_prefix(place), Some([b'/', ..])));
+                    changes.watchers.extend(within.map(|(_, digest)| *digest));
                 }
                 changes.paths.push(path.clone());
                 public_classes
@@ -229,7 +235,7 @@ impl Difference {
                 Some(name) if old.policy_files.contains(name) || new.policy_files.contains(name) => {}
                 None if path == crate::history::MEMBERS => shared.push("the members of groups".into()),
                 Some(_) => shared.push(path.to_string()),
-                None => copiers.extend(covering(&copied, &path)),
+                None => copiers.extend(covering(&copied, served_path(&path).unwrap_or(&path))),
             }
         }
         let public_classes = public_classes.into_iter().collect();

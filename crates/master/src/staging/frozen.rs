@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use bstr::{BStr, BString, ByteSlice};
 
 use super::decrypted::Decrypted;
+use super::unpacked::Unpacked;
 use super::{CANDIDATE, StagingError, persons};
 use crate::Master;
 use crate::history::{Contents, MEMBERS, ObjectKind, TreeObject, TreeState, VALUES, file_of, path_of, top_names};
@@ -29,6 +30,7 @@ pub(super) struct FrozenTree {
     /// The names in `master_files`.
     pub directories: Vec<BString>,
     pub secrets: Decrypted,
+    pub downloads: Unpacked,
     loaded: Instant,
 }
 
@@ -59,20 +61,22 @@ impl FrozenTree {
             add_identity(&mut entries).map_err(unreadable)?;
         }
         secrets.apply(&mut entries).map_err(unreadable)?;
+        let downloads = Unpacked::apply(master, &state, &outline, &mut entries).map_err(unreadable)?;
         entries.shrink_to_fit();
         Ok(FrozenTree {
             directories: top_names(&state).collect(),
             loaded: Instant::now(),
             entries,
             secrets,
+            downloads,
             groups: outline.groups(),
             outline,
         })
     }
 
-    /// Whether its secrets should be decrypted again: age or the identity may have been installed since.
+    /// Whether it should be loaded again: age or the identity may have been installed since, or a download fetched.
     pub fn is_stale(&self) -> bool {
-        self.loaded.elapsed() > Duration::from_secs(2) && self.secrets.has_failures()
+        self.loaded.elapsed() > Duration::from_secs(2) && self.secrets.has_failures() || self.downloads.failures() > 0
     }
 
     pub fn get(&self, path: &BStr) -> Option<EntryRef<'_>> {

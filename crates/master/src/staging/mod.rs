@@ -20,7 +20,7 @@
 //! | `review` | what a push should warn about: [`Review`] |
 //! | `assignment`, `catalog` | the revision of a client, with caches for a server: [`Catalog`] |
 //! | `frozen` | the entries of a revision in memory |
-//! | `decrypted`, `persons` | its secrets; the files that belong to persons |
+//! | `decrypted`, `unpacked`, `persons` | its secrets; its downloads; the files that belong to persons |
 //! | `server_policy` | the master's own `cfservd.conf` |
 //! | `view` | a revision as one host may see it: [`RevisionView`] |
 //! | `value_index` | the files of values that may concern a host |
@@ -48,6 +48,7 @@ mod setup;
 mod stack;
 mod stopped;
 mod targets;
+mod unpacked;
 mod update;
 mod value_index;
 mod view;

@@ -12,6 +12,7 @@ use bstr::{BStr, BString, ByteSlice};
 use super::decrypted::in_memory;
 use super::frozen::{FrozenTree, below, identity_path};
 use super::{Assignment, persons};
+use crate::downloads::DownloadStore;
 use crate::history::{GOLDEN, SECRET_SUFFIX, VALUES, class_of};
 use crate::registry::access::{Access, Site};
 use dsau_policy::SiteRules;
@@ -119,6 +120,11 @@ impl RevisionView {
         let site = Site::new(&self.tree.outline, &self.tree.groups, registry);
         site.role_of_old_agent(registry.known_host(&self.assignment.host))
             .is_some()
+    }
+
+    /// Whether one download replaces another for the client. An agent that does not know downloads would mix their files.
+    pub fn replaces_download(&self) -> bool {
+        self.tree.downloads.has_rivals(|path| !self.is_hidden(path))
     }
 
     pub fn site_rules(&self) -> SiteRules {
@@ -246,7 +252,11 @@ impl RevisionView {
         }
         let Revision { number, id, .. } = self.revision();
         let ends: Vec<i64> = self.earlier.iter().map(|(_, end)| *end).collect();
-        let mut key = format!("{number} {id} {ends:?} {}", self.rules.owners_by_name);
+        let mut key = format!(
+            "{number} {id} {ends:?} {} {}",
+            self.rules.owners_by_name,
+            self.tree.downloads.failures()
+        );
         // The names in `master_files`, which every run asks for, are the same for all hosts.
         if root.is_empty() || root == GOLDEN && (select.recurse > 1 || select.digest) {
             let directories = self.tree.directories.iter().enumerate();
@@ -314,6 +324,10 @@ impl RevisionView {
                 is_listed = why.is_none();
                 unread.extend(why.map(|why| (path.into(), why)));
             }
+            if is_listed && let Some(why) = self.tree.downloads.failure(found.path) {
+                is_listed = false;
+                unread.push((path.into(), why.clone()));
+            }
             let is_entered = is_listed && found.kind == Kind::Dir && depth(path) < select.recurse;
             if is_listed {
                 let mut entry = Entry {
@@ -357,7 +371,12 @@ impl RevisionView {
             return Ok((file?, entry));
         }
         let digest = blake3::Hash::from_bytes(entry.digest.ok_or(LookupError::Missing)?);
-        let contents = self.assignment.snapshot.master.contents();
+        let master = &self.assignment.snapshot.master;
+        let contents = if entry.download_depth().is_some() {
+            DownloadStore::of(master).contents
+        } else {
+            master.contents()
+        };
         Ok((File::open(contents.path(&digest.to_hex()))?, entry))
     }
 }

@@ -131,6 +131,10 @@ impl Connection<'_> {
                 if !self.session.roles() && view.needs_roles() {
                     return Err(Refusal::request(Code::Refused, TOO_OLD, TOO_OLD));
                 }
+                if !self.session.roles() && view.replaces_download() {
+                    let why = "this host gets two downloads for one path, and its dsau is too old for that";
+                    return Err(Refusal::request(Code::Refused, why, why));
+                }
                 let view = if self.session.strict() {
                     view
                 } else {

@@ -11,6 +11,7 @@ use super::{Host, Prepared, Source, selection};
 use crate::tree::{ENCRYPTED, Tree};
 use dsau_agent::BytesPath;
 use dsau_policy::data::{Rank, TEMPLATE_SUFFIX};
+use dsau_policy::download::{DOWNLOAD_SUFFIX, served_path};
 use dsau_policy::{Finding, Membership, PolicyError};
 use dsau_transfer::fsx::{Entry, Kind};
 
@@ -19,6 +20,12 @@ struct Candidate<'a> {
     rank: Rank,
     class: &'a [u8],
     entry: &'a Entry,
+}
+
+impl Candidate<'_> {
+    fn is_download(&self) -> bool {
+        served_path(&self.entry.path).is_some()
+    }
 }
 
 impl Host<'_> {
@@ -41,11 +48,18 @@ impl Host<'_> {
                     .strip_suffix(ENCRYPTED)
                     .filter(|_| tree.has_secrets)
                     .unwrap_or(name);
-                let name = BStr::new(name.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(name));
+                let name = name.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(name);
+                let name = BStr::new(name.strip_suffix(DOWNLOAD_SUFFIX.as_bytes()).unwrap_or(name));
                 let candidates = by_path
                     .entry(source.destination.as_path().join(name.as_path()))
                     .or_default();
                 candidates.push(Candidate { rank, class, entry });
+            }
+        }
+        // A directory joins a download of the same path.
+        for candidates in by_path.values_mut() {
+            if candidates.iter().any(Candidate::is_download) {
+                candidates.retain(|one| one.entry.kind != Kind::Dir);
             }
         }
         by_path
@@ -132,9 +146,11 @@ impl Host<'_> {
             }
             for (path, mut candidates) in self.candidates_by_path(sources, &prepared) {
                 let possible = Vec::from_iter(candidates.extract_if(.., |one| one.rank == Rank::Possible));
+                let is_meant =
+                    |one: &Candidate<'_>| path.starts_with(top) || one.is_download() && top.starts_with(&path);
                 let Some(winner) = candidates
                     .pop()
-                    .filter(|winner| winner.entry.kind != Kind::Dir && path.starts_with(top))
+                    .filter(|winner| winner.entry.kind != Kind::Dir && is_meant(winner))
                 else {
                     continue;
                 };

@@ -74,6 +74,9 @@ pub type EntryRef<'a> = Entry<&'a BStr>;
 /// The device of an entry whose content is decrypted, or made from a secret. No file system has this number.
 const SECRET_DEVICE: u64 = u64::MAX;
 
+/// Likewise for an entry of a download. Its inode is its depth below the top of the download.
+const DOWNLOAD_DEVICE: u64 = u64::MAX - 1;
+
 /// In a strict revision, the owner and group of an object that belongs to a person on the master. No account has this ID.
 pub const PERSON: u32 = u32::MAX;
 
@@ -95,6 +98,15 @@ impl<Text> Entry<Text> {
         } else {
             self.keep_to_self();
         }
+    }
+
+    /// The number of names in its path below the top of its download; `None` if it is not part of one.
+    pub fn download_depth(&self) -> Option<u64> {
+        (self.inode.0 == DOWNLOAD_DEVICE).then_some(self.inode.1)
+    }
+
+    pub fn mark_download(&mut self, depth: u64) {
+        (self.inode, self.nlink) = ((DOWNLOAD_DEVICE, depth), 1);
     }
 
     /// Gives it to the effective user alone.

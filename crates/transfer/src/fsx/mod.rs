@@ -46,7 +46,7 @@ pub use manifest::{Manifest, manifest_order};
 pub use place::Place;
 pub use remove::remove_tree;
 pub use replace::{StagedFile, Sync, Wanted, rename_or_overwrite, sync_staged, write_staged};
-pub use scan::{Bounds, DigestOf, WORK_FILES, digest_of, scan, scan_encoded, scan_in};
+pub use scan::{Bounds, DigestOf, WORK_FILES, digest_of, is_work_file, scan, scan_encoded, scan_in};
 pub use source::{
     BasisFiles, ContentReader, Deliver, FileList, LARGE, OwnerNames, RefetchWhole, Revision, Select, Source,
     SourceError, WriteAt,

@@ -6,11 +6,18 @@ use std::path::Path;
 
 use bstr::{BStr, ByteSlice};
 
-use super::{Entry, Kind, Manifest, Place, Select, any_matches};
+use super::{Entry, Kind, Manifest, Place, Select, any_matches, matches};
 use dsau_base::sys::at::{Dir, Meta};
 
 /// Version control directories, and the backup, swap and lock files of editors. No recorded tree has them.
 pub const WORK_FILES: [&str; 9] = [".git", ".hg", ".svn", ".bzr", "CVS", "*~", ".*.sw[a-p]", "#*#", ".#*"];
+
+/// Whether a name is that of a version control directory, or of an editor's backup, swap or lock file.
+pub fn is_work_file(name: &[u8]) -> bool {
+    // Most names are ruled out at once: clients call this for every entry of a manifest.
+    matches!(name, [b'.' | b'#', ..] | [.., b'~'] | b"CVS")
+        && WORK_FILES.iter().any(|pattern| matches(pattern.as_bytes(), name))
+}
 
 /// Levels of directories that are entered; each holds a descriptor.
 const MAX_DEPTH: usize = 250;

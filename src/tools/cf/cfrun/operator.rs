@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
+use super::fetching::{self, Fetching};
 use super::select::warn_of_departure;
 use super::{Options, ask_yes_no};
 use crate::tools::cf::host_list::folded;
@@ -38,6 +39,7 @@ pub struct Terminal<'a> {
     checked: Option<Checked>,
     /// The directory of a site that needed no new check.
     unread_site: Option<PathBuf>,
+    fetching: Option<Fetching>,
     pub is_unrecorded: bool,
 }
 
@@ -88,6 +90,7 @@ pub fn failed(error: PushError) -> Fail {
             return Fail::new(Exit::Failed, format!("{error}: {hosts}"))
                 .hint("nothing was pushed; upgrade dsau there, or move the rule to a file that they do not import");
         }
+        PushError::Download(error) => return fetching::failed(error).hint(NOT_PUSHED),
         PushError::Source(SourceError::Checkout(refusal)) => {
             return Fail::new(Exit::Failed, refusal).hint(format!("{NOT_PUSHED}; {}", remedy(refusal)));
         }
@@ -167,6 +170,7 @@ impl<'a> Terminal<'a> {
             refusal: None,
             checked: None,
             unread_site: None,
+            fetching: None,
             is_unrecorded: false,
         }
     }
@@ -401,6 +405,8 @@ impl Operator for Terminal<'_> {
                 ));
                 stderr_line("  hint: --batch keeps half of the hosts of a service in service");
             }
+            Notice::Fetching(download) => self.fetching = Some(Fetching::begin(download)),
+            Notice::Fetched(progress) => self.fetching.iter_mut().for_each(|fetching| fetching.report(progress)),
             Notice::NewHosts(hosts) => stderr_line(&format!("cfrun: warning: {hosts}")),
             Notice::Departed(departures) => departures
                 .iter()

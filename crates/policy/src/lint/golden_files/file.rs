@@ -2,9 +2,9 @@
 
 use bstr::{BStr, BString, ByteSlice};
 
+use crate::download::{DOWNLOAD_SUFFIX, installed_name};
 use crate::lint::tokens;
-use crate::substitution::template::TEMPLATE_SUFFIX;
-use crate::{Flaw, changed_classes, has_private_key};
+use crate::{Flaw, canonify, changed_classes, has_private_key};
 
 /// Bytes at the beginning of a golden file that the checks look at.
 pub const LINTED_BYTES: u64 = 64 * 1024;
@@ -41,14 +41,16 @@ impl GoldenFile {
         changed_classes(&self.parts().1).collect()
     }
 
+    /// Whether it is a download, one of whose members may have this class.
+    pub fn may_have_member(&self, class: &[u8]) -> bool {
+        self.path.ends_with(DOWNLOAD_SUFFIX.as_bytes())
+            && class.starts_with(&canonify([&self.parts().1[1..], b"/"].concat()))
+    }
+
     /// The class directory, and the path on the machines.
     pub fn parts(&self) -> (&BStr, BString) {
         match self.path.split_once_str("/") {
-            Some((class, rest)) => {
-                let rest = rest.strip_suffix(b".age").unwrap_or(rest);
-                let rest = rest.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(rest);
-                (class.as_bstr(), [b"/", rest].concat().into())
-            }
+            Some((class, rest)) => (class.as_bstr(), [b"/", installed_name(rest)].concat().into()),
             None => (self.path.as_bstr(), "/".into()),
         }
     }

@@ -128,6 +128,7 @@ impl Check<'_> {
         for (class, pos) in asked {
             if class.ends_with(b"_changed")
                 && !made.contains(&class)
+                && !files.iter().any(|file| file.may_have_member(&class))
                 && !definers.by_name.contains_key(&class)
                 && !self.site.defines_class(class.as_bstr())
             {

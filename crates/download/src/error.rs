@@ -1,0 +1,54 @@
+//! Why a download is refused, and the limits.
+
+use std::fmt::Display;
+use std::io;
+
+use dsau_base::text::error_text;
+
+/// Bytes of one download, as it is fetched and as it is unpacked.
+pub(crate) const MAX_BYTES: u64 = 2 << 30;
+/// Files, links and directories of one download.
+pub(crate) const MAX_MEMBERS: usize = 100_000;
+
+/// The caller adds the name of the download.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct DownloadError {
+    pub message: String,
+    pub hint: Option<String>,
+}
+
+impl DownloadError {
+    pub(crate) fn new(message: impl Display) -> Self {
+        DownloadError {
+            message: dsau_base::log::clean(&message.to_string()),
+            hint: None,
+        }
+    }
+
+    pub(crate) fn hint(self, hint: impl Into<String>) -> Self {
+        DownloadError {
+            hint: Some(hint.into()),
+            ..self
+        }
+    }
+
+    pub(crate) fn damaged(cause: impl Display) -> Self {
+        DownloadError::new(format_args!("the archive is damaged: {cause}"))
+    }
+
+    pub(crate) fn exceeds(limit: impl Display) -> Self {
+        DownloadError::new(format_args!("the download exceeds the limit of {limit}"))
+            .hint("split it, or install it as a package")
+    }
+
+    pub(crate) fn too_large() -> Self {
+        DownloadError::exceeds(format_args!("{} GiB", MAX_BYTES >> 30))
+    }
+}
+
+impl From<io::Error> for DownloadError {
+    fn from(error: io::Error) -> Self {
+        DownloadError::new(error_text(&error))
+    }
+}

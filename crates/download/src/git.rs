@@ -1,0 +1,234 @@
+//! Fetches a commit with git(1) into a bare repository, and reads its objects. No hook, filter or attribute applies.
+
+use std::collections::HashMap;
+use std::fs;
+use std::io::{self, BufRead, Read, Write};
+use std::path::Path;
+use std::process::Stdio;
+
+use bstr::ByteSlice;
+
+use crate::error::DownloadError;
+use crate::members::{Header, HeaderKind, MAX_PATH, Visit};
+use crate::programs::{Account, Running};
+use crate::scratch::{ScratchDir, reopened, unnamed_file};
+use dsau_base::text::read_to_limit;
+use dsau_policy::download::{Download, Transport};
+
+/// A push from a hook inherits these, and they would select the repository of the hook.
+const REPOSITORY_VARIABLES: [&str; 9] = [
+    "GIT_ALTERNATE_OBJECT_DIRECTORIES",
+    "GIT_COMMON_DIR",
+    "GIT_DIR",
+    "GIT_INDEX_FILE",
+    "GIT_NAMESPACE",
+    "GIT_OBJECT_DIRECTORY",
+    "GIT_QUARANTINE_PATH",
+    "GIT_SHALLOW_FILE",
+    "GIT_WORK_TREE",
+];
+const FETCHED: &str = "refs/fetched";
+/// Bytes of the answer to a query.
+const MAX_ANSWER: u64 = 1 << 20;
+
+struct Repository {
+    dir: ScratchDir,
+    account: Account,
+}
+
+pub(crate) struct Commit {
+    pub id: String,
+    repository: Repository,
+}
+
+fn size_of(dir: &Path) -> u64 {
+    let size = |entry: fs::DirEntry| match entry.metadata() {
+        Ok(meta) if meta.is_dir() => size_of(&entry.path()),
+        meta => meta.map_or(0, |meta| meta.len()),
+    };
+    fs::read_dir(dir).into_iter().flatten().flatten().map(size).sum()
+}
+
+impl Repository {
+    fn start(&self, words: &[&str], input: Stdio, output: Stdio) -> Result<Running, DownloadError> {
+        let settings = [
+            "gc.auto=0",
+            "maintenance.auto=false",
+            "fetch.unpackLimit=1",
+            "core.hooksPath=/dev/null",
+        ];
+        let settings = settings.map(|setting| ["-c", setting]);
+        let mut command = self
+            .account
+            .command(&[&["git", "--git-dir=."], settings.as_flattened(), words].concat());
+        command.chdir = Some(self.dir.path());
+        command.unset.extend(REPOSITORY_VARIABLES.map(Into::into));
+        command
+            .env
+            .push(("GIT_ALLOW_PROTOCOL".into(), Transport::Git.schemes().join(":").into()));
+        Running::start("git", &command, input, output)
+    }
+
+    fn ask(&self, words: &[&str], progress: &mut dyn FnMut(u64)) -> Result<String, DownloadError> {
+        let output = unnamed_file()?;
+        self.start(words, Stdio::null(), output.try_clone()?.into())?
+            .watch(&mut || {
+                let size = size_of(&self.dir.path());
+                progress(size);
+                size
+            })?;
+        Ok(read_to_limit(reopened(&output)?, MAX_ANSWER)?
+            .trim()
+            .to_str_lossy()
+            .into())
+    }
+
+    /// Returns the full name of the ref, and its commit.
+    fn look_up(&self, download: &Download, progress: &mut dyn FnMut(u64)) -> Result<(String, String), DownloadError> {
+        let name = download.reference.as_deref().unwrap_or("HEAD");
+        let listing = self.ask(
+            &["ls-remote", "--", &download.address, name, &format!("{name}^{{}}")],
+            progress,
+        )?;
+        let ids: HashMap<&str, &str> = listing
+            .lines()
+            .filter_map(|line| line.split_once('\t'))
+            .map(|(id, name)| (name, id))
+            .collect();
+        let mut found = ["", "refs/tags/", "refs/heads/"].into_iter().filter_map(|prefix| {
+            let full = format!("{prefix}{name}");
+            let id = ids
+                .get(format!("{full}^{{}}").as_str())
+                .or(ids.get(full.as_str()))?
+                .to_string();
+            Some((full, id))
+        });
+        match (found.next(), found.next()) {
+            (Some(only), None) => Ok(only),
+            (None, _) => Err(DownloadError::new(format_args!("no tag or branch named {name}"))
+                .hint("push it to that repository; the ID of a commit belongs in commit, and its branch in ref")),
+            _ => Err(DownloadError::new(format_args!("{name} is both a tag and a branch"))
+                .hint(format!("write refs/tags/{name} or refs/heads/{name}"))),
+        }
+    }
+
+    fn fetch(
+        &self,
+        download: &Download,
+        pin: Option<&str>,
+        progress: &mut dyn FnMut(u64),
+    ) -> Result<String, DownloadError> {
+        let (name, tip) = self.look_up(download, progress)?;
+        let wanted = pin.unwrap_or(&tip);
+        let repin = format!("if you expect this content, run 'cfrun --pin {}'", download.pos.file);
+        if let Some(tag) = name.strip_prefix("refs/tags/").filter(|_| wanted != tip) {
+            return Err(DownloadError::new(format_args!("wrong commit: the tag {tag} names {tip}")).hint(repin));
+        }
+        let format = if tip.len() == 64 {
+            "--object-format=sha256"
+        } else {
+            "--object-format=sha1"
+        };
+        self.ask(&["init", "--quiet", "--bare", "--template=", format], progress)?;
+        let refspec = format!("+{name}:{FETCHED}");
+        let mut fetch = |depth: &[&str]| {
+            self.ask(
+                &[
+                    &["fetch", "--quiet", "--no-tags"],
+                    depth,
+                    &["--", &download.address, &refspec],
+                ]
+                .concat(),
+                progress,
+            )
+        };
+        match fetch(if wanted == tip { &["--depth=1"] } else { &[] }) {
+            // A plain web server can only send the whole history.
+            Err(error) if error.message.contains("does not support shallow") => fetch(&[])?,
+            fetched => fetched?,
+        };
+        if self
+            .ask(&["merge-base", "--is-ancestor", wanted, FETCHED], progress)
+            .is_err()
+        {
+            return Err(DownloadError::new(format_args!("wrong commit: {name} does not contain {wanted}")).hint(repin));
+        }
+        Ok(wanted.into())
+    }
+}
+
+impl Commit {
+    pub fn fetch(
+        download: &Download,
+        pin: Option<&str>,
+        progress: &mut dyn FnMut(u64),
+    ) -> Result<Commit, DownloadError> {
+        let account = Account::for_fetching()?;
+        let repository = Repository {
+            dir: ScratchDir::new(account.0.as_ref())?,
+            account,
+        };
+        match repository.fetch(download, pin, progress) {
+            Ok(id) => Ok(Commit { id, repository }),
+            Err(error) => Err(repository.account.fetch_failed(&download.shown_address(), error)),
+        }
+    }
+
+    pub fn walk(&self, visit: &mut Visit<'_>) -> Result<(), DownloadError> {
+        let mut listing =
+            self.repository
+                .start(&["ls-tree", "-r", "-t", "-z", &self.id], Stdio::null(), Stdio::piped())?;
+        let mut objects = self
+            .repository
+            .start(&["cat-file", "--batch"], Stdio::piped(), Stdio::piped())?;
+        let unexpected = || DownloadError::new("cannot read the commit: unexpected output of git");
+        let (mut records, mut answers) = (listing.output()?, objects.output()?);
+        let mut requests = objects.child.stdin.take().ok_or_else(unexpected)?;
+        // MODE TYPE ID<tab>PATH
+        while let Some(record) = read_record(&mut records, 0)? {
+            let (fields, path) = record.split_once_str("\t").ok_or_else(unexpected)?;
+            let [mode, kind, id] = Vec::from_iter(fields.fields())[..] else {
+                return Err(unexpected());
+            };
+            let mut header = Header {
+                path: path.into(),
+                kind: HeaderKind::Directory,
+                mode: 0o644,
+                size: 0,
+            };
+            if kind == b"commit" {
+                header.kind = HeaderKind::Unusable("is a submodule");
+            }
+            if kind != b"blob" {
+                visit(&header, &mut io::empty())?;
+                continue;
+            }
+            requests.write_all(&[id, b"\n"].concat())?;
+            // ID TYPE SIZE
+            let answer = read_record(&mut answers, b'\n')?.unwrap_or_default();
+            header.size = answer
+                .fields()
+                .nth(2)
+                .and_then(|size| size.to_str().ok()?.parse().ok())
+                .ok_or_else(unexpected)?;
+            let mut content = (&mut answers).take(header.size);
+            (header.kind, header.mode) = match mode {
+                b"120000" => (HeaderKind::link_from(&mut content)?, 0o777),
+                b"100755" => (HeaderKind::File, 0o755),
+                _ => (HeaderKind::File, 0o644),
+            };
+            visit(&header, &mut content)?;
+            // A line feed follows the content.
+            content.set_limit(content.limit() + 1);
+            io::copy(&mut content, &mut io::sink())?;
+        }
+        listing.finish()
+    }
+}
+
+/// One that is cut off has a path that is refused for its length.
+fn read_record(reader: impl BufRead, end: u8) -> io::Result<Option<Vec<u8>>> {
+    let mut record = Vec::new();
+    reader.take(2 * MAX_PATH as u64).read_until(end, &mut record)?;
+    Ok(record.pop().map(|_| record))
+}

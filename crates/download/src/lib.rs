@@ -1,0 +1,200 @@
+//! Fetches a download of a site, and reads its members: cfdownload(5).
+//!
+//! Nothing is extracted. The name of a member is only data, and its content is handed over by digest, so no archive can write to a
+//! path of its choice. [`fetch`] reads and checks all members without storing any; [`Fetched::read`] then delivers the contents.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `error` | why a download is refused, and the limits |
+//! | `members` | the tree of a download, with the checks of each member |
+//! | `scratch` | temporary space |
+//! | `programs` | running curl, git and the decompressors under their accounts |
+//! | `url`, `git` | fetching |
+//! | `tar`, `zip` | reading archives |
+
+#![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
+mod error;
+mod git;
+mod members;
+mod programs;
+mod scratch;
+mod tar;
+#[cfg(test)]
+mod tests;
+mod url;
+mod zip;
+
+use std::collections::{BTreeMap, HashMap};
+use std::fs::File;
+use std::io::{self, Read};
+
+use bstr::BString;
+
+use dsau_policy::download::{Download, Transport};
+use dsau_policy::is_lfs_pointer;
+pub use error::DownloadError;
+pub use members::{Content, Member};
+use members::{Header, HeaderKind, Members, Visit};
+use scratch::{beginning, reopened};
+
+/// Bytes of new contents that the first pass keeps in memory. Most releases change less, and need no second pass.
+const MAX_HELD: u64 = 32 << 20;
+
+/// What is done so far, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub enum Progress {
+    Received(u64),
+    Read(u64),
+}
+
+enum Container {
+    Single(File),
+    Tar(File),
+    Zip(File),
+    Git(git::Commit),
+}
+
+impl Container {
+    /// Visits the same members in the same order each time.
+    fn walk(&self, visit: &mut Visit<'_>) -> Result<(), DownloadError> {
+        match self {
+            Container::Single(file) => {
+                let header = Header {
+                    path: "".into(),
+                    kind: HeaderKind::File,
+                    mode: 0o644,
+                    size: file.metadata()?.len(),
+                };
+                visit(&header, &mut reopened(file)?)
+            }
+            Container::Tar(file) => tar::walk(file, visit),
+            Container::Zip(file) => zip::walk(file, visit),
+            Container::Git(commit) => commit.walk(visit),
+        }
+    }
+}
+
+/// A download that has passed all checks.
+pub struct Fetched {
+    /// Its SHA-256 digest or commit.
+    pub pin: String,
+    /// By their paths below the top, whose own path is empty.
+    pub members: BTreeMap<BString, Member>,
+    container: Container,
+    held: HashMap<Content, Vec<u8>>,
+    /// For each content, the number of a header that has it.
+    positions: HashMap<Content, usize>,
+}
+
+/// Without `pin`, it takes what the address has now. `is_stored` says which contents the caller will not ask for.
+pub fn fetch(
+    download: &Download,
+    pin: Option<&str>,
+    is_stored: &dyn Fn(&Content) -> bool,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<Fetched, DownloadError> {
+    let received = &mut |bytes| progress(Progress::Received(bytes));
+    let (pin, container) = if download.transport == Transport::Git {
+        let commit = git::Commit::fetch(download, pin, received)?;
+        (commit.id.clone(), Container::Git(commit))
+    } else {
+        let (digest, file) = url::fetch(download, pin, received)?;
+        let container = match download.take {
+            None => Container::Single(file),
+            Some(_) if zip::is_zip(&beginning(&file)?) => Container::Zip(file),
+            Some(_) => Container::Tar(file),
+        };
+        (digest, container)
+    };
+    let mut members = Members::new(download.take.as_deref().unwrap_or_default());
+    let (mut held, mut positions, mut room, mut position) = (HashMap::new(), HashMap::new(), MAX_HELD, 0);
+    container.walk(&mut |header, reader| {
+        position += 1;
+        progress(Progress::Read(members.count(header)?));
+        if header.kind != HeaderKind::File {
+            return members.add(header, None);
+        }
+        // The beginning of any file shows whether it is a pointer.
+        let (content, start) = digest(header, reader, if header.size <= room { header.size } else { 1024 })?;
+        if download.transport == Transport::Git && is_lfs_pointer(&start) {
+            return members.refuse(header, "is stored with Git LFS");
+        }
+        if positions.insert(content, position).is_none() && header.size <= room && !is_stored(&content) {
+            room -= header.size;
+            held.insert(content, start);
+        }
+        members.add(header, Some(content))
+    })?;
+    Ok(Fetched {
+        members: members.into_taken()?,
+        pin,
+        container,
+        held,
+        positions,
+    })
+}
+
+/// Also returns the first `kept` bytes.
+fn digest(header: &Header, reader: &mut dyn Read, kept: u64) -> Result<(Content, Vec<u8>), DownloadError> {
+    let (mut reader, mut start) = (reader.take(header.size + 1), Vec::with_capacity(kept as usize));
+    let mut hasher = blake3::Hasher::new();
+    (&mut reader)
+        .take(kept)
+        .read_to_end(&mut start)
+        .map_err(DownloadError::damaged)?;
+    hasher
+        .update(&start)
+        .update_reader(reader)
+        .map_err(DownloadError::damaged)?;
+    if hasher.count() != header.size {
+        return Err(DownloadError::damaged(format_args!(
+            "{:?} does not have its stated size",
+            header.path
+        )));
+    }
+    Ok((
+        Content {
+            digest: hasher.finalize(),
+            size: header.size,
+        },
+        start,
+    ))
+}
+
+impl Fetched {
+    /// Whether it is a single file that begins like a program or a script.
+    pub fn is_program(&self) -> bool {
+        let Container::Single(file) = &self.container else {
+            return false;
+        };
+        beginning(file).is_ok_and(|start| start.starts_with(b"\x7fELF") || start.starts_with(b"#!"))
+    }
+
+    /// Hands some contents of its members to `store`, in any order.
+    pub fn read(
+        &self,
+        wanted: impl IntoIterator<Item = Content>,
+        store: &mut dyn FnMut(Content, &mut dyn Read) -> io::Result<()>,
+    ) -> Result<(), DownloadError> {
+        let mut unread = HashMap::new();
+        for content in wanted {
+            match self.held.get(&content) {
+                Some(bytes) => store(content, &mut bytes.as_slice())?,
+                None => unread.extend(self.positions.get(&content).map(|position| (*position, content))),
+            }
+        }
+        if unread.is_empty() {
+            return Ok(());
+        }
+        let mut position = 0;
+        self.container.walk(&mut |_, reader| {
+            position += 1;
+            if let Some(content) = unread.remove(&position) {
+                store(content, &mut reader.take(content.size))?;
+            }
+            Ok(())
+        })
+    }
+}

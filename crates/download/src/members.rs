@@ -1,0 +1,261 @@
+//! The tree of a download. All formats pass the same checks here.
+//!
+//! A path that would be unsafe to extract refuses the whole archive. A member that hosts cannot get counts only if it is taken.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+
+use bstr::{BString, ByteSlice};
+
+use crate::error::{DownloadError, MAX_BYTES, MAX_MEMBERS};
+use dsau_policy::download::installed_name;
+use dsau_transfer::fsx::{is_work_file, matches};
+
+/// Bytes of a path, and of the target of a link. The rest of PATH_MAX is for the place of the download.
+pub(crate) const MAX_PATH: usize = 3072;
+const MAX_NAME: usize = 255;
+const MAX_DEPTH: usize = 100;
+/// Bytes of all paths and targets.
+const MAX_TEXT: usize = 32 << 20;
+/// Paths that a message lists.
+const MAX_LISTED: usize = 5;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Content {
+    pub digest: blake3::Hash,
+    pub size: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Member {
+    Directory,
+    File { content: Content, is_executable: bool },
+    Link(BString),
+}
+
+/// A member as its archive describes it.
+pub(crate) struct Header {
+    pub path: BString,
+    pub kind: HeaderKind,
+    pub mode: u32,
+    pub size: u64,
+}
+
+#[derive(PartialEq, Eq)]
+pub(crate) enum HeaderKind {
+    Directory,
+    File,
+    Link(BString),
+    /// To an earlier member.
+    HardLink(BString),
+    /// With the rest of a sentence that begins with its path.
+    Unusable(&'static str),
+}
+
+pub(crate) const SPECIAL_FILE: HeaderKind = HeaderKind::Unusable("is a device or another special file");
+
+impl HeaderKind {
+    /// For formats in which the target is the content.
+    pub fn link_from(content: impl Read) -> Result<HeaderKind, DownloadError> {
+        let mut target = Vec::new();
+        content
+            .take(MAX_PATH as u64 + 1)
+            .read_to_end(&mut target)
+            .map_err(DownloadError::damaged)?;
+        Ok(HeaderKind::Link(target.into()))
+    }
+}
+
+/// Gets a member and its content, which it need not read.
+pub(crate) type Visit<'a> = dyn FnMut(&Header, &mut dyn Read) -> Result<(), DownloadError> + 'a;
+
+/// An error is that of [`HeaderKind::Unusable`].
+type Node = Result<Member, &'static str>;
+
+#[derive(Default)]
+pub(crate) struct Members<'a> {
+    take: &'a [String],
+    /// With all directories above each member, up to the empty path.
+    nodes: BTreeMap<BString, Node>,
+    headers: usize,
+    bytes: u64,
+    text: usize,
+}
+
+fn refusal(path: &[u8], why: &str) -> DownloadError {
+    DownloadError::new(format_args!(
+        "the member {:?} {why}",
+        path[..path.len().min(MAX_NAME)].as_bstr()
+    ))
+}
+
+fn names(path: &[u8]) -> impl Iterator<Item = &[u8]> {
+    path.split(|byte| *byte == b'/')
+        .filter(|name| !matches!(*name, b"" | b"."))
+}
+
+fn normalized(path: &[u8]) -> Result<BString, DownloadError> {
+    if path.starts_with(b"/") || names(path).any(|name| name == b"..") {
+        return Err(refusal(path, "leads out of the archive"));
+    }
+    if path.len() > MAX_PATH || names(path).count() > MAX_DEPTH || names(path).any(|name| name.len() > MAX_NAME) {
+        return Err(refusal(path, "has a name or path that is too long"));
+    }
+    if path.contains(&0) {
+        return Err(refusal(path, "has a NUL byte in its name"));
+    }
+    Ok(bstr::join("/", names(path)).into())
+}
+
+fn listed<'p>(paths: impl IntoIterator<Item = &'p BString>) -> String {
+    let mut paths = paths.into_iter();
+    let first = Vec::from_iter(paths.by_ref().take(MAX_LISTED).map(|path| format!("{path:?}"))).join(", ");
+    match paths.count() {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    }
+}
+
+impl<'a> Members<'a> {
+    pub fn new(take: &'a [String]) -> Self {
+        Members {
+            take,
+            ..Members::default()
+        }
+    }
+
+    /// Enforces the limits before the content of a member is read. Returns the bytes so far.
+    pub fn count(&mut self, header: &Header) -> Result<u64, DownloadError> {
+        self.headers += 1;
+        self.bytes = self.bytes.saturating_add(header.size);
+        if self.headers.max(self.nodes.len()) > MAX_MEMBERS {
+            return Err(DownloadError::exceeds(format_args!("{MAX_MEMBERS} members")));
+        }
+        if self.text > MAX_TEXT {
+            return Err(DownloadError::exceeds(format_args!(
+                "{} MiB for all its names",
+                MAX_TEXT >> 20
+            )));
+        }
+        if self.bytes > MAX_BYTES {
+            return Err(DownloadError::too_large());
+        }
+        Ok(self.bytes)
+    }
+
+    /// A file comes with its content.
+    pub fn add(&mut self, header: &Header, content: Option<Content>) -> Result<(), DownloadError> {
+        let node = match &header.kind {
+            HeaderKind::Directory => Ok(Member::Directory),
+            HeaderKind::File if header.mode & 0o6000 != 0 => Err("has a set-ID bit"),
+            HeaderKind::File => {
+                let is_executable = header.mode & 0o111 != 0;
+                content
+                    .map(|content| Member::File { content, is_executable })
+                    .ok_or("has no content")
+            }
+            HeaderKind::Link(target) if target.is_empty() || target.len() > MAX_PATH || target.contains(&0) => {
+                Err("is a link with an invalid target")
+            }
+            HeaderKind::Link(target) => Ok(Member::Link(target.clone())),
+            HeaderKind::HardLink(original) => match self.nodes.get(&normalized(original)?) {
+                None | Some(Ok(Member::Directory)) => Err("is a hard link to a file that the archive lacks"),
+                Some(node) => node.clone(),
+            },
+            HeaderKind::Unusable(why) => Err(*why),
+        };
+        self.insert(normalized(&header.path)?, node)
+    }
+
+    /// Adds a member that must not be taken.
+    pub fn refuse(&mut self, header: &Header, why: &'static str) -> Result<(), DownloadError> {
+        self.insert(normalized(&header.path)?, Err(why))
+    }
+
+    /// A later member replaces an earlier one of the same name, as in tar.
+    fn insert(&mut self, path: BString, node: Node) -> Result<(), DownloadError> {
+        let ends = path.rfind_iter("/").chain((!path.is_empty()).then_some(0));
+        for above in ends.map(|end| path[..end].as_bstr()) {
+            match self.nodes.get(above) {
+                Some(Ok(Member::Directory)) => break,
+                Some(_) => return Err(refusal(&path, "has a path through a link or file")),
+                None => {
+                    self.text += above.len();
+                    self.nodes.insert(above.into(), Ok(Member::Directory));
+                }
+            }
+        }
+        let is_directory = |node: &Node| *node == Ok(Member::Directory);
+        if self
+            .nodes
+            .get(&path)
+            .is_some_and(|old| is_directory(old) != is_directory(&node))
+        {
+            return Err(refusal(&path, "is both a directory and a link or file"));
+        }
+        self.text += path.len();
+        if let Ok(Member::Link(target)) = &node {
+            self.text += target.len();
+        }
+        self.nodes.insert(path, node);
+        Ok(())
+    }
+
+    fn matching(&self, wildcards: &[String]) -> Vec<&BString> {
+        let fits =
+            |(name, wildcard): (&[u8], &String)| name == wildcard.as_bytes() || matches(wildcard.as_bytes(), name);
+        let is_match = |path: &&BString| names(path).count() == wildcards.len() && names(path).zip(wildcards).all(fits);
+        self.nodes.keys().filter(is_match).collect()
+    }
+
+    /// The one path that `take` names.
+    fn top(&self) -> Result<BString, DownloadError> {
+        let take = self.take.join("/");
+        match &self.matching(self.take)[..] {
+            [top] => Ok((*top).clone()),
+            [] => {
+                let beside = |depth| self.matching(&[&self.take[..depth], &["*".to_string()]].concat());
+                let nearest = (0..self.take.len()).rev().map(beside).find(|paths| !paths.is_empty());
+                let error = DownloadError::new(format_args!("take = {take:?} matches no member"));
+                Err(error.hint(format!("the archive has {}", listed(nearest.unwrap_or_default()))))
+            }
+            several => {
+                let several = listed(several.iter().copied());
+                let error = DownloadError::new(format_args!("take = {take:?} matches more than one member: {several}"));
+                Err(error.hint("name one file or directory, or \".\" for all of the archive"))
+            }
+        }
+    }
+
+    /// The members at and below `take`, by their paths below it.
+    pub fn into_taken(mut self) -> Result<BTreeMap<BString, Member>, DownloadError> {
+        self.nodes.retain(|path, _| !names(path).any(is_work_file));
+        // A failed build must not remove the application from its hosts.
+        let empty = || DownloadError::new("the download has no files");
+        if self.nodes.values().all(|node| *node == Ok(Member::Directory)) {
+            return Err(empty());
+        }
+        let (top, mut taken) = (self.top()?, BTreeMap::new());
+        for (path, node) in self.nodes {
+            let rest = match path.strip_prefix(top.as_slice()) {
+                Some(rest) if top.is_empty() || rest.is_empty() => rest,
+                Some([b'/', rest @ ..]) => rest,
+                _ => continue,
+            };
+            let unusable =
+                |why| refusal(&path, why).hint("take only the part that you need, or publish an archive without it");
+            let member = node.map_err(unusable)?;
+            if installed_name(rest) != rest {
+                return Err(unusable("ends in .age, .cftemplate or .cfdownload"));
+            }
+            if let (Member::Link(target), []) = (&member, rest) {
+                return Err(refusal(&path, "is a link").hint(format!("take its target, {target:?}")));
+            }
+            taken.insert(BString::from(rest), member);
+        }
+        if taken.values().all(|member| *member == Member::Directory) {
+            return Err(empty());
+        }
+        Ok(taken)
+    }
+}

@@ -1,0 +1,104 @@
+//! Temporary space. It is not in the records of the master, which the account that fetches cannot enter.
+
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io::{self, Read, Seek};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, chown};
+use std::path::{Path, PathBuf};
+
+use nix::unistd::{User, geteuid};
+
+use dsau_base::sys::{clock, lock};
+use dsau_base::text::error_text;
+
+const PREFIX: &str = "dsau-download.";
+const WORK: &str = "work";
+
+/// /tmp is often in memory.
+pub(crate) fn top() -> PathBuf {
+    let given = std::env::var_os("TMPDIR").map(PathBuf::from);
+    given.filter(|dir| dir.is_absolute()).unwrap_or("/var/tmp".into())
+}
+
+fn create<T>(make: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
+    let path = top().join(format!("{PREFIX}{}.{}", nix::unistd::gettid(), clock::now()));
+    make(&path)
+        .map_err(|error| io::Error::other(format!("cannot write to {}: {}", top().display(), error_text(&error))))
+}
+
+/// It has no name, so not even a killed process leaves it behind.
+pub(crate) fn unnamed_file() -> io::Result<File> {
+    create(|path| {
+        let file = File::options()
+            .read(true)
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(path)?;
+        fs::remove_file(path).map(|()| file)
+    })
+}
+
+/// Another descriptor, at the start of the file. Both share their position.
+pub(crate) fn reopened(mut file: &File) -> io::Result<File> {
+    file.rewind()?;
+    file.try_clone()
+}
+
+pub(crate) fn beginning(file: &File) -> io::Result<Vec<u8>> {
+    let mut start = Vec::new();
+    reopened(file)?.take(4096).read_to_end(&mut start)?;
+    Ok(start)
+}
+
+/// A private directory, which is removed with this.
+pub(crate) struct ScratchDir {
+    outer: PathBuf,
+    /// A directory that is not locked is that of a killed process.
+    _lock: File,
+}
+
+impl ScratchDir {
+    /// Also removes those of killed processes.
+    pub fn new(owner: Option<&User>) -> io::Result<ScratchDir> {
+        for entry in fs::read_dir(top()).into_iter().flatten().flatten() {
+            if entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes())
+                && entry
+                    .metadata()
+                    .is_ok_and(|meta| meta.is_dir() && meta.uid() == geteuid().as_raw())
+                && entry.path().join(WORK).exists()
+                && File::open(entry.path())
+                    .and_then(lock::is_held)
+                    .is_ok_and(|is_held| !is_held)
+            {
+                let _ = fs::remove_dir_all(entry.path());
+            }
+        }
+        create(|outer| {
+            DirBuilder::new().mode(0o700).create(outer)?;
+            let file = File::open(outer)?;
+            lock::exclusive(&file)?;
+            file.set_permissions(Permissions::from_mode(0o711))?;
+            let dir = ScratchDir {
+                outer: outer.into(),
+                _lock: file,
+            };
+            DirBuilder::new().mode(0o700).create(dir.path())?;
+            chown(
+                dir.path(),
+                owner.map(|user| user.uid.as_raw()),
+                owner.map(|user| user.gid.as_raw()),
+            )?;
+            Ok(dir)
+        })
+    }
+
+    pub fn path(&self) -> PathBuf {
+        self.outer.join(WORK)
+    }
+}
+
+impl Drop for ScratchDir {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.outer);
+    }
+}

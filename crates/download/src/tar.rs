@@ -1,0 +1,120 @@
+//! Reads a tar archive. As in tar(1), another program decompresses it.
+
+use std::cell::Cell;
+use std::fs::File;
+use std::io::{self, BufReader, Read};
+use std::process::Stdio;
+
+use tar::EntryType;
+
+use crate::error::{DownloadError, MAX_BYTES};
+use crate::members::{Header, HeaderKind, SPECIAL_FILE, Visit};
+use crate::programs::{Account, Running};
+use crate::scratch::{beginning, reopened};
+
+/// By the first bytes of a file. zstd limits its memory by itself.
+const DECOMPRESSORS: [(&[u8], &[&str]); 5] = [
+    (b"\x1f\x8b", &["gzip", "-dc"]),
+    (b"\xfd7zXZ\0", &["xz", "-dc", "--memlimit-decompress=256MiB"]),
+    (b"\x28\xb5\x2f\xfd", &["zstd", "-dc"]),
+    // The skippable frame with which pzstd begins.
+    (b"\x50\x2a\x4d\x18", &["zstd", "-dc"]),
+    (b"BZh", &["bzip2", "-dc"]),
+];
+
+/// Bytes before the content of a member, and after the last one. The crate keeps extended headers in memory.
+const MAX_HEADERS: u64 = 4 << 20;
+
+/// Fails beyond a limit that moves with each member.
+struct Bounded<'a, R> {
+    inner: R,
+    allowed: &'a Cell<u64>,
+    total: u64,
+}
+
+impl<R: Read> Read for Bounded<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.inner.read(buffer)?;
+        self.total += read as u64;
+        let left = self
+            .allowed
+            .get()
+            .checked_sub(read as u64)
+            .filter(|_| self.total <= 2 * MAX_BYTES);
+        self.allowed
+            .set(left.ok_or_else(|| io::Error::other("its headers or its padding are too large"))?);
+        Ok(read)
+    }
+}
+
+pub(crate) fn walk(file: &File, visit: &mut Visit<'_>) -> Result<(), DownloadError> {
+    let start = beginning(file)?;
+    let Some((_, words)) = DECOMPRESSORS.iter().find(|(magic, _)| start.starts_with(magic)) else {
+        return read(BufReader::new(reopened(file)?), visit);
+    };
+    let command = Account::for_unpacking()?.command(words);
+    let mut program = Running::start(words[0], &command, reopened(file)?.into(), Stdio::piped())?;
+    let mut output = program.output()?;
+    let result = read(&mut output, visit);
+    // If the output has ended early, the program knows why.
+    if output.read(&mut [0])? == 0 {
+        program
+            .finish()
+            .map_err(|error| DownloadError::new(format_args!("cannot decompress the archive: {error}")))?;
+    }
+    result
+}
+
+fn read(inner: impl Read, visit: &mut Visit<'_>) -> Result<(), DownloadError> {
+    let allowed = &Cell::new(MAX_HEADERS);
+    let mut archive = tar::Archive::new(Bounded {
+        inner,
+        allowed,
+        total: 0,
+    });
+    for (number, entry) in archive.entries()?.enumerate() {
+        let mut entry = entry.map_err(|error| match number {
+            0 => DownloadError::new("the download is not a tar or zip archive")
+                .hint("check the address; without take, the file is installed as it is"),
+            _ => DownloadError::damaged(error),
+        })?;
+        // `git archive` keeps its commit there.
+        if entry.header().entry_type() == EntryType::XGlobalHeader {
+            continue;
+        }
+        let header = header_of(&mut entry).map_err(DownloadError::damaged)?;
+        allowed.set(header.size);
+        visit(&header, &mut entry)?;
+        io::copy(&mut entry, &mut io::sink()).map_err(DownloadError::damaged)?;
+        allowed.set(MAX_HEADERS);
+    }
+    io::copy(&mut archive.into_inner(), &mut io::sink()).map_err(DownloadError::damaged)?;
+    Ok(())
+}
+
+fn header_of(entry: &mut tar::Entry<'_, impl Read>) -> io::Result<Header> {
+    let is_sparse = entry
+        .pax_extensions()?
+        .into_iter()
+        .flatten()
+        .flatten()
+        .any(|field| field.key_bytes().starts_with(b"GNU.sparse."));
+    let target = || entry.link_name_bytes().unwrap_or_default().into_owned().into();
+    let path = entry.path_bytes().into_owned();
+    let kind = match entry.header().entry_type() {
+        _ if is_sparse => HeaderKind::Unusable("is a sparse file in the pax format"),
+        EntryType::Directory => HeaderKind::Directory,
+        // The format of Version 7 has no type for directories.
+        EntryType::Regular if path.ends_with(b"/") => HeaderKind::Directory,
+        EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => HeaderKind::File,
+        EntryType::Symlink => HeaderKind::Link(target()),
+        EntryType::Link => HeaderKind::HardLink(target()),
+        _ => SPECIAL_FILE,
+    };
+    Ok(Header {
+        path: path.into(),
+        kind,
+        mode: entry.header().mode()?,
+        size: entry.size(),
+    })
+}

@@ -1,0 +1,249 @@
+//! The downloads that a master has fetched, unpacked.
+//!
+//! A revision has only the small file that names a download. So the history, the check and the guards of a push see one file, and an
+//! unchanged download is never copied. `staging/unpacked` puts the members in its place when the revision is served.
+//!
+//! Each download has an index, which is written after its contents. Releases share the contents that they have in common. Writers hold
+//! the push lock.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashSet};
+use std::fs;
+use std::io;
+use std::path::PathBuf;
+
+use bstr::{BString, ByteSlice};
+use serde::{Deserialize, Serialize};
+
+use crate::Master;
+use crate::history::{Contents, ObjectKind, TreeState, path_of};
+use dsau_download::{Content, DownloadError, Fetched, Member};
+use dsau_policy::download::{DOWNLOAD_SUFFIX, Download, MAX_DOWNLOAD_FILE, served_path};
+use dsau_policy::role_paths::RolePath;
+use dsau_policy::{Outline, PolicyError};
+use dsau_transfer::state::{Store, key_of};
+
+const INDEX: &str = "index.";
+
+/// What is kept of the downloads that no revision in use has.
+#[derive(Clone, Copy)]
+pub(crate) struct Spare {
+    downloads: usize,
+    bytes: u64,
+}
+
+pub(crate) const SPARE: Spare = Spare {
+    downloads: 20,
+    bytes: 1 << 30,
+};
+
+/// The members by their paths, which are escaped by [`key_of`].
+pub(crate) type Index = BTreeMap<String, Stored>;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Stored {
+    #[serde(rename = "d")]
+    Directory,
+    /// The digest is BLAKE3, in hexadecimal.
+    #[serde(rename = "f")]
+    File {
+        digest: String,
+        size: u64,
+        executable: bool,
+    },
+    /// With its escaped target.
+    #[serde(rename = "l")]
+    Link(String),
+}
+
+/// The digests and sizes of its files.
+pub(crate) fn contents_of(index: &Index) -> impl Iterator<Item = (&String, u64)> {
+    index.values().filter_map(|member| match member {
+        Stored::File { digest, size, .. } => Some((digest, *size)),
+        _ => None,
+    })
+}
+
+/// A download of a revision.
+pub(crate) struct Pinned {
+    pub download: Download,
+    pub pin: String,
+    /// The name of its index. Another address with the same pin is another download, so that a forgotten pin is noticed.
+    pub key: String,
+}
+
+impl Pinned {
+    fn parse(file: &str, text: &[u8]) -> Result<Pinned, PolicyError> {
+        let download = Download::parse(file, text)?;
+        let pin = download.pin()?;
+        // Stored keys depend on this form.
+        let parts = serde_json::json!([
+            download.transport.pin_key(),
+            download.address,
+            download.reference,
+            download.take,
+            pin
+        ]);
+        let key = format!("{INDEX}{}", blake3::hash(parts.to_string().as_bytes()).to_hex());
+        Ok(Pinned { download, pin, key })
+    }
+}
+
+/// The downloads that hosts may get of a tree with this policy, by the paths at which they are served.
+pub(crate) fn of_tree(
+    master: &Master,
+    tree: &TreeState,
+    outline: &Outline,
+) -> BTreeMap<BString, Result<Pinned, PolicyError>> {
+    let mut all = BTreeMap::new();
+    if !outline.site_rules().has_downloads {
+        return all;
+    }
+    for (key, object) in tree.objects.iter().filter(|(key, _)| key.ends_with(DOWNLOAD_SUFFIX)) {
+        let path = path_of(key);
+        let is_used = |RolePath { role, .. }| outline.roles().contains(role) && outline.uses_role(role);
+        if object.kind == ObjectKind::File
+            && RolePath::of(&path).is_none_or(is_used)
+            && let Some(served) = served_path(&path)
+        {
+            let text = master
+                .contents()
+                .text(&object.digest, MAX_DOWNLOAD_FILE)
+                .unwrap_or_default();
+            all.insert(served.into(), Pinned::parse(&path.to_str_lossy(), &text));
+        }
+    }
+    all
+}
+
+pub(crate) struct DownloadStore {
+    dir: PathBuf,
+    pub contents: Contents,
+}
+
+impl DownloadStore {
+    pub fn of(master: &Master) -> DownloadStore {
+        let dir = master.records().join("downloads");
+        DownloadStore {
+            contents: Contents::of(&dir),
+            dir,
+        }
+    }
+
+    /// `None` if it was not fetched.
+    pub fn index(&self, key: &str) -> io::Result<Option<Index>> {
+        Store::peek(&self.dir.join(key))
+    }
+
+    pub fn add(&self, key: &str, fetched: &Fetched, is_stored: &dyn Fn(&Content) -> bool) -> Result<(), DownloadError> {
+        let (mut index, mut new) = (Index::new(), HashSet::new());
+        for (path, member) in &fetched.members {
+            let stored = match member {
+                Member::Directory => Stored::Directory,
+                Member::Link(target) => Stored::Link(key_of(target)),
+                Member::File { content, is_executable } => {
+                    if !is_stored(content) {
+                        new.insert(*content);
+                    }
+                    Stored::File {
+                        digest: content.digest.to_string(),
+                        size: content.size,
+                        executable: *is_executable,
+                    }
+                }
+            };
+            index.insert(key_of(path), stored);
+        }
+        let store = Store::open(&self.dir)?;
+        let mut batch = self.contents.batch(new.iter().map(|content| content.size).sum())?;
+        fetched.read(new, &mut |content, reader| {
+            if batch.add(reader)?.0 != content.digest.to_string() {
+                return Err(io::Error::other("it changed while being read"));
+            }
+            Ok(())
+        })?;
+        batch.commit()?;
+        Ok(store.put(key, &index)?)
+    }
+
+    /// Keeps the downloads `in_use`, and the newest others. Also removes what a failed or killed push has stored.
+    pub fn prune(&self, in_use: &HashSet<String>, mut spare: Spare) -> io::Result<()> {
+        let (store, mut keys) = (Store::open(&self.dir)?, Vec::new());
+        for entry in fs::read_dir(&self.dir)? {
+            let entry = entry?;
+            let key = entry.file_name().to_string_lossy().into_owned();
+            if key.strip_prefix(INDEX).is_some_and(|rest| !rest.contains('.')) {
+                keys.push((!in_use.contains(&key), Reverse(entry.metadata()?.modified()?), key));
+            }
+        }
+        keys.sort();
+        let mut kept = HashSet::<String>::new();
+        for (is_spare, _, key) in keys {
+            let index = match self.index(&key) {
+                Err(error) if !is_spare => return Err(error),
+                read => read.ok().flatten().unwrap_or_default(),
+            };
+            let own = Vec::from_iter(contents_of(&index).filter(|(digest, _)| !kept.contains(*digest)));
+            let bytes: u64 = own.iter().map(|(_, size)| size).sum();
+            if is_spare && (index.is_empty() || spare.downloads == 0 || bytes > spare.bytes) {
+                store.remove(&key)?;
+                store.remove(&format!("{key}.lock"))?;
+                continue;
+            }
+            if is_spare {
+                spare = Spare {
+                    downloads: spare.downloads - 1,
+                    bytes: spare.bytes - bytes,
+                };
+            }
+            kept.extend(own.into_iter().map(|(digest, _)| digest.clone()));
+        }
+        self.contents.keep_only(&kept);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, UNIX_EPOCH};
+
+    use super::*;
+    use crate::testing::Site;
+
+    #[test]
+    fn pruning_spares_what_is_in_use() {
+        let site = Site::new();
+        let store = DownloadStore::of(&site.master);
+        let indexes = Store::open(&store.dir).unwrap();
+        for release in 1..=4 {
+            let mut batch = store.contents.batch(0).unwrap();
+            let index = Index::from_iter(["shared".into(), release.to_string()].map(|text| {
+                let (digest, size) = batch.add(&mut text.as_bytes()).unwrap();
+                (
+                    text,
+                    Stored::File {
+                        digest,
+                        size,
+                        executable: false,
+                    },
+                )
+            }));
+            batch.commit().unwrap();
+            let key = format!("{INDEX}{release}");
+            indexes.put(&key, &index).unwrap();
+            fs::File::open(store.dir.join(key))
+                .unwrap()
+                .set_modified(UNIX_EPOCH + Duration::from_secs(release))
+                .unwrap();
+        }
+        for (downloads, bytes, expected) in [(2, 9, &[1, 3, 4][..]), (9, 1, &[1, 4]), (0, 0, &[1])] {
+            store
+                .prune(&[format!("{INDEX}1")].into(), Spare { downloads, bytes })
+                .unwrap();
+            let is_whole = |index: Index| contents_of(&index).all(|(digest, size)| store.contents.has(digest, size));
+            let is_kept = |release: &u8| store.index(&format!("{INDEX}{release}")).unwrap().is_some_and(is_whole);
+            assert_eq!(Vec::from_iter((1..=4).filter(is_kept)), expected);
+            assert_eq!(store.contents.names().len(), expected.len() + 1);
+        }
+    }
+}

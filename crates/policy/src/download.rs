@@ -1,0 +1,310 @@
+//! The files that stand for downloads, as cfdownload(5) describes them: where they count, and what they say. Nothing is fetched here.
+
+use bstr::ByteSlice;
+use serde_json::Value;
+
+use crate::role_paths::RolePath;
+use crate::substitution::template::TEMPLATE_SUFFIX;
+use crate::values::layer::{Kind, Layer};
+use crate::{PolicyError, Pos};
+use dsau_base::text::{TextFormat, did_you_mean};
+
+pub const DOWNLOAD_SUFFIX: &str = ".cfdownload";
+/// The largest such file, in bytes.
+pub const MAX_DOWNLOAD_FILE: u64 = 64 << 10;
+
+/// A path without the suffixes of a secret, a template and a download.
+pub fn installed_name(path: &[u8]) -> &[u8] {
+    let suffixes = [b".age", TEMPLATE_SUFFIX, DOWNLOAD_SUFFIX.as_bytes()];
+    suffixes
+        .iter()
+        .fold(path, |path, suffix| path.strip_suffix(*suffix).unwrap_or(path))
+}
+
+/// The path at which a download is served, for a file below the top of a site. `None` if the file cannot be one. A download must not
+/// decide who gets it, so it cannot take the place of a class directory, or of a part of a role.
+pub fn served_path(path: &[u8]) -> Option<&[u8]> {
+    let served = path.strip_suffix(DOWNLOAD_SUFFIX.as_bytes())?;
+    let (depth, name) = (path.find_iter("/").count(), served.rsplit_str("/").next()?);
+    let is_inside = path.starts_with(b"master_files/") && depth >= 2 || RolePath::of(path).is_some() && depth >= 3;
+    (is_inside && !matches!(name, b"" | b"." | b"..") && installed_name(name) == name).then_some(served)
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Transport {
+    Url,
+    Git,
+}
+
+impl Transport {
+    /// All its keys: that of the address, that of the pin, and the optional ones.
+    fn keys(self) -> &'static [&'static str] {
+        match self {
+            Transport::Url => &["url", "sha256", "take"],
+            Transport::Git => &["git", "commit", "take", "ref"],
+        }
+    }
+
+    pub fn pin_key(self) -> &'static str {
+        self.keys()[1]
+    }
+
+    pub fn schemes(self) -> &'static [&'static str] {
+        match self {
+            Transport::Url => &["https", "http", "ftp", "file"],
+            Transport::Git => &["https", "http", "ssh", "git", "file"],
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Download {
+    pub transport: Transport,
+    pub address: String,
+    /// A tag or branch; `None` for the default branch.
+    pub reference: Option<String>,
+    /// A wildcard for each name in the path of the wanted member. Empty for all of an archive.
+    pub take: Option<Vec<String>>,
+    /// The value of `sha256` or `commit` as it is written, which may be a placeholder.
+    pin: Option<(String, Pos)>,
+    /// That of the address.
+    pub pos: Pos,
+}
+
+fn error(pos: &Pos, message: impl Into<String>, hint: impl Into<String>) -> PolicyError {
+    PolicyError::new(pos, message).with_hint(Some(hint.into()))
+}
+
+impl Download {
+    /// `file` is its name in messages. No error quotes the address, which may have a password.
+    pub fn parse(file: &str, bytes: &[u8]) -> Result<Download, PolicyError> {
+        let table = Layer::parse(file, bytes)
+            .map_err(|error| PolicyError { excerpt: None, ..error })?
+            .table;
+        let transport = if table.contains_key("git") {
+            Transport::Git
+        } else {
+            Transport::Url
+        };
+        let keys = transport.keys();
+        if let Some((key, node)) = table.iter().find(|(key, _)| !keys.contains(&key.as_str())) {
+            let hint = did_you_mean(key.as_bytes(), keys.iter().copied());
+            let hint = hint.unwrap_or("a download has url, sha256 and take, or git, ref, commit and take".into());
+            return Err(error(&node.pos, format!("unexpected key '{key}'"), hint));
+        }
+        let text = |key: &str| {
+            let Some(node) = table.get(key) else { return Ok(None) };
+            match &node.kind {
+                Kind::Single(Value::String(text)) if ["$(", "${", "{{"].iter().any(|mark| text.contains(mark)) => {
+                    let hint = "write the text itself; for another version, give a group its own file";
+                    Err(error(&node.pos, "a download cannot use values", hint))
+                }
+                Kind::Single(Value::String(text)) => Ok(Some((text.clone(), node.pos.clone()))),
+                _ => Err(error(
+                    &node.pos,
+                    format!("{key} must be a string"),
+                    "write one value in quotes",
+                )),
+            }
+        };
+        let start = Pos {
+            file: file.into(),
+            line: 1,
+            col: 1,
+        };
+        let (address, pos) =
+            text(keys[0])?.ok_or_else(|| error(&start, "a download needs url or git", "see cfdownload(5)"))?;
+        check_address(transport, &address, &pos)?;
+        Ok(Download {
+            reference: text("ref")?.map(checked_reference).transpose()?,
+            take: text("take")?.map(wildcards).transpose()?,
+            pin: text(transport.pin_key())?,
+            transport,
+            address,
+            pos,
+        })
+    }
+
+    /// The digest or commit, in lower case.
+    pub fn pin(&self) -> Result<String, PolicyError> {
+        let (key, hint) = (
+            self.transport.pin_key(),
+            format!("'cfrun --pin {}' writes it", self.pos.file),
+        );
+        let Some((pin, pos)) = &self.pin else {
+            return Err(error(&self.pos, format!("the download has no {key}"), hint));
+        };
+        let digits = if self.transport == Transport::Git && pin.len() != 64 {
+            40
+        } else {
+            64
+        };
+        if pin.len() != digits || !pin.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            return Err(error(pos, format!("{key} must have {digits} hexadecimal digits"), hint));
+        }
+        Ok(pin.to_ascii_lowercase())
+    }
+
+    /// The address for messages. The user and the query of a URL are left out, because either may be a token.
+    pub fn shown_address(&self) -> String {
+        let Some((scheme, user, rest)) = split_url(&self.address) else {
+            return self.address.clone();
+        };
+        let user = if scheme == "ssh" { user } else { "" };
+        format!("{scheme}://{user}{}", rest.split('?').next().unwrap_or_default())
+    }
+
+    /// The file that was parsed, with another pin. Comments, encoding and line ends stay. `None` if the old pin is not a plain string
+    /// on one line.
+    pub fn with_pin(&self, bytes: &[u8], pin: &str) -> Option<Vec<u8>> {
+        let (format, text) = TextFormat::read(bytes).ok()?;
+        let mut lines = Vec::from_iter(text.to_str().ok()?.lines().map(String::from));
+        if let Some((old, pos)) = &self.pin {
+            let line = lines.get_mut(pos.line as usize - 1)?;
+            let quoted = [format!("\"{old}\""), format!("'{old}'")]
+                .into_iter()
+                .find(|quoted| line.contains(quoted))?;
+            *line = line.replacen(&quoted, &format!("\"{pin}\""), 1);
+        } else {
+            lines.push(format!("{} = \"{pin}\"", self.transport.pin_key()));
+        }
+        let new = format.write((lines.join("\n") + "\n").as_bytes()).ok()?;
+        (Download::parse("", &new).ok()?.pin().ok()? == pin).then_some(new)
+    }
+}
+
+/// The scheme, the user with its `@`, and the rest.
+fn split_url(address: &str) -> Option<(&str, &str, &str)> {
+    let (scheme, rest) = address.split_once("://")?;
+    let authority = rest.split('/').next()?;
+    let (user, rest) = rest.split_at(authority.rfind('@').map_or(0, |at| at + 1));
+    Some((scheme, user, rest))
+}
+
+fn check_address(transport: Transport, address: &str, pos: &Pos) -> Result<(), PolicyError> {
+    let url = split_url(address).or_else(|| Some(("file", "", address.strip_prefix("file:/")?)));
+    let (scheme, user, _) = url.unwrap_or_default();
+    let before_path = address.split('/').next().unwrap_or_default();
+    if user.contains(':') || before_path.split_once('@').is_some_and(|(user, _)| user.contains(':')) {
+        let hint = "keep it in ~/.netrc, or in a credential helper of git";
+        return Err(error(pos, "the address has a password", hint));
+    }
+    let is_unsafe = |c: char| c.is_control() || transport == Transport::Url && " \"\\".contains(c);
+    if address.contains(is_unsafe) {
+        return Err(error(
+            pos,
+            "the address has an invalid character",
+            "in a URL, write a space as %20",
+        ));
+    }
+    // `HOST:PATH`, as scp has it. Two colons would name a program.
+    let is_for_ssh = before_path.contains(':') && !before_path.contains("::") && !address.starts_with('-');
+    let is_short_form = transport == Transport::Git && url.is_none() && (is_for_ssh || address.starts_with('/'));
+    if !is_short_form && !transport.schemes().contains(&scheme) {
+        let hint = format!("begin it with one of {}:///", transport.schemes().join("://, "));
+        return Err(error(pos, "unsupported address", hint));
+    }
+    Ok(())
+}
+
+fn checked_reference((name, pos): (String, Pos)) -> Result<String, PolicyError> {
+    let is_invalid = |c: char| c.is_control() || " ~^:?*[\\".contains(c);
+    if name.is_empty() || name.starts_with('-') || name.contains(is_invalid) {
+        return Err(error(&pos, "invalid ref", "name a tag or a branch"));
+    }
+    Ok(name)
+}
+
+fn wildcards((take, pos): (String, Pos)) -> Result<Vec<String>, PolicyError> {
+    let names = Vec::from_iter(
+        take.split('/')
+            .filter(|name| !matches!(*name, "" | "."))
+            .map(String::from),
+    );
+    if take.is_empty() || names.iter().any(|name| name == "..") {
+        return Err(error(
+            &pos,
+            "invalid take",
+            "name a file or directory of the archive, or \".\" for all of it",
+        ));
+    }
+    Ok(names)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(text: &str) -> Result<Download, PolicyError> {
+        Download::parse("f", text.as_bytes())
+    }
+
+    #[test]
+    fn mistakes_are_named_without_the_password() {
+        for (text, message) in [
+            ("", "needs url or git"),
+            ("url = 'https://a/b'", "has no sha256"),
+            ("git = 'git@a:b'\ncommit = 'abc1234'", "40 hexadecimal"),
+            ("url = 'https://a/b'\nsha265 = 'x'", "unexpected key 'sha265'"),
+            ("url = 'https://a/b'\ngit = '/a'", "unexpected key 'url'"),
+            ("git = '/a'\nref = 4.20", "must be a string"),
+            ("git = '/a'\nref = '--all'", "invalid ref"),
+            ("url = 'https://a/{{version}}'", "cannot use values"),
+            ("url = 'https://a/b'\ntake = '../c'", "invalid take"),
+            ("url = 'https://u:hunter2@a/b'", "has a password"),
+            ("git = 'u:hunter2@a:b'", "has a password"),
+            ("url = https://u:hunter2@a/b", "invalid TOML"),
+            ("url = 'https://a/b c'", "invalid character"),
+            ("url = '/srv/a.tar'", "unsupported address"),
+            ("git = 'ext::sh'", "unsupported address"),
+            ("git = '../a'", "unsupported address"),
+        ] {
+            let error = parse(text).and_then(|download| download.pin()).unwrap_err();
+            assert!(error.message.contains(message), "{text}: {error}");
+            assert!(!format!("{error:?}").contains("hunter2"), "{error:?}");
+        }
+    }
+
+    #[test]
+    fn tokens_are_not_shown() {
+        assert_eq!(
+            parse("url = 'https://token@a:8443/b@1?token'").unwrap().shown_address(),
+            "https://a:8443/b@1"
+        );
+    }
+
+    #[test]
+    fn pin_keeps_the_rest_of_the_file() {
+        let pin = "a".repeat(40);
+        for (old, new) in [
+            ("git = '/a'", "git = '/a'\ncommit = \"PIN\"\n"),
+            (
+                "commit = '' # why\ngit = '/a'\n",
+                "commit = \"PIN\" # why\ngit = '/a'\n",
+            ),
+            (
+                "\u{feff}git = '/a'\r\ncommit=\"...\"\r\n",
+                "\u{feff}git = '/a'\r\ncommit=\"PIN\"\r\n",
+            ),
+        ] {
+            let pinned = parse(old).unwrap().with_pin(old.as_bytes(), &pin).unwrap();
+            assert_eq!(pinned.as_bstr(), new.replace("PIN", &pin));
+        }
+    }
+
+    #[test]
+    fn download_lies_within_a_class() {
+        let is_served = |path: &str| served_path(format!("{path}.cfdownload").as_bytes()).is_some();
+        assert!(is_served("master_files/web/opt") && is_served("roles/a/files/opt"));
+        for path in [
+            "master_files/web",
+            "roles/a/files",
+            "inputs/a/b",
+            "master_files/web/",
+            "master_files/web/..",
+            "master_files/web/a.age",
+        ] {
+            assert!(!is_served(path), "{path}");
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! The messages about a download. Progress comes in whole lines, which also suit the log of a CI job.
+
+use std::time::{Duration, Instant};
+
+use dsau_base::diag::{Exit, Fail, stderr_line};
+use dsau_base::log::clean;
+use dsau_download::Progress;
+use dsau_policy::PolicyError;
+use dsau_policy::download::Download;
+
+const FIRST_REPORT: Duration = Duration::from_secs(2);
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+pub struct Fetching {
+    next_report: Instant,
+}
+
+impl Fetching {
+    pub fn begin(download: &Download) -> Fetching {
+        stderr_line(&clean(&format!(
+            "cfrun: fetching {} for {}",
+            download.shown_address(),
+            download.pos.file
+        )));
+        Fetching {
+            next_report: Instant::now() + FIRST_REPORT,
+        }
+    }
+
+    pub fn report(&mut self, progress: Progress) {
+        if Instant::now() < self.next_report {
+            return;
+        }
+        self.next_report = Instant::now() + REPORT_INTERVAL;
+        let (bytes, verb) = match progress {
+            Progress::Received(bytes) => (bytes, "received"),
+            Progress::Read(bytes) => (bytes, "unpacked"),
+        };
+        stderr_line(&format!("  {:.1} MiB {verb}", bytes as f64 / f64::from(1 << 20)));
+    }
+}
+
+pub fn failed(error: &PolicyError) -> Fail {
+    error
+        .hint
+        .iter()
+        .cloned()
+        .fold(Fail::new(Exit::Failed, error), Fail::hint)
+}

@@ -1,0 +1,148 @@
+//! `--pin`: writes the digest or commit of downloads into their files. Nothing else is kept.
+
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use bstr::{BString, ByteSlice};
+
+use super::fetching::{Fetching, failed};
+use dsau_base::diag::{Exit, Fail, stderr_line};
+use dsau_base::sys::{at::open_plain, replace};
+use dsau_base::text::{counted, read_to_limit};
+use dsau_download::{Fetched, Member};
+use dsau_policy::PolicyError;
+use dsau_policy::download::{DOWNLOAD_SUFFIX, Download, MAX_DOWNLOAD_FILE};
+use dsau_transfer::fsx::{Kind, Select, WORK_FILES, scan};
+
+/// A download that fails does not stop the others.
+pub(super) fn run(paths: &[PathBuf]) -> Result<Exit, Fail> {
+    let mut files = Vec::new();
+    for path in paths {
+        if path.metadata().map_err(cannot("read", path))?.is_dir() {
+            files.extend(unpinned_below(path)?);
+        } else if path
+            .as_os_str()
+            .as_encoded_bytes()
+            .ends_with(DOWNLOAD_SUFFIX.as_bytes())
+        {
+            files.push(path.clone());
+        } else {
+            return Err(Fail::usage(format!(
+                "{} does not end in {DOWNLOAD_SUFFIX}",
+                path.display()
+            )));
+        }
+    }
+    if files.is_empty() {
+        stderr_line(
+            "cfrun: no download lacks its sha256 or commit\n  hint: after a change of url or ref, name the file itself",
+        );
+    }
+    let mut exit = Exit::Done;
+    for fail in files.iter().filter_map(|file| pin(file).err()) {
+        fail.report("cfrun");
+        exit = Exit::Failed;
+    }
+    Ok(exit)
+}
+
+fn cannot(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> Fail + use<> {
+    let fail = Fail::new(Exit::Failed, format!("cannot {verb} {}", path.display()));
+    |error| fail.because(error)
+}
+
+fn read(path: &Path) -> Result<(Download, Vec<u8>), Fail> {
+    let text = open_plain(path)
+        .and_then(|file| read_to_limit(file, MAX_DOWNLOAD_FILE))
+        .map_err(cannot("read", path))?;
+    let download = Download::parse(&path.to_string_lossy(), &text).map_err(|error| failed(&error))?;
+    Ok((download, text))
+}
+
+/// Also those that have a mistake.
+fn unpinned_below(dir: &Path) -> Result<Vec<PathBuf>, Fail> {
+    let select = Select {
+        recurse: u32::MAX,
+        ignore: WORK_FILES.map(BString::from).to_vec(),
+        ..Select::default()
+    };
+    let mut unread = None;
+    // With the dot, a directory that is a link is followed.
+    let entries = scan(&dir.join("."), &select, &mut |path, error| {
+        unread = Some(cannot("read", &dir.join(path.to_path_lossy()))(error));
+    });
+    let entries = unread.map_or(entries.map_err(cannot("read", dir)), Err)?;
+    let files = entries
+        .iter()
+        .filter(|entry| entry.kind == Kind::File && entry.path.ends_with(DOWNLOAD_SUFFIX.as_bytes()));
+    let files = files.map(|entry| dir.join(entry.path.to_path_lossy()));
+    Ok(files
+        .filter(|file| !read(file).is_ok_and(|(download, _)| download.pin().is_ok()))
+        .collect())
+}
+
+fn pin(path: &Path) -> Result<(), Fail> {
+    let (download, text) = read(path)?;
+    let (key, mut fetching) = (download.transport.pin_key(), Fetching::begin(&download));
+    let fetched = dsau_download::fetch(&download, None, &|_| true, &mut |progress| fetching.report(progress));
+    let fetched =
+        fetched.map_err(|error| failed(&PolicyError::new(&download.pos, error.message).with_hint(error.hint)))?;
+    let (line, old) = (format!("{key} = \"{}\"", fetched.pin), download.pin().ok());
+    if old.as_ref() != Some(&fetched.pin) {
+        if read(path)?.1 != text {
+            return Err(
+                Fail::new(Exit::Failed, format!("{} was edited during the fetch", path.display()))
+                    .hint("repeat the command"),
+            );
+        }
+        let new = download
+            .with_pin(&text, &fetched.pin)
+            .ok_or_else(|| io::Error::other(format!("its {key} is not a plain string")));
+        let written = new.and_then(|new| replace(path, &new, 0o644));
+        written.map_err(|error| cannot("write", path)(error).hint(format!("it needs the line {line}")))?;
+    }
+    let was = old.map(|old| {
+        if old == fetched.pin {
+            ", unchanged".into()
+        } else {
+            format!(", was {}", &old[..12])
+        }
+    });
+    let files = fetched
+        .members
+        .values()
+        .filter(|member| **member != Member::Directory)
+        .count();
+    stderr_line(&format!(
+        "  {line} ({}{})",
+        counted(files, "file"),
+        was.unwrap_or_default()
+    ));
+    if let Some(hint) = advice(path, &download, &fetched) {
+        stderr_line(&format!("  hint: {hint}"));
+    }
+    Ok(())
+}
+
+/// For a download that is valid, but probably not what was meant.
+fn advice(path: &Path, download: &Download, fetched: &Fetched) -> Option<String> {
+    if fetched.is_program() && path.metadata().ok()?.mode() & 0o100 == 0 {
+        return Some(format!(
+            "to have hosts install it as a program, run 'chmod +x {}'",
+            path.display()
+        ));
+    }
+    let at_top = Vec::from_iter(
+        fetched
+            .members
+            .iter()
+            .filter(|(name, _)| !name.is_empty() && !name.contains(&b'/')),
+    );
+    match (download.take.as_deref(), &at_top[..]) {
+        (Some([]), [(name, Member::Directory)]) => Some(format!(
+            "all files are in {name:?}; take = \"*\" installs them without that directory"
+        )),
+        _ => None,
+    }
+}
