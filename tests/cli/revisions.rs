@@ -7,6 +7,7 @@ mod checkouts;
 mod checks;
 mod clones;
 mod departures;
+mod downloads;
 mod draining;
 mod io_faults;
 pub(crate) mod namesakes;

@@ -5,15 +5,17 @@ use std::net::TcpListener;
 use super::*;
 
 /// All clients share the file system, so the policy takes their root and address from the environment.
-const CONTROL: &str = "control:
+pub(super) const CONTROL: &str = "control:
     actionsequence = ( copy )
     IfElapsed = ( 0 )
     root = ( ExecResult(/usr/bin/printenv DSAU_ROOT) )
     BindToInterface = ( ExecResult(/usr/bin/printenv ADDRESS) )";
 
-/// A staged site of two clients that copy the golden files to `copy`, and fail if one of them says "bad".
-fn site() -> Option<Site> {
-    // An agent calls its master on the standard port.
+/// A staged site of two clients that copy the golden files to `copy`, and fail if one of them says "bad". The file must outlive it.
+pub(super) fn site() -> Option<(fs::File, Site)> {
+    // An agent calls its master on the standard port, so these tests take turns.
+    let turn = fs::File::open(std::env::current_exe().unwrap()).unwrap();
+    turn.lock().unwrap();
     let port = dsau::sync::port();
     if TcpListener::bind((SERVER, port)).is_err() {
         testkit::skip(format_args!("needs the free port {port}"));
@@ -43,12 +45,12 @@ fn site() -> Option<Site> {
         fs::write(client.host.work("inputs/update.conf"), &update).unwrap();
     }
     staging::enable(&site.master()).unwrap();
-    Some(site)
+    Some((turn, site))
 }
 
 #[test]
 fn push_reaches_the_disks_stops_and_goes_back() {
-    let Some(site) = site() else { return };
+    let Some((_turn, site)) = site() else { return };
     let on_disk = || {
         let read = |client: &Master| fs::read_to_string(client.host.root.path().join("copy/motd")).unwrap();
         Vec::from_iter(site.clients.iter().map(read))

@@ -68,6 +68,27 @@ fn sweep_rollback(site: &Site, lasting: Lasting, stride: u64) {
     });
 }
 
+/// The message of the day is a download here.
+fn sweep_download(lasting: Lasting, stride: u64) {
+    let (site, mut count) = (Site::strict(1, ""), 0);
+    site.cfrun(&[]).success();
+    fs::remove_file(site.path(MOTD)).unwrap();
+    let source = site.server.host.write("source", "");
+    sweep(lasting, stride, |fault| {
+        count += 1;
+        fs::write(&source, count.to_string()).unwrap();
+        site.pin(MOTD, &format!("url = 'file://{}'", source.display()));
+        run(&site, fault, &[], &count.to_string());
+        recover(&site, fault, &[], &count.to_string());
+    });
+}
+
+#[test]
+fn download_survives_a_sample_of_faults() {
+    testkit::needs!("strace", "curl");
+    sweep_download(Lasting::Once, 3);
+}
+
 #[test]
 fn records_survive_a_sample_of_faults() {
     if testkit::has(&["strace"]) {
@@ -82,6 +103,7 @@ fn records_survive_a_sample_of_faults() {
 fn records_survive_every_fault() {
     for lasting in [Lasting::Once, Lasting::Onwards] {
         sweep_push(&Site::strict(1, ""), &[], lasting, 1);
+        sweep_download(lasting, 1);
         sweep_rollback(&Site::staged(1), lasting, 1);
         sweep_push(&Site::live(1, ""), &[], lasting, 1);
         sweep_rollback(&Site::live(1, ""), lasting, 1);

@@ -34,6 +34,7 @@ use crate::action::ActionTable;
 use crate::method_call::Called;
 use crate::options::RunOptions;
 use crate::records::ledger;
+use crate::reporting::downloads::Downloads;
 use crate::reporting::report::{Levels, Report, Sink};
 use crate::revisions::trial::{self, Promised, Trial};
 use crate::run::RunParts;
@@ -153,11 +154,13 @@ impl Duties {
 
 impl<'a> AgentRun<'a> {
     fn new(setup: Setup<'a>, actions: &'static ActionTable) -> Self {
+        let mut report = Report::new(setup.sink, format!("cfengine:{}", setup.host.short), setup.levels);
+        report.downloads = Downloads::read(&setup.paths.state());
         AgentRun {
             parts: Some(RunParts {
                 options: setup.options,
                 paths: setup.paths,
-                report: Report::new(setup.sink, format!("cfengine:{}", setup.host.short), setup.levels),
+                report,
                 machine: setup.machine,
                 sources: setup.sources,
                 state: RunState::none(),

@@ -9,7 +9,7 @@ use super::{AgentRun, EarlyExit, Setup};
 use crate::Query;
 use crate::options::RunOptions;
 use crate::records::ledger::Ledger;
-use crate::reporting::event::{Change, Finding, What, program_of};
+use crate::reporting::event::{Change, ChangeKind, Finding, What, program_of};
 use crate::reporting::report::{Level, Levels, Report, Sink};
 use crate::revisions::trial::{self, Promised, Shortcut, Way, Withdrawal};
 use dsau_policy::{Context, Section};
@@ -160,7 +160,9 @@ impl AgentRun<'_> {
             report.say(Level::Inform, format_args!("Reverting revision {number}"));
         }
         for (object, kind) in &withdrawal.changes {
-            report.inform(format_args!("{object}: {}", kind.name()));
+            if report.itemizes(object.as_ref()) || !matches!(kind, ChangeKind::Removed | ChangeKind::Reverted) {
+                report.inform(format_args!("{object}: {}", kind.name()));
+            }
             let change = Change {
                 kind: *kind,
                 detail: String::new(),
@@ -170,6 +172,7 @@ impl AgentRun<'_> {
             };
             found(report, object, What::Change(change), options.diff);
         }
+        report.summarize_downloads();
         // cfrun lists them at the end of a push.
         for line in withdrawal.remains.iter().filter(|_| !options.pushed) {
             report.error(format_args!("Not undone: {line}"));

@@ -8,9 +8,11 @@
 //! | `outcome` | the outcomes of promises, and their counts |
 //! | `event` | `--json` |
 //! | `diff` | `--diff` |
+//! | `downloads` | one change for all files of a download |
 //! | `redaction` | secrets in messages |
 
 pub mod diff;
+pub(crate) mod downloads;
 pub mod event;
 pub(crate) mod level;
 pub(crate) mod notice;

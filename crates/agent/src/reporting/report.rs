@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use bstr::BString;
 
-use super::event::{Digest, Event, Finding, PolicyFault, PromiseEvent, PromiseLog};
+use super::downloads::{Downloads, file_change};
+use super::event::{Digest, Event, Finding, PolicyFault, PromiseEvent, PromiseLog, What};
 use super::outcome::Tally;
 use super::redaction::Redaction;
 use crate::BytesPath;
@@ -105,6 +106,7 @@ pub struct Report<'a> {
     /// What [`Report::error_once`] has reported.
     reported: std::collections::HashSet<String>,
     pub(crate) redaction: Redaction,
+    pub(crate) downloads: Downloads,
 }
 
 impl<'a> Report<'a> {
@@ -116,6 +118,7 @@ impl<'a> Report<'a> {
             errors: 0,
             reported: std::collections::HashSet::new(),
             redaction: Redaction::default(),
+            downloads: Downloads::default(),
             sink,
             prefix: prefix.into(),
             levels,
@@ -147,6 +150,7 @@ impl<'a> Report<'a> {
     }
 
     pub fn end_action(&mut self) {
+        self.summarize_downloads();
         self.action = None;
         self.is_tentative = false;
     }
@@ -351,11 +355,50 @@ impl<'a> Report<'a> {
     /// Sends an event. The closure is called only if somebody reads events.
     pub fn event(&mut self, event: impl FnOnce() -> Event) {
         if self.listens() {
+            self.summarize_downloads();
             self.sink.event(&event());
         }
     }
 
     pub(crate) fn finding(&mut self, finding: &Finding, is_shown: bool) {
+        if self.downloads.absorb(finding, is_shown) {
+            return;
+        }
+        // A restart comes after the files.
+        if file_change(finding).is_none() {
+            self.summarize_downloads();
+        }
+        self.send(finding, is_shown);
+    }
+
+    /// Whether a change of this path would be part of that of a download, which has no diff.
+    pub(crate) fn is_in_download(&self, path: &Path) -> bool {
+        self.listens()
+            && self
+                .downloads
+                .covering(self.action.unwrap_or_default(), &path.to_string_lossy())
+                .is_some()
+    }
+
+    /// Whether a change of this path gets messages of its own.
+    pub(crate) fn itemizes(&self, path: &Path) -> bool {
+        self.is_verbose() || !self.is_in_download(path)
+    }
+
+    /// Reports the changes of downloads so far.
+    pub(crate) fn summarize_downloads(&mut self) {
+        for (finding, is_shown) in self.downloads.take_summaries() {
+            let What::Change(change) = &finding.what else { continue };
+            if self.downloads.are_planned {
+                self.say(Level::Silent, format_args!("Need this: {}: {change}", finding.object));
+            } else {
+                self.inform(format_args!("{}: {change}", finding.object));
+            }
+            self.send(&finding, is_shown);
+        }
+    }
+
+    fn send(&mut self, finding: &Finding, is_shown: bool) {
         self.sink.finding(finding);
         if is_shown {
             self.sink.shown_change(finding);

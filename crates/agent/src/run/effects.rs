@@ -168,6 +168,17 @@ impl Effects<'_> {
         }
     }
 
+    /// As [`Effects::say`], about the change of a path that may be in a download.
+    pub fn say_about(&mut self, path: &Path, notice: Notice) {
+        let is_said = match notice {
+            Notice::Diff(_) => !self.report.is_in_download(path),
+            _ => self.report.itemizes(path),
+        };
+        if is_said {
+            self.say(notice);
+        }
+    }
+
     /// Reports a change: what is done, or in a dry run what would be, as in `Need to delete file F`.
     pub fn say_change(&mut self, done: impl Display, needed: impl Display) {
         self.say(Notice::Done(done.to_string()));
@@ -176,7 +187,7 @@ impl Effects<'_> {
 
     /// `--diff`: shows a change besides the content.
     pub fn show(&mut self, path: &Path, lines: impl IntoIterator<Item = String>) {
-        if self.shows_diffs {
+        if self.shows_diffs && !self.report.is_in_download(path) {
             let lines = diff::about(path, lines);
             self.report.diff(&lines);
         }

@@ -122,6 +122,9 @@ impl Effects<'_> {
     /// Shows how the content of a file changes, with `--diff`. `modes` are those of the file before and after, and of its
     /// source. The result belongs to the finding of a dry run.
     pub fn show_diff(&mut self, path: &Path, lines: Vec<BString>, modes: &[u32]) -> ShownDiff {
+        if self.report.is_in_download(path) {
+            return ShownDiff::default();
+        }
         if !lines.is_empty() && self.report.redaction.has_file(path) {
             self.report.diff(&diff::secret(path));
             return (diff::secret(path), false);
@@ -205,6 +208,7 @@ impl Effects<'_> {
             object: object.to_string(),
             what,
         };
+        self.report.downloads.are_planned = self.dry;
         self.report.finding(&finding, self.shows_diffs);
     }
 }

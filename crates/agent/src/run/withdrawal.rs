@@ -10,6 +10,7 @@ use crate::changes::Operation;
 use crate::changes::undo::{NetChange, ObjectState};
 use crate::reporting::diff;
 use crate::reporting::event::ChangeKind;
+use crate::reporting::notice::Notice;
 use crate::reporting::report::Level;
 use crate::revisions::trial;
 use crate::services::key_of_name;
@@ -61,9 +62,7 @@ impl Run<'_> {
         }
         for change in &files {
             let path = change.path();
-            effects
-                .report
-                .say(Level::Silent, format_args!("Need to revert {}", path.display()));
+            effects.say_about(&path, Notice::Needed(format!("Need to revert {}", path.display())));
             if let Err(error) = plan_revert(effects, change) {
                 effects.changed(path.display(), ChangeKind::Changed, format_args!("not undone: {error}"));
             }

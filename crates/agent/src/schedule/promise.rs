@@ -382,6 +382,7 @@ fn record_outcome(run: &mut Run<'_>, job: &Job, begun: OpenPromise, took: Durati
         PromiseOutcome::Skipped => effects.counts.skipped += 1,
         PromiseOutcome::Kept => effects.counts.kept += 1,
     }
+    effects.report.summarize_downloads();
     let Some(heard) = effects.report.heard() else { return };
     let mut whole = begun.earlier.map(|earlier| *earlier).unwrap_or_default();
     whole.join(heard);

@@ -14,6 +14,7 @@ use super::ledger::dropped;
 use super::ledger::provider::{self, Provider};
 use super::options::CopyOptions;
 use super::source::class_paths::directory;
+use super::source::downloads::drop_replaced;
 use super::source::templates::Rendered;
 use super::tree::{self, Layers, Listing};
 use super::values::has_had_roles;
@@ -94,6 +95,7 @@ pub(super) fn copy(
     if run.query.site_rules().subgroups_win {
         block_ties(run, job, &dirs, &listings, &mut layers);
     }
+    let replaced = drop_replaced(listings.iter_mut().flatten().map(|listing| &mut listing.entries));
     for ((position, (_, name)), listing) in dirs.iter().enumerate().rev().zip(listings) {
         let from = directory(from, name);
         let apply = |listing| {
@@ -133,6 +135,7 @@ pub(super) fn copy(
         options,
         provider: &layers.provider,
         taken: &layers.taken,
+        replaced: &replaced,
         links: &mut layers.links,
     }
     .remove_dropped(run, source)

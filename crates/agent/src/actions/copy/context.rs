@@ -125,6 +125,16 @@ impl<'c> CopyContext<'c> {
         item.entry.is_secret() || self.options.has_secrets_below && item.rel.contains(&b'/')
     }
 
+    /// Whether the change of a file is shown line by line.
+    pub fn shows_diff(&self, run: &Run<'_>, item: &Item<'_>) -> bool {
+        run.query.options.diff && item.entry.download_depth().is_none()
+    }
+
+    /// Whether an event gets the digests of a file, which costs reading it.
+    pub fn reports_digests(&self, run: &Run<'_>, item: &Item<'_>) -> bool {
+        run.effects.report.wants_digests() && item.entry.download_depth().is_none()
+    }
+
     /// For [`super::ledger::provider`].
     pub fn note_created(&self, item: &Item<'_>) {
         let mut created = self.created.borrow_mut();
@@ -143,6 +153,7 @@ impl<'c> CopyContext<'c> {
                 whole.as_os_str().as_bytes().into()
             }
             LinkType::Relative => relative(&source, target.as_path()),
+            _ if item.entry.download_depth().is_some() => target.into(),
             // cfengine 2 writes a bare name with `./` before it.
             _ if !target.starts_with(b"/") && !target.starts_with(b".") => [b"./", target.as_bytes()].concat().into(),
             _ => target.into(),

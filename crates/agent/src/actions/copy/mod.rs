@@ -28,7 +28,7 @@
 //! | `class_dirs` | `classdirs=true`: a directory for each class |
 //! | `values` | the values and roles that come with the policy |
 //! | `context` | what the steps of a copy share |
-//! | `source` | the objects of a copy, and templates |
+//! | `source` | the objects of a copy, templates and downloads |
 //! | `destination` | its open directories, the links that stand for directories, and which class gave a path |
 //! | `permissions` | owners and modes on this host |
 //! | `compare` | from the manifest to the files that are wanted; makes everything that has no content |

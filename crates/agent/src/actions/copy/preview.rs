@@ -45,7 +45,7 @@ pub(super) fn preview(
     }
     let files = run.effects.files.clone();
     let mut diff = ShownDiff::default();
-    if run.query.options.diff {
+    if copy.shows_diff(run, item) {
         diff = if item.entry.size > diff::MAX_SIZE {
             run.effects.show_diff(shown, diff::too_large(shown), &[])
         } else {
@@ -58,7 +58,7 @@ pub(super) fn preview(
             None => run.effects.show(shown, [format!("new file mode {mode:o}")]),
         }
     }
-    if run.effects.report.wants_digests() {
+    if copy.reports_digests(run, item) {
         let after = fsx::digest_of(new.as_slice().chain(reader)).map(Digest)?;
         let before = match files.changed(shown) {
             Some(planned) => planned.digest().ok().flatten().map(Digest),

@@ -224,6 +224,7 @@ pub(super) fn apply(
         }
     }
     note_secrets(run, &copy, &items)?;
+    note_downloads(run, &copy, &items);
     if run.query.options.diff {
         let is_closed = |item: &Item<'_>| item.entry.kind == Kind::Dir && item.entry.mode & 0o001 == 0;
         let below_top = items.iter().skip(1);
@@ -286,6 +287,22 @@ fn note_secrets(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) -> io:
         }
     }
     Ok(())
+}
+
+/// Tells the report which files are members of downloads.
+fn note_downloads(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) {
+    let downloads = &mut run.effects.report.downloads;
+    for item in items.iter() {
+        let (depth, path) = (item.entry.download_depth(), || copy.target_path(item.rel));
+        if item.entry.kind != Kind::Dir && !downloads.is_empty() {
+            downloads.note_file(&path().to_string_lossy(), depth.is_some());
+        } else if item.entry.kind == Kind::Dir && depth.is_some_and(|depth| depth == 0 || item.rel.is_empty()) {
+            downloads.note_top(&path().to_string_lossy());
+        }
+    }
+    if let Some(store) = run.effects.state.writable_store() {
+        downloads.save(store);
+    }
 }
 
 /// The path of a destination inside its own source, where each copy would contain the one before it. `open`: the destination,

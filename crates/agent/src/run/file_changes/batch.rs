@@ -360,8 +360,11 @@ impl BatchFile {
                 Default::default(),
             );
         }
-        for text in self.report.messages {
-            run.effects.report.inform(text);
+        if run.effects.report.itemizes(&self.place.path) {
+            self.report
+                .messages
+                .iter()
+                .for_each(|text| run.effects.report.inform(text));
         }
         if let Some(path) = &self.report.golden_path {
             run.define_changed(path);

@@ -48,13 +48,16 @@ impl Effects<'_> {
             return Ok(false);
         }
         self.drain_before_operation(operation)?;
-        change.before.into_iter().for_each(|notice| self.say(notice));
+        change
+            .before
+            .into_iter()
+            .for_each(|notice| self.say_about(path, notice));
         let old = operation.written().and_then(|at| self.object_at(at));
         match operation {
             Operation::Remove { at, is_dir } if change.is_recursive => self.remove_tree(at, is_dir, 0)?,
             _ => self.apply_or_plan(operation, change.reports_backup)?,
         }
-        change.after.into_iter().for_each(|notice| self.say(notice));
+        change.after.into_iter().for_each(|notice| self.say_about(path, notice));
         match operation {
             Operation::Remove { .. } | Operation::Discard { .. } => {
                 self.changed(path.display(), ChangeKind::Removed, "")
@@ -215,7 +218,7 @@ impl Effects<'_> {
                 }
             }
         } else if depth > 0 {
-            self.say(Notice::Done(format!("Deleting file {shown}")));
+            self.say_about(at.path, Notice::Done(format!("Deleting file {shown}")));
         }
         self.drain_before_change(at.path)?;
         self.conflicts.removed_file(&mut self.report, at.path);

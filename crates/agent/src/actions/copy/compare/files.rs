@@ -168,8 +168,8 @@ fn fetch(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, old: Option
         report_needed(run, copy, item, is_update);
     }
     let is_read = |run: &Run<'_>| {
-        run.query.options.diff
-            || run.effects.report.wants_digests()
+        copy.shows_diff(run, item)
+            || copy.reports_digests(run, item)
             || copy.previews_policy(run)
             || copy.options.is_values
             || copy.validates_preview(run)
@@ -200,7 +200,7 @@ pub fn report_needed(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>,
     };
     if !copy.options.warn {
         // It counts as repaired once it is planned.
-        run.effects.say(Notice::NeededBare(text));
+        run.effects.say_about(&path, Notice::NeededBare(text));
     } else if is_update {
         copy.report_needed(run, &text);
     } else {

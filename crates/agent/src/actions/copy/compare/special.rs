@@ -56,7 +56,7 @@ pub fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, tar
         copy.report_needed(run, &needed);
         return Ok(());
     };
-    run.effects.say(Notice::NeededBare(needed));
+    run.effects.say_about(&shown, Notice::NeededBare(needed));
     if old.is_some_and(|old| !old.is_link()) {
         type_change::make_way(run, copy, item, &place)?;
     }

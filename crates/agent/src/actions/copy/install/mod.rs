@@ -184,39 +184,39 @@ fn stage(
     let old = if is_update { dir.look(name)? } else { None };
     let wanted = wanted(run, copy, item, is_update, &place, old)?;
     let mode = wanted.mode;
-    let is_verified = copy.is_verified && item.entry.digest.is_some() && !run.effects.report.wants_digests();
+    let is_verified = copy.is_verified && item.entry.digest.is_some() && !copy.reports_digests(run, item);
     let is_large = copy.is_verified && item.entry.size >= LARGE;
     let in_background =
         is_verified && wanted.fresh && wanted.attribute.is_none() && item.entry.size <= BACKGROUND_LIMIT;
-    let received = if in_background && copy.options.validate.is_none() && !run.query.options.diff && !batch.is_policy()
-    {
-        let mut content = Vec::with_capacity(item.entry.size as usize + 1);
-        reader.read_to_end(&mut content)?;
-        Received::InMemory(content)
-    } else {
-        let mut staged = if is_large {
-            StagedFile::in_parts(dir, name)?
+    let received =
+        if in_background && copy.options.validate.is_none() && !copy.shows_diff(run, item) && !batch.is_policy() {
+            let mut content = Vec::with_capacity(item.entry.size as usize + 1);
+            reader.read_to_end(&mut content)?;
+            Received::InMemory(content)
         } else {
-            StagedFile::new(dir)?
-        };
-        if is_verified {
-            staged = staged.vouched();
-        }
-        if run.query.options.diff && item.entry.size <= diff::MAX_SIZE {
-            let mut new = Vec::new();
-            reader.take(diff::MAX_SIZE + 1).read_to_end(&mut new)?;
-            diff_with_old(run, copy, item, Some(&place), &new);
-            staged.fill(&mut new.as_slice())?;
-        }
-        if let Err(error) = staged.fill_verified(reader) {
-            if is_large && error.kind() == io::ErrorKind::StorageFull {
-                // The disk may be full because of parts that earlier runs left.
-                fsx::drop_parts(dir, name, None);
+            let mut staged = if is_large {
+                StagedFile::in_parts(dir, name)?
+            } else {
+                StagedFile::new(dir)?
+            };
+            if is_verified {
+                staged = staged.vouched();
             }
-            return Err(error);
-        }
-        Received::Written(Box::new(staged))
-    };
+            if copy.shows_diff(run, item) && item.entry.size <= diff::MAX_SIZE {
+                let mut new = Vec::new();
+                reader.take(diff::MAX_SIZE + 1).read_to_end(&mut new)?;
+                diff_with_old(run, copy, item, Some(&place), &new);
+                staged.fill(&mut new.as_slice())?;
+            }
+            if let Err(error) = staged.fill_verified(reader) {
+                if is_large && error.kind() == io::ErrorKind::StorageFull {
+                    // The disk may be full because of parts that earlier runs left.
+                    fsx::drop_parts(dir, name, None);
+                }
+                return Err(error);
+            }
+            Received::Written(Box::new(staged))
+        };
     let digest = match &received {
         Received::Written(staged) => staged.digest(),
         Received::InMemory(_) => None,
@@ -225,7 +225,7 @@ fn stage(
         run.effects.state.trial.note_secret(&place.path);
     }
     let digests = digest
-        .filter(|_| run.effects.report.wants_digests())
+        .filter(|_| copy.reports_digests(run, item))
         .map(|digest| (old_digest(Some(&place)), Digest(digest)));
     match old.filter(Meta::is_file) {
         Some(old) => run.effects.show(&shown, diff::mode(old.mode(), mode)),
@@ -312,7 +312,7 @@ fn wanted(
         }
         None => None,
     };
-    let is_verified = copy.is_verified && !run.effects.report.wants_digests();
+    let is_verified = copy.is_verified && !copy.reports_digests(run, item);
     Ok(Wanted {
         mode,
         uid: desired.owners.first().copied(),

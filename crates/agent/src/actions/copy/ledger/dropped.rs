@@ -1,7 +1,7 @@
 //! The difference between the ledger and what the class directories of a rule provide now. A file that a later revision lacks is
 //! removed here. One of a class that the host has left is noted for `actions/former`.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -65,6 +65,8 @@ pub struct Listed<'a> {
     pub options: &'a CopyOptions,
     pub provider: &'a Provider,
     pub taken: &'a TakenPaths,
+    /// The members of the downloads that others have replaced.
+    pub replaced: &'a HashSet<BString>,
     pub links: &'a mut HostLinks,
 }
 
@@ -169,7 +171,7 @@ impl Listed<'_> {
                 return Ok(Fate::Unwanted);
             }
         }
-        if is_missing(source, &directory.join(rel.as_path()))? {
+        if self.replaced.contains(rel) || is_missing(source, &directory.join(rel.as_path()))? {
             return Ok(Fate::Dropped { is_covered: false });
         }
         Ok(Fate::Excluded)

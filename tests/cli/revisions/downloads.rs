@@ -1,0 +1,227 @@
+//! Downloads from their files to the disks of hosts. The crate `download` tests the formats.
+
+use std::io::{Read, Write};
+use std::net::TcpListener;
+
+use predicates::prelude::*;
+
+use super::*;
+
+const POLICY: &str =
+    "classes: web = ( IPRange(127.0.0.2) ) copy: /cfengine_master/master_files dest=/ classdirs=true server=m\n";
+const SHOP: &str = "master_files/web/shop";
+
+impl Site {
+    fn releases(&self) -> PathBuf {
+        self.server.host.root.path().join("releases")
+    }
+
+    /// Makes an archive of what a script creates, and pins it as the download at `path`.
+    fn publish(&self, path: &str, version: &str, script: &str) {
+        let dir = self.releases().join(version);
+        fs::create_dir_all(&dir).unwrap();
+        let script = format!("printf {version} >version; {script}\n cd ..; tar -czf {version}.tgz {version}");
+        Command::new("sh")
+            .args(["-ec", &script])
+            .current_dir(&dir)
+            .assert()
+            .success();
+        self.pin(path, &format!("url = 'file://{}.tgz'\ntake = '*'\n", dir.display()));
+    }
+
+    pub(super) fn pin(&self, path: &str, text: &str) {
+        self.write(&format!("{path}.cfdownload"), text);
+        self.cfrun(&["--pin", self.path("").to_str().unwrap()]).success();
+    }
+
+    fn version(&self) -> String {
+        self.get(0, &format!("{SHOP}/version")).unwrap()
+    }
+}
+
+#[test]
+fn download_is_private_and_outlasts_its_source() {
+    testkit::needs!("curl");
+    let site = Site::strict(2, POLICY);
+    site.write("roles/web/role.cf", "");
+    site.publish("roles/web/files/opt/tool", "tool", "");
+    site.write("roles/unused/role.cf", "");
+    site.publish(SHOP, "1", "seq 30 | xargs touch");
+    site.cfrun(&[]).success();
+    site.publish(SHOP, "2", "");
+    site.write("roles/unused/files/opt/a.cfdownload", "url = 'file:///missing'");
+    site.cfrun(&["--preview"]).success();
+    assert_eq!(site.version(), "1");
+
+    fs::remove_dir_all(site.releases()).unwrap();
+    site.cfrun(&[]).success();
+    assert_eq!(site.version(), "2");
+    assert_eq!(site.get(0, "roles/web/files/opt/tool/version").unwrap(), "tool");
+    for path in ["roles/web/files/opt/tool/version", "master_files/web/shop/version"] {
+        assert!(matches!(site.get(1, path), Err(SourceError::Refused(_))), "{path}");
+    }
+    assert!(site.get(0, "master_files/web/shop.cfdownload").is_err());
+    site.cfrun(&["--history", "/shop/version"])
+        .stdout(contains("shop.cfdownload"));
+    site.cfrun(&["--rollback"]).success();
+    assert_eq!(site.version(), "1");
+    assert!(!site.path(SHOP).exists());
+}
+
+#[test]
+fn bad_download_pushes_and_stores_nothing() {
+    testkit::needs!("curl");
+    let (site, file) = (Site::strict(1, POLICY), format!("{SHOP}.cfdownload"));
+    site.publish(SHOP, "2", "");
+    site.publish(SHOP, "1", "");
+    site.cfrun(&[]).success();
+    let good = fs::read_to_string(site.path(&file)).unwrap();
+    let stored = || {
+        ["downloads", "downloads/contents", "pushes/contents"]
+            .map(|dir| fs::read_dir(site.master().records().join(dir)).unwrap().count())
+    };
+    let before = (stored(), site.calls(0));
+    for (from, to, message) in [
+        ("1.tgz", "2.tgz", "wrong digest"),
+        ("1.tgz", "3.tgz", "cannot fetch"),
+        ("'*'", "'other'", "matches no member"),
+        ("sha256", "# sha256", "has no sha256"),
+    ] {
+        site.write(&file, &good.replace(from, to));
+        for args in [&[][..], &["--no-check"]] {
+            site.cfrun(args)
+                .failure()
+                .stderr(contains(message).and(contains(&file)));
+            assert_eq!((stored(), site.calls(0)), before, "{message}");
+        }
+    }
+    assert_eq!(site.version(), "1");
+}
+
+#[test]
+fn check_knows_a_download_without_fetching_it() {
+    let rules = "copy: web:: /cfengine_master/master_files/web/shop/unit dest=/etc/unit server=m
+        shellcommands: shop_changed|shop_requirements_txt_changed:: \"/bin/true\"
+        services: web:: shop watch=/shop/bin onchange=restart\n";
+    let site = Site::strict(1, &format!("{POLICY}{rules}"));
+    let text = format!("url = 'file:///missing'\nsha256 = '{}'\n", "0".repeat(64));
+    let check = || site.cfrun(&["--check", site.path("").to_str().unwrap()]);
+    site.write(&format!("{SHOP}.cfdownload"), &text);
+    check().success().stderr(contains("warning").not());
+    for (path, message) in [
+        (SHOP, "gives the same file"),
+        ("master_files/all.cfdownload", "cannot be here"),
+        ("master_files/all/a.cfdownload.cftemplate", "cannot be a template"),
+    ] {
+        site.write(path, &text);
+        check().failure().stderr(contains(message));
+        fs::remove_file(site.path(path)).unwrap();
+    }
+    site.write("inputs/cfagent.conf", POLICY);
+    check().failure().stderr(contains("downloads need a strict site"));
+}
+
+#[test]
+fn single_file_follows_redirects_and_takes_its_execute_bit() {
+    testkit::needs!("curl");
+    let (site, server) = (Site::strict(1, POLICY), TcpListener::bind("127.0.0.1:0").unwrap());
+    let url = format!("url = 'http://{}/old?token=hunter2'", server.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for answer in ["302 Found\r\nLocation: /new\r\n\r\n", "200 OK\r\n\r\n#!/bin/sh"].repeat(2) {
+            let mut client = server.accept().unwrap().0;
+            assert!(client.read(&mut [0; 4096]).unwrap() > 0);
+            client.write_all(format!("HTTP/1.0 {answer}").as_bytes()).unwrap();
+        }
+    });
+    site.pin(SHOP, &url);
+    for mode in [0o644, 0o755] {
+        site.chmod(&format!("{SHOP}.cfdownload"), mode);
+        site.cfrun(&[]).success().stderr(contains("hunter2").not());
+        assert_eq!(
+            site.connect(0).manifest(&site.path(SHOP), &all()).unwrap()[0].mode,
+            mode
+        );
+        assert_eq!(site.get(0, SHOP).unwrap(), "#!/bin/sh");
+    }
+}
+
+#[test]
+fn fetch_has_only_the_rights_of_the_sudo_user() {
+    testkit::needs!("root", "curl");
+    let site = Site::strict(1, POLICY);
+    site.publish(SHOP, "1", "chmod 755 ../..; chmod 700 ..");
+    let push = || Command::from_std(site.command(&[])).env("SUDO_USER", "nobody").assert();
+    push().code(1).stderr(contains("fetched as nobody"));
+    fs::set_permissions(site.releases(), fs::Permissions::from_mode(0o755)).unwrap();
+    push().success();
+    assert_eq!(site.version(), "1");
+}
+
+#[test]
+fn host_has_exactly_one_release() {
+    testkit::needs!("curl");
+    let Some((_turn, mut site)) = agents::site() else {
+        return;
+    };
+    let copy = format!(
+        "copy: {} dest=$(root)/copy classdirs=true server={SERVER}",
+        site.path("master_files").display()
+    );
+    let backups = "control: Repository = ( $(root)/backups )";
+    site.write(
+        "inputs/cfagent.conf",
+        &format!("{STRICT}{}\n{backups}\n{copy}\n", agents::CONTROL),
+    );
+    let shop = site.clients[0].host.root.path().join("copy/shop");
+    let has = |version: &str, site: &Site| {
+        let release = site.releases().join(version);
+        Command::new("diff")
+            .args(["-r", "--no-dereference", "-x", "settings", "-x", "upload"])
+            .args([&shop, &release])
+            .assert()
+            .success();
+        assert_eq!(
+            ["settings", "upload"].map(|name| fs::read_to_string(shop.join(name)).unwrap()),
+            ["site", "user"]
+        );
+    };
+    let push = |args: &[&str], line: &str| {
+        let ran = site.cfrun(&[&["--exit-status"], args].concat()).success();
+        ran.stdout(contains(format!("/copy/shop: {line}")).and(contains("/shop/version").not()))
+    };
+    let common = "long=$(printf 'n%.0s' $(seq 250)); mkdir $long; cp version $long/$long";
+    site.publish(
+        "master_files/all/shop",
+        "1",
+        &format!("{common}; mkdir a old; touch a/f b old/f settings; ln -s a c"),
+    );
+    site.write("master_files/all/shop/settings.cftemplate", "site");
+    push(&[], "created").stdout(contains("/shop/settings"));
+    fs::write(shop.join("upload"), "user").unwrap();
+    has("1", &site);
+
+    // Each of a, b and c changes its type.
+    let second = format!("{common}; mkdir b c; touch b/f c/f; ln -s b a");
+    for (class, version) in [("all", "2"), ("linux", "3")] {
+        site.publish(&format!("master_files/{class}/shop"), version, &second);
+        push(&["--preview"], "content updated");
+        has("1", &site);
+        push(&["--batch", "1"], "content updated");
+        has(version, &site);
+        push(&["--rollback"], "reverted");
+        has("1", &site);
+    }
+
+    fs::remove_dir_all(site.master().records().join("downloads")).unwrap();
+    site.server.kill();
+    site.server.again();
+    site.cfrun(&["--no-freeze", "--exit-status"]).code(1);
+    has("1", &site);
+    fs::write(shop.join("version"), "drift").unwrap();
+    site.cfrun(&["--exit-status"]).success();
+    has("1", &site);
+
+    fs::remove_file(site.path("master_files/all/shop.cfdownload")).unwrap();
+    site.cfrun(&["--exit-status"]).success();
+    assert_eq!(fs::read_dir(&shop).unwrap().count(), 2);
+}
