@@ -1,5 +1,5 @@
-//! `drain=` and `undrain=`, and the steps between a changed golden file and the restart. Each writes the version on the disk to the log
-//! of the start script.
+//! `cfagent` drains and undrains, and runs the steps between a changed golden file and the restart. Each of these commands writes the
+//! version on the disk to the log of the start script.
 
 use std::time::Duration;
 
@@ -100,9 +100,10 @@ fn expired_trial_is_drained() {
         run(&client);
         support::wait_for("the undrain", || client.read("calls").contains("undrain:old"));
     });
+    // The step is new to this host, so the watchdog leaves the restart to a run, which repeats the drain.
     assert_eq!(
         calls(&client),
-        "drain:old step:new restart undrain:new drain:new step:old restart undrain:old"
+        "drain:old step:new restart undrain:new drain:new step:old drain:old restart undrain:old"
     );
 }
 
