@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use bstr::ByteVec;
 
-use super::rejection::{Intent, Rejection, baseline, key_of_path};
+use super::rejection::{Intent, Rejection, baseline, has_below, key_of_path};
 use super::watch::{Watch, Watches};
 use crate::services::decisions::failure::Failure;
 use crate::services::decisions::round::PromiseId;
@@ -81,19 +81,19 @@ impl Watch {
 }
 
 impl Watches {
-    fn rejected(&self) -> impl Iterator<Item = &String> {
-        let rejections = self.by_key.values().filter_map(|watch| watch.record.rejection.as_ref());
-        rejections.flat_map(|rejection| rejection.files.keys())
+    fn rejections(&self) -> impl Iterator<Item = &Rejection> {
+        self.by_key.values().filter_map(|watch| watch.record.rejection.as_ref())
     }
 
     pub fn has_rejections(&self) -> bool {
-        self.rejected().next().is_some()
+        self.rejections().any(|rejection| !rejection.files.is_empty())
     }
 
     /// Whether a reverted file is at or below a path. Its times say nothing about its content.
     pub fn has_reverted_below(&self, top: &Path) -> bool {
         let top = key_of_path(top);
-        self.rejected().any(|path| Path::new(path).starts_with(&top))
+        self.rejections()
+            .any(|Rejection { files, .. }| files.contains_key(&top) || has_below(files, top.trim_end_matches('/')))
     }
 
     /// Whether promises must leave a path alone, because a service has rejected this change or one that it depends on. Without

@@ -187,7 +187,7 @@ fn ancestors(path: &str) -> impl Iterator<Item = &str> {
     Path::new(path).ancestors().filter_map(Path::to_str)
 }
 
-fn has_below<T>(by_path: &BTreeMap<String, T>, dir: &str) -> bool {
+pub(super) fn has_below<T>(by_path: &BTreeMap<String, T>, dir: &str) -> bool {
     let prefix = format!("{dir}/");
     let next = by_path.range(prefix.clone()..).next();
     next.is_some_and(|(path, _)| path.starts_with(&prefix))
