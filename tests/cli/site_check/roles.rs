@@ -139,6 +139,19 @@ fn repeated_template_names_its_element_as_the_rule_does() {
 }
 
 #[test]
+fn template_may_repeat_over_the_table_of_another_role() {
+    let site = Site::with(&[
+        ("values/web.toml", "app.sites.shop.name = 'a'"),
+        (
+            "roles/base/role.cf",
+            "copy: app:: $(role)/templates/name.cftemplate dest=/etc/base/$(app.sites)",
+        ),
+        ("roles/base/templates/name.cftemplate", "{{app.sites.name}}"),
+    ]);
+    site.gives(&[("web1/etc/base/shop", "a")]);
+}
+
+#[test]
 fn role_is_told_a_group() {
     Site::with(&[
         ("values/all.toml", "app.peers = 'web'"),

@@ -30,6 +30,16 @@ pub struct Rendering {
     pub is_secret: bool,
 }
 
+/// Whether a table has a list or table of this name with this very element.
+fn has_element(table: &Node, name: &str, element: &Node) -> bool {
+    let Kind::Table(keys) = &table.kind else { return false };
+    match keys.get(name).map(|list| &list.kind) {
+        Some(Kind::List(list)) => list.contains(element),
+        Some(Kind::Table(entries)) => entries.values().any(|entry| entry == element),
+        _ => false,
+    }
+}
+
 impl TemplateInput<'_> {
     pub fn render(&self, template: &GoldenTemplate) -> Result<Rendering, TemplateError> {
         let render = |data: &Data| template.render(data);
@@ -94,10 +104,11 @@ impl TemplateInput<'_> {
         }
         for (name, key, element) in self.origin.iter().flat_map(|origin| &origin.elements) {
             data.set_element(name, key.as_deref(), json(element)?);
-            if let Some(role) =
-                role_of_file(template.file()).filter(|role| context.roles().iter().any(|own| own == role))
-            {
-                data.set_element_in(role, name);
+            if role_of_file(template.file()).is_some_and(|role| context.roles().iter().any(|own| own == role)) {
+                let mut tables = context.values().root.iter();
+                if let Some((table, _)) = tables.find(|(_, table)| has_element(table, name, element)) {
+                    data.set_element_in(table, name);
+                }
             }
         }
         Ok(data)
