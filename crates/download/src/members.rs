@@ -215,7 +215,12 @@ impl<'a> Members<'a> {
             [top] => Ok((*top).clone()),
             [] => {
                 let beside = |depth| self.matching(&[&self.take[..depth], &["*".to_string()]].concat());
-                let nearest = (0..self.take.len()).rev().map(beside).find(|paths| !paths.is_empty());
+                let is_namesake = |path: &&BString| names(path).last() == self.take.last().map(String::as_bytes);
+                let namesakes = Vec::from_iter(self.nodes.keys().filter(is_namesake));
+                let nearest = [namesakes]
+                    .into_iter()
+                    .chain((0..self.take.len()).rev().map(beside))
+                    .find(|paths| !paths.is_empty());
                 let error = DownloadError::new(format_args!("take = {take:?} matches no member"));
                 Err(error.hint(format!("the archive has {}", listed(nearest.unwrap_or_default()))))
             }

@@ -1,18 +1,23 @@
 //! The messages about a download. Progress comes in whole lines, which also suit the log of a CI job.
 
+use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::log::clean;
 use dsau_download::Progress;
 use dsau_policy::PolicyError;
-use dsau_policy::download::Download;
+use dsau_policy::download::{Download, Transport};
 
 const FIRST_REPORT: Duration = Duration::from_secs(2);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// In bytes.
+const EMPTY_REPOSITORY: u64 = 4096;
 
 pub struct Fetching {
     next_report: Instant,
+    /// Git or ssh may ask for a password before they receive anything.
+    may_ask: bool,
 }
 
 impl Fetching {
@@ -24,11 +29,14 @@ impl Fetching {
         )));
         Fetching {
             next_report: Instant::now() + FIRST_REPORT,
+            may_ask: download.transport == Transport::Git && std::io::stderr().is_terminal(),
         }
     }
 
     pub fn report(&mut self, progress: Progress) {
-        if Instant::now() < self.next_report {
+        if Instant::now() < self.next_report
+            || self.may_ask && matches!(progress, Progress::Received(..EMPTY_REPOSITORY))
+        {
             return;
         }
         self.next_report = Instant::now() + REPORT_INTERVAL;

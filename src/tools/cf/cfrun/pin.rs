@@ -12,7 +12,7 @@ use dsau_base::sys::{at::open_plain, replace};
 use dsau_base::text::{counted, read_to_limit};
 use dsau_download::{Fetched, Member};
 use dsau_policy::PolicyError;
-use dsau_policy::download::{DOWNLOAD_SUFFIX, Download, MAX_DOWNLOAD_FILE};
+use dsau_policy::download::{DOWNLOAD_SUFFIX, Download, MAX_DOWNLOAD_FILE, Transport};
 use dsau_transfer::fsx::{Kind, Select, WORK_FILES, scan};
 
 /// A download that fails does not stop the others.
@@ -132,6 +132,18 @@ fn advice(path: &Path, download: &Download, fetched: &Fetched) -> Option<String>
             "to have hosts install it as a program, run 'chmod +x {}'",
             path.display()
         ));
+    }
+    let has_extension = |name: &str| {
+        [".tar", ".tgz", ".zip"]
+            .iter()
+            .any(|extension| name.contains(extension))
+    };
+    if download.transport == Transport::Url
+        && download.take.is_none()
+        && has_extension(download.shown_address().rsplit('/').next()?)
+        && !has_extension(path.file_name()?.to_str()?)
+    {
+        return Some("hosts get the archive as one file; take = \".\" unpacks it".into());
     }
     let at_top = Vec::from_iter(
         fetched
