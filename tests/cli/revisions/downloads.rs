@@ -157,12 +157,8 @@ fn fetch_has_only_the_rights_of_the_sudo_user() {
     assert_eq!(site.version(), "1");
 }
 
-#[test]
-fn host_has_exactly_one_release() {
-    testkit::needs!("curl");
-    let Some((_turn, mut site)) = agents::site() else {
-        return;
-    };
+/// Gives a site of real agents class directories. Returns the download `shop` of its first host.
+fn copy_class_directories(site: &Site) -> PathBuf {
     let copy = format!(
         "copy: {} dest=$(root)/copy classdirs=true server={SERVER}",
         site.path("master_files").display()
@@ -172,7 +168,16 @@ fn host_has_exactly_one_release() {
         "inputs/cfagent.conf",
         &format!("{STRICT}{}\n{backups}\n{copy}\n", agents::CONTROL),
     );
-    let shop = site.clients[0].host.root.path().join("copy/shop");
+    site.clients[0].host.root.path().join("copy/shop")
+}
+
+#[test]
+fn host_has_exactly_one_release() {
+    testkit::needs!("curl");
+    let Some((_turn, mut site)) = agents::site() else {
+        return;
+    };
+    let shop = copy_class_directories(&site);
     let has = |version: &str, site: &Site| {
         let release = site.releases().join(version);
         Command::new("diff")
@@ -201,7 +206,7 @@ fn host_has_exactly_one_release() {
     has("1", &site);
 
     // Each of a, b and c changes its type.
-    let second = format!("{common}; mkdir b c; touch b/f c/f; ln -s b a");
+    let second = format!("{common}; mkdir b c; touch b/f c/f settings; ln -s b a");
     for (class, version) in [("all", "2"), ("linux", "3")] {
         site.publish(&format!("master_files/{class}/shop"), version, &second);
         push(&["--preview"], "content updated");
@@ -224,4 +229,35 @@ fn host_has_exactly_one_release() {
     fs::remove_file(site.path("master_files/all/shop.cfdownload")).unwrap();
     site.cfrun(&["--exit-status"]).success();
     assert_eq!(fs::read_dir(&shop).unwrap().count(), 2);
+}
+
+#[test]
+fn tree_that_was_installed_by_hand_follows_the_releases() {
+    testkit::needs!("curl");
+    let Some((_turn, site)) = agents::site() else { return };
+    let shop = copy_class_directories(&site);
+    let sh = |script: &str| {
+        Command::new("sh")
+            .args(["-ec", script])
+            .env("SHOP", &shop)
+            .current_dir(site.releases())
+            .assert()
+            .success()
+    };
+    let push = |args: &[&str]| site.cfrun(&[&["--exit-status"], args].concat()).success();
+    push(&[]);
+    let long = "n".repeat(250);
+    site.publish(
+        "master_files/all/shop",
+        "1",
+        &format!("mkdir old; touch old/f same {long}; ln -s old link"),
+    );
+    sh(&format!("cp -a 1 mine; echo edited >mine/{long}; cp -a mine $SHOP"));
+    push(&[]);
+    site.publish("master_files/all/shop", "2", "mkdir link; touch link/g same");
+    push(&[]);
+    sh("diff -r --no-dereference 2 $SHOP; test $(cat $SHOP/../../backups/*) = edited");
+    push(&["--rollback"]);
+    push(&["--rollback"]);
+    sh("diff -r --no-dereference mine $SHOP");
 }

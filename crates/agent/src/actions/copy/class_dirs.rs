@@ -10,11 +10,11 @@ use bstr::{BStr, BString, ByteSlice, ByteVec};
 
 use super::destination::host_links::HostLinks;
 use super::destination::taken_paths::TakenPaths;
+use super::downloads;
 use super::ledger::dropped;
 use super::ledger::provider::{self, Provider};
 use super::options::CopyOptions;
 use super::source::class_paths::directory;
-use super::source::downloads::drop_replaced;
 use super::source::templates::Rendered;
 use super::tree::{self, Layers, Listing};
 use super::values::has_had_roles;
@@ -92,10 +92,12 @@ pub(super) fn copy(
             listing => listings.push(listing),
         }
     }
+    let tops = downloads::tops(&listings);
+    downloads::drop_overridden(&mut listings, &tops);
     if run.query.site_rules().subgroups_win {
         block_ties(run, job, &dirs, &listings, &mut layers);
     }
-    let replaced = drop_replaced(listings.iter_mut().flatten().map(|listing| &mut listing.entries));
+    let replaced = downloads::drop_replaced(&mut listings);
     for ((position, (_, name)), listing) in dirs.iter().enumerate().rev().zip(listings) {
         let from = directory(from, name);
         let apply = |listing| {
@@ -135,6 +137,7 @@ pub(super) fn copy(
         options,
         provider: &layers.provider,
         taken: &layers.taken,
+        downloads: &tops,
         replaced: &replaced,
         links: &mut layers.links,
     }

@@ -311,7 +311,10 @@ impl<'c> CopyContext<'c> {
 
     /// How the old file at a path is kept. A service could read a backup beside its files.
     pub fn backup_of(&self, run: &mut Run<'_>, path: &Path) -> Option<Backup> {
-        let backup = self.options.backup(path, &run.effects.backups_made);
+        let backup = self
+            .options
+            .backup(path, &run.effects.backups_made)
+            .filter(|_| !is_as_released(run, path));
         backup.filter(|backup| backup.repository.is_some() || !run.effects.state.undo().is_watched(path))
     }
 
@@ -344,6 +347,16 @@ impl<'c> CopyContext<'c> {
             .change(creation(Operation::directory(At::of(place), mode)))
             .map(drop)
     }
+}
+
+/// Whether a file is as a download has brought it. The master has that content, so it needs no backup.
+fn is_as_released(run: &Run<'_>, path: &Path) -> bool {
+    let compare = || {
+        let entry = run.effects.ledger.get(path).ok()?.filter(|entry| entry.is_member)?;
+        let place = Place::of(path).ok()?;
+        entry.is_unchanged(&place.dir, place.name(), &place.look().ok()??).ok()
+    };
+    run.effects.report.is_in_download(path) && compare() == Some(true)
 }
 
 pub(super) fn missing(path: &Path) -> String {

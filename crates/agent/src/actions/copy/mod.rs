@@ -26,9 +26,10 @@
 //! | `options` | the attributes of a rule: [`CopyOptions`], and when a file counts as changed |
 //! | `tree` | one copy from its manifest to its purge |
 //! | `class_dirs` | `classdirs=true`: a directory for each class |
+//! | `downloads` | which members of downloads give way to other classes |
 //! | `values` | the values and roles that come with the policy |
 //! | `context` | what the steps of a copy share |
-//! | `source` | the objects of a copy, templates and downloads |
+//! | `source` | the objects of a copy, and templates |
 //! | `destination` | its open directories, the links that stand for directories, and which class gave a path |
 //! | `permissions` | owners and modes on this host |
 //! | `compare` | from the manifest to the files that are wanted; makes everything that has no content |
@@ -43,6 +44,7 @@ mod class_dirs;
 mod compare;
 mod context;
 mod destination;
+mod downloads;
 mod held;
 mod install;
 mod ledger;

@@ -96,7 +96,7 @@ impl Layers {
 pub(super) struct Listing {
     pub entries: Manifest,
     /// The paths that could not be read, which has failed the rule.
-    unread: Vec<BString>,
+    pub unread: Vec<BString>,
     select: Select,
     early: Option<EarlyTop>,
     /// The destination as it was when this many objects had been repaired.

@@ -11,7 +11,7 @@ use super::purge;
 use super::source::items::Item;
 use crate::Run;
 use crate::changes::{At, Operation};
-use crate::records::ledger::Ledger;
+use crate::records::ledger::{Copied, Ledger};
 use crate::run::FileChange;
 use dsau_transfer::fsx::{Dir, Kind, Meta, Place};
 
@@ -39,6 +39,11 @@ pub(super) fn is_allowed(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<
     Ok(false)
 }
 
+/// Whether the item may replace an object that a copy has provided.
+fn is_own(entry: &Copied, item: &Item<'_>) -> bool {
+    entry.created || entry.is_member && item.is_member()
+}
+
 /// Why a class directory must leave the old object alone.
 fn obstacle(
     copy: &CopyContext<'_>,
@@ -50,9 +55,9 @@ fn obstacle(
     let (entry, needs_dir) = (ledger.get(&copy.target_path(item.rel))?, item.entry.kind == Kind::Dir);
     if old.is_link() {
         let target = copy.files.read_link(place)?;
-        let is_own = entry.is_some_and(|entry| entry.created && entry.has_target(&target));
+        let is_own_link = entry.is_some_and(|entry| is_own(&entry, item) && entry.has_target(&target));
         let why = match copy.files.meta(&place.path) {
-            _ if is_own => return Ok(None),
+            _ if is_own_link => return Ok(None),
             Ok(meta) if meta.is_dir() && needs_dir => {
                 "is followed only if root alone can change it and it was never a golden link"
             }
@@ -69,6 +74,7 @@ fn obstacle(
         first_foreign(
             copy,
             ledger,
+            item,
             &copy.files.enter(&place.dir, place.name(), &place.path)?,
             item.rel,
         )?
@@ -85,15 +91,23 @@ fn obstacle(
 }
 
 /// The first object in a directory that is not as the rule has created it, nor the backup of such a file.
-fn first_foreign(copy: &CopyContext<'_>, ledger: &Ledger, dir: &Dir, rel: &BStr) -> io::Result<Option<PathBuf>> {
+fn first_foreign(
+    copy: &CopyContext<'_>,
+    ledger: &Ledger,
+    item: &Item<'_>,
+    dir: &Dir,
+    rel: &BStr,
+) -> io::Result<Option<PathBuf>> {
     for name in copy.files.names(dir, &copy.target_path(rel))? {
         let (name, rel) = (name.as_bstr(), BString::from(bstr::join("/", [rel, name.as_bstr()])));
         let original = rel.strip_suffix(purge::BACKUP_SUFFIX);
         let entry = ledger
             .get(&copy.target_path(original.unwrap_or(&rel).as_bstr()))?
-            .filter(|entry| entry.created);
+            .filter(|entry| is_own(entry, item));
         let foreign = match (entry, dir.look(name)?) {
-            (Some(_), Some(meta)) if meta.is_dir() => first_foreign(copy, ledger, &dir.dir(name)?, rel.as_bstr())?,
+            (Some(_), Some(meta)) if meta.is_dir() => {
+                first_foreign(copy, ledger, item, &dir.dir(name)?, rel.as_bstr())?
+            }
             (Some(entry), Some(meta)) if entry.is_unchanged(dir, name, &meta)? => None,
             _ => Some(copy.target_path(rel.as_bstr())),
         };

@@ -39,6 +39,9 @@ pub struct Copied {
     /// It is a directory now. The digests stay, because a service may revert the change of type.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_dir: bool,
+    /// A download has provided it, so another release may remove it even if it existed before.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_member: bool,
 }
 
 impl Copied {

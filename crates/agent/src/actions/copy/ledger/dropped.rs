@@ -46,6 +46,41 @@ fn is_missing(source: &mut dyn Source, path: &Path) -> Result<bool, SourceError>
     Ok(look_up(source, path)? == AtSource::Missing && look_up(source, template.as_path())? == AtSource::Missing)
 }
 
+/// What the source has answered so far.
+#[derive(Default)]
+struct Answers {
+    classes: HashMap<BString, AtSource>,
+    /// The names in directories of downloads; `None` if one cannot be listed.
+    names: HashMap<PathBuf, Option<HashSet<BString>>>,
+}
+
+impl Answers {
+    /// As [`is_missing`], with one request for each directory: a release may drop thousands of files.
+    fn lacks_member(&mut self, source: &mut dyn Source, path: &Path) -> Result<bool, SourceError> {
+        let (dir, name) = (path.parent().unwrap_or(path), path.file_name().unwrap_or_default());
+        if !self.names.contains_key(dir) {
+            let names = match source.manifest(
+                dir,
+                &Select {
+                    recurse: 1,
+                    ..Select::default()
+                },
+            ) {
+                Ok(entries) if source.unread().is_empty() => {
+                    Some(entries.into_iter().map(|entry| entry.path).collect())
+                }
+                Err(SourceError::Missing) => Some(HashSet::new()),
+                Err(error @ SourceError::Unreachable(_)) => return Err(error),
+                _ => None,
+            };
+            self.names.insert(dir.into(), names);
+        }
+        Ok(self.names[dir]
+            .as_ref()
+            .is_some_and(|names| !names.contains(name.as_bytes())))
+    }
+}
+
 /// What has become of an entry of the ledger that the listing lacks.
 enum Fate {
     /// It has moved, as from `lib` to `usr/lib`, and is still the same object here.
@@ -65,6 +100,7 @@ pub struct Listed<'a> {
     pub options: &'a CopyOptions,
     pub provider: &'a Provider,
     pub taken: &'a TakenPaths,
+    pub downloads: &'a [BString],
     /// The members of the downloads that others have replaced.
     pub replaced: &'a HashSet<BString>,
     pub links: &'a mut HostLinks,
@@ -91,13 +127,13 @@ impl Listed<'_> {
         {
             return Ok(());
         }
-        let mut classes = HashMap::new();
+        let mut answers = Answers::default();
         let fates = unlisted
             .iter()
-            .map(|(path, entry)| self.fate(&run.query, source, &mut classes, path, entry));
+            .map(|(path, entry)| self.fate(&run.query, source, &mut answers, path, entry));
         let fates = fates.collect::<Result<Vec<_>, _>>()?;
         let mut remover = Remover::default();
-        for ((path, entry), fate) in unlisted.into_iter().zip(fates) {
+        for ((path, mut entry), fate) in unlisted.into_iter().zip(fates) {
             match fate {
                 Fate::Moved(new_path) => {
                     let created = entry.created;
@@ -109,6 +145,9 @@ impl Listed<'_> {
                 Fate::Unwanted => _ = ledger.observed.borrow_mut().unwanted.insert(path),
                 Fate::Excluded => {}
                 Fate::Dropped { is_covered } => {
+                    // A tree that a download has taken over follows its releases, but stays if the download itself goes.
+                    let rel = self.relative(&path).as_path();
+                    entry.created |= entry.is_member && self.downloads.iter().any(|top| rel.starts_with(top.as_path()));
                     let (place, cause) = (self.open(&run.effects.files, &path), Cause::Dropped { is_covered });
                     remover.remove(run, self.job, &Candidate { path, entry, cause }, place);
                 }
@@ -140,12 +179,11 @@ impl Listed<'_> {
         self.taken.provider(&self.links.resolve(rel)) != Some(rel) && self.options.has_turn(self.top(), rel)
     }
 
-    /// `classes` keeps the answers of the source about class directories.
     fn fate(
         &mut self,
         query: &Query<'_>,
         source: &mut dyn Source,
-        classes: &mut HashMap<BString, AtSource>,
+        answers: &mut Answers,
         path: &Path,
         entry: &Copied,
     ) -> Result<Fate, SourceError> {
@@ -161,17 +199,23 @@ impl Listed<'_> {
         let directory = class_paths::directory(self.job.path(), &class);
         let group = RolePath::of(&class).map_or_else(|| canonify(&class), |path| path.role.into());
         if class != "all" && !query.has(group) && !self.links.is_behind_other_link(rel) {
-            let found = match classes.get(&class) {
+            let found = match answers.classes.get(&class) {
                 Some(found) => *found,
                 None => look_up(source, &directory)?,
             };
-            classes.insert(class, found);
+            answers.classes.insert(class, found);
             // A class that the master cannot decide, such as one of time, may hold again.
             if found == AtSource::Refused || found == AtSource::Missing && query.site_rules().removes_former {
                 return Ok(Fate::Unwanted);
             }
         }
-        if self.replaced.contains(rel) || is_missing(source, &directory.join(rel.as_path()))? {
+        let at_source = directory.join(rel.as_path());
+        let is_dropped = if entry.is_member {
+            self.replaced.contains(rel) || answers.lacks_member(source, &at_source)?
+        } else {
+            is_missing(source, &at_source)?
+        };
+        if is_dropped {
             return Ok(Fate::Dropped { is_covered: false });
         }
         Ok(Fate::Excluded)

@@ -79,7 +79,7 @@ impl Provider {
             let digest = match item.entry.kind {
                 Kind::File => item.entry.digest,
                 Kind::Link => Some(*blake3::hash(&copy.link_target(&item)).as_bytes()),
-                Kind::Dir if is_new || old.is_some() => None,
+                Kind::Dir if is_new || old.is_some() || item.is_member() => None,
                 _ => continue,
             };
             // Without staging, a link is recorded to tell it from those of the host, and any path to take it from its provider.
@@ -95,6 +95,7 @@ impl Provider {
                 (entry.provider, entry.from) = (self.name.clone(), from.clone());
                 entry.note(is_new, digest);
                 entry.is_dir = item.entry.kind == Kind::Dir;
+                entry.is_member = item.is_member();
                 has_changed |= ledger.set(&path, Some(entry))?;
                 let mut observed = ledger.observed.borrow_mut();
                 if is_new {

@@ -20,6 +20,13 @@ pub struct Item<'a> {
     pub root: usize,
 }
 
+impl Item<'_> {
+    /// Whether it lies below the top of a download.
+    pub fn is_member(&self) -> bool {
+        self.entry.download_depth() > Some(0)
+    }
+}
+
 /// Parents come before their children.
 pub struct Items {
     /// The rule's source, then the targets of links that are followed.

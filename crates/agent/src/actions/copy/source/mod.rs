@@ -2,6 +2,5 @@
 //! files with the values of this host (`templates`).
 
 pub(super) mod class_paths;
-pub(super) mod downloads;
 pub(super) mod items;
 pub(super) mod templates;
