@@ -17,7 +17,7 @@ impl Site {
     }
 
     /// Makes an archive of what a script creates, and pins it as the download at `path`.
-    fn publish(&self, path: &str, version: &str, script: &str) {
+    pub(super) fn publish(&self, path: &str, version: &str, script: &str) {
         let dir = self.releases().join(version);
         fs::create_dir_all(&dir).unwrap();
         let script = format!("printf {version} >version; {script}\n cd ..; tar -czf {version}.tgz {version}");

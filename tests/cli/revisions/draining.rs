@@ -87,3 +87,41 @@ fn old_agent_must_not_read_the_rule() {
         site.cfrun(&[]).success();
     }
 }
+
+#[test]
+fn incomplete_download_gets_no_step_and_no_restart() {
+    testkit::needs!("curl");
+    let Some((_turn, site)) = agents::site() else { return };
+    let host = &site.clients[0].host;
+    let at = |path: &str| host.root.path().join(path);
+    let script = "#!/bin/sh\ncd $DSAU_ROOT; [ $1 = status ] || echo $1 $(cat copy/shop/version) >>log\n";
+    support::write_program(host.write("etc/init.d/shop", ""), script);
+    let class = dsau::policy::changed_classes(at("copy/shop").as_os_str().as_encoded_bytes()).next();
+    let rules = format!(
+        "copy: {} dest=$(root)/copy classdirs=true server={SERVER}
+         services: shop watch=$(root)/copy/shop onchange=restart settle=0
+         shellcommands: {}:: \"$(root)/etc/init.d/shop step\"",
+        site.path("master_files").display(),
+        class.unwrap()
+    );
+    site.write(
+        "inputs/cfagent.conf",
+        &format!("{STRICT}{}\n{rules}\n", agents::CONTROL),
+    );
+    // The check takes the class directories to be laid out like a machine.
+    let push = || site.cfrun(&["127.0.0.2", "--exit-status", "--no-check"]);
+    site.publish("master_files/all/shop", "1", "");
+    push().success();
+
+    let hook = fs::read_to_string(at("bin/hook")).unwrap();
+    site.hook(0, &format!("trap '' XFSZ; ulimit -f 1000; {hook}"));
+    site.publish("master_files/all/shop", "2", "seq 300000 >large");
+    push().code(1).stdout(contains("its download is incomplete"));
+    assert_eq!(fs::read_to_string(at("copy/shop/version")).unwrap(), "1");
+    site.hook(0, &hook);
+    push().success();
+    assert_eq!(
+        fs::read_to_string(at("log")).unwrap(),
+        "step 1\nrestart 1\nstep 2\nrestart 2\n"
+    );
+}

@@ -71,7 +71,8 @@ fn release_and_rollback_are_drained() {
     assert_calls(&client, 0, "");
     withdraw_last(&client);
     assert_preview(&client);
-    assert_calls(&client, 0, "drain:new step:old restart undrain:old");
+    let ran = assert_calls(&client, 0, "drain:new step:old restart undrain:old");
+    assert!(!ran.out.contains("Not undone"), "{}", ran.out);
 }
 
 #[test]
@@ -100,10 +101,9 @@ fn expired_trial_is_drained() {
         run(&client);
         support::wait_for("the undrain", || client.read("calls").contains("undrain:old"));
     });
-    // The step is new to this host, so the watchdog leaves the restart to a run, which repeats the drain.
     assert_eq!(
         calls(&client),
-        "drain:old step:new restart undrain:new drain:new step:old drain:old restart undrain:old"
+        "drain:old step:new restart undrain:new drain:new step:old restart undrain:old"
     );
 }
 

@@ -284,6 +284,21 @@ impl Run<'_> {
         }
     }
 
+    /// No step may run for a download that has arrived only in part. The run that completes it defines these classes again.
+    pub(crate) fn undefine_incomplete(&mut self) {
+        for (path, depth) in &self.effects.state.services.missing_members {
+            let within = Vec::from_iter(crate::records::triggers::changed_classes(path).take(depth + 1));
+            for class in self
+                .query
+                .changed_classes(path)
+                .iter()
+                .filter(|class| within.contains(class))
+            {
+                self.query.context.undefine(class);
+            }
+        }
+    }
+
     /// Defines a class for one entry of the action sequence. It ends no run.
     pub(super) fn define_for_entry(&mut self, class: &[u8]) {
         self.query.context.define(class);

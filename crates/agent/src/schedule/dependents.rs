@@ -9,6 +9,7 @@ use super::identity::identity;
 use super::{Schedule, changes_files, expand};
 use crate::action::Action;
 use crate::rules::promise::Job;
+use crate::run::state::RunState;
 use crate::run::{Run, possible_and_certain};
 use dsau_policy::{Body, ClassExpr, Rule};
 
@@ -94,6 +95,28 @@ impl Schedule {
                         let promise = identity(run, action.name, job);
                         run.effects.report.dependent(&promise, is_locked);
                     }
+                }
+            }
+        }
+    }
+
+    /// Tells the revision which commands a changed golden file would trigger on this host. They are not new in the next one.
+    pub(super) fn note_steps(&self, run: &mut Run<'_>) {
+        let Some(action) = self
+            .actions
+            .find(b"shellcommands")
+            .filter(|_| run.effects.state.trial.is_open())
+        else {
+            return;
+        };
+        for rule in self.ordered(run, action) {
+            let class = &run.query.all_rules()[rule].class;
+            if !run.query.holds(class) && class.eval(&|name| run.query.has(name) || name.ends_with(b"_changed")) {
+                for job in expand(run, action, rule) {
+                    run.effects
+                        .state
+                        .trial
+                        .note_step(&RunState::key(run.query.phase, action.name, &job));
                 }
             }
         }

@@ -112,6 +112,7 @@ impl Schedule {
             self.visit(run, self.actions.alerts);
             self.pass_over_left_out(run);
             self.report_dependents(run);
+            self.note_steps(run);
         }
         self.end_unfinished(run);
         owed::report(run);
@@ -327,6 +328,9 @@ impl Schedule {
             let classes = changes_files(action.section).then(|| run.query.classes());
             let repairs = run.effects.activity.repairs;
             self.visit(run, action);
+            if action.section == Section::Copy {
+                run.undefine_incomplete();
+            }
             let has_repaired = run.effects.activity.repairs != repairs;
             let may_install = matches!(action.section, Section::Packages | Section::ShellCommands);
             if may_install && !run.effects.dry && has_repaired {

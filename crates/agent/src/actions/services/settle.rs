@@ -181,6 +181,15 @@ impl Promise<'_, '_> {
             spec.validate.clear();
         }
         self.watch.observed = None;
+        if files == Files::New
+            && spec.running
+            && let Some(member) = self.missing_member()
+        {
+            return Activated {
+                failure: Some(Failure::Incomplete(member)),
+                ..Activated::default()
+            };
+        }
         let early = self
             .run
             .effects

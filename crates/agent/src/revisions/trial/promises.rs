@@ -166,6 +166,13 @@ impl Trial {
         open.journal.set_only_known(!open.is_recording);
     }
 
+    /// The policy has a command that no change has triggered, by its lock key.
+    pub fn note_step(&mut self, key: &str) {
+        if let Some(open) = self.open.as_mut().filter(|open| !open.record.is_applied) {
+            open.record.idle_steps.insert(digest(key.as_bytes()));
+        }
+    }
+
     pub fn end_promise(&mut self, end: &PromiseEnd<'_>) {
         let (promise, title) = (digest(end.key.as_bytes()), || format!("{} {}", end.action, end.name));
         let has_failed = end.outcome == PromiseOutcome::Failed;

@@ -52,7 +52,9 @@ pub(super) struct Record {
     pub has_effect: bool,
     /// Digests of the promises that have succeeded. What they change from now on is drift.
     pub settled: BTreeSet<u64>,
-    /// The same for earlier generations.
+    /// Digests of the commands that a changed golden file would have triggered in its first run.
+    pub idle_steps: BTreeSet<u64>,
+    /// Both of these for earlier generations.
     pub inherited: BTreeSet<u64>,
     /// Digests of the promises that failed when they last ran.
     pub failing: BTreeSet<u64>,
@@ -196,6 +198,7 @@ impl Record {
             objection: None,
             has_effect: self.has_effect,
             settled: self.settled.clone(),
+            idle_steps: self.idle_steps.clone(),
             fetched: self.fetched.clone(),
             classes: &self.classes & &implied,
             ..earlier.clone()
@@ -230,7 +233,7 @@ impl Record {
     pub fn successor(&self) -> Record {
         /// Older digests are dropped beyond that.
         const MAX_INHERITED: usize = 50_000;
-        let mut inherited = self.settled.clone();
+        let mut inherited = &self.settled | &self.idle_steps;
         let room = MAX_INHERITED.saturating_sub(inherited.len());
         inherited.extend(self.inherited.iter().take(room));
         let failures = self.failing.iter().chain(self.errors.values().flatten());

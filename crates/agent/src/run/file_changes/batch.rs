@@ -351,6 +351,7 @@ impl BatchFile {
     }
 
     fn report_installed(self, run: &mut Run<'_>, job: &Job, meta: Option<Meta>) {
+        run.effects.state.services.missing_members.remove(&self.place.path);
         run.effects.list_if_unrecorded(&self.place.path, self.logged.as_slice());
         if let Some(new) = meta.map(Node::without_target) {
             run.effects.describe(

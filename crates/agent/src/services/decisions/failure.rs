@@ -13,6 +13,8 @@ pub enum Failure {
     /// The service manager cannot be asked.
     Status(Failed),
     Validate(Failed),
+    /// This member of a download was not installed.
+    Incomplete(String),
     Drain(Failed),
     Undrain(Failed),
     Step(Step, Failed),
@@ -53,7 +55,7 @@ impl Failure {
     pub fn precedes_load(&self) -> bool {
         matches!(
             self,
-            Failure::Validate(_) | Failure::Drain(_) | Failure::Aborted(_) | Failure::Owner(_)
+            Failure::Validate(_) | Failure::Incomplete(_) | Failure::Drain(_) | Failure::Aborted(_) | Failure::Owner(_)
         )
     }
 
@@ -68,6 +70,7 @@ impl Failure {
             Failure::NotInstalled => "no such service is installed".into(),
             Failure::Status(failed) => format!("cannot get its status ({})", failed.exit),
             Failure::Validate(failed) => format!("validation failed ({})", failed.exit),
+            Failure::Incomplete(path) => format!("its download is incomplete: {path} was not installed"),
             Failure::Drain(failed) => format!("drain failed ({})", failed.exit),
             Failure::Undrain(failed) => format!("undrain failed ({})", failed.exit),
             Failure::Step(step, failed) => format!("{} failed ({})", step.verb(), failed.exit),
@@ -98,7 +101,11 @@ impl Failure {
 
     pub fn output(&self) -> &[String] {
         match self {
-            Failure::NotInstalled | Failure::Blocked(..) | Failure::Aborted(_) | Failure::Owner(_) => &[],
+            Failure::NotInstalled
+            | Failure::Blocked(..)
+            | Failure::Aborted(_)
+            | Failure::Owner(_)
+            | Failure::Incomplete(_) => &[],
             Failure::Died(_, log) | Failure::Down(log) | Failure::Restarts(_, log) | Failure::Skipped(_, log) => log,
             Failure::Part(failure) => failure.output(),
             Failure::Status(failed)

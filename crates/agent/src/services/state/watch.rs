@@ -101,6 +101,8 @@ pub struct Watches {
     pub by_key: BTreeMap<String, Watch>,
     /// The lock keys of promises that were skipped or failed: this run cannot tell what they would change.
     pub unchecked: HashSet<String>,
+    /// The members of downloads that a copy has yet to install, each with its depth in its download.
+    pub missing_members: BTreeMap<PathBuf, usize>,
     /// When a step of a service, or a rule that follows the services, has last acted; on the monotonic clock.
     pub last_action: Duration,
     /// The rounds of the phase are used up: promises that are still due fail.

@@ -40,6 +40,7 @@ pub(super) fn plan(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) -> 
             held::is_held(run, copy, item);
             continue;
         }
+        let before = (wanted.len(), run.effects.activity.failures);
         let result = match item.entry.kind {
             Kind::Dir => directory(run, copy, item, items).map(|state| match state {
                 Directory::Open => {}
@@ -73,8 +74,23 @@ pub(super) fn plan(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) -> 
                 .error(format_args!("Cannot write {}: {error}", shown.display()));
             run.copy_failed(copy.job);
         }
+        let is_fetched = wanted[before.0..].iter().any(|fetch| fetch.link_to.is_none());
+        note_member(run, copy, item, is_fetched || run.effects.activity.failures != before.1);
     }
     wanted
+}
+
+/// A member of a download counts as missing until its batch has installed it, or until a later attempt finds it in place.
+fn note_member(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, is_missing: bool) {
+    let Some(depth) = item.entry.download_depth().filter(|_| !copy.dry) else {
+        return;
+    };
+    let missing = &mut run.effects.state.services.missing_members;
+    if is_missing {
+        missing.insert(copy.target_path(item.rel), depth as usize);
+    } else if !missing.is_empty() {
+        missing.remove(&copy.target_path(item.rel));
+    }
 }
 
 enum Directory {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::Promise;
 use crate::services::machine::{Facts, Rejected};
@@ -62,6 +62,19 @@ impl Promise<'_, '_> {
             is_repeated: watch.repeats_rejection(paths, &effects.state.services.unchecked),
             is_doubtful: rejection.is_doubtful,
         })
+    }
+
+    /// What a download lacks of which other members are among the changed paths.
+    pub(super) fn missing_member(&self) -> Option<String> {
+        let has_changed = |top: &Path| {
+            self.changed
+                .range(top.to_path_buf()..)
+                .next()
+                .is_some_and(|path| path.starts_with(top))
+        };
+        let mut missing = self.run.effects.state.services.missing_members.iter();
+        let (path, _) = missing.find(|(path, depth)| path.ancestors().nth(**depth).is_some_and(has_changed))?;
+        Some(path.display().to_string())
     }
 
     /// The watched paths that a dry run would have changed.
