@@ -136,6 +136,7 @@ bench:
 	benches/sync
 	benches/scale
 	benches/rollout
+	benches/release
 	benches/cluster
 	benches/logs
 

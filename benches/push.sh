@@ -1,0 +1,43 @@
+# shellcheck shell=bash
+# What the benchmarks 'rollout' and 'release' share. Builds the `dist` profile, unless ROOT names an installation.
+
+if [ -z "${ROOT-}" ]; then
+    ROOT=$PWD/target/bench-root
+    rm -rf "$ROOT"
+    make -s dist && make -s install DESTDIR="$ROOT"
+fi
+# shellcheck source=tests/scenarios/lib.sh
+. tests/scenarios/lib.sh
+
+configure_ansible() { # configure_ansible HOST...
+    printf '%s\n' "$@" | on master 'cat >/root/inventory'
+    on master 'cat >/root/.ansible.cfg' <<'CONFIG'
+[defaults]
+inventory = /root/inventory
+forks = 16
+interpreter_python = /usr/bin/python3
+[ssh_connection]
+pipelining = true
+ssh_args = -o ControlMaster=auto -o ControlPersist=3600
+CONFIG
+}
+
+playbook() { # playbook NAME TASK
+    on master "cat >/root/$1.yml" <<PLAYBOOK
+- hosts: all
+  gather_facts: false
+  tasks:
+    - $2
+      notify: reload
+  handlers:
+    - name: reload
+      command: /etc/init.d/app reload
+PLAYBOOK
+}
+
+timed() { # timed NAME COMMAND: runs it on the master, and adds its milliseconds to those of this name
+    must master "began=\$(date +%s%N) && $2 && echo \$(((\$(date +%s%N) - began) / 1000000)) >/root/millis"
+    on master 'cat /root/millis' >>"$scratch/$1"
+}
+
+median() { sort -n "$scratch/$1" | awk '{ times[NR] = $1 } END { print times[int((NR + 1) / 2)] }'; }
