@@ -67,6 +67,7 @@ set_up() {
 # Use
 
 PAGE='curl -fksS -m 5 -H "Host: shop.example.com" "https://lb/?[1-4]"'
+serves() { holds "$master" "[ \"\$($PAGE | sort -u | xargs)\" = '$1' ]"; }
 AS_SHOP='runuser -u www-data -- sh -ec '\''set -a; . /etc/shop/environment; cd /; eval "$0"'\'
 query() { echo "$AS_SHOP 'psql -XAtwc \"$1\"'"; }
 cache() { echo "$AS_SHOP 'redis-cli -h \$REDIS_HOST $1'"; }
@@ -92,7 +93,8 @@ database_works() {
 services_work() {
     base_works
     database_works
-    holds "$master" "[ \"\$($PAGE | sort -u | xargs)\" = 'shop on web1 shop on web2' ]"
+    serves 'shop 1.0 on web1 shop 1.0 on web2'
+    must "$master" 'curl -fksS -H "Host: blog.example.com" https://lb/ | grep "^blog on web"'
     must web1 "$(query 'SELECT user') | grep -x shop"
     must web2 "$(cache 'set a b') | grep -x OK"
 }

@@ -81,7 +81,10 @@ pub fn findings_of(command: &mut Command) -> (i32, Vec<Value>) {
 fn example_has_no_finding() {
     testkit::needs!("age");
     let secrets = "values/shop/postgresql/users/shop/password values/shop/redis/password";
-    assert_eq!(Example::copy_of("share/site", secrets).check(&["-v"]), (0, Vec::new()));
+    let site = Example::copy_of("share/site", secrets);
+    // The check fetches nothing, so any digest serves as the pin.
+    site.sh(r#"printf 'sha256 = "%064d"\n' 1 >>roles/app/files/opt/shop.cfdownload"#);
+    assert_eq!(site.check(&["-v"]), (0, Vec::new()));
 }
 
 #[test]
