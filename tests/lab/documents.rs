@@ -98,8 +98,9 @@ fn cookbook(lab: &Lab) {
         "ssh admin@client1 grep repair /etc/motd && ssh admin@client2 grep repair /etc/motd && cfshow --fleet --exit-status",
     ];
     let text = std::fs::read_to_string(support::project().join("share/doc/cookbook.md")).unwrap();
-    // tests/scenarios/patch-day types that section, on hosts that can reboot.
-    let sections = Vec::from_iter(text.split("\n## ").skip(1).filter(|text| !text.starts_with("Patch")));
+    // tests/scenarios/releases and patch-day type these sections.
+    let needs_systemd = |text: &str| text.starts_with("Deploy") || text.starts_with("Patch");
+    let sections = Vec::from_iter(text.split("\n## ").skip(1).filter(|text| !needs_systemd(text)));
     assert_eq!(sections.len(), results.len());
     let start = commands_in(sections[0]);
     for (number, (section, result)) in sections.iter().zip(results).enumerate() {
