@@ -17,6 +17,8 @@ const MAX_NAME: usize = 255;
 const MAX_DEPTH: usize = 100;
 /// Bytes of all paths and targets.
 const MAX_TEXT: usize = 32 << 20;
+/// The Finder of macOS puts this beside the top directory of an archive.
+const RESOURCE_FORKS: &[u8] = b"__MACOSX";
 /// Paths that a message lists.
 const MAX_LISTED: usize = 5;
 
@@ -128,6 +130,12 @@ impl<'a> Members<'a> {
     pub fn count(&mut self, header: &Header) -> Result<u64, DownloadError> {
         self.headers += 1;
         self.bytes = self.bytes.saturating_add(header.size);
+        // Hosts get a copy for each name.
+        if let HeaderKind::HardLink(original) = &header.kind
+            && let Some(Ok(Member::File { content, .. })) = self.nodes.get(&normalized(original)?)
+        {
+            self.bytes = self.bytes.saturating_add(content.size);
+        }
         if self.headers.max(self.nodes.len()) > MAX_MEMBERS {
             return Err(DownloadError::exceeds(format_args!("{MAX_MEMBERS} members")));
         }
@@ -202,8 +210,9 @@ impl<'a> Members<'a> {
     }
 
     fn matching(&self, wildcards: &[String]) -> Vec<&BString> {
-        let fits =
-            |(name, wildcard): (&[u8], &String)| name == wildcard.as_bytes() || matches(wildcard.as_bytes(), name);
+        let fits = |(name, wildcard): (&[u8], &String)| {
+            name == wildcard.as_bytes() || name != RESOURCE_FORKS && matches(wildcard.as_bytes(), name)
+        };
         let is_match = |path: &&BString| names(path).count() == wildcards.len() && names(path).zip(wildcards).all(fits);
         self.nodes.keys().filter(is_match).collect()
     }

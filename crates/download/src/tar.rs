@@ -24,6 +24,7 @@ const DECOMPRESSORS: [(&[u8], &[&str]); 5] = [
 
 /// Bytes before the content of a member, and after the last one. The crate keeps extended headers in memory.
 const MAX_HEADERS: u64 = 4 << 20;
+const BLOCK: u64 = 512;
 
 /// Fails beyond a limit that moves with each member.
 struct Bounded<'a, R> {
@@ -87,6 +88,10 @@ fn read(inner: impl Read, visit: &mut Visit<'_>) -> Result<(), DownloadError> {
         visit(&header, &mut entry)?;
         io::copy(&mut entry, &mut io::sink()).map_err(DownloadError::damaged)?;
         allowed.set(MAX_HEADERS);
+    }
+    // The crate also accepts an archive that is cut off between two members.
+    if MAX_HEADERS - allowed.get() < BLOCK {
+        return Err(DownloadError::damaged("its end is missing"));
     }
     io::copy(&mut archive.into_inner(), &mut io::sink()).map_err(DownloadError::damaged)?;
     Ok(())

@@ -126,9 +126,9 @@ fn archives_arrive_as_their_tools_unpack_them() {
         ),
         ("git archive --format=tar.gz --prefix=v1/ -o a.x HEAD", "*", "out/v1"),
         ("git archive --format=zip -o a.x HEAD:app", ".", "out"),
-        ("zip -qry a.x app", "*", "out/app"),
+        ("mkdir __MACOSX; zip -qry a.x app __MACOSX", "*", "out/app"),
         ("cd app; zip -qryD -fz -0 ../a.x .", ".", "out"),
-        ("zip -qry - app | cat >a.x", "app", "out/app"),
+        ("zip -qr -fd a.x app/bin", "app", "out/app"),
     ] {
         let unpack = if pack.contains("zip") {
             "unzip -q a.x -d out"
@@ -167,6 +167,12 @@ fn bad_archives_are_refused() {
         ("mkdir a.x", ".", "a.x"),
         (":", ".", "cannot fetch"),
         ("tar -cf a.x d; truncate -s 5000 a.x", ".", "damaged"),
+        ("touch e; tar -c e d | head -c 512 >a.x", ".", "its end is missing"),
+        (
+            "truncate -s 21M d/f; seq 99 | xargs -I N ln d/f d/N; tar -cSf a.x d",
+            ".",
+            "limit of 2 GiB",
+        ),
         ("tar -czf a.x d; truncate -s -4 a.x", ".", "cannot decompress"),
         ("zip -qr0 a.x d; sed -i s/9999/0000/ a.x", ".", "damaged"),
         ("truncate -s 1T d/f; tar -cSf a.x d", ".", "limit of 2 GiB"),
