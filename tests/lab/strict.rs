@@ -154,6 +154,12 @@ fn strict_is_switched_on_purpose() {
     assert!(output.contains(": users: ops\n"), "{output}");
     site.client("id ops");
     site.fails("csync_wizard --disable staging", "needs staging");
+    let download =
+        "f=/var/opt/dsau/cfengine_master/master_files/all/a.cfdownload; install -D /dev/null $f; trap 'rm $f' EXIT";
+    site.fails(
+        &format!("{download}; csync_wizard --disable strict --disable staging"),
+        "is a download",
+    );
     site.fails("csync_wizard --disable strict", "switches StrictSite off");
     site.0.ok("master", "cfrun --exit-status --allow-non-strict");
     site.client("userdel -r ops; cfagent -qK; ! id ops");

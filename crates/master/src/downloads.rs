@@ -116,6 +116,18 @@ pub(crate) fn of_tree(
     all
 }
 
+impl Master {
+    /// The file of a download in the working tree, if it has any.
+    pub fn first_download(&self) -> io::Result<Option<BString>> {
+        let tree = TreeState::read(self.tree(), &TreeState::default())?;
+        Ok(tree
+            .objects
+            .keys()
+            .map(|key| path_of(key))
+            .find(|path| served_path(path).is_some()))
+    }
+}
+
 pub(crate) struct DownloadStore {
     dir: PathBuf,
     pub contents: Contents,

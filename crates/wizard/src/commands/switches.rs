@@ -49,6 +49,12 @@ impl Wizard<'_> {
             }
             require_strict_support(self.env())?;
         }
+        if !on && switches_strict && strict::is_enabled(self.paths) {
+            let download = secrets::master(self.paths).first_download();
+            if let Some(path) = download.map_err(WizardError::io("cannot read the working tree"))? {
+                return Err(WizardError::StrictStays(path.to_string()));
+            }
+        }
         if !on && !staging.is_empty() && !switches_strict && strict::is_enabled(self.paths) {
             return Err(WizardError::StrictNeedsStaging);
         }

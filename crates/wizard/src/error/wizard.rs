@@ -60,6 +60,8 @@ pub enum WizardError {
     SecretsStay,
     /// The working tree has this secret.
     StagingStays(String),
+    /// The working tree has this download.
+    StrictStays(String),
     /// This system is not a master.
     NotMaster,
     /// This system is a client of the master with this name.
@@ -139,6 +141,7 @@ impl WizardError {
             | WizardError::StrictNeedsStaging
             | WizardError::StrictElsewhere
             | WizardError::StagingStays(_)
+            | WizardError::StrictStays(_)
             | WizardError::ManagedElsewhere(_)
             | WizardError::NoClientList(_)
             | WizardError::NoExample(_)
@@ -177,6 +180,7 @@ impl WizardError {
                 "remove the .age files instead; earlier revisions still need the identity".to_string()
             }
             WizardError::StagingStays(_) => "remove the .age files and push first".to_string(),
+            WizardError::StrictStays(_) => "replace the .cfdownload files by their content, and push first".to_string(),
             WizardError::NotMaster => "set up the master first: menu option 1".to_string(),
             WizardError::ManagedElsewhere(master) => format!(
                 "remove it from {master} first, using option 3 of csync_wizard on that system; if that master no longer \
@@ -241,6 +245,7 @@ impl fmt::Display for WizardError {
             WizardError::StrictElsewhere => f.write_str("the line for StrictSite in cf.main has no effect"),
             WizardError::SecretsStay => f.write_str("secrets cannot be disabled"),
             WizardError::StagingStays(path) => write!(f, "cannot disable staging: the secret {path} needs it"),
+            WizardError::StrictStays(path) => write!(f, "cannot disable strict: {path} is a download, which needs it"),
             WizardError::NotMaster => f.write_str("this system is not a cfengine master server"),
             WizardError::ManagedElsewhere(master) => write!(f, "this system is a managed client of {master}"),
             WizardError::NoClientList(path) => {
