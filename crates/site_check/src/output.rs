@@ -14,6 +14,7 @@ use crate::tree::{ENCRYPTED, Tree};
 use dsau_agent::{BytesPath, FileRules, ModeChange};
 use dsau_policy::Membership;
 use dsau_policy::data::TEMPLATE_SUFFIX;
+use dsau_policy::download::served_path;
 use dsau_transfer::fsx::{Entry, Kind};
 
 /// A file of a host.
@@ -106,7 +107,10 @@ impl Host<'_> {
             .join(name.as_bstr().as_path())
             .components()
             .collect();
-        entry.mode = rules.mode_for(&destination, entry.mode, false);
+        entry.mode = match served_path(&path) {
+            Some(_) => rules.mode_for(&destination.with_extension(""), 0o644, false),
+            None => rules.mode_for(&destination, entry.mode, false),
+        };
         let mode = source
             .rule
             .attrs

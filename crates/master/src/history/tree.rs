@@ -13,7 +13,7 @@ use crate::shared::{Shared, dense_map};
 use dsau_base::sys::at::file_meta;
 use dsau_base::sys::clock;
 use dsau_policy::data::{Layer, ValueFile, ValueNames};
-use dsau_policy::download::installed_name;
+use dsau_policy::download::{installed_name, served_path};
 use dsau_policy::role_paths::{RolePath, rules_of_role};
 use dsau_transfer::fsx::{self, Dir, Entry, EntryRef, Kind, PERSON, Select, Stamp, WORK_FILES};
 use dsau_transfer::state::key_of;
@@ -199,23 +199,24 @@ impl TreeState {
 
     /// Whether a path is a golden file that not everybody may read. The policy is for all hosts, whatever its mode.
     pub(crate) fn is_private(&self, path: &[u8]) -> bool {
-        self.is_private_below(path, 1)
+        self.is_private_below(path, 1, true)
     }
 
-    /// The same without the class directory, whose mode no host gets.
+    /// The same without the class directory, whose mode no host gets. Nor does any get the mode of the file that names a download.
     pub(crate) fn is_private_on_hosts(&self, path: &[u8]) -> bool {
-        self.is_private_below(path, 2)
+        self.is_private_below(path, 2, served_path(path).is_none())
     }
 
-    fn is_private_below(&self, path: &[u8], depth: usize) -> bool {
+    fn is_private_below(&self, path: &[u8], depth: usize, has_own_mode: bool) -> bool {
         let is_enclosed = || {
             let ends = (0..path.len()).filter(|at| path[*at] == b'/');
             let depth = depth + usize::from(self.role_path(path).is_some());
             let mut above = ends.skip(depth).filter_map(|end| self.get(&path[..end]));
             self.is_golden(path) && above.any(|directory| directory.mode & 0o001 == 0)
         };
-        let closed =
-            |object: &TreeObject| object.kind == ObjectKind::File && (object.mode & 0o004 == 0 || is_enclosed());
+        let closed = |object: &TreeObject| {
+            object.kind == ObjectKind::File && (has_own_mode && object.mode & 0o004 == 0 || is_enclosed())
+        };
         !path.starts_with(b"inputs/") && self.get(path).is_some_and(closed)
     }
 

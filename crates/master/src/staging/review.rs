@@ -28,6 +28,7 @@ use dsau_base::template::{GoldenTemplate, TemplateError};
 use dsau_base::text::normalized_host_name;
 use dsau_policy::KnownHost;
 use dsau_policy::data::{Layer, TEMPLATE_SUFFIX};
+use dsau_policy::download::DOWNLOAD_SUFFIX;
 use dsau_policy::role_paths::RolePath;
 pub use modes::PrivateFiles;
 pub use refusal::Refusal;
@@ -218,7 +219,12 @@ impl Review {
                 _ => {}
             }
         }
-        review.mass_deletion = mass_deletion(old, new, &gone);
+        let is_in_download = |path: &BString| {
+            path.find_iter("/")
+                .any(|end| new.get(&[&path[..end], DOWNLOAD_SUFFIX.as_bytes()].concat()).is_some())
+        };
+        let deleted = gone.iter().filter(|path| !is_in_download(path)).cloned().collect();
+        review.mass_deletion = mass_deletion(old, new, &deleted);
         let is_private = |class: String| {
             targets.registry.private.contains(&class) || targets.registry.private.contains(&network_key(&class))
         };

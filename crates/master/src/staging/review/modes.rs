@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{Review, Warning, directory};
 use crate::Master;
 use crate::history::{ObjectKind, RECIPIENTS, SECRET_SUFFIX, TreeState, path_of};
-use dsau_policy::data::TEMPLATE_SUFFIX;
+use dsau_policy::download::installed_name;
 use dsau_transfer::state::{Store, key_of};
 
 /// In the records of the master.
@@ -118,15 +118,14 @@ fn is_closed(tree: &TreeState, path: &BString) -> bool {
     is_secret || tree.is_private_on_hosts(path)
 }
 
-/// The path of a file without the directory of its class, and without the suffixes of a template and a secret.
+/// The path of a file without the directory of its class, and without its suffixes.
 fn place_of(path: &BString) -> &[u8] {
     if let Some(place) = crate::history::place_of(path) {
         return &place[1..];
     }
     let parts = if directory(path).is_some() { 3 } else { 1 };
     let rest = path.splitn_str(parts, "/").last().unwrap_or_default();
-    let rest = rest.strip_suffix(SECRET_SUFFIX.as_bytes()).unwrap_or(rest);
-    rest.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(rest)
+    installed_name(rest)
 }
 
 fn directory_of(path: &BString) -> &[u8] {
