@@ -253,6 +253,7 @@ fn tree_that_was_installed_by_hand_follows_the_releases() {
         &format!("mkdir old; touch old/f same {long}; ln -s old link"),
     );
     sh(&format!("cp -a 1 mine; echo edited >mine/{long}; cp -a mine $SHOP"));
+    push(&["--preview"]).stdout(contains(format!("/shop/{long}: content updated")));
     push(&[]);
     site.publish("master_files/all/shop", "2", "mkdir link; touch link/g same");
     push(&[]);
@@ -260,4 +261,49 @@ fn tree_that_was_installed_by_hand_follows_the_releases() {
     push(&["--rollback"]);
     push(&["--rollback"]);
     sh("diff -r --no-dereference mine $SHOP");
+}
+
+#[test]
+fn objects_of_the_site_win_over_members() {
+    testkit::needs!("curl");
+    let Some((_turn, site)) = agents::site() else { return };
+    let shop = copy_class_directories(&site);
+    site.publish(
+        "master_files/linux/shop",
+        "1",
+        "mkdir one two keys; touch one/bundled two/bundled; ln -s keys conf",
+    );
+    site.publish("master_files/all/shop/one", "2", "");
+    site.publish("master_files/linux/shop/two", "3", "");
+    site.write("master_files/all/shop/conf/db", "");
+    site.write("master_files/all/shop/keys/key", "");
+    site.chmod("master_files/all/shop/keys", 0o700);
+    site.cfrun(&["--exit-status"]).success();
+    let listing = Command::new("sh")
+        .args(["-c", "echo */*; stat -c %a keys"])
+        .current_dir(shop)
+        .assert();
+    listing.stdout("conf/db keys/key one/version two/version\n700\n");
+}
+
+#[test]
+fn guards_judge_golden_files_that_become_downloads() {
+    testkit::needs!("curl");
+    let (site, key) = (Site::strict(1, POLICY), "master_files/web/key");
+    (0..60).for_each(|number| site.write(&format!("{SHOP}/{number}"), &number.to_string()));
+    site.write(key, "key");
+    site.chmod(key, 0o600);
+    site.cfrun(&[]).success();
+    fs::remove_dir_all(site.path(SHOP)).unwrap();
+    site.publish(SHOP, "1", "");
+    site.cfrun(&[]).success();
+
+    fs::rename(site.path(key), site.path(&format!("{key}.cfdownload"))).unwrap();
+    site.pin(key, &format!("url = 'file://{}/1/version'", site.releases().display()));
+    site.cfrun(&[]).code(1).stderr(contains("--allow-readable"));
+    site.write(
+        "inputs/cfagent.conf",
+        &format!("{STRICT}{POLICY}files: /key mode=600 action=fixplain\n"),
+    );
+    site.cfrun(&[]).success();
 }

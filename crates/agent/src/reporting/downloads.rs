@@ -2,13 +2,15 @@
 //!
 //! A host remembers where it has downloads, because a revert and a removal have no manifest that would say so.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 
 use super::event::{ChangeKind, Finding, What};
 use dsau_transfer::state::Store;
 
 const FILE: &str = "downloads";
+/// Files of the host that are named when a download replaces them. Private ones are named in any case.
+const MAX_NAMED: usize = 20;
 
 /// True for the top of a download, false for a file of the site below one. Paths are as findings show them.
 type Places = BTreeMap<String, bool>;
@@ -19,6 +21,8 @@ pub struct Downloads {
     has_changed: bool,
     /// The changes are those of a dry run.
     pub are_planned: bool,
+    /// The members whose changes this run reports one by one.
+    named: HashSet<String>,
     /// By the top of their download.
     pending: BTreeMap<String, Summary>,
 }
@@ -75,6 +79,13 @@ impl Downloads {
         }
     }
 
+    /// Takes a member that replaces a file which no release has brought.
+    pub fn note_local_file(&mut self, path: &str, is_private: bool) {
+        if is_private || self.named.len() < MAX_NAMED {
+            self.named.insert(path.into());
+        }
+    }
+
     /// If this fails, a later run only reports more lines.
     pub fn save(&mut self, store: &Store) {
         if std::mem::take(&mut self.has_changed) {
@@ -82,7 +93,7 @@ impl Downloads {
         }
     }
 
-    fn top_of<'p>(&self, path: &'p str) -> Option<&'p str> {
+    pub fn top_of<'p>(&self, path: &'p str) -> Option<&'p str> {
         let mut above = [path]
             .into_iter()
             .chain(path.rmatch_indices('/').map(|(end, _)| &path[..end]));
@@ -92,7 +103,8 @@ impl Downloads {
 
     /// The download as whose change an action changes a path. Only copies and reverts do: an edit or a link is a change of its own.
     pub(super) fn covering<'p>(&self, action: &str, path: &'p str) -> Option<&'p str> {
-        self.top_of(path).filter(|_| ["", "copy", "services"].contains(&action))
+        self.top_of(path)
+            .filter(|_| ["", "copy", "services"].contains(&action) && !self.named.contains(path))
     }
 
     /// Returns whether the finding has become part of a summary.

@@ -63,7 +63,7 @@ impl Unpacked {
     }
 }
 
-/// Adds the members at the path of `file`, and with its times. The objects that the site has there replace members. `is_program` makes a
+/// Adds the members at the path of `file`, and with its times. The objects and downloads that the site has there replace members. `is_program` makes a
 /// single file executable.
 fn add(entries: &mut Manifest, file: &Entry, members: &Index, is_program: bool) -> io::Result<()> {
     let of_site = entries.iter().filter(|entry| entry.path.starts_with(&file.path));
@@ -72,7 +72,7 @@ fn add(entries: &mut Manifest, file: &Entry, members: &Index, is_program: bool) 
         .collect();
     let is_covered = |path: &[u8]| {
         let mut above = path.find_iter("/").filter_map(|end| of_site.get(path[..end].as_bstr()));
-        above.any(|entry| entry.kind != Kind::Dir)
+        above.any(|entry| entry.kind != Kind::Dir || entry.download_depth().is_some())
     };
     let (uid, gid) = (nix::unistd::geteuid().as_raw(), nix::unistd::getegid().as_raw());
     let mut added = Vec::with_capacity(members.len());

@@ -93,11 +93,11 @@ pub(super) fn copy(
         }
     }
     let tops = downloads::tops(&listings);
-    downloads::drop_overridden(&mut listings, &tops);
+    let mut replaced = downloads::drop_overridden(&mut listings, &tops);
     if run.query.site_rules().subgroups_win {
         block_ties(run, job, &dirs, &listings, &mut layers);
     }
-    let replaced = downloads::drop_replaced(&mut listings);
+    replaced.extend(downloads::drop_replaced(&mut listings));
     for ((position, (_, name)), listing) in dirs.iter().enumerate().rev().zip(listings) {
         let from = directory(from, name);
         let apply = |listing| {

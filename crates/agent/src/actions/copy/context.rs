@@ -350,7 +350,7 @@ impl<'c> CopyContext<'c> {
 }
 
 /// Whether a file is as a download has brought it. The master has that content, so it needs no backup.
-fn is_as_released(run: &Run<'_>, path: &Path) -> bool {
+pub(super) fn is_as_released(run: &Run<'_>, path: &Path) -> bool {
     let compare = || {
         let entry = run.effects.ledger.get(path).ok()?.filter(|entry| entry.is_member)?;
         let place = Place::of(path).ok()?;

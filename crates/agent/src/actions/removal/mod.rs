@@ -140,12 +140,19 @@ impl Remover {
 }
 
 /// A file that stays although its rule has lost it is reported once. With staging, it is listed as a leftover.
-fn report_spared(run: &mut Run<'_>, Candidate { path, cause, .. }: &Candidate, verdict: &Verdict) {
+fn report_spared(run: &mut Run<'_>, Candidate { path, cause, entry }: &Candidate, verdict: &Verdict) {
     let why = match verdict {
         Verdict::Managed => "another rule manages it",
         Verdict::Kept(why) => why,
         _ => return,
     };
+    if entry.is_member
+        && !entry.created
+        && let Some(top) = run.effects.report.downloads.top_of(&path.to_string_lossy())
+    {
+        let why = "it has files that existed before its download";
+        return run.effects.ledger.progress().leave(Subject::file(Path::new(top)), why);
+    }
     let is_of_element = |rule: &Rule| rule.origin.as_ref().is_some_and(|origin| origin.set.is_some());
     if !matches!(cause, Cause::Former { .. }) && !is_destination(run, path, is_of_element) {
         let text = format_args!("{} {}, but was not removed: {why}", path.display(), cause.text());

@@ -7,7 +7,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::special;
 use crate::Run;
-use crate::actions::copy::context::{CopyContext, missing};
+use crate::actions::copy::context::{CopyContext, is_as_released, missing};
 use crate::actions::copy::held;
 use crate::actions::copy::options::Compare;
 use crate::actions::copy::preview;
@@ -162,6 +162,12 @@ fn fetch(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, old: Option
     }
     if !is_update {
         copy.note_created(item);
+    }
+    if let Some(old) = old.filter(|_| item.is_member() && !is_as_released(run, &path)) {
+        run.effects
+            .report
+            .downloads
+            .note_local_file(&path.to_string_lossy(), old.mode() & 0o004 == 0);
     }
     copy.auto_define(run, &path);
     if copy.dry && !copy.validates_preview(run) {

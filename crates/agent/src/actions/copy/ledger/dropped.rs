@@ -101,7 +101,7 @@ pub struct Listed<'a> {
     pub provider: &'a Provider,
     pub taken: &'a TakenPaths,
     pub downloads: &'a [BString],
-    /// The members of the downloads that others have replaced.
+    /// The members of downloads that have given way to another class.
     pub replaced: &'a HashSet<BString>,
     pub links: &'a mut HostLinks,
 }
