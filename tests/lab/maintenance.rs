@@ -317,6 +317,18 @@ fn no_host_stops_its_service_undrained() {
         }
     }
     assert_eq!(boots(&lab), [2, 2]);
-    lab.ok("b", "cfagent --drain && cfagent -qK");
+    lab.ok("b", "cfagent --drain");
+    lab.ok("master", &(release("three") + " 2>&1 | grep 'it would drain a'"));
+    lab.ok(
+        "master",
+        "! cexec --reboot -w a,b && cexec --reboot --plan -w a | grep 'drain, reboot, check, undrain'",
+    );
+    assert_eq!(boots(&lab), [2, 2]);
+    lab.ok("b", "cfagent -qK");
     lab.ok("master", "cfshow --fleet | grep 'service app is drained on b'");
+    lab.ok("master", "cfrun --exit-status --allow-stopped");
+    lab.ok(
+        "b",
+        "test -e /etc/app.out && cfagent --undrain && test ! -e /etc/app.out",
+    );
 }

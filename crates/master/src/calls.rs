@@ -2,6 +2,7 @@
 
 mod connector;
 pub mod events;
+pub(crate) mod health;
 
 use std::borrow::Cow;
 use std::hash::{BuildHasher, RandomState};

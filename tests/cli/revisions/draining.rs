@@ -52,9 +52,27 @@ fn drained_host_goes_first() {
     let site = site(2);
     report(&site, 1, Some(true));
     site.write(MOTD, "two");
-    site.hook(1, "rm hook; exit 1");
+    site.hook(1, "case $* in *--health) ;; *) rm hook ;; esac; exit 1");
     site.cfrun(&["--batch", "2"]).code(1);
     assert!(site.calls(0).is_empty());
+}
+
+#[test]
+fn rollout_spares_the_last_host_in_service() {
+    let site = site(2);
+    (0..2).for_each(|client| report(&site, client, Some(false)));
+    site.hook(1, "echo 'drained until --undrain: shop'");
+    site.write("master_files/all/etc/issue", "two");
+    site.cfrun(&["--batch", "1"]).success();
+    site.write(MOTD, "two");
+    site.cfrun(&["--batch", "1"])
+        .code(1)
+        .stderr(contains("it would drain 127.0.0.2"));
+    assert_eq!(site.motds(), ["one"; 2]);
+    site.hook(1, "echo 'in service: shop'; echo 'service shop: it is not running'");
+    site.cfrun(&["--batch", "1"])
+        .success()
+        .stderr(contains("batch 1 of 2: 127.0.0.3"));
 }
 
 #[test]
@@ -99,6 +117,7 @@ fn incomplete_download_gets_no_step_and_no_restart() {
     let class = dsau::policy::changed_classes(at("copy/shop").as_os_str().as_encoded_bytes()).next();
     let rules = format!(
         "copy: {} dest=$(root)/copy classdirs=true server={SERVER}
+         files: $(root)/copy/shop mode=a+r recurse=inf action=fixplain
          services: shop watch=$(root)/copy/shop onchange=restart settle=0
          shellcommands: {}:: \"$(root)/etc/init.d/shop step\"",
         site.path("master_files").display(),
@@ -120,6 +139,13 @@ fn incomplete_download_gets_no_step_and_no_restart() {
     assert_eq!(fs::read_to_string(at("copy/shop/version")).unwrap(), "1");
     site.hook(0, &hook);
     push().success();
+    // The mode of a file that the application has written needs no restart either.
+    fs::set_permissions(host.write("copy/shop/cache", ""), fs::Permissions::from_mode(0o600)).unwrap();
+    push().success();
+    assert_eq!(
+        fs::metadata(at("copy/shop/cache")).unwrap().permissions().mode() & 0o777,
+        0o644
+    );
     assert_eq!(
         fs::read_to_string(at("log")).unwrap(),
         "step 1\nrestart 1\nstep 2\nrestart 2\n"

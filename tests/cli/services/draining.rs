@@ -164,18 +164,58 @@ fn reload_and_start_need_no_drain() {
     assert_calls(&client, 0, "reload");
     fs::remove_file(client.w().join("running")).unwrap();
     release(&client, "new");
-    assert_calls(&client, 0, "start");
+    assert_calls(&client, 0, "start undrain:new");
 }
 
 #[test]
 fn stopped_service_is_drained_until_it_runs_again() {
     let client = usual();
     set_rules(&client, "services: any:: app state=stopped");
-    assert_calls(&client, 0, "drain:old stop");
+    assert_ran(&assert_calls(&client, 0, "drain:old stop"), 0, "stays drained");
+    assert_ran(&client.run(&["--health"]), 0, "stopped and drained: app");
     set_rules(&client, "");
     assert_calls(&client, 0, "");
     set_rules(&client, &draining());
     assert_calls(&client, 0, "start undrain:old");
+    set_rules(&client, "services: any:: app state=stopped");
+    assert_calls(&client, 0, "drain:old stop");
+    assert_ran(&client.run(&["--undrain"]), 0, "Undrained service app");
+    assert_calls(&client, 0, "undrain:old");
+}
+
+#[test]
+fn remaining_service_undrains_for_a_retired_one() {
+    for (is_running, expected) in [
+        (true, "drain:old stop undrain:old"),
+        (false, "drain:old stop start undrain:old"),
+    ] {
+        let client = usual();
+        support::write_program(
+            client.root().join("etc/init.d/store"),
+            &SCRIPT.replace("running", "store"),
+        );
+        if is_running {
+            client.file("store", "", 0o644);
+        }
+        set_rules(
+            &client,
+            &format!("services: app state=stopped store settle=0 health=/bin/true {DRAIN}"),
+        );
+        assert_ran(&client.run(&["-n"]), 0, "Need to undrain service store");
+        assert_calls(&client, 0, expected);
+        assert_eq!(client.run(&["--health"]).out.trim(), "in service: store");
+    }
+}
+
+#[test]
+fn release_whose_step_fails_is_never_started() {
+    let client = usual();
+    client.file("log", &format!("{LOG} && ! grep -q broken etc/a.conf"), 0o644);
+    release(&client, "broken");
+    assert_calls(&client, 1, "drain:old step:broken step:old undrain:old");
+    assert_ran(&assert_calls(&client, 1, ""), 1, "/bin/sh has not succeeded");
+    release(&client, "new");
+    assert_calls(&client, 0, "drain:old step:new restart undrain:new");
 }
 
 #[test]

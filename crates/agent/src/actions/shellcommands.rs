@@ -224,23 +224,43 @@ pub(super) fn repeat_triggered(run: &mut Run<'_>, restored: &BTreeSet<PathBuf>, 
     let classes = restored.iter().flat_map(|path| run.query.changed_classes(path));
     let mut classes: HashSet<BString> = classes.collect();
     for number in 0..run.query.all_rules().len() {
-        let rule = Rc::clone(&run.query.all_rules()[number]);
-        if rule.section != Section::ShellCommands || !owed::is_triggered_by(run, &rule, &classes) {
-            continue;
-        }
-        for (at, (object, other)) in commands(&run.query, &rule).into_iter().enumerate() {
-            let job = Job {
-                rule: Rc::clone(&rule),
-                id: (number, at),
-                object,
-                other,
-            };
-            let may_have_run = is_resumed && job.other.is_empty() && run.query.value_error(&rule).is_none();
-            if (may_have_run || owed::has_started(run, &job)) && repeat(run, &job) {
+        for job in triggered_jobs(run, number, &classes, is_resumed) {
+            if repeat(run, &job) {
                 classes.extend(run.query.class_list(&job, "define"));
             }
         }
     }
+}
+
+/// The program of a command that these classes have triggered, and that has not succeeded.
+pub(super) fn unfinished_step(run: &Run<'_>, mut classes: HashSet<BString>, is_resumed: bool) -> Option<String> {
+    for number in 0..run.query.all_rules().len() {
+        for job in triggered_jobs(run, number, &classes, is_resumed) {
+            if owed::is_unfinished(run, &job) {
+                return Some(program_of(&job.object.to_string()).into());
+            }
+            classes.extend(run.query.class_list(&job, "define"));
+        }
+    }
+    None
+}
+
+/// The commands of a rule that these classes have triggered.
+fn triggered_jobs(run: &Run<'_>, number: usize, classes: &HashSet<BString>, is_resumed: bool) -> Vec<Job> {
+    let rule = &run.query.all_rules()[number];
+    if rule.section != Section::ShellCommands || !owed::is_triggered_by(run, rule, classes) {
+        return Vec::new();
+    }
+    let job = |(at, (object, other))| Job {
+        rule: Rc::clone(rule),
+        id: (number, at),
+        object,
+        other,
+    };
+    let may_have_run = |job: &Job| is_resumed && job.other.is_empty() && run.query.value_error(rule).is_none();
+    let jobs = commands(&run.query, rule).into_iter().enumerate().map(job);
+    jobs.filter(|job| may_have_run(job) || owed::has_started(run, job))
+        .collect()
 }
 
 /// Returns whether the command has run and succeeded.

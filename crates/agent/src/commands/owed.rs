@@ -123,6 +123,13 @@ pub fn announce(run: &mut Run<'_>, due: &[Job]) {
     }
 }
 
+/// Whether a triggered command has failed or was cut off, in this run or an earlier one.
+pub fn is_unfinished(run: &Run<'_>, job: &Job) -> bool {
+    let id = id_of(&run.query, job);
+    triggers::read(&run.query.paths.state()).is_ok_and(|known| known.contains_key(&id))
+        && !run.effects.state.triggers.announced.contains(&id)
+}
+
 /// Whether this run has carried out a command.
 pub fn has_started(run: &Run<'_>, job: &Job) -> bool {
     run.effects.state.triggers.started.contains(&id_of(&run.query, job))

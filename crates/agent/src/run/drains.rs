@@ -9,7 +9,7 @@ use super::Effects;
 use crate::changes::Operation;
 use crate::reporting::event::ChangeKind;
 use crate::reporting::report::Level;
-use crate::services::drain::{Drainer, needs_drain};
+use crate::services::drain::{Drainer, Record, needs_drain};
 use crate::services::{Change, Failure, Files, Spec};
 use dsau_base::sys::Paths;
 
@@ -78,6 +78,16 @@ impl Effects<'_> {
         }
         // A restart without new files is owed for restored ones.
         self.drain(spec, paths, spec.running && files != Files::New)
+    }
+
+    /// See [`Record::note_start`].
+    pub(crate) fn owe_undrain_after_start(&mut self, spec: &Spec, paths: &Paths) -> io::Result<()> {
+        self.state.drains.started.insert(spec.key().into());
+        if self.dry {
+            Ok(())
+        } else {
+            Record::note_start(&paths.state(), spec)
+        }
     }
 
     fn drain(&mut self, spec: &Spec, paths: &Paths, is_way_back: bool) -> Result<(), Failure> {

@@ -1,10 +1,10 @@
-//! Warns of a push without batches that may drain hosts. Only a host knows for certain which of its files change.
+//! The hosts that a push is likely to drain. Only a host knows for certain which of its files change.
 
 use std::collections::{BTreeSet, HashMap};
 
 use bstr::ByteSlice;
 
-use super::{Notice, Operator, Request};
+use super::{Pace, Request};
 use crate::fleet::NewestReports;
 use crate::history::{TreeState, place_of};
 use crate::staging::changes::{Change, Changes, Evidence, covering, name_of_rule};
@@ -12,24 +12,24 @@ use crate::staging::{Plan, Staging};
 use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_policy::{Outline, Rule, Section};
 
-pub(super) fn warn(
-    staging: &Staging<'_>,
-    plan: &Plan,
-    frozen: &TreeState,
-    request: &Request<'_>,
-    operator: &mut dyn Operator,
-) {
+pub(super) fn hosts<'r>(staging: &Staging<'_>, plan: &Plan, frozen: &TreeState, request: &Request<'r>) -> Vec<&'r str> {
     let outline = staging.outline(frozen);
-    if !outline.has_attribute("drain") {
-        return;
+    // A service that loses its rule is drained by the earlier one.
+    let earlier = BTreeSet::from_iter(request.hosts.iter().map(|host| plan.revision_before(host).number));
+    let had_rule = |number| {
+        staging
+            .tree_of(number)
+            .is_ok_and(|tree| staging.outline(&tree).has_attribute("drain"))
+    };
+    if !outline.has_attribute("drain") && !(request.pace == Pace::Batches && earlier.into_iter().any(had_rule)) {
+        return Vec::new();
     }
     let reports = NewestReports::read(staging.master()).unwrap_or_default();
     let mut changes = Changes::new(staging.master(), plan, usize::MAX);
     let (mut hosts, mut causes, mut known) = (Vec::new(), HashMap::new(), HashMap::new());
     for host in request.hosts {
-        let services = reports.of(host).unwrap_or_default().drains.into_iter();
-        let mut in_service = services.filter(|(_, is_drained)| !is_drained);
-        let may_drain = in_service.any(|(service, _)| {
+        let mut services = reports.of(host).unwrap_or_default().drains.into_keys();
+        let may_drain = services.any(|service| {
             let causes = causes
                 .entry(service.clone())
                 .or_insert_with(|| Causes::of(&service, &outline, frozen));
@@ -43,9 +43,7 @@ pub(super) fn warn(
         });
         hosts.extend(may_drain.then_some(*host));
     }
-    if !hosts.is_empty() {
-        operator.tell(Notice::Drains(&hosts));
-    }
+    hosts
 }
 
 /// What may restart or stop one service.

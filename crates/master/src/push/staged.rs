@@ -142,8 +142,12 @@ impl Prepared<'_> {
         if !request.is_partial {
             staging.forgive(&mut plan, &frozen)?;
         }
-        if request.pace == Pace::AtOnce {
-            super::draining::warn(staging, &plan, &frozen, request, operator);
+        if request.pace != Pace::Preview {
+            let hosts = super::draining::hosts(staging, &plan, &frozen, request);
+            if request.pace == Pace::AtOnce && !hosts.is_empty() {
+                operator.tell(Notice::Drains(&hosts));
+            }
+            self.draining = hosts.into_iter().map(String::from).collect();
         }
         plan.candidate = Some(frozen).filter(|_| revision.number == 0);
         self.start(staging, plan, request)?;

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use crate::calls::health::Availability;
 use crate::calls::{CallResult, Progress, Run};
 use crate::fleet::NewestReports;
 use crate::staging::{Plan, Staging};
@@ -48,21 +49,18 @@ pub(crate) struct DrainLimit {
     /// The hosts of rules that name their services by a variable, which may be an empty list. They become a pool when one of them
     /// reports a new service.
     of_variables: Vec<BTreeSet<usize>>,
-    /// The hosts that are drained, or have not answered.
+    /// The hosts that are drained or unhealthy, or have not answered.
     out: BTreeSet<usize>,
+    /// Those of them that no call will bring back.
+    absent: BTreeSet<usize>,
 }
 
 impl DrainLimit {
     pub fn new(staging: &Staging<'_>, plan: &Plan, run: &Run<'_>) -> DrainLimit {
-        let mut names = Vec::from_iter(run.hosts.iter().map(|host| host.name.as_str()));
-        let called = BTreeSet::from_iter(names.clone());
-        names.extend(
-            run.list
-                .hosts
-                .iter()
-                .map(|host| host.name.as_str())
-                .filter(|name| !called.contains(name)),
-        );
+        let called = BTreeSet::from_iter(run.hosts.iter().map(|host| &host.name));
+        let others = run.list.hosts.iter().filter(|host| !called.contains(&host.name));
+        let hosts = Vec::from_iter(run.hosts.iter().copied().chain(others));
+        let names = Vec::from_iter(hosts.iter().map(|host| host.name.as_str()));
         let (mut limit, rules) = (DrainLimit::default(), hosts_of_rules(staging, plan, &names));
         if rules.is_empty() {
             return limit;
@@ -82,7 +80,27 @@ impl DrainLimit {
                 limit.out.extend(is_drained.then_some(host));
             }
         }
+        limit.survey(&run.of_others(&hosts), run.hosts.len());
         limit
+    }
+
+    /// A host may have been drained, or its service may have crashed, since its last report. The first `called` hosts get a run.
+    fn survey(&mut self, run: &Run<'_>, called: usize) {
+        let pools = self
+            .of_services
+            .values()
+            .filter(|pool| pool.first().is_some_and(|host| *host < called));
+        let hosts = Vec::from_iter(BTreeSet::from_iter(pools.flatten().copied()));
+        run.each(&hosts, &|host| run.availability(host), &mut |progress| match progress {
+            Progress::Ended(host, Some(Availability::InService)) => drop(self.out.remove(&host)),
+            Progress::Ended(host, Some(availability)) => {
+                self.out.insert(host);
+                if availability == Availability::Absent || host >= called {
+                    self.absent.insert(host);
+                }
+            }
+            _ => {}
+        });
     }
 
     fn pools_of(&self, host: usize) -> impl Iterator<Item = &BTreeSet<usize>> {
@@ -136,13 +154,36 @@ impl DrainLimit {
         })
     }
 
-    /// Those of these hosts that are the last of a pool of several to be in service.
-    fn last_in_service(&self, hosts: &[usize]) -> Vec<usize> {
-        let is_last = |host: &usize| {
-            self.pools_of(*host)
-                .any(|pool| pool.len() > 1 && pool.difference(&self.out).eq([host]))
+    /// Whether a host is the last of a pool of several to be in service.
+    pub fn is_last(&self, host: usize) -> bool {
+        self.is_last_without(host, &self.out)
+    }
+
+    /// Whether that holds even after all other hosts have been called.
+    pub fn stays_last(&self, host: usize) -> bool {
+        !self.out.contains(&host) && self.is_last_without(host, &self.absent)
+    }
+
+    fn is_last_without(&self, host: usize, out: &BTreeSet<usize>) -> bool {
+        self.pools_of(host)
+            .any(|pool| pool.len() > 1 && pool.difference(out).eq([&host]))
+    }
+
+    /// The fewest batches that the hosts in pools need.
+    pub fn batch_count(&self, hosts: &[usize]) -> usize {
+        let count = |pool: &BTreeSet<usize>| {
+            hosts
+                .iter()
+                .filter(|host| pool.contains(host))
+                .count()
+                .div_ceil((pool.len() / 2).max(1))
         };
-        hosts.iter().copied().filter(is_last).collect()
+        self.of_rules
+            .iter()
+            .chain(self.of_services.values())
+            .map(count)
+            .max()
+            .unwrap_or(0)
     }
 
     /// Takes as many hosts out of `rest` as may be called together.
@@ -180,7 +221,7 @@ impl DrainLimit {
     }
 
     pub fn warn_of_last(&self, run: &Run<'_>, batch: &[usize]) {
-        for host in self.last_in_service(batch) {
+        for host in batch.iter().copied().filter(|host| self.is_last(*host)) {
             (run.note)(
                 run.hosts[host],
                 "warning: it may be drained now, and the other hosts of its service are drained or do not answer",
@@ -242,6 +283,9 @@ mod tests {
         assert_eq!(batches(&[&[0, 1, 2, 9]], &[9]), "034 1 2");
         assert_eq!(batches(&[&[0, 1]], &[0, 1]), "0234 1");
         assert_eq!(batches(&[&[0, 1]], &[1]), "1234 0");
-        assert_eq!(limit(&[&[0, 1], &[2]], &[1]).last_in_service(&[0, 1, 2]), [0]);
+        assert_eq!(
+            [0, 1, 2].map(|host| limit(&[&[0, 1], &[2]], &[1]).is_last(host)),
+            [true, false, false]
+        );
     }
 }

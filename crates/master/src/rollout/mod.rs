@@ -84,6 +84,8 @@ pub(crate) struct Rollout<'a> {
     pub batches: &'a Batches<'a>,
     /// Those of the revision.
     pub rules: SiteRules,
+    /// The hosts that this push is likely to drain.
+    pub draining: &'a BTreeSet<String>,
 }
 
 /// Why a rollout could not go on.
@@ -91,6 +93,8 @@ pub(crate) struct Rollout<'a> {
 pub enum RolloutError {
     #[error("no client is responding, so the revision cannot be tested")]
     NoHost,
+    #[error("it would drain {0}, and the other hosts of that service are drained, unhealthy or do not answer")]
+    LastInService(String),
     #[error(transparent)]
     Staging(#[from] StagingError),
 }
@@ -106,6 +110,7 @@ impl Rollout<'_> {
         let (mut rest, mut master) = self.probe(&mut drains, observe)?;
         let (own, sizes, clients) = (staging.master().clone(), &self.batches.sizes, rest.len());
         let all = Vec::from_iter(0..self.run.hosts.len());
+        self.spare_last(&all, |host| drains.stays_last(host))?;
         let limit = if self.rules.single_canary {
             1
         } else {
@@ -136,6 +141,8 @@ impl Rollout<'_> {
             } else {
                 canaries.next_batch(&mut rest, batch_size(sizes, index, clients, touched.len()), &drains)
             };
+            let count = count.max(index + 1 + drains.batch_count(&rest) + master.iter().len());
+            self.spare_last(&batch, |host| drains.is_last(host))?;
             staging.try_out(self.plan, &self.names(&batch), self.batches.confirm_timeout)?;
             observe(Event::Batch(index + 1, count, &batch));
             drains.warn_of_last(self.run, &batch);
@@ -198,6 +205,14 @@ impl Rollout<'_> {
             });
         }
         Ok(None)
+    }
+
+    /// Ends the rollout before it drains the last host of a service. The hosts of completed batches keep the revision.
+    fn spare_last(&self, hosts: &[usize], is_last: impl Fn(usize) -> bool) -> Result<(), RolloutError> {
+        let last = hosts
+            .iter()
+            .find(|host| self.draining.contains(self.name(**host)) && is_last(**host));
+        last.map_or(Ok(()), |host| Err(RolloutError::LastInService(self.name(*host).into())))
     }
 
     /// The clients that answer, and the master if it does.

@@ -26,7 +26,7 @@ pub fn facts(paths: &Paths) -> Result<Exit, Fail> {
     print(lines.into_iter().chain(reason))
 }
 
-/// Prints the result of a run with [`dsau_agent::RunOptions::checks_health`]. cexec(1) reads these lines.
+/// Prints the result of a run with [`dsau_agent::RunOptions::checks_health`]. cexec(1) and cfrun(8) read these lines.
 pub fn health(paths: &Paths, ending: &Ending) -> Result<Exit, Fail> {
     let pause = Pause::current(&paths.state(), clock::seconds()).map(|pause| pause.to_string());
     let drains = drain::states(&paths.state())
@@ -34,6 +34,7 @@ pub fn health(paths: &Paths, ending: &Ending) -> Result<Exit, Fail> {
         .map(|(service, state)| match state {
             DrainState::InService => format!("in service: {service}"),
             DrainState::Drained => format!("drained: {service}"),
+            DrainState::Retired => format!("stopped and drained: {service}"),
             DrainState::Held => format!("drained until --undrain: {service}"),
         });
     print(pause.into_iter().chain(drains).chain(ending.unhealthy.iter().cloned()))?;

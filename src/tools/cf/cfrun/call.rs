@@ -24,7 +24,7 @@ use dsau_master::attempts::{self, AttemptResult};
 use dsau_master::calls::{Connector, Lacks, MAX_PARALLEL, Run, default_parallel};
 use dsau_master::fleet::Archive;
 use dsau_master::push::{Kind, Pace, Prepared, Request, Source};
-use dsau_master::rollout::Batches;
+use dsau_master::rollout::{Batches, RolloutError};
 use dsau_master::staging::Staging;
 use dsau_master::{Master, PushLock};
 use dsau_site_check::Purpose;
@@ -308,9 +308,17 @@ impl<'a> Call<'a> {
         if given.exit_status && self.is_unrecorded.get() && self.pace != Pace::Preview {
             exit = Exit::Failed;
         }
-        ended
-            .map(|_| exit)
-            .map_err(|error| Fail::new(Exit::Failed, "rollout stopped").because(error))
+        ended.map(|_| exit).map_err(|error| {
+            let fail = Fail::new(Exit::Failed, "rollout stopped").because(&error);
+            match error {
+                RolloutError::LastInService(_) => fail
+                    .hint(
+                        "'cfagent --health' shows the state of a host; bring another one back, and repeat the command",
+                    )
+                    .hint("to accept the outage, push without --batch, and with --allow-stopped"),
+                _ => fail,
+            }
+        })
     }
 }
 

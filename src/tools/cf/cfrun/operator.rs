@@ -400,7 +400,7 @@ impl Operator for Terminal<'_> {
             }
             Notice::Drains(hosts) => {
                 stderr_line(&format!(
-                    "cfrun: warning: this push may drain {} all at once",
+                    "cfrun: warning: this push may drain {} without waiting for other hosts",
                     folded(hosts)
                 ));
                 stderr_line("  hint: --batch keeps half of the hosts of a service in service");

@@ -9,7 +9,7 @@ use crate::revisions::trial;
 use crate::run::StopReason;
 use crate::services::drain::{self, DrainState, Drainer, Record};
 use crate::services::{Spec, manager_of};
-use crate::{BadAttr, Outcome, Run};
+use crate::{BadAttr, Level, Outcome, Run};
 use dsau_policy::Phase;
 
 /// Whether this is the main phase of the host's own policy.
@@ -78,6 +78,18 @@ fn forecast(run: &mut Run<'_>) {
         .filter(|(_, state)| **state == DrainState::Drained)
         .map(|(key, _)| key);
     let mut keys = BTreeSet::from_iter(owed.chain(state.drains.results.keys()).cloned());
+    let is_retiring = state
+        .drainers
+        .iter()
+        .any(|drainer| !drainer.spec.running && state.drains.has_drained(drainer.spec.key()));
+    keys.extend(
+        state
+            .drainers
+            .iter()
+            .filter(|_| is_retiring)
+            .map(|drainer| drainer.spec.key().into()),
+    );
+    keys.extend(state.drains.started.iter().cloned());
     keys.retain(|key| states.get(key) != Some(&DrainState::Held));
     for retired in state.drainers.iter().filter(|drainer| !drainer.spec.running) {
         keys.remove(retired.spec.key());
@@ -110,6 +122,19 @@ fn undrain(run: &mut Run<'_>) -> io::Result<()> {
             }
         }
     }
+    for (key, _) in drain::states(&state)
+        .iter()
+        .filter(|(_, state)| **state == DrainState::Retired)
+    {
+        if run.effects.state.drains.results.contains_key(key) {
+            let fate =
+                "stopped and stays drained; 'cfagent --undrain' undrains it, and 'cfagent --dismiss' accepts this";
+            run.effects
+                .report
+                .say(Level::Silent, format_args!("Service {key} is {fate}"));
+            run.effects.changed(key, ChangeKind::Changed, fate);
+        }
+    }
     Ok(())
 }
 
@@ -120,8 +145,8 @@ fn report_undrained(run: &mut Run<'_>, key: &str) {
         format_args!("undrain service {key}"),
     );
     effects.changed(key, ChangeKind::Undrained, "");
-    // A drain of this run belongs to the promise that has needed it.
-    if !effects.state.drains.results.contains_key(key) {
+    // After a drain or a start in this run, it belongs to the promise of that.
+    if !effects.state.drains.results.contains_key(key) && !effects.state.drains.started.contains(key) {
         effects.count(Outcome::Repaired);
     }
 }

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use super::{digest_of_causes, other_rules, report};
 use crate::services::machine::{self, Action, Event, Load, State, Turn, Write};
-use crate::services::{self, AcceptedChecks, Activated, Failure, Files, Observed, Spec, Watch, cluster};
+use crate::services::{self, AcceptedChecks, Activated, Failure, Files, Observed, Spec, Step, Watch, cluster};
 use crate::{Level, Outcome, Run};
 
 /// How far the promise of a service has come.
@@ -183,10 +183,10 @@ impl Promise<'_, '_> {
         self.watch.observed = None;
         if files == Files::New
             && spec.running
-            && let Some(member) = self.missing_member()
+            && let Some(failure) = self.unfinished_release()
         {
             return Activated {
-                failure: Some(Failure::Incomplete(member)),
+                failure: Some(failure),
                 ..Activated::default()
             };
         }
@@ -199,6 +199,10 @@ impl Promise<'_, '_> {
             .remove(spec.key())
             .unwrap_or_default();
         let mut result = self.run.effects.activate(&spec, self.run.query.paths, change, files);
+        if spec.drains() && result.failure.is_none() && result.steps.contains(&Step::Start) {
+            let owed = self.run.effects.owe_undrain_after_start(&spec, self.run.query.paths);
+            self.attempt(owed);
+        }
         result.steps.splice(0..0, early.steps);
         result.failure = result.failure.or(early.failure);
         report::steps(self.run, &spec.name, &result.steps);

@@ -47,7 +47,10 @@ impl Effects<'_> {
         if change.may_be_held && self.holds_back(operation) {
             return Ok(false);
         }
-        self.drain_before_operation(operation)?;
+        let is_watched = !self.is_housekeeping(operation);
+        if is_watched {
+            self.drain_before_operation(operation)?;
+        }
         change
             .before
             .into_iter()
@@ -55,6 +58,7 @@ impl Effects<'_> {
         let old = operation.written().and_then(|at| self.object_at(at));
         match operation {
             Operation::Remove { at, is_dir } if change.is_recursive => self.remove_tree(at, is_dir, 0)?,
+            _ if !is_watched => self.apply_unwatched(operation)?,
             _ => self.apply_or_plan(operation, change.reports_backup)?,
         }
         change.after.into_iter().for_each(|notice| self.say_about(path, notice));
@@ -76,6 +80,27 @@ impl Effects<'_> {
             self.sync_directory(dir)?;
         }
         Ok(true)
+    }
+
+    /// Whether only mode or owner change, of something that a command or the application has put into a download. That is no new
+    /// release, and may happen in any scheduled run.
+    fn is_housekeeping(&self, operation: Operation<'_>) -> bool {
+        let Operation::Permissions { path, .. } = operation else {
+            return false;
+        };
+        self.report.action() != Some("copy")
+            && self.report.downloads.top_of(&path.to_string_lossy()).is_some()
+            && matches!(self.ledger.get(path), Ok(None))
+    }
+
+    /// Keeps a change from the journals of services.
+    fn apply_unwatched(&mut self, operation: Operation<'_>) -> io::Result<()> {
+        let undo = self.undo();
+        let journals = undo.service_journals();
+        journals.iter().for_each(|journal| undo.detach(journal));
+        let result = self.apply_or_plan(operation, false);
+        journals.iter().for_each(|journal| undo.attach(journal));
+        result
     }
 
     /// Makes the changes in a directory durable.

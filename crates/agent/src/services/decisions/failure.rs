@@ -15,6 +15,8 @@ pub enum Failure {
     Validate(Failed),
     /// This member of a download was not installed.
     Incomplete(String),
+    /// A command with this program, which the change has triggered, has failed or was cut off.
+    Command(String),
     Drain(Failed),
     Undrain(Failed),
     Step(Step, Failed),
@@ -55,7 +57,12 @@ impl Failure {
     pub fn precedes_load(&self) -> bool {
         matches!(
             self,
-            Failure::Validate(_) | Failure::Incomplete(_) | Failure::Drain(_) | Failure::Aborted(_) | Failure::Owner(_)
+            Failure::Validate(_)
+                | Failure::Command(_)
+                | Failure::Incomplete(_)
+                | Failure::Drain(_)
+                | Failure::Aborted(_)
+                | Failure::Owner(_)
         )
     }
 
@@ -71,6 +78,7 @@ impl Failure {
             Failure::Status(failed) => format!("cannot get its status ({})", failed.exit),
             Failure::Validate(failed) => format!("validation failed ({})", failed.exit),
             Failure::Incomplete(path) => format!("its download is incomplete: {path} was not installed"),
+            Failure::Command(program) => format!("the command {program} has not succeeded with its new files"),
             Failure::Drain(failed) => format!("drain failed ({})", failed.exit),
             Failure::Undrain(failed) => format!("undrain failed ({})", failed.exit),
             Failure::Step(step, failed) => format!("{} failed ({})", step.verb(), failed.exit),
@@ -105,6 +113,7 @@ impl Failure {
             | Failure::Blocked(..)
             | Failure::Aborted(_)
             | Failure::Owner(_)
+            | Failure::Command(_)
             | Failure::Incomplete(_) => &[],
             Failure::Died(_, log) | Failure::Down(log) | Failure::Restarts(_, log) | Failure::Skipped(_, log) => log,
             Failure::Part(failure) => failure.output(),

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::drainer::{Drainer, drain, serving_status};
 use super::record::Record;
-use super::undrain::{DrainError, undrain_all};
+use super::undrain::{DrainError, undrain, undrain_all};
 use dsau_base::sys::Paths;
 
 /// By the keys of the services.
@@ -21,8 +21,16 @@ pub fn hold(paths: &Paths) -> io::Result<Results> {
     Ok(results)
 }
 
-/// `cfagent --undrain`. A later run undrains the services that are not ready.
+/// `cfagent --undrain`. A later run undrains the services that are not ready. Retired services are undrained only if no other
+/// one is drained, so the end of a maintenance leaves them alone.
 pub fn release(paths: &Paths) -> io::Result<Results> {
+    let drained = Record::read(&paths.state())?.drained;
+    if drained.values().all(|drained| drained.is_retired) {
+        return Ok(drained
+            .into_iter()
+            .map(|(key, drained)| (key, undrain(&drained, &drained.spec, paths)))
+            .collect());
+    }
     set_held(paths, false)?;
     undrain_all(paths, &mut BTreeMap::new())
 }
@@ -34,10 +42,10 @@ pub fn before_undo(paths: &Paths, restored: &[PathBuf]) -> io::Result<Results> {
     })
 }
 
-/// `cfagent --dismiss`: forgets the owed undrain of services that have lost `drain=`, and returns their keys.
+/// `cfagent --dismiss`: forgets the owed undrain of services that are retired or have lost `drain=`, and returns their keys.
 pub fn dismiss(state: &Path) -> io::Result<Vec<String>> {
     let Record { rules, mut drained } = Record::read(state)?;
-    drained.retain(|key, drained| !(rules.contains_key(key) || drained.is_held || drained.is_retired));
+    drained.retain(|key, drained| drained.is_retired || !(rules.contains_key(key) || drained.is_held));
     Record::update(state, |record| {
         record.drained.retain(|key, _| !drained.contains_key(key))
     })?;

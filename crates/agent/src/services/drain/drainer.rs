@@ -1,7 +1,7 @@
 //! Decides whether a change interrupts a service, and drains it.
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use super::record::Record;
@@ -28,6 +28,8 @@ pub(crate) struct Drainer {
 pub(crate) struct Drains {
     /// By key.
     pub results: BTreeMap<String, Result<(), Failure>>,
+    /// The keys of the services with `drain=` that it has started.
+    pub started: BTreeSet<String>,
     /// A revision has been withdrawn, so a failure is only a warning.
     pub is_way_back: bool,
 }

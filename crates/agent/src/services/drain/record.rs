@@ -30,7 +30,7 @@ pub(super) struct Drained {
     pub owed: Vec<String>,
     /// By `cfagent --drain`.
     pub is_held: bool,
-    /// It is not meant to run. It is undrained if it runs again.
+    /// It is not meant to run, so no health check can bring it back.
     pub is_retired: bool,
 }
 
@@ -41,6 +41,8 @@ pub enum DrainState {
     Drained,
     /// Until `cfagent --undrain`.
     Held,
+    /// It was drained for its stop, and no other service has taken its place.
+    Retired,
 }
 
 impl Record {
@@ -71,6 +73,29 @@ impl Record {
         })
     }
 
+    /// A service that was down may be unknown to its balancer, or may replace one that was drained for its stop.
+    pub fn note_start(state: &Path, spec: &Spec) -> io::Result<()> {
+        Record::update(state, |record| record.add(spec))
+    }
+
+    /// The drain of a retired service may have taken the whole host out, so each remaining service owes its own undrain.
+    pub(super) fn set_retired(&mut self, key: &str, is_retired: bool) {
+        self.drained
+            .entry(key.into())
+            .and_modify(|drained| drained.is_retired = is_retired);
+        for rule in self.rules.clone().values().filter(|rule| is_retired && rule.running) {
+            self.add(rule);
+        }
+    }
+
+    /// After the undrain of a rule. It also counts for the retired services with the same commands.
+    pub(super) fn remove(&mut self, rule: &Spec) {
+        let is_covered =
+            |other: &Drained| other.is_retired && other.owed.iter().all(|command| rule.undrain.contains(command));
+        self.drained
+            .retain(|key, other| key != rule.key() && !is_covered(other));
+    }
+
     pub(super) fn add(&mut self, spec: &Spec) {
         let drained = self.drained.entry(spec.key().into()).or_default();
         drained.owed.retain(|command| !spec.undrain.contains(command));
@@ -79,7 +104,7 @@ impl Record {
     }
 }
 
-/// The services that are meant to run, and have `drain=` or are drained; by their keys. A run reports an unreadable record.
+/// The services that are drained, or are meant to run and have `drain=`; by their keys. A run reports an unreadable record.
 pub fn states(state: &Path) -> BTreeMap<String, DrainState> {
     let record = Record::read(state).unwrap_or_default();
     let running = record.rules.into_iter().filter(|(_, spec)| spec.running);
@@ -87,7 +112,9 @@ pub fn states(state: &Path) -> BTreeMap<String, DrainState> {
     for (key, drained) in record.drained {
         if drained.is_held {
             states.insert(key, DrainState::Held);
-        } else if !drained.is_retired {
+        } else if drained.is_retired {
+            states.insert(key, DrainState::Retired);
+        } else {
             states.insert(key, DrainState::Drained);
         }
     }

@@ -44,22 +44,16 @@ pub(crate) fn undrain_all(
     watches: &mut BTreeMap<String, Watch>,
 ) -> io::Result<BTreeMap<String, Result<(), DrainError>>> {
     let (state, mut results) = (paths.state(), BTreeMap::new());
+    note_retired(paths)?;
     let record = Record::read(&state)?;
-    for (key, drained) in record.drained.iter().filter(|(_, drained)| !drained.is_held) {
-        let rule = record.rules.get(key);
-        let status = manager_of(&drained.spec, paths).status();
-        let is_stopped = status.is_ok_and(|status| status.stopped);
-        let is_retired = is_stopped && rule.is_none_or(|rule| !rule.running);
-        Record::update(&state, |record| {
-            record
-                .drained
-                .entry(key.clone())
-                .and_modify(|drained| drained.is_retired = is_retired);
-        })?;
-        if !is_retired {
+    for (key, drained) in &record.drained {
+        if !drained.is_held && !drained.is_retired {
             let open = || Watch::open(&state, key, Scope::Below(Vec::new()));
             let watch = watches.entry(key.clone()).or_insert_with(open);
-            results.insert(key.clone(), check_readiness(drained, rule, watch, paths));
+            results.insert(
+                key.clone(),
+                check_readiness(drained, record.rules.get(key), watch, paths),
+            );
         }
     }
     let unready = record
@@ -78,6 +72,23 @@ pub(crate) fn undrain_all(
     Ok(results)
 }
 
+/// Finds the drained services that are stopped, and are meant to be.
+fn note_retired(paths: &Paths) -> io::Result<()> {
+    let record = Record::read(&paths.state())?;
+    for (key, drained) in record.drained.iter().filter(|(_, drained)| !drained.is_held) {
+        let is_stopped = || {
+            manager_of(&drained.spec, paths)
+                .status()
+                .is_ok_and(|status| status.stopped)
+        };
+        let is_retired = record.rules.get(key).is_none_or(|rule| !rule.running) && is_stopped();
+        if is_retired != drained.is_retired {
+            Record::update(&paths.state(), |record| record.set_retired(key, is_retired))?;
+        }
+    }
+    Ok(())
+}
+
 fn check_readiness(drained: &Drained, rule: Option<&Spec>, watch: &mut Watch, paths: &Paths) -> Result<(), DrainError> {
     // Another agent holds this lock from its drain to the end of its run.
     watch.lock()?;
@@ -93,7 +104,7 @@ fn check_readiness(drained: &Drained, rule: Option<&Spec>, watch: &mut Watch, pa
     }
 }
 
-fn undrain(drained: &Drained, rule: &Spec, paths: &Paths) -> Result<(), DrainError> {
+pub(super) fn undrain(drained: &Drained, rule: &Spec, paths: &Paths) -> Result<(), DrainError> {
     let run = |command: &String| quiet_command::shell(command.as_str(), rule.timeout);
     // The command of an earlier rule may have been replaced because it fails.
     for command in drained.owed.iter().filter(|command| !rule.undrain.contains(command)) {
@@ -102,7 +113,5 @@ fn undrain(drained: &Drained, rule: &Spec, paths: &Paths) -> Result<(), DrainErr
     for command in &rule.undrain {
         run(command).map_err(|failed| DrainError::Failed(Failure::Undrain(failed)))?;
     }
-    Ok(Record::update(&paths.state(), |record| {
-        drop(record.drained.remove(rule.key()))
-    })?)
+    Ok(Record::update(&paths.state(), |record| record.remove(rule))?)
 }

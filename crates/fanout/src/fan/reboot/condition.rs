@@ -119,6 +119,11 @@ impl Condition {
             .map(Cluster::name)
     }
 
+    /// Whether its turn drains it. A host that somebody else keeps drained stays so.
+    pub fn needs_drain(&self) -> bool {
+        !self.drains.is_empty() && !self.is_held
+    }
+
     /// The cluster packages that run on it.
     pub fn packages(&self) -> Vec<&str> {
         self.cluster.iter().flat_map(Cluster::own_packages).collect()

@@ -7,6 +7,9 @@ use super::{Condition, Ending, Progress, Settings, When};
 use crate::fan::State;
 use dsau_base::hosts::{BatchSizes, Host, HostName};
 
+const LAST_IN_SERVICE: &str =
+    "the other hosts of its service are drained; undrain one, or name only this host to accept the outage";
+
 /// A host at the beginning of a run.
 #[derive(Clone, Debug)]
 pub struct Entry {
@@ -81,6 +84,8 @@ impl Plan {
                 None => waiting.push(at),
             }
         }
+        // Their turns cost no requests, and may bring them back.
+        waiting.sort_by_key(|at| !entries[*at].condition().is_some_and(is_out_of_service));
         put_owners_last(entries, &mut waiting);
         let size = |index| sizes.size(index, all.len()).min(all.len());
         plan.batches = divide(entries, open, all, |_| all.len());
@@ -115,6 +120,7 @@ fn exclusion(entry: &Entry, entries: &[Entry], here: &Controller<'_>, settings: 
             failed("it has neither apt, dnf nor zypper".into())
         }
         Ok(condition) if !condition.tasks.is_empty() => failed(OTHER_TASK.into()),
+        Ok(condition) if is_last_in_service(condition, entries) => failed(LAST_IN_SERVICE.into()),
         Ok(condition) => {
             let obstacle = condition.cluster_obstacle()?;
             let mut peers = entries
@@ -143,6 +149,26 @@ fn put_owners_last(entries: &[Entry], hosts: &mut [usize]) {
 /// Hosts whose names differ only in their digits are likely to stand in for each other.
 fn kind(host: &Host) -> String {
     host.name.replace(|c: char| c.is_ascii_digit(), "")
+}
+
+fn is_out_of_service(condition: &Condition) -> bool {
+    condition
+        .drains
+        .values()
+        .any(|is_drained| *is_drained || !condition.unhealthy.is_empty())
+}
+
+/// Whether somebody else keeps all other hosts of one of its services drained. An unfinished turn may bring any host back.
+fn is_last_in_service(condition: &Condition, entries: &[Entry]) -> bool {
+    let is_last = |service: &String| {
+        let pool = entries
+            .iter()
+            .filter_map(Entry::condition)
+            .filter(|other| other.drains.contains_key(service));
+        let (held, others): (Vec<_>, Vec<_>) = pool.partition(|other| other.is_held);
+        !held.is_empty() && others.len() == 1
+    };
+    !condition.is_held && condition.drains.keys().any(is_last) && !entries.iter().any(|entry| entry.progress.is_drained)
 }
 
 /// Whether half of the hosts of each service with `drain=` stay in service if this host joins a batch. The first of a service always may.

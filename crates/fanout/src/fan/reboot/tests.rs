@@ -510,7 +510,8 @@ fn half_of_a_service_stays_undrained() {
     entries[4] = entry("db", "");
     assert_eq!(batches(&entries, "100%"), "a b db, c d");
     entries[3] = entry("d", "held shop");
-    assert_eq!(batches(&entries, "100%"), "a d db, b, c");
+    assert_eq!(batches(&entries, "100%"), "d a db, b, c");
+    assert_eq!(batches(&entries[2..], "100%"), "d db");
 }
 
 #[test]

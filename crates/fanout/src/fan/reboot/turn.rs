@@ -254,9 +254,8 @@ impl<M: Machine> Turn<'_, M> {
         }
     }
 
-    /// A host that somebody else keeps drained stays so.
     fn drain(&mut self, condition: &Condition) -> Result<(), State> {
-        if condition.drains.is_empty() || condition.is_held {
+        if !condition.needs_drain() {
             return Ok(());
         }
         self.progress.is_drained = true;

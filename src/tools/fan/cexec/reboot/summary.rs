@@ -70,10 +70,12 @@ fn steps(entry: &Entry, access: &Access<'_>) -> String {
         .then_some(if access.settings.upgrade { "upgrade" } else { "command" });
     let steps = [
         halt.as_deref(),
+        condition.needs_drain().then_some("drain"),
         command,
         reboot,
         (halt.is_some() || entry.progress.is_halted).then_some("join"),
         Some("check"),
+        (condition.needs_drain() || entry.progress.is_drained).then_some("undrain"),
     ];
     Vec::from_iter(steps.into_iter().flatten()).join(", ")
 }

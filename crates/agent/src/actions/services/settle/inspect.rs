@@ -5,8 +5,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::Promise;
+use crate::actions::shellcommands;
 use crate::services::machine::{Facts, Rejected};
-use crate::services::{Change, Inherited};
+use crate::services::{Change, Failure, Inherited};
 
 impl Promise<'_, '_> {
     pub(super) fn change_of(&self, paths: &BTreeSet<PathBuf>) -> Option<Change> {
@@ -64,8 +65,23 @@ impl Promise<'_, '_> {
         })
     }
 
+    /// Why the changed files must not be loaded: some have not arrived, or a command that they need has not succeeded.
+    pub(super) fn unfinished_release(&self) -> Option<Failure> {
+        if let Some(member) = self.missing_member() {
+            return Some(Failure::Incomplete(member));
+        }
+        // Policies without `drain=` may rely on a reload although the command for a single file has failed.
+        let skipped = usize::from(!self.spec.drains());
+        let classes = self
+            .changed
+            .iter()
+            .flat_map(|path| self.run.query.changed_classes(path).into_iter().skip(skipped));
+        shellcommands::unfinished_step(self.run, classes.collect(), self.watch.inherited == Inherited::Journal)
+            .map(Failure::Command)
+    }
+
     /// What a download lacks of which other members are among the changed paths.
-    pub(super) fn missing_member(&self) -> Option<String> {
+    fn missing_member(&self) -> Option<String> {
         let has_changed = |top: &Path| {
             self.changed
                 .range(top.to_path_buf()..)
