@@ -61,6 +61,7 @@ fn drained_host_goes_first() {
 fn rollout_spares_the_last_host_in_service() {
     let site = site(2);
     (0..2).for_each(|client| report(&site, client, Some(false)));
+    site.hook(0, "echo 'in service: shop'; echo 'stopped and drained: blog'");
     site.hook(1, "echo 'drained until --undrain: shop'");
     site.write("master_files/all/etc/issue", "two");
     site.cfrun(&["--batch", "1"]).success();

@@ -232,6 +232,26 @@ fn drain_by_hand_lasts_until_undrain() {
 }
 
 #[test]
+fn drain_by_hand_holds_crashed_and_new_services() {
+    let client = usual();
+    fs::remove_file(client.w().join("running")).unwrap();
+    assert_ran(&client.run(&["--drain"]), 0, "Drained service app");
+    assert_calls(&client, 0, "drain:old start");
+    support::write_program(
+        client.root().join("etc/init.d/store"),
+        &SCRIPT.replace("running", "store"),
+    );
+    set_rules(
+        &client,
+        &format!("services: app state=stopped store settle=0 health=/bin/true {DRAIN}"),
+    );
+    assert!(!client.run(&["-n"]).out.contains("undrain"));
+    assert_calls(&client, 0, "drain:old stop start");
+    assert_ran(&client.run(&["--undrain"]), 0, "Undrained service store");
+    assert_eq!(client.run(&["--health"]).out.trim(), "in service: store");
+}
+
+#[test]
 fn shared_undrain_waits_for_all_its_services() {
     let client = usual();
     support::write_program(client.root().join("etc/init.d/proxy"), SCRIPT);

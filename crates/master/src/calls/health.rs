@@ -28,7 +28,7 @@ impl Run<'_> {
         };
         let states = pairs().filter_map(|(state, service)| match state {
             "in service" if !is_unhealthy(service) => Some(Availability::InService),
-            "in service" | "drained" | "stopped and drained" => Some(Availability::Out),
+            "in service" | "drained" => Some(Availability::Out),
             "drained until --undrain" => Some(Availability::Absent),
             _ => None,
         });

@@ -378,7 +378,7 @@ impl Sources {
         if report.pause.is_some() {
             view.revision = view.runs.iter().rev().find_map(|run| run.revision);
         }
-        view.drained = report.drained().cloned().collect();
+        view.drained = report.drained().chain(&report.retired_drains).cloned().collect();
         view.pause = stored.pause(self.now);
         let age = u64::try_from(self.now / 1000 - stored.received).unwrap_or(0);
         view.facts = report.facts.clone().map(|facts| facts.aged(age));

@@ -73,6 +73,9 @@ pub struct RunReport {
     /// The services with `drain=`, each with whether it is drained.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub drains: BTreeMap<String, bool>,
+    /// Services that were drained and then stopped for good. They are not in `drains`, since they do not take their host out.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub retired_drains: Vec<String>,
     /// The host is a cluster node, and has the unit of a package that does not run on it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_standby: bool,
@@ -176,7 +179,12 @@ impl RunReport {
         self.drains = all.into_iter().collect();
     }
 
-    /// The services that are drained.
+    pub fn set_retired_drains(&mut self, all: impl IntoIterator<Item = String>) {
+        self.retired_drains = all.into_iter().take(MAX_NOTES).collect();
+        self.retired_drains.iter_mut().for_each(shorten);
+    }
+
+    /// The services that are drained, and are meant to come back.
     pub fn drained(&self) -> impl Iterator<Item = &String> {
         self.drains
             .iter()
@@ -312,6 +320,8 @@ impl RunReport {
         report.set_leftovers(leftovers);
         let drains = std::mem::take(&mut report.drains);
         report.set_drains(drains);
+        let retired = std::mem::take(&mut report.retired_drains);
+        report.set_retired_drains(retired);
         Some(report)
     }
 }

@@ -114,8 +114,14 @@ impl Recorder {
         report.dry = options.dry_run;
         report.unapplied &= !report.dry;
         report.is_standby = dsau_agent::cluster::is_standby(&self.paths);
-        let drains = drain::states(&self.paths.state()).into_iter();
-        report.set_drains(drains.map(|(service, state)| (service, state != DrainState::InService)));
+        let states = drain::states(&self.paths.state()).into_iter();
+        let (retired, drains): (Vec<_>, Vec<_>) = states.partition(|(_, state)| *state == DrainState::Retired);
+        report.set_retired_drains(retired.into_iter().map(|(service, _)| service));
+        report.set_drains(
+            drains
+                .into_iter()
+                .map(|(service, state)| (service, state != DrainState::InService)),
+        );
         report.not_concerned = ending.not_concerned;
         report.generations = Some(super::pending::report_of(ending));
         report.set_leftovers(ending.leftovers.iter().map(|leftover| Leftover {

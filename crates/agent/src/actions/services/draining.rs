@@ -73,6 +73,9 @@ pub(super) fn finish(run: &mut Run<'_>) {
 
 fn forecast(run: &mut Run<'_>) {
     let (state, states) = (&run.effects.state, drain::states(&run.query.paths.state()));
+    if states.values().any(|state| *state == DrainState::Held) {
+        return;
+    }
     let owed = states
         .iter()
         .filter(|(_, state)| **state == DrainState::Drained)
@@ -90,7 +93,6 @@ fn forecast(run: &mut Run<'_>) {
             .map(|drainer| drainer.spec.key().into()),
     );
     keys.extend(state.drains.started.iter().cloned());
-    keys.retain(|key| states.get(key) != Some(&DrainState::Held));
     for retired in state.drainers.iter().filter(|drainer| !drainer.spec.running) {
         keys.remove(retired.spec.key());
     }

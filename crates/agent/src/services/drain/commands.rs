@@ -12,9 +12,11 @@ use dsau_base::sys::Paths;
 /// By the keys of the services.
 type Results = BTreeMap<String, Result<(), DrainError>>;
 
-/// `cfagent --drain`: drains all running services. If that succeeds, no run undrains them.
+/// `cfagent --drain`: drains all services that run or are meant to. If that succeeds, no run undrains them.
 pub fn hold(paths: &Paths) -> io::Result<Results> {
-    let results = drain_where(paths, |drainer| serving_status(&drainer.spec, paths).is_some())?;
+    let results = drain_where(paths, |drainer| {
+        drainer.spec.running || serving_status(&drainer.spec, paths).is_some()
+    })?;
     if results.values().all(Result::is_ok) {
         set_held(paths, true)?;
     }

@@ -96,11 +96,14 @@ impl Record {
             .retain(|key, other| key != rule.key() && !is_covered(other));
     }
 
+    /// `cfagent --drain` holds the whole host, so it also holds a service that comes later.
     pub(super) fn add(&mut self, spec: &Spec) {
+        let is_held = self.drained.values().any(|drained| drained.is_held);
         let drained = self.drained.entry(spec.key().into()).or_default();
         drained.owed.retain(|command| !spec.undrain.contains(command));
         drained.owed.extend_from_slice(&spec.undrain);
         (drained.spec, drained.is_retired) = (spec.clone(), false);
+        drained.is_held = is_held;
     }
 }
 
