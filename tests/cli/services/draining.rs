@@ -76,6 +76,19 @@ fn release_and_rollback_are_drained() {
 }
 
 #[test]
+fn lock_does_not_hold_up_a_step() {
+    let client = host(|client| format!("control: IfElapsed = ( 0 )\n{PLAIN}{} ifelapsed=60", step(client)));
+    for version in ["two", "three"] {
+        release(&client, version);
+        client.run(&[]);
+        assert_eq!(calls(&client), format!("step:{version} restart"));
+    }
+    withdraw_last(&client);
+    client.run(&[]);
+    assert_eq!(calls(&client), "step:two restart");
+}
+
+#[test]
 fn new_and_removed_files_are_drained() {
     let client = usual();
     for content in [Some("x\n"), None] {

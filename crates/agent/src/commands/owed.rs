@@ -65,6 +65,11 @@ pub fn is_triggered_by(run: &Run<'_>, rule: &Rule, classes: &HashSet<BString>) -
             .eval(&|name| run.query.has(name) && !classes.contains(name) && !others.contains(name))
 }
 
+/// Whether the class of a directory has triggered a command. No lock holds it up, or a release would start without its step.
+pub fn is_release_step(run: &Run<'_>, rule: &Rule) -> bool {
+    rule.section == Section::ShellCommands && is_triggered_by(run, rule, &run.effects.state.triggers.of_directories)
+}
+
 /// The classes by which changes of this run have triggered a rule.
 pub fn triggers_of(run: &Run<'_>, rule: &Rule) -> Vec<BString> {
     if !is_triggered(run, rule) {

@@ -35,6 +35,8 @@ pub struct Owed {
 pub struct Triggers {
     /// The classes that changes of this run have defined.
     pub classes: HashSet<BString>,
+    /// The classes of the directories above the golden files that this run has changed.
+    pub of_directories: HashSet<BString>,
     /// Recorded by this run when their class was defined, and not started yet.
     pub announced: BTreeSet<CommandId>,
     /// Started by this run.

@@ -279,9 +279,12 @@ impl Run<'_> {
 
     /// After a golden file was created, changed or removed.
     pub fn define_changed(&mut self, path: &Path) {
-        for class in self.query.changed_classes(path) {
+        let classes = self.query.changed_classes(path);
+        for class in &classes {
             self.define(class.as_bstr());
         }
+        let triggers = &mut self.effects.state.triggers;
+        triggers.of_directories.extend(classes.into_iter().skip(1));
     }
 
     /// No step may run for a download that has arrived only in part. The run that completes it defines these classes again.

@@ -99,6 +99,7 @@ impl Schedule {
                 && elapsed < minutes
                 && !(is_urgent && self.is_due_when_pushed(run, action, job))
                 && !copies_revision(run, job)
+                && !owed::is_release_step(run, &job.rule)
             {
                 let object = RunState::shown(action.operator, job);
                 let text = format!("Nothing promised for [{object}] ({elapsed}/{minutes} minutes elapsed)");

@@ -14,7 +14,7 @@ use dsau_policy::{Outline, Rule, Section};
 
 pub(super) fn hosts<'r>(staging: &Staging<'_>, plan: &Plan, frozen: &TreeState, request: &Request<'r>) -> Vec<&'r str> {
     let outline = staging.outline(frozen);
-    // A service that loses its rule is drained by the earlier one.
+    // A service that is being retired is drained by its earlier rule.
     let earlier = BTreeSet::from_iter(request.hosts.iter().map(|host| plan.revision_before(host).number));
     let had_rule = |number| {
         staging

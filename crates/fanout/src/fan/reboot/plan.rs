@@ -158,15 +158,20 @@ fn is_out_of_service(condition: &Condition) -> bool {
         .any(|is_drained| *is_drained || !condition.unhealthy.is_empty())
 }
 
-/// Whether somebody else keeps all other hosts of one of its services drained. An unfinished turn may bring any host back.
+/// No turn will bring it back.
+fn stays_out(condition: &Condition) -> bool {
+    condition.is_held || (condition.pause.is_some() && is_out_of_service(condition))
+}
+
+/// Whether all other hosts of one of its services stay out. An unfinished turn may bring any host back.
 fn is_last_in_service(condition: &Condition, entries: &[Entry]) -> bool {
     let is_last = |service: &String| {
         let pool = entries
             .iter()
             .filter_map(Entry::condition)
             .filter(|other| other.drains.contains_key(service));
-        let (held, others): (Vec<_>, Vec<_>) = pool.partition(|other| other.is_held);
-        !held.is_empty() && others.len() == 1
+        let (out, others): (Vec<_>, Vec<_>) = pool.partition(|other| stays_out(other));
+        !out.is_empty() && others.len() == 1
     };
     !condition.is_held && condition.drains.keys().any(is_last) && !entries.iter().any(|entry| entry.progress.is_drained)
 }
@@ -178,12 +183,18 @@ fn can_drain(entries: &[Entry], host: usize, batch: &[usize]) -> bool {
         .into_iter()
         .flat_map(|condition| condition.drains.keys());
     services.all(|service| {
-        let is_drained = |at: usize| entries[at].condition()?.drains.get(service).copied();
-        let pool = Vec::from_iter((0..entries.len()).filter(|at| is_drained(*at).is_some()));
+        let is_out = |at: usize| {
+            let condition = entries[at].condition()?;
+            condition
+                .drains
+                .contains_key(service)
+                .then(|| is_out_of_service(condition))
+        };
+        let pool = Vec::from_iter((0..entries.len()).filter(|at| is_out(*at).is_some()));
         let out = pool
             .iter()
-            .filter(|at| **at == host || batch.contains(at) || is_drained(**at) == Some(true));
-        batch.iter().all(|at| is_drained(*at).is_none()) || out.count() <= pool.len() / 2
+            .filter(|at| **at == host || batch.contains(at) || is_out(**at) == Some(true));
+        batch.iter().all(|at| is_out(*at).is_none()) || out.count() <= pool.len() / 2
     })
 }
 

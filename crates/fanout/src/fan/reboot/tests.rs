@@ -512,6 +512,9 @@ fn half_of_a_service_stays_undrained() {
     entries[3] = entry("d", "held shop");
     assert_eq!(batches(&entries, "100%"), "d a db, b, c");
     assert_eq!(batches(&entries[2..], "100%"), "d db");
+    entries[3] = entry("d", "in-service shop\nunhealthy service shop\npause paused");
+    assert_eq!(batches(&entries, "100%"), "a db, b, c");
+    assert_eq!(batches(&entries[2..], "100%"), "db");
 }
 
 #[test]
