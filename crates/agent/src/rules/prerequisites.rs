@@ -29,5 +29,8 @@ pub fn contains(path: &Path) -> bool {
 
 /// Whether a path is a prerequisite, or a directory above one.
 pub fn overlaps(path: &Path) -> bool {
-    contains(path) || PATHS.iter().any(|top| Path::new(top).starts_with(path))
+    // This is asked for each file of a tree, and its first name rules out most.
+    let first = path.iter().nth(1).unwrap_or_default().as_encoded_bytes();
+    let mut candidates = PATHS.iter().filter(|top| top.as_bytes()[1..].starts_with(first));
+    candidates.any(|top| path.starts_with(top) || Path::new(top).starts_with(path))
 }

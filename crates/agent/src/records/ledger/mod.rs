@@ -102,7 +102,11 @@ fn key(path: &Path) -> String {
 }
 
 fn path_of(key: &str) -> PathBuf {
-    Vec::unescape_bytes(key).to_path_lossy().into()
+    if key.contains('\\') {
+        Vec::unescape_bytes(key).to_path_lossy().into()
+    } else {
+        key.into()
+    }
 }
 
 /// What the copies of this phase have shown. Only runs that compare with the ledger fill in the paths.
