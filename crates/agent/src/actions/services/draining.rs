@@ -103,9 +103,12 @@ fn forecast(run: &mut Run<'_>) {
 
 fn undrain(run: &mut Run<'_>) -> io::Result<()> {
     let (paths, state) = (run.query.paths, run.query.paths.state());
+    let mut specs = rules::applying(run);
+    specs.retain(|_, spec| spec.drains());
+    if specs.is_empty() && Record::read(&state).is_ok_and(|record| record == Record::default()) {
+        return Ok(());
+    }
     if is_main(run) {
-        let mut specs = rules::applying(run);
-        specs.retain(|_, spec| spec.drains());
         Record::set_rules(&state, &specs)?;
     }
     // An unfinished revert may have left a mixture of old and new files.
