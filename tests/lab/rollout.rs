@@ -62,10 +62,10 @@ fn bad_change_stops_at_the_first_host() {
     golden(&lab, "all/etc/release", "three");
     golden(&lab, "all/etc/new", "new");
     golden(&lab, "all/etc/site.nft", "typo");
-    stops(
-        &lab,
-        &["syntax error", "2 hosts were not touched", "not undone: shellcommands"],
-    );
+    lab.ok("client1", "nft add table inet marker");
+    stops(&lab, &["syntax error", "2 hosts were not touched"]);
+    // The command has run again with the old file, which flushes all tables.
+    assert_eq!(lab.ok("client1", "nft list tables").trim(), "");
     assert_eq!(everywhere(&lab, "/etc/new"), ["-"; 3]);
 
     let rule = format!("ip saddr {} drop", lab.address("master"));
