@@ -205,7 +205,7 @@ fn remaining_service_undrains_for_a_retired_one() {
         let client = usual();
         support::write_program(
             client.root().join("etc/init.d/store"),
-            &SCRIPT.replace("running", "store"),
+            SCRIPT.replace("running", "store"),
         );
         if is_running {
             client.file("store", "", 0o644);
@@ -252,7 +252,7 @@ fn drain_by_hand_holds_crashed_and_new_services() {
     assert_calls(&client, 0, "drain:old start");
     support::write_program(
         client.root().join("etc/init.d/store"),
-        &SCRIPT.replace("running", "store"),
+        SCRIPT.replace("running", "store"),
     );
     set_rules(
         &client,

@@ -21,7 +21,9 @@ pub(super) fn hosts<'r>(staging: &Staging<'_>, plan: &Plan, frozen: &TreeState, 
             .tree_of(number)
             .is_ok_and(|tree| staging.outline(&tree).has_attribute("drain"))
     };
-    if !outline.has_attribute("drain") && !(request.pace == Pace::Batches && earlier.into_iter().any(had_rule)) {
+    let may_drain =
+        outline.has_attribute("drain") || request.pace == Pace::Batches && earlier.into_iter().any(had_rule);
+    if !may_drain {
         return Vec::new();
     }
     let reports = NewestReports::read(staging.master()).unwrap_or_default();
