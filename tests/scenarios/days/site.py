@@ -204,6 +204,8 @@ class Site(Lab):
             line = f"cmrunnode; cmviewcl -n {host} | grep -E '^ *{host} +up +running'"
             wait_for(f"{host} to join the cluster", lambda: self.succeeds(host, line))
         wait_for(f"cfservd on {host}", lambda: self.succeeds(host, "ss -Hltn 'sport = 5308' | grep -q ."))
+        # An address resolution that began while the host was off would fail the next connection.
+        self.succeeds(self.master, "ip neigh flush all")
 
     def find_master(self, candidates: list[str]) -> None:
         """Waits until one of these members runs the package."""
