@@ -100,7 +100,7 @@ fn collect_files(dir: &Path, installed: &Path, files: &mut Vec<PathBuf>) {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             collect_files(&entry.path(), &path, files);
         } else {
-            for suffix in ["age", "cftemplate"] {
+            for suffix in ["age", "cftemplate", "cfdownload"] {
                 if path.extension().is_some_and(|extension| extension == suffix) {
                     path.set_extension("");
                 }
@@ -135,6 +135,16 @@ fn mentions(inputs: &Path, name: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn files_have_their_installed_names() {
+        for name in ["shop.cfdownload", "shop.cftemplate.age"] {
+            let (dir, mut files) = (tempfile::tempdir().unwrap(), Vec::new());
+            fs::write(dir.path().join(name), "").unwrap();
+            collect_files(dir.path(), Path::new("/opt"), &mut files);
+            assert_eq!(files, [Path::new("/opt/shop")]);
+        }
+    }
 
     #[test]
     fn files_of_a_namesake_are_not_leftovers() {
