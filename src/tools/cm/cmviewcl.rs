@@ -12,7 +12,7 @@ use dsau_cluster::configuration::Configuration;
 use dsau_cluster::engine::{Engine, LocalRunner};
 use dsau_cluster::history::{Event, History, Recorder};
 use dsau_cluster::node::fetch_history;
-use dsau_cluster::status::{self, Selection, history};
+use dsau_cluster::status::{self, DegradationKind, Selection, Summary, history};
 
 pub static TOOL: Tool = Tool {
     name: "cmviewcl",
@@ -169,14 +169,27 @@ fn state(site: &Site, options: &Options, selection: &Selection, events: &[&Event
     if options.metrics {
         return Ok(status::metrics(&status, selection, &details, &troubles, events));
     }
-    // Not in the table, which scripts read.
-    for trouble in &troubles {
-        stderr_line(&format!("{}: warning: {}", TOOL.name, trouble.what));
-        stderr_line(&format!("  hint: {}", trouble.hint));
+    if options.source.is_none() {
+        print_reasons(&Summary::of(&status, &details, &troubles), options.format);
     }
     Ok(if lines {
         status::lines(&status, selection, &details, &troubles)
     } else {
         status::table(&status, selection, detailed.then_some(&details))
     })
+}
+
+/// On standard error, because scripts read the table.
+fn print_reasons(summary: &Summary, format: Format) {
+    for reason in summary.reasons() {
+        // With the line format, `cexec --reboot` judges the states itself, and waits while any message begins with the tool's name.
+        let label = match (reason.kind, format) {
+            (DegradationKind::Trouble, _) | (DegradationKind::State, Format::Table) => "cmviewcl: warning",
+            (DegradationKind::State, Format::Line) => "warning",
+            (DegradationKind::Configured, Format::Line) => "note",
+            (DegradationKind::Configured, Format::Table) => continue,
+        };
+        stderr_line(&format!("{label}: {}", reason.what));
+        stderr_line(&format!("  hint: {}", reason.hint));
+    }
 }

@@ -16,7 +16,7 @@ use dsau_cluster::troubles::{self, Trouble};
 /// What cmviewcl(8) shows.
 pub(super) struct View {
     pub status: ClusterStatus,
-    /// Empty unless it was asked for.
+    /// What only the nodes know is missing, unless it was asked for.
     pub details: Details,
     pub troubles: Vec<Trouble>,
     /// With details: the votes that would be cast after the next failure.
@@ -95,6 +95,9 @@ impl View {
         }
         if detailed {
             view.add_details(site, &engine, state, &mut published);
+        } else {
+            view.details.packages =
+                status::details(&site.cluster, &site.packages, Some(state), &BTreeMap::new()).packages;
         }
         if state.quorate {
             view.troubles.extend(site.readiness(state, &published).troubles());

@@ -98,6 +98,8 @@ pub struct PackageDetail {
     pub style: &'static str,
     /// Whether its last change while it was running has failed.
     pub modification_failed: bool,
+    /// AUTO_RUN, as the package file has it.
+    pub starts_with_cluster: bool,
     /// FAILOVER_POLICY
     pub failover: &'static str,
     /// FAILBACK_POLICY
@@ -315,6 +317,7 @@ fn package_detail(
             let attribute = attributes::failed_modification(name);
             owners.iter().any(|owner| state.attribute(owner, &attribute).is_some())
         }),
+        starts_with_cluster: package.auto_run,
         failover: match package.failover_policy {
             FailoverPolicy::ConfiguredNode => "configured_node",
             FailoverPolicy::MinPackageNode => "min_package_node",

@@ -5,7 +5,7 @@ use std::fmt::{Display, Write};
 
 use serde_json::{Value, json};
 
-use super::summary::{Summary, word};
+use super::summary::{Degradation, Summary};
 use super::{ClusterStatus, Details, NodeStatus, PackageStatus, Selection};
 use crate::history::{Event, EventKind};
 use crate::troubles::Trouble;
@@ -51,12 +51,9 @@ pub fn json(
     troubles: &[Trouble],
     events: &[&Event],
 ) -> Value {
-    let summary = Summary {
-        cluster,
-        details,
-        troubles,
-    };
-    let node = |node: &NodeStatus| json!({"name": node.name, "status": node.status, "state": node.state, "summary": word(summary.is_node_ok(node))});
+    let summary = Summary::of(cluster, details, troubles);
+    let reason = |reason: &Degradation| json!({"message": reason.what, "hint": reason.hint});
+    let node = |node: &NodeStatus| json!({"name": node.name, "status": node.status, "state": node.state, "summary": summary.node(node)});
     let package = |package: &PackageStatus| {
         let detail = details.packages.get(&package.name);
         let services = detail.iter().flat_map(|detail| &detail.services);
@@ -68,7 +65,7 @@ pub fn json(
             "type": detail.map(|detail| detail.kind),
             "status": package.status,
             "state": package.state,
-            "summary": word(summary.is_package_ok(package)),
+            "summary": summary.package(package),
             "autorun": package.auto_run,
             "nodes": package.nodes,
             "services": services.collect::<Value>(),
@@ -78,12 +75,14 @@ pub fn json(
     json!({
         "name": cluster.name,
         "status": cluster.status,
-        "summary": word(summary.is_ok()),
+        "summary": summary.cluster(),
+        "reasons": summary.reasons().iter().map(reason).collect::<Value>(),
+        "ok": summary.is_ok(),
         "quorate": details.quorum.is_some_and(|quorum| quorum.quorate),
         "tolerated_failures": details.tolerated_failures,
         "nodes": nodes(cluster, selection).into_iter().map(node).collect::<Value>(),
         "packages": packages(cluster, selection).into_iter().map(package).collect::<Value>(),
-        "warnings": troubles.iter().map(|one| json!({"message": one.what, "hint": one.hint})).collect::<Value>(),
+        "warnings": summary.warnings().map(reason).collect::<Value>(),
         "events": events_json(events),
     })
 }
@@ -136,13 +135,9 @@ pub fn metrics(
     );
     out.sample(&[], details.tolerated_failures.unwrap_or_default());
     out.family("warnings", "The number of cmviewcl warnings.");
-    out.sample(&[], troubles.len());
-    let summary = Summary {
-        cluster,
-        details,
-        troubles,
-    };
-    out.family("ok", "Whether everything runs, and could fail over.");
+    let summary = Summary::of(cluster, details, troubles);
+    out.sample(&[], summary.warnings().count());
+    out.family("ok", "Whether everything runs that should, and could fail over.");
     out.sample(&[], u8::from(summary.is_ok()));
     out.family("node_up", "Whether the node is running in the cluster.");
     for node in nodes(cluster, selection) {

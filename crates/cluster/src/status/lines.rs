@@ -3,7 +3,7 @@
 use std::fmt::{Display, Write};
 
 use super::detail::{Details, NodeDetail, PackageDetail};
-use super::summary::{Summary, word};
+use super::summary::Summary;
 use super::{ClusterStatus, NodeStatus, PackageStatus, Selection};
 use crate::troubles::Trouble;
 
@@ -36,11 +36,7 @@ impl Lines {
 
 /// All lines.
 pub fn lines(cluster: &ClusterStatus, selection: &Selection, details: &Details, troubles: &[Trouble]) -> String {
-    let summary = Summary {
-        cluster,
-        details,
-        troubles,
-    };
+    let summary = &Summary::of(cluster, details, troubles);
     let mut out = Lines {
         text: String::new(),
         prefix: String::new(),
@@ -53,7 +49,7 @@ pub fn lines(cluster: &ClusterStatus, selection: &Selection, details: &Details, 
     if whole {
         out.say("name", &cluster.name);
         out.say("status", cluster.status);
-        out.say("summary", word(summary.is_ok()));
+        out.say("summary", summary.cluster());
         if let Some(quorum) = details.quorum {
             out.say("quorate", if quorum.quorate { "yes" } else { "no" });
             out.say("votes", quorum.votes);
@@ -82,7 +78,7 @@ pub fn lines(cluster: &ClusterStatus, selection: &Selection, details: &Details, 
         if !selection.nodes.is_empty() && !package.nodes.iter().any(|node| selection.nodes.contains(node)) {
             continue;
         }
-        let fill = |out: &mut Lines| package_lines(out, package, summary);
+        let fill = |out: &mut Lines| package_lines(out, package, details, summary);
         if one_package {
             out.selected(&package.name, fill)
         } else {
@@ -96,10 +92,10 @@ fn yes(yes: bool) -> &'static str {
     if yes { "yes" } else { "no" }
 }
 
-fn node_lines(out: &mut Lines, node: &NodeStatus, detail: Option<&NodeDetail>, summary: Summary<'_>) {
+fn node_lines(out: &mut Lines, node: &NodeStatus, detail: Option<&NodeDetail>, summary: &Summary) {
     out.say("status", node.status);
     out.say("state", node.state);
-    out.say("summary", word(summary.is_node_ok(node)));
+    out.say("summary", summary.node(node));
     let Some(detail) = detail else { return };
     out.say("stays_out", yes(detail.stays_out));
     if let Some((name, status, state)) = &detail.quorum_server {
@@ -124,15 +120,15 @@ fn node_lines(out: &mut Lines, node: &NodeStatus, detail: Option<&NodeDetail>, s
     }
 }
 
-fn package_lines(out: &mut Lines, package: &PackageStatus, summary: Summary<'_>) {
-    let Some(detail): Option<&PackageDetail> = summary.details.packages.get(&package.name) else {
+fn package_lines(out: &mut Lines, package: &PackageStatus, details: &Details, summary: &Summary) {
+    let Some(detail): Option<&PackageDetail> = details.packages.get(&package.name) else {
         return;
     };
     let enabled = |enabled: bool| if enabled { "enabled" } else { "disabled" };
     out.say("type", detail.kind);
     out.say("status", package.status);
     out.say("state", package.state);
-    out.say("summary", word(summary.is_package_ok(package)));
+    out.say("summary", summary.package(package));
     out.say("autorun", enabled(package.auto_run));
     if let Some(owner) = package.nodes.first() {
         out.say("owner", owner);

@@ -2,6 +2,7 @@
 
 mod detail;
 mod export;
+mod health;
 pub mod history;
 mod lines;
 mod scan;
@@ -10,8 +11,10 @@ mod table;
 
 pub use detail::{Details, NodeReport, Quorum, details};
 pub use export::{events_json, json, metrics};
+pub use health::{Health, HealthError, Reason, health};
 pub use lines::lines;
 pub use scan::scan;
+pub use summary::{Degradation, DegradationKind, Summary};
 pub use table::{Selection, table};
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,58 +1,187 @@
-//! The summary of the cluster, a node and a package: whether all is as it should be, also for the next failure.
+//! The reasons why the cluster, a node or a package is degraded. Every summary is derived from this list, so none is degraded without
+//! a reason.
 
 use super::{ClusterStatus, Details, NodeStatus, PackageStatus};
 use crate::troubles::Trouble;
 
-#[derive(Clone, Copy)]
-pub(super) struct Summary<'a> {
-    pub cluster: &'a ClusterStatus,
-    pub details: &'a Details,
-    pub troubles: &'a [Trouble],
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DegradationKind {
+    /// A [`Trouble`], which the states do not show.
+    Trouble,
+    /// A state other than the configured one, such as a halted node.
+    State,
+    /// A package is down as configured. This is no warning.
+    Configured,
 }
 
-pub(super) fn word(is_ok: bool) -> &'static str {
-    if is_ok { "ok" } else { "degraded" }
+/// One reason. It degrades the cluster, and its nodes and packages.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Degradation {
+    pub kind: DegradationKind,
+    pub what: String,
+    pub hint: String,
+    nodes: Vec<String>,
+    packages: Vec<String>,
 }
 
-impl Summary<'_> {
-    /// Everything runs, and there is no warning.
-    pub fn is_ok(&self) -> bool {
-        self.cluster.status == "up"
-            && self.troubles.is_empty()
-            && self.cluster.nodes.iter().all(|node| self.is_node_ok(node))
-            && self.cluster.packages.iter().all(|package| self.is_package_ok(package))
+impl Degradation {
+    fn new(kind: DegradationKind, trouble: Trouble) -> Degradation {
+        Degradation {
+            kind,
+            what: trouble.what,
+            hint: trouble.hint,
+            nodes: Vec::from_iter(trouble.node),
+            packages: Vec::from_iter(trouble.package),
+        }
     }
 
-    /// It runs, with all its networks.
-    pub fn is_node_ok(&self, node: &NodeStatus) -> bool {
-        let mut interfaces = self
-            .details
-            .nodes
-            .get(&node.name)
-            .into_iter()
-            .flat_map(|detail| &detail.interfaces);
-        node.state == "running"
-            && interfaces.all(|interface| interface.status == "up")
-            && self
-                .troubles
+    fn of_state(trouble: Trouble) -> Degradation {
+        Degradation::new(DegradationKind::State, trouble)
+    }
+}
+
+pub struct Summary(Vec<Degradation>);
+
+fn word(is_degraded: bool) -> &'static str {
+    if is_degraded { "degraded" } else { "ok" }
+}
+
+impl Summary {
+    pub fn of(cluster: &ClusterStatus, details: &Details, troubles: &[Trouble]) -> Summary {
+        let known = troubles.iter().cloned();
+        let mut reasons = Vec::from_iter(known.map(|trouble| Degradation::new(DegradationKind::Trouble, trouble)));
+        if cluster.status != "up" {
+            let what = format!("the status of the cluster is {}", cluster.status);
+            if cluster.nodes.iter().all(|node| node.status != "up") {
+                reasons.push(Degradation {
+                    nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
+                    packages: cluster.packages.iter().map(|package| package.name.clone()).collect(),
+                    ..Degradation::of_state(Trouble::new(what, "if it is halted, start it with 'cmruncl'"))
+                });
+                return Summary(reasons);
+            }
+            reasons.push(Degradation::of_state(Trouble::new(
+                what,
+                "it is up once enough nodes have joined",
+            )));
+        }
+        reasons.extend(cluster.nodes.iter().flat_map(|node| of_node(node, details)));
+        reasons.extend(
+            cluster
+                .packages
                 .iter()
-                .all(|trouble| trouble.node.as_ref() != Some(&node.name))
+                .flat_map(|package| of_package(package, details, troubles)),
+        );
+        Summary(reasons)
     }
 
-    /// It runs, and every node of its list could run it.
-    pub fn is_package_ok(&self, package: &PackageStatus) -> bool {
-        let mut nodes = self
-            .details
-            .packages
-            .get(&package.name)
-            .into_iter()
-            .flat_map(|detail| &detail.nodes);
-        package.state == "running"
-            && package.auto_run
-            && nodes.all(|node| node.up && node.switching)
-            && self
-                .troubles
-                .iter()
-                .all(|trouble| trouble.package.as_ref() != Some(&package.name))
+    pub fn reasons(&self) -> &[Degradation] {
+        &self.0
     }
+
+    /// The reasons that deserve an alarm.
+    pub fn warnings(&self) -> impl Iterator<Item = &Degradation> {
+        self.0
+            .iter()
+            .filter(|reason| reason.kind != DegradationKind::Configured)
+    }
+
+    /// The value for monitoring.
+    pub(super) fn is_ok(&self) -> bool {
+        self.warnings().next().is_none()
+    }
+
+    pub(super) fn cluster(&self) -> &'static str {
+        word(!self.0.is_empty())
+    }
+
+    pub(super) fn node(&self, node: &NodeStatus) -> &'static str {
+        word(self.0.iter().any(|reason| reason.nodes.contains(&node.name)))
+    }
+
+    pub(super) fn package(&self, package: &PackageStatus) -> &'static str {
+        word(self.0.iter().any(|reason| reason.packages.contains(&package.name)))
+    }
+}
+
+/// A node should run, with all its networks.
+fn of_node(node: &NodeStatus, details: &Details) -> Vec<Degradation> {
+    let name = &node.name;
+    let reason = |what: String, hint: String| Degradation::of_state(Trouble::new(what, hint).of_node(name));
+    if node.state != "running" {
+        let packages = details.packages.iter();
+        let listing = packages.filter(|(_, package)| package.nodes.iter().any(|node| node.name == *name && !node.up));
+        return vec![Degradation {
+            packages: listing.map(|(package, _)| package.clone()).collect(),
+            ..reason(
+                format!("node {name} is not running: its state is {}", node.state),
+                format!("'cmrunnode {name}' has it join the cluster"),
+            )
+        }];
+    }
+    let interfaces = details.nodes.get(name).into_iter().flat_map(|node| &node.interfaces);
+    let mut reasons = Vec::from_iter(interfaces.filter_map(|interface| match interface.status {
+        "up" => None,
+        "unknown" => Some(reason(
+            format!("node {name} does not answer over ssh, so it cannot be checked"),
+            format!("as root, 'ssh {name} true' shows why"),
+        )),
+        _ => Some(reason(
+            format!("the interface {} of node {name} is down", interface.name),
+            "check its link, or remove it from the cluster file".into(),
+        )),
+    }));
+    reasons.dedup();
+    reasons
+}
+
+/// A package should run, and be allowed to move to each node of its list.
+fn of_package(package: &PackageStatus, details: &Details, troubles: &[Trouble]) -> Vec<Degradation> {
+    let (name, detail) = (&package.name, details.packages.get(&package.name));
+    let reason = |what: String, hint: String| Degradation::of_state(Trouble::new(what, hint).of_package(name));
+    let is_halted = package.state == "halted" && !package.auto_run;
+    if is_halted && detail.is_some_and(|detail| !detail.starts_with_cluster) {
+        return vec![Degradation {
+            kind: DegradationKind::Configured,
+            ..reason(
+                format!("package {name} is down, as configured with 'auto_run no'"),
+                "dsau_cluster_ok in 'cmviewcl --metrics' does not count this".into(),
+            )
+        }];
+    }
+    let mut reasons = Vec::from_iter(match package.state {
+        "running" if package.auto_run => None,
+        "running" => Some(reason(
+            format!("package {name} will not fail over: its switching is disabled"),
+            format!("enable it with 'cmmodpkg -e {name}'"),
+        )),
+        "maintenance" => Some(reason(
+            format!("package {name} is in maintenance mode"),
+            format!("end it with 'cmmodpkg -m off {name}'"),
+        )),
+        _ if is_halted => Some(reason(
+            format!("package {name} is halted"),
+            format!("start it with 'cmmodpkg -e {name}', or set 'auto_run no' in its file if it should stay down"),
+        )),
+        state => Some(reason(
+            format!("the state of package {name} is {state}"),
+            format!("'cmviewcl --history -p {name}' shows what has happened"),
+        )),
+    });
+    for node in detail
+        .iter()
+        .flat_map(|detail| &detail.nodes)
+        .filter(|node| !node.switching)
+    {
+        let command = format!("'cmmodpkg -e -n {} {name}'", node.name);
+        // The warning about a failure on that node has said so.
+        if !troubles
+            .iter()
+            .any(|known| known.package.as_ref() == Some(name) && known.hint.ends_with(&command))
+        {
+            let what = format!("package {name} is disabled on node {}", node.name);
+            reasons.push(reason(what, format!("enable it with {command}")));
+        }
+    }
+    reasons
 }

@@ -351,3 +351,67 @@ fn selected_object_has_no_prefix() {
         assert!(all.contains(&format!("\npackage:B|{line}\n")), "{line}");
     }
 }
+
+#[test]
+fn degraded_has_a_reason() {
+    type Damage = fn(&mut ClusterStatus, &mut Details);
+    fn detail(details: &mut Details) -> &mut detail::PackageDetail {
+        details.packages.get_mut("B").unwrap()
+    }
+    fn link(details: &mut Details, status: &'static str) {
+        details.nodes.get_mut("h2").unwrap().interfaces[0].status = status;
+    }
+    let halt_node: Damage =
+        |cluster, details| (cluster.nodes[1].state, detail(details).nodes[1].up) = ("halted", false);
+    let park: Damage =
+        |cluster, details| (cluster.packages[0], detail(details).starts_with_cluster) = (package("B", None), false);
+    // The reason, whether h2 and B are degraded, and the value for monitoring.
+    let cases: [(Damage, &str, [bool; 3]); 9] = [
+        (
+            |cluster, _| cluster.status = "starting",
+            "cluster is starting",
+            [false, false, false],
+        ),
+        (halt_node, "h2 is not running", [true, true, false]),
+        (|_, details| link(details, "unknown"), "over ssh", [true, false, false]),
+        (|_, details| link(details, "down"), "eth0", [true, false, false]),
+        (
+            |cluster, _| cluster.packages[0].auto_run = false,
+            "switching",
+            [false, true, false],
+        ),
+        (
+            |_, details| detail(details).nodes[1].switching = false,
+            "on node h2",
+            [false, true, false],
+        ),
+        (
+            |cluster, _| cluster.packages[0].state = "failed",
+            "failed",
+            [false, true, false],
+        ),
+        (
+            |cluster, _| cluster.packages[0] = package("B", None),
+            "halted",
+            [false, true, false],
+        ),
+        (park, "as configured", [false, true, true]),
+    ];
+    for (damage, reason, expected) in cases {
+        let (mut cluster, mut details) = detailed(include_str!("../engine/recorded/failed.xml"));
+        details.nodes.remove("h1");
+        link(&mut details, "up");
+        assert_eq!(Summary::of(&cluster, &details, &[]).cluster(), "ok");
+        damage(&mut cluster, &mut details);
+        let document = json(&cluster, &Selection::default(), &details, &[], &[]);
+        assert_eq!(document["summary"], "degraded");
+        assert!(
+            document["reasons"][0]["message"].as_str().unwrap().contains(reason),
+            "{document}"
+        );
+        let [node, package] = [&document["nodes"][1], &document["packages"][0]].map(|it| it["summary"] == "degraded");
+        let health: Health = serde_json::from_value(document).unwrap();
+        assert_eq!([node, package, health.ok], expected, "{reason}");
+        assert_eq!(health.ok, health.reasons.is_empty());
+    }
+}
