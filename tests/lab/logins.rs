@@ -25,6 +25,12 @@ fn recorded_login_replaces_a_refused_one() {
         "echo 'classes: any:: web = ( client1 client2 client3 )' >>{INPUTS}/cf.main"
     ));
 
+    assert_eq!(
+        ok("setsid -w cexec -N --sudo -w @web 'echo $SUDO_USER'"),
+        "admin\n".repeat(3)
+    );
+    lab.ok("client3", "test ! -e /root/refused");
+
     for list in ["@web", "@cfrun", "client[1-3]", "client[1-3].lab.example.com"] {
         let ran = lab.sh("master", &format!("cexec -w {list} 'id -un >>/tmp/ran; exit 142'"));
         assert_eq!(ran.code, 142, "{}", ran.all());
@@ -57,7 +63,12 @@ fn recorded_login_replaces_a_refused_one() {
         assert_eq!(lab.sh("master", line).code, 142, "{line}");
     }
 
-    lab.ok("client2", "rm /root/.ssh/authorized_keys");
+    lab.ok("client2", "mv ~admin/.ssh{,.away}");
+    assert_eq!(
+        ok("setsid -w cexec --no-mux -N --sudo -w client2 'echo $SUDO_USER'"),
+        "root\n"
+    );
+    lab.ok("client2", "mv ~admin/.ssh{.away,}; rm /root/.ssh/authorized_keys");
     assert_eq!(ok("cexec --no-mux -N -w client2 id -un"), "admin\n");
 }
 

@@ -68,7 +68,7 @@ impl Survey {
         command: impl Fn(usize) -> Option<Arc<[OsString]>>,
     ) -> Result<Survey, Fail> {
         let stop = StopSignals::catch().map_err(cannot_run)?;
-        targets.choose_logins(&[], &stop)?;
+        targets.choose_logins(&[], &stop, false)?;
         let (mut jobs, mut labels) = (Vec::new(), Vec::new());
         for (at, (host, label)) in targets.hosts.iter().zip(targets.labels()).enumerate() {
             if let Some(command) = command(at) {

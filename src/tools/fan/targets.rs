@@ -198,7 +198,7 @@ impl Targets {
     }
 
     /// Decides which hosts get the login that csync_wizard has recorded. It must precede [`Targets::job`], and may contact hosts.
-    pub fn choose_logins(&self, gateways: &[Host], stop: &StopSignals) -> Result<(), Fail> {
+    pub fn choose_logins(&self, gateways: &[Host], stop: &StopSignals, uses_sudo: bool) -> Result<(), Fail> {
         if self.local {
             return Ok(());
         }
@@ -207,6 +207,7 @@ impl Targets {
             gateways,
             options: &self.options,
             stop,
+            uses_sudo,
         };
         let paths = Paths::from_env();
         let chosen = prober.choose(&self.hosts, &dsau_wizard::remembered_logins(&paths), &paths);

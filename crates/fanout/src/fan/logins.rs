@@ -72,7 +72,9 @@ impl Login {
 /// The search for the login of one host.
 struct Search<'a> {
     host: &'a Host,
-    recorded: Host,
+    /// What is tried first, and what is taken if that is refused.
+    first: Host,
+    fallback: Host,
     login: Login,
 }
 
@@ -84,8 +86,8 @@ enum Progress {
 }
 
 impl Search<'_> {
-    fn is_recorded(&self) -> bool {
-        self.login.destination(self.host) == self.recorded
+    fn is_fallback(&self) -> bool {
+        self.login.destination(self.host) == self.fallback
     }
 
     /// Moves on to the login that the result of a probe suggests.
@@ -99,8 +101,8 @@ impl Search<'_> {
         let has_domain = HostName::new(&self.host.name).short() != self.host.name;
         match cause {
             Cause::Busy | Cause::Lost | Cause::Resolve | Cause::Setup => Progress::Failed,
-            _ if self.login.port != self.recorded.port => {
-                self.login = Login::of(&self.recorded);
+            _ if self.login.port != self.fallback.port => {
+                self.login = Login::of(&self.fallback);
                 Progress::ProbeAgain
             }
             Cause::HostKeyUnknown if has_domain && !self.login.has_key_alias => {
@@ -108,7 +110,7 @@ impl Search<'_> {
                 Progress::ProbeAgain
             }
             Cause::Auth => {
-                self.login.user.clone_from(&self.recorded.user);
+                self.login.user.clone_from(&self.fallback.user);
                 Progress::Found
             }
             _ => {
@@ -125,6 +127,8 @@ pub struct Prober<'a> {
     pub gateways: &'a [Host],
     pub options: &'a Options,
     pub stop: &'a StopSignals,
+    /// The command runs under sudo, so a recorded user comes before root.
+    pub uses_sudo: bool,
 }
 
 impl Prober<'_> {
@@ -136,10 +140,21 @@ impl Prober<'_> {
             return Ok(chosen);
         }
         let mut cache = Cache::read(paths, self.ssh, self.gateways);
+        let avoids_root = self.uses_sudo && self.ssh.login_name().is_some_and(|name| name == "root");
         for (host, recorded) in candidates {
-            let login = cache.get(host, &recorded).unwrap_or_else(|| Login::of(host));
-            let search = Search { host, recorded, login };
-            if search.is_recorded() {
+            let (first, fallback) = if avoids_root && recorded.user != host.user {
+                (recorded.clone(), Host { user: None, ..recorded })
+            } else {
+                (host.clone(), recorded)
+            };
+            let login = cache.get(&first, &fallback).unwrap_or_else(|| Login::of(&first));
+            let search = Search {
+                host,
+                first,
+                fallback,
+                login,
+            };
+            if search.is_fallback() {
                 chosen.insert(host.clone(), search.login);
             } else {
                 pending.push(search);
@@ -153,7 +168,7 @@ impl Prober<'_> {
                         pending.push(search);
                         continue;
                     }
-                    Progress::Found => cache.insert(search.host, &search.recorded, &search.login),
+                    Progress::Found => cache.insert(&search.first, &search.fallback, &search.login),
                     Progress::Failed => {}
                 }
                 chosen.insert(search.host.clone(), search.login);

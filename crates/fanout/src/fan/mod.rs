@@ -56,7 +56,7 @@ pub use spool::Spool;
 pub use stop_signals::{Activity, StopSignals};
 pub use transcripts::{OutputGroup, Transcripts};
 pub use window::{default_window, widest_window};
-pub use wrapper::{CommandWrapper, OnDisconnect, PayloadSizes, SCRIPT_LIMIT, Sudo};
+pub use wrapper::{Audit, CommandWrapper, OnDisconnect, PayloadSizes, SCRIPT_LIMIT, Sudo};
 
 #[cfg(test)]
 mod copy_fixtures;

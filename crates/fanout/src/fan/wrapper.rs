@@ -3,12 +3,14 @@
 //! Everything is sent over standard input and kept there in files without a name. So nothing is visible in a process
 //! list, and there is no limit of length.
 
+mod audit;
 mod dialogue;
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
 
+pub use audit::Audit;
 pub use dialogue::Sudo;
 
 use super::spool::Spool;
@@ -32,6 +34,8 @@ pub struct CommandWrapper {
     pub user: Option<OsString>,
     /// Set `DSAU_HOME` to the home directory of the login; only with sudo.
     pub needs_home: bool,
+    /// What the host logs; only with sudo.
+    pub audit: Audit,
 }
 
 /// What becomes of the command when its connection ends.
@@ -76,6 +80,7 @@ impl CommandWrapper {
     /// The shell text that runs the command or the script.
     fn beginning(&self, words: &[OsString]) -> Vec<u8> {
         let mut text = include_bytes!("wrapper/prologue.sh").to_vec();
+        text.extend(self.log_line(words));
         if self.needs_home {
             text.extend(LOGIN_HOME.as_bytes());
         }
@@ -101,6 +106,13 @@ impl CommandWrapper {
         }
         text.extend(END.as_bytes());
         text
+    }
+
+    /// The shell text that logs the command, if it runs under sudo.
+    fn log_line(&self, words: &[OsString]) -> Vec<u8> {
+        let fields = |_| self.audit.fields(words, self.user.as_deref(), self.dir.as_deref());
+        let fields = self.sudo.as_ref().and_then(fields);
+        fields.map(|fields| audit::shell_line(&fields)).unwrap_or_default()
     }
 
     /// Runs the command in its directory and with its variables. A script must be open as descriptor 9.

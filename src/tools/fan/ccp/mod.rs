@@ -111,7 +111,9 @@ fn sudo<'p>(options: &Options, mut paths: impl Iterator<Item = &'p [u8]>) -> Res
     if !options.sudo && options.sudo_user.is_none() {
         return Ok(None);
     }
+    let tool = if options.rcopy { "ccp --rcopy" } else { "ccp" };
     Ok(Some(Sudo {
+        task: format!("{tool} {}", options.paths.join(OsStr::new(" ")).display()),
         password: password_prompt::ask_for_sudo()?,
         user: options.sudo_user.clone(),
         needs_home: paths.any(|path| !path.starts_with(b"/")),
@@ -231,7 +233,7 @@ pub(super) fn run(args: &[OsString], groups: &GroupsOf) -> Result<Exit, Fail> {
         Arc::make_mut(&mut targets.ssh).prefer_fast_cipher();
     }
     let stop = StopSignals::catch().map_err(cannot_run)?;
-    targets.choose_logins(&[], &stop)?;
+    targets.choose_logins(&[], &stop, options.sudo || options.sudo_user.is_some())?;
     let mut record = CopyReport::begin(&options, &targets, &paths);
     let status = if options.rcopy {
         rcopy::run(&options, &targets, &paths, &stop, &mut record)

@@ -163,8 +163,9 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         let why = "a command with --subst cannot be repeated with --env, --chdir, --sudo or --script";
         return Err(Fail::usage(why));
     }
-    if options.local {
-        wrap.script = options.reboot.upgrade_script().or(wrap.script);
+    if options.local && options.reboot.upgrade {
+        wrap.script = options.reboot.upgrade_script();
+        wrap.audit = dsau_fanout::fan::Audit::Task("cexec --upgrade".into());
     }
     let needs_command = !(interactive || options.reboot.upgrade || reboots && words.is_empty());
     if needs_command && script.is_none() && words.iter().all(|word| word.is_empty()) {

@@ -13,7 +13,7 @@ use dsau_base::diag::{Exit, Fail};
 use dsau_base::hosts::{self, Host};
 use dsau_base::text;
 use dsau_fanout::fan::history::RunReport;
-use dsau_fanout::fan::{CommandWrapper, Input, Job, OnDisconnect, SCRIPT_LIMIT, Spool};
+use dsau_fanout::fan::{Audit, CommandWrapper, Input, Job, OnDisconnect, SCRIPT_LIMIT, Spool};
 use dsau_fanout::ssh;
 
 #[derive(clap::Args)]
@@ -69,6 +69,9 @@ pub fn wrap(
     };
     let wrap = CommandWrapper {
         needs_home: false,
+        audit: path
+            .as_ref()
+            .map_or(Audit::Command, |path| Audit::Script(path.display().to_string())),
         script,
         env,
         dir: dir.or_else(|| retried?.chdir.as_ref().map(OsString::from)),

@@ -56,7 +56,7 @@ pub struct RunResult {
 impl Invocation<'_> {
     /// Runs a command on all hosts, shows the output and writes a report.
     pub fn run(&self, targets: &Targets, words: &[OsString], format: OutputFormat) -> Result<RunResult, Fail> {
-        targets.choose_logins(&self.gateways, &self.stop)?;
+        targets.choose_logins(&self.gateways, &self.stop, self.wrap.sudo.is_some())?;
         let jobs = remote_command::jobs(&self.options.command, targets, words, &self.wrap, self.subst)?;
         let started = jiff::Timestamp::now().to_string();
         let mut sink = self.output_sink(targets, format);

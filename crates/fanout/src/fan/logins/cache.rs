@@ -59,23 +59,23 @@ impl Cache {
         }
     }
 
-    fn key(&self, host: &Host, recorded: &Host) -> String {
-        format!("{host} {recorded} {}", self.context)
+    fn key(&self, host: &Host, fallback: &Host) -> String {
+        format!("{host} {fallback} {}", self.context)
     }
 
-    pub fn get(&self, host: &Host, recorded: &Host) -> Option<Login> {
+    pub fn get(&self, host: &Host, fallback: &Host) -> Option<Login> {
         self.entries
-            .get(&self.key(host, recorded))
+            .get(&self.key(host, fallback))
             .map(|entry| entry.login.clone())
     }
 
-    pub fn insert(&mut self, host: &Host, recorded: &Host, login: &Login) {
-        if *login != self.get(host, recorded).unwrap_or_else(|| Login::of(host)) {
+    pub fn insert(&mut self, host: &Host, fallback: &Host, login: &Login) {
+        if *login != self.get(host, fallback).unwrap_or_else(|| Login::of(host)) {
             let entry = Entry {
                 login: login.clone(),
                 found_at: clock::seconds(),
             };
-            self.entries.insert(self.key(host, recorded), entry);
+            self.entries.insert(self.key(host, fallback), entry);
             self.has_changed = true;
         }
     }

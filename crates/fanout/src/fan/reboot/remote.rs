@@ -13,8 +13,8 @@ use super::turn::{Action, BUSY, Depth, Machine, NOT_ROOT};
 use super::{Condition, Ending, Entry, Progress, Settings};
 use crate::fan::logins::Login;
 use crate::fan::{
-    self, CommandWrapper, HostOutput, Input, Job, OnDisconnect, Options, PayloadSizes, Report, Sink, Spool, State,
-    StopSignals, Stream,
+    self, Audit, CommandWrapper, HostOutput, Input, Job, OnDisconnect, Options, PayloadSizes, Report, Sink, Spool,
+    State, StopSignals, Stream,
 };
 use crate::ssh::{self, Cause, Ssh, SshFailure};
 use dsau_base::hosts::Host;
@@ -119,7 +119,14 @@ impl Access<'_> {
 
     /// Calls a function of host.sh.
     fn function(&self, call: &[&[u8]]) -> io::Result<Payload> {
+        let task = match call {
+            [] | [b"look" | b"clean_up", ..] => None,
+            [b"run_command", ..] => self.wrapper.audit.command(self.words),
+            [b"reboot_from", ..] => Some("reboot".into()),
+            [step, ..] => Some(format!("cexec step {}", step.as_bstr())),
+        };
         let wrapper = CommandWrapper {
+            audit: task.map_or(Audit::Nothing, Audit::Task),
             script: Some(host_script(call)),
             sudo: self.wrapper.sudo.clone(),
             ..CommandWrapper::default()
@@ -309,6 +316,7 @@ impl Machine for Remote<'_> {
             Action::Check => {
                 let wrapper = CommandWrapper {
                     script: None,
+                    audit: Audit::Command,
                     ..access.wrapper.clone()
                 };
                 let words = Vec::from_iter(access.settings.health.iter().map(OsString::from));

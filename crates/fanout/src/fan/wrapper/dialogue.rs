@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::fmt;
 use std::sync::Arc;
 
-use super::{CommandWrapper, OnDisconnect};
+use super::{Audit, CommandWrapper, OnDisconnect};
 use crate::fan::job::Input;
 use crate::fan::protocol::{HostProtocol, Piece, ProtocolFactory, Reply};
 
@@ -17,6 +17,8 @@ pub struct Sudo {
     pub user: Option<OsString>,
     /// See [`CommandWrapper::needs_home`].
     pub needs_home: bool,
+    /// What the host logs in the place of the command.
+    pub task: String,
 }
 
 impl Sudo {
@@ -28,6 +30,7 @@ impl Sudo {
             sudo: Some(self.password.clone()),
             user: self.user.clone(),
             needs_home: self.needs_home,
+            audit: Audit::Task(self.task.clone()),
             ..CommandWrapper::default()
         };
         let (payload, sizes) = wrapper.payload_bytes(command);

@@ -24,7 +24,7 @@ use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::{BatchSizes, Host, HostName};
 use dsau_fanout::fan::history::{HostFilter, OpenReport, RunReport};
 use dsau_fanout::fan::reboot::{Access, Controller, Entry, Phase, Plan, upgrade_script, wait_until_idle};
-use dsau_fanout::fan::{Report, State};
+use dsau_fanout::fan::{Audit, Report, State};
 use dsau_master::names::this_machine;
 use dsau_policy::facts::HostFacts;
 
@@ -109,13 +109,14 @@ pub fn run(
 
     // A shared connection does not notice at once that its host has rebooted.
     Arc::make_mut(&mut targets.ssh).multiplex = None;
-    targets.choose_logins(&[], stop)?;
+    targets.choose_logins(&[], stop, invocation.wrap.sudo.is_some())?;
     let mut ssh = Arc::clone(&targets.ssh);
     Arc::make_mut(&mut ssh).options.push("ControlPath=none".into());
     let fan_options = targets.options.clone();
     let mut wrapper = invocation.wrap.clone();
     if settings.upgrade {
         wrapper.script = Some(upgrade_script(settings.reboot_timeout));
+        wrapper.audit = Audit::Task("cexec --upgrade".into());
     }
     let access = Access {
         run_id: started.chars().filter(char::is_ascii_digit).collect(),
