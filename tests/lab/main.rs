@@ -1,6 +1,7 @@
 //! Tests on real hosts, each a set of namespaces. They need root, and skip without it or without a required tool.
 
 mod accounts;
+mod audit;
 mod behaviour;
 mod cluster_commands;
 mod cluster_csync;

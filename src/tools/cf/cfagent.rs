@@ -262,6 +262,7 @@ fn execute(args: &[OsString]) -> Result<Exit, Fail> {
         verbose: given.verbose || debug,
         no_warnings: given.no_warn || given.health,
         syslog: false,
+        syslog_changes: false,
         excerpts: std::io::stderr().is_terminal(),
     };
     let ask = PolicyQuery::new(given.lint, given.explain.as_deref(), given.json);

@@ -1,5 +1,6 @@
 //! `cfrun`: asks many cfservds to run their agent now.
 
+mod audit;
 mod call;
 mod check;
 mod fetching;
@@ -27,6 +28,7 @@ use clap::Args;
 
 use crate::tools::cf::policy_check;
 use crate::tools::{InstallDir, Tool};
+use audit::Audit;
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::BatchSizes;
 use dsau_base::hosts::{CfrunHost, CfrunHosts};
@@ -175,6 +177,19 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if let Some(answered) = history::answer(&given.pushes, given.json, given.show_private, &paths) {
         return answered;
     }
+    let audit = Audit::request(mode::kind(&given), mode::pace(&given, &options));
+    let ended = call_hosts(given, paths, options, classes, &audit);
+    audit.close(&ended);
+    ended
+}
+
+fn call_hosts(
+    given: Options,
+    paths: Paths,
+    options: Vec<BString>,
+    classes: Vec<BString>,
+    audit: &Audit,
+) -> Result<Exit, Fail> {
     let master = role::find_master(&paths)?;
     let (kind, pace) = (mode::kind(&given), mode::pace(&given, &options));
     let source::Turn {
@@ -187,6 +202,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         records: master.as_ref().map_or(paths.state(), |master| master.records().into()),
         master: locked,
         action: mode::Action::of(kind, locked.map(|(master, _)| master)),
+        audit,
         pace,
         given,
         paths,

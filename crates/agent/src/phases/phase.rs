@@ -39,6 +39,7 @@ impl AgentRun<'_> {
         let Some((mut parts, context)) = run.into_parts() else {
             return Err(EarlyExit(5));
         };
+        parts.report.flush_change_log();
         parts.report.tally = Tally::default();
         if phase == Phase::Update {
             // `update.conf` sets these for itself only.

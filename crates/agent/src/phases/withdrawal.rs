@@ -156,7 +156,13 @@ impl AgentRun<'_> {
             unfinished: Some(error),
             ..Withdrawal::default()
         });
+        // No policy has been read that could ask for it, so a revert is logged on every site.
+        let may_log = nix::unistd::geteuid().is_root() && !options.dry_run;
+        let logs_changes = std::mem::replace(&mut report.levels.syslog_changes, may_log);
         for number in &withdrawal.revisions {
+            if may_log {
+                report.log("LOG_NOTICE", &format!("revision {number} is withdrawn"));
+            }
             report.say(Level::Inform, format_args!("Reverting revision {number}"));
         }
         for (object, kind) in &withdrawal.changes {
@@ -173,6 +179,8 @@ impl AgentRun<'_> {
             found(report, object, What::Change(change), options.diff);
         }
         report.summarize_downloads();
+        report.flush_change_log();
+        report.levels.syslog_changes = logs_changes;
         // cfrun lists them at the end of a push.
         for line in withdrawal.remains.iter().filter(|_| !options.pushed) {
             report.error(format_args!("Not undone: {line}"));

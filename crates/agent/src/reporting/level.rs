@@ -25,6 +25,8 @@ pub struct Levels {
     pub no_warnings: bool,
     /// `Syslog = ( on )`; only root, never in a dry run.
     pub syslog: bool,
+    /// `SyslogChanges = ( on )`; likewise.
+    pub syslog_changes: bool,
     /// Show errors in a policy with their line and a caret: standard error is a terminal.
     pub excerpts: bool,
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use bstr::BString;
 
+use super::change_log::ChangeLog;
 use super::downloads::{Downloads, file_change};
 use super::event::{Digest, Event, Finding, PolicyFault, PromiseEvent, PromiseLog, What};
 use super::outcome::Tally;
@@ -107,6 +108,7 @@ pub struct Report<'a> {
     reported: std::collections::HashSet<String>,
     pub(crate) redaction: Redaction,
     pub(crate) downloads: Downloads,
+    change_log: ChangeLog,
 }
 
 impl<'a> Report<'a> {
@@ -119,6 +121,7 @@ impl<'a> Report<'a> {
             reported: std::collections::HashSet::new(),
             redaction: Redaction::default(),
             downloads: Downloads::default(),
+            change_log: ChangeLog::default(),
             sink,
             prefix: prefix.into(),
             levels,
@@ -151,6 +154,7 @@ impl<'a> Report<'a> {
 
     pub fn end_action(&mut self) {
         self.summarize_downloads();
+        self.flush_change_log();
         self.action = None;
         self.is_tentative = false;
     }
@@ -398,7 +402,16 @@ impl<'a> Report<'a> {
         }
     }
 
+    pub(crate) fn flush_change_log(&mut self) {
+        if let Some((priority, text)) = self.change_log.take() {
+            self.log(priority, &plain(&self.redaction.text(text)));
+        }
+    }
+
     fn send(&mut self, finding: &Finding, is_shown: bool) {
+        if self.levels.syslog_changes && self.rule.syslog != Some(false) && self.change_log.add(finding) {
+            self.flush_change_log();
+        }
         self.sink.finding(finding);
         if is_shown {
             self.sink.shown_change(finding);

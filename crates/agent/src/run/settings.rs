@@ -20,6 +20,7 @@ pub(super) fn apply(run: &mut Run<'_>) {
         query.context.define("opt_dry_run");
     }
     effects.report.levels.syslog = query.is_on("Syslog") && effects.may_log();
+    effects.report.levels.syslog_changes = query.is_on("SyslogChanges") && effects.may_log();
     let report = &mut effects.report;
     report.levels.inform |= query.is_on("Inform");
     report.levels.verbose |= query.is_on("Verbose");

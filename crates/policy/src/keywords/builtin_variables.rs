@@ -81,6 +81,7 @@ pub(crate) static SCALARS: &[&str] = &[
     "splaytime",
     "strictsite",
     "sync",
+    "syslogchanges",
     "syslogfacility",
     "timeout",
     "umask",

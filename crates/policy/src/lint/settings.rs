@@ -56,6 +56,7 @@ static SETTINGS: &[(&str, Values)] = &[
     ("showactions", SWITCH),
     ("splaytime", Values::Number),
     ("syslog", SWITCH),
+    ("syslogchanges", SWITCH),
     ("syslogfacility", Values::Words(FACILITIES)),
     ("timeout", Values::Number),
     ("umask", Values::Octal),

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bstr::BString;
 
+use super::audit::Audit;
 use super::mode::Action;
 use super::operator::{self, Terminal};
 use super::output::{Form, Printer};
@@ -38,6 +39,7 @@ pub struct Call<'a> {
     pub master: Option<(&'a Master, &'a PushLock)>,
     pub action: Action,
     pub pace: Pace,
+    pub audit: &'a Audit,
     /// Without staging a push goes on although its records have failed.
     pub is_unrecorded: Cell<bool>,
 }
@@ -151,7 +153,11 @@ impl<'a> Call<'a> {
             }
             results.revisions = Some(revisions);
             results.has_closing_line = is_readable || self.pace == Pace::Batches;
-            interrupt::watch(master, &hosts, results.finished());
+        }
+        self.audit.start(&host_names(&hosts), push.as_ref());
+        if !is_dry {
+            let staged = master.filter(|_| results.revisions.is_some());
+            interrupt::watch(staged, &hosts, results.finished(), self.audit.clone());
         }
         let exit = self.call(&run, results, push.as_mut());
         let old_hosts = old_hosts.into_inner().unwrap_or_default();
@@ -291,6 +297,11 @@ impl<'a> Call<'a> {
         results.flush();
         let is_stopped = !matches!(ended, Ok(None));
         let prefix = if is_stopped { "rollout stopped after " } else { "" };
+        self.audit.log(format_args!(
+            "ended: {prefix}{}{}",
+            results.summary(),
+            results.failed_hosts()
+        ));
         let has_failures = results.has_failures();
         if let Some(push) = push {
             let mut concluded = push.conclude(&format!("{prefix}{}", results.summary()), is_stopped, has_failures);

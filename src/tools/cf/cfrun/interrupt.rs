@@ -1,4 +1,4 @@
-//! Says which hosts have which revision when a signal ends a push.
+//! Logs that a signal ends a push. On a master with staging, it also says which hosts have which revision.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
+use super::audit::Audit;
 use crate::tools::cf::host_list::folded;
 use dsau_base::diag::stderr_line;
 use dsau_base::hosts::CfrunHost;
@@ -13,7 +14,7 @@ use dsau_master::Master;
 use dsau_master::staging::Targets;
 
 /// `finished` tells for each host whether it has run with its current target. A signal that is ignored, as under nohup(1), stays so.
-pub fn watch(master: &Master, hosts: &[&CfrunHost], finished: Arc<[AtomicBool]>) {
+pub fn watch(master: Option<&Master>, hosts: &[&CfrunHost], finished: Arc<[AtomicBool]>, audit: Audit) {
     let signals = [SIGINT, SIGTERM, SIGHUP]
         .into_iter()
         .filter(|signal| !is_ignored(*signal));
@@ -21,12 +22,15 @@ pub fn watch(master: &Master, hosts: &[&CfrunHost], finished: Arc<[AtomicBool]>)
     let Ok(mut signals) = signal_hook::iterator::Signals::new(signals) else {
         return;
     };
-    let (master, names): (_, Vec<String>) = (master.clone(), hosts.iter().map(|host| host.name.clone()).collect());
+    let (master, names): (_, Vec<String>) = (master.cloned(), hosts.iter().map(|host| host.name.clone()).collect());
     std::thread::spawn(move || {
         if let Some(signal) = signals.forever().next() {
-            stderr_line("cfrun: interrupted; repeat the command to finish");
-            if let Ok(Some(targets)) = Targets::read(&master) {
-                describe(&targets, &names, &finished);
+            audit.log(format_args!("interrupted by signal {signal}"));
+            if let Some(master) = master {
+                stderr_line("cfrun: interrupted; repeat the command to finish");
+                if let Ok(Some(targets)) = Targets::read(&master) {
+                    describe(&targets, &names, &finished);
+                }
             }
             let _ = signal_hook::low_level::emulate_default_handler(signal);
         }

@@ -8,7 +8,7 @@ use bstr::{BString, ByteSlice};
 
 use super::fetching::{Fetching, failed};
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_base::sys::{at::open_plain, replace};
+use dsau_base::sys::{accounts::caller, at::open_plain, replace};
 use dsau_base::text::{counted, read_to_limit};
 use dsau_download::{Fetched, Member};
 use dsau_policy::PolicyError;
@@ -101,6 +101,8 @@ fn pin(path: &Path) -> Result<(), Fail> {
             .ok_or_else(|| io::Error::other(format!("its {key} is not a plain string")));
         let written = new.and_then(|new| replace(path, &new, 0o644));
         written.map_err(|error| cannot("write", path)(error).hint(format!("it needs the line {line}")))?;
+        let file = std::path::absolute(path).unwrap_or_else(|_| path.into());
+        dsau_base::log::notice(c"cfrun", &format!("pin by {}: {} has {line}", caller(), file.display()));
     }
     let was = old.map(|old| {
         if old == fetched.pin {

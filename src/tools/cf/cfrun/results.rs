@@ -242,6 +242,14 @@ impl<'a> Results<'a> {
         self.outcome.summary(self.missing.len())
     }
 
+    /// The end of a sentence; empty if no host has failed.
+    pub fn failed_hosts(&self) -> String {
+        if self.outcome.failed.is_empty() {
+            return String::new();
+        }
+        format!("; not done: {}", names(self.hosts, &self.outcome.failed))
+    }
+
     /// Prints the failures and the summary.
     pub fn conclude(&self, options: &Options, stopped: Option<&Stopped>) -> Exit {
         let total = self.hosts.len() + self.missing.len();
