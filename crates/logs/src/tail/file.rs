@@ -24,6 +24,10 @@ const LINGER: Duration = Duration::from_secs(300);
 const LINGER_DELETED: Duration = Duration::from_secs(10);
 /// A watched file that is overwritten after this time without new lines is taken to have lost none.
 const QUIET: Duration = Duration::from_secs(10);
+/// How long a last line waits for its line feed. If the file has grown by whole [`BUFFER`]s, it waits for [`LINGER`]: the rest of
+/// the line is probably still in its program's buffer.
+const LINE_FEED_WAIT: Duration = Duration::from_secs(10);
+const BUFFER: u64 = 4096;
 
 /// After this time the kernel has written a line to the disk.
 const WRITEBACK: Duration = Duration::from_secs(60);
@@ -95,6 +99,8 @@ pub struct Followed {
     pub start: Vec<u8>,
     /// The line at the end that has no line feed yet.
     pub unfinished: Vec<u8>,
+    /// When that line is taken as it is, unless the file changes.
+    pub unfinished_due: Instant,
     /// When it was opened, rotated or closed, or last had new lines.
     pub changed: Instant,
     /// When it was opened or its end was last reached.
@@ -118,6 +124,7 @@ impl Followed {
             content: None,
             start: Vec::new(),
             unfinished: Vec::new(),
+            unfinished_due: Instant::now(),
             changed: Instant::now(),
             caught_up: Instant::now(),
             parent: None,
@@ -232,13 +239,15 @@ impl Followed {
         }
     }
 
-    /// Appends the entries for some new lines; with `is_last`, also for an unfinished one. Returns whether there may be more.
+    /// Appends the entries for some new lines; with `is_last` or after a wait, also for an unfinished one.
+    /// Returns whether there may be more.
     pub fn read(&mut self, is_last: bool, out: &mut Vec<u8>) -> io::Result<bool> {
         let Some(content) = &mut self.content else {
             return Ok(false);
         };
         let (metadata, progress, is_packed) = (content.metadata()?, &mut self.progress, content.is_packed());
         self.is_idle = progress.stamp == Some(stamp(&metadata));
+        let is_last = is_last || (self.is_idle && !self.unfinished.is_empty() && Instant::now() >= self.unfinished_due);
         if !self.is_idle || is_last {
             let view = content.view(progress.mark.offset, CHUNK)?;
             // If it was truncated just now, the next scan looks for the copy.
@@ -265,6 +274,11 @@ impl Followed {
                 (progress.stamp, progress.complete, self.unfinished) = (None, false, Vec::new());
                 return Ok(true);
             }
+            let growth = metadata
+                .len()
+                .saturating_sub(progress.stamp.map_or(0, |(size, ..)| size));
+            let is_buffered = growth > 0 && growth.is_multiple_of(BUFFER);
+            self.unfinished_due = Instant::now() + if is_buffered { LINGER } else { LINE_FEED_WAIT };
             (progress.stamp, self.unfinished) = (Some(stamp(&metadata)), rest.to_vec());
         }
         progress.complete = (progress.rotated || metadata.nlink() == 0) && self.unfinished.is_empty();

@@ -82,6 +82,7 @@ impl Host {
     fn wait(&mut self) {
         for file in self.tailer.iter_mut().flat_map(|tailer| &mut tailer.files) {
             file.changed = Instant::now().checked_sub(Duration::from_secs(11)).unwrap();
+            file.unfinished_due -= Duration::from_secs(11);
         }
         self.collect();
         self.collect();
@@ -90,6 +91,28 @@ impl Host {
     fn problems(&self) -> String {
         self.tailer.as_ref().unwrap().report.problems.join("\n")
     }
+}
+
+#[test]
+fn last_line_without_line_feed_arrives_once() {
+    let mut host = Host::new("logs");
+    for part in ["out of ", "memory"] {
+        host.append("a.log", part);
+        host.collect();
+        host.tailer = None;
+    }
+    host.collect();
+    assert!(host.lines.is_empty());
+    host.wait();
+    assert_eq!(host.lines, ["out of memory"]);
+    host.tailer = None;
+    host.collect();
+    host.append("a.log", &format!("{}buffer", "\n".repeat(4090)));
+    host.collect();
+    host.wait();
+    host.append("a.log", "ed\n");
+    host.collect();
+    assert_eq!(host.lines, ["out of memory", "buffered"]);
 }
 
 #[derive(Clone, Copy, Debug)]
