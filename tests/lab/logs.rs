@@ -160,7 +160,7 @@ fn lines_survive_a_power_cut(lab: &Lab) {
 /// Runs the two configurations of the guide. The server sends itself a message from an address without a name.
 fn rsyslog_receives_and_forwards(lab: &Lab) {
     let store = "module(load=\"imtcp\") input(type=\"imtcp\" port=\"514\")\n\
-        template(name=\"t\" type=\"string\" string=\"%hostname% %syslogseverity-text% %app-name% %msg%\\n\")\n\
+        template(name=\"t\" type=\"string\" string=\"%hostname% %pri-text% %structured-data% %app-name% %msg%\\n\")\n\
         action(type=\"omfile\" file=\"/var/log/store\" template=\"t\")\n";
     lab.write("web", "/etc/rsyslog.conf", store);
     lab.ok("web", "systemctl enable --now rsyslog");
@@ -176,7 +176,7 @@ fn rsyslog_receives_and_forwards(lab: &Lab) {
     lab.wait("log", "logger -n 10.77.0.9 --rfc3164 -p local0.err -t link port 7 is down; clog -w 10.77.0.9 -p err -t link -g '^port 7'");
     lab.wait(
         "web",
-        "grep -x '10.77.0.9 err link port 7 is down' /var/log/store && grep -x 'web notice test unseen' /var/log/store",
+        "grep -x '10.77.0.9 local0.err .*rsyslog.service.* link port 7 is down' /var/log/store && grep -x 'web user.notice .* test unseen' /var/log/store",
     );
     lab.ok("log", "systemctl stop rsyslog");
 }
