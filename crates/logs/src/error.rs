@@ -24,6 +24,8 @@ pub enum Error {
     },
     #[error("{}: invalid state file: {source}", path.display())]
     State { path: PathBuf, source: serde_json::Error },
+    #[error("{}: damaged lines of {day} could not be searched", dir.display())]
+    Damaged { dir: PathBuf, day: jiff::civil::Date },
     #[error("{} is not a clog directory", .0.display())]
     NoStore(PathBuf),
     #[error("another clogd is already collecting into {}", .0.display())]
@@ -46,7 +48,7 @@ impl Error {
 
     pub fn exit(&self) -> Exit {
         match self {
-            Error::Io { .. } | Error::State { .. } | Error::Locked(_) => Exit::Failed,
+            Error::Io { .. } | Error::State { .. } | Error::Damaged { .. } | Error::Locked(_) => Exit::Failed,
             _ => Exit::Policy,
         }
     }

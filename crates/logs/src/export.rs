@@ -27,6 +27,16 @@ pub enum Field {
     Unit,
     /// The unit that a message of systemd is about.
     ObjectUnit,
+    /// The unit of a process that has dumped core.
+    CrashedUnit,
+    /// The unit of the process that a daemon has named with `OBJECT_PID`.
+    ProcessUnit,
+    /// The same four for the service manager of a user.
+    UserUnit,
+    ObjectUserUnit,
+    CrashedUserUnit,
+    ProcessUserUnit,
+    Container,
     Transport,
     /// The number of messages that journald's rate limit dropped.
     Dropped,
@@ -58,6 +68,13 @@ const NAMES: [(&str, Field); Field::COUNT] = [
     ("_UID", Field::Uid),
     ("_SYSTEMD_UNIT", Field::Unit),
     ("UNIT", Field::ObjectUnit),
+    ("COREDUMP_UNIT", Field::CrashedUnit),
+    ("OBJECT_SYSTEMD_UNIT", Field::ProcessUnit),
+    ("_SYSTEMD_USER_UNIT", Field::UserUnit),
+    ("USER_UNIT", Field::ObjectUserUnit),
+    ("COREDUMP_USER_UNIT", Field::CrashedUserUnit),
+    ("OBJECT_SYSTEMD_USER_UNIT", Field::ProcessUserUnit),
+    ("CONTAINER_NAME", Field::Container),
     ("_TRANSPORT", Field::Transport),
     ("N_DROPPED", Field::Dropped),
     ("CLOG_FILE", Field::File),
@@ -73,7 +90,11 @@ const NAMES: [(&str, Field); Field::COUNT] = [
 impl Field {
     const COUNT: usize = Field::Namespace as usize + 1;
 
-    fn named(name: &[u8]) -> Option<Field> {
+    pub fn name(self) -> &'static str {
+        NAMES[self as usize].0
+    }
+
+    pub(crate) fn named(name: &[u8]) -> Option<Field> {
         Some(NAMES.iter().find(|(known, _)| known.as_bytes() == name)?.1)
     }
 }
@@ -83,7 +104,7 @@ pub(crate) fn put(field: Field, value: &[u8], out: &mut Vec<u8>) {
     if value.is_empty() {
         return;
     }
-    out.extend_from_slice(NAMES[field as usize].0.as_bytes());
+    out.extend_from_slice(field.name().as_bytes());
     if value.contains(&b'\n') {
         out.push(b'\n');
         out.extend_from_slice(&(value.len() as u64).to_le_bytes());

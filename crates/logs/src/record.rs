@@ -5,6 +5,8 @@
 //! TIME                        HOST FACILITY.PRIORITY SOURCE PROGRAM[PID]: MESSAGE
 //! ```
 //!
+//! Labels may follow the source: further journal fields by which an entry is found, as in `docker.service[CONTAINER_NAME=shop]`.
+//!
 //! Times have a fixed width, so they compare as bytes. Everything that a host controls is escaped: a line is printable UTF-8.
 
 use std::borrow::Cow;
@@ -25,6 +27,15 @@ pub const FACILITIES: [&str; 24] = [
 pub const KERNEL: &[u8] = b"kernel";
 /// The prefix of the source of a package log.
 pub const PACKAGE: &str = "package:";
+
+/// The labels that name a system unit, and those that name a unit of a user.
+pub(crate) const UNIT_LABELS: [Field; 3] = [Field::Unit, Field::CrashedUnit, Field::ProcessUnit];
+pub(crate) const USER_UNIT_LABELS: [Field; 4] = [
+    Field::UserUnit,
+    Field::ObjectUserUnit,
+    Field::CrashedUserUnit,
+    Field::ProcessUserUnit,
+];
 
 /// A time as it is stored.
 pub type Stamp = [u8; 27];
@@ -85,6 +96,7 @@ pub fn encode(entry: &Entry, time: Timestamp, host: &str, out: &mut Vec<u8>) {
         entry.get(Field::Unit)
     };
     escape_word(source, out);
+    encode_labels(entry, source, out);
     out.push(b' ');
     match entry.get(Field::Identifier) {
         b"" => escape_word(entry.get(Field::Command), out),
@@ -101,6 +113,29 @@ pub fn encode(entry: &Entry, time: Timestamp, host: &str, out: &mut Vec<u8>) {
         out.extend_from_slice(b" [truncated]");
     }
     out.push(b'\n');
+}
+
+fn encode_labels(entry: &Entry, source: &[u8], out: &mut Vec<u8>) {
+    // systemd-coredump logs as the user whose process has crashed.
+    let is_trusted = entry.get(Field::Uid) == b"0" || entry.get(Field::Unit).starts_with(b"systemd-coredump@");
+    for field in UNIT_LABELS
+        .into_iter()
+        .chain(USER_UNIT_LABELS)
+        .chain([Field::Container])
+    {
+        let value = entry.get(field);
+        let is_kept = match field {
+            // The sender of a message about another unit, unless that is systemd.
+            Field::Unit => source == entry.get(Field::ObjectUnit) && value != source && value != b"init.scope",
+            Field::CrashedUnit | Field::ProcessUnit => is_trusted,
+            _ => true,
+        };
+        if is_kept && !value.is_empty() {
+            let _ = write!(out, "[{}=", field.name());
+            escape_word(value, out);
+            out.push(b']');
+        }
+    }
 }
 
 /// Appends a warning of the collector about a host.
@@ -167,6 +202,22 @@ pub fn unescape(mut text: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(out)
 }
 
+/// A message without the sequences that set colours, and that erase the rest of the line in them.
+pub(crate) fn without_colours(message: &[u8]) -> Cow<'_, [u8]> {
+    if message.find_byte(0x1b).is_none() {
+        return Cow::Borrowed(message);
+    }
+    let mut parts = message.split_str("\x1b[");
+    let mut out = parts.next().unwrap_or_default().to_vec();
+    for part in parts {
+        match part.find_not_byteset("0123456789;:").map(|end| &part[end..]) {
+            Some([b'm' | b'K', text @ ..]) => out.extend_from_slice(text),
+            _ => out.extend(b"\x1b[".iter().chain(part)),
+        }
+    }
+    Cow::Owned(out)
+}
+
 /// The fields of a line, still escaped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
@@ -174,12 +225,20 @@ pub struct Record<'a> {
     pub facility: &'a [u8],
     pub priority: usize,
     pub source: &'a [u8],
+    labels: &'a [u8],
     pub program: &'a [u8],
     pub pid: Option<&'a [u8]>,
     pub message: &'a [u8],
 }
 
 impl<'a> Record<'a> {
+    pub(crate) fn labels(&self) -> impl Iterator<Item = (Field, &'a [u8])> + use<'a> {
+        self.labels.split(|byte| *byte == b'[').filter_map(|label| {
+            let (name, value) = label.strip_suffix(b"]")?.split_once_str("=")?;
+            Some((Field::named(name)?, value))
+        })
+    }
+
     /// `None`: the line is damaged.
     pub fn parse(line: &'a [u8]) -> Option<Self> {
         let stamp = stamp_of(line)?;
@@ -191,6 +250,7 @@ impl<'a> Record<'a> {
         let (facility, rest) = split(rest, b'.')?;
         let (priority, rest) = split(rest, b' ')?;
         let (source, rest) = split(rest, b' ')?;
+        let (source, labels) = split(source, b'[').unwrap_or((source, &[]));
         let (tag, message) = split(rest, b' ')?;
         let tag = tag.strip_suffix(b":")?;
         let (program, pid) = match split(tag, b'[') {
@@ -202,6 +262,7 @@ impl<'a> Record<'a> {
             facility,
             priority: PRIORITIES.iter().position(|name| name.as_bytes() == priority)?,
             source,
+            labels,
             program,
             pid,
             message,

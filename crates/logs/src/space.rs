@@ -7,6 +7,8 @@ use std::path::Path;
 pub struct Space {
     pub free: u64,
     pub total: u64,
+    /// The system needs room on it too.
+    pub(crate) is_shared: bool,
 }
 
 impl Space {
@@ -17,15 +19,30 @@ impl Space {
         Ok(Space {
             free: bytes(stat.blocks_available()),
             total: bytes(stat.blocks()),
+            is_shared: false,
         })
     }
 
     /// Collection stops while some room is left for state files and compression.
     pub fn is_full(self) -> bool {
-        self.free < (self.total / 20).min(64 << 20)
+        self.free < (self.total / 20).min(if self.is_shared { 1 << 30 } else { 64 << 20 })
     }
 
     pub fn is_low(self) -> bool {
-        self.free < (self.total / 10).min(1 << 30)
+        self.free < (self.total / 10).min(if self.is_shared { 2 << 30 } else { 1 << 30 })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn system_keeps_room_on_its_file_system() {
+        let (free, total) = (500 << 20, 50 << 30);
+        assert_eq!(
+            [false, true].map(|is_shared| Space { free, total, is_shared }.is_full()),
+            [false, true]
+        );
     }
 }

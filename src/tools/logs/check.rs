@@ -1,39 +1,23 @@
 //! `clog --check`, and the warnings of a search about hosts whose logs are incomplete.
 
-use std::time::Duration;
+use std::collections::{BTreeMap, HashSet};
+use std::mem::{Discriminant, discriminant};
+use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::failed;
 use super::selection::Selection;
-use dsau_base::diag::{Exit, Fail, Out, plain, stderr_line};
-use dsau_base::sys::wait;
-use dsau_logs::query::check::{HostStatus, Problem, host_status, server_problems};
+use dsau_base::diag::{Exit, Fail, Out, stderr_line};
+use dsau_base::hosts::{self, Host};
+use dsau_logs::query::check::{HostStatus, Problem, Scope, incomplete, server_problems, settled_statuses};
 use dsau_logs::store::Store;
 
-/// Hosts that a search warns about one by one.
+/// Warnings that a search prints at once.
 const MAX_WARNINGS: usize = 5;
-/// How long the check waits for logins that are under way, as after a restart of clogd.
-const LOGIN_TIME: Duration = Duration::from_secs(5);
-
-fn statuses(store: &Store, is_selected: impl Fn(&str) -> bool) -> Result<Vec<HostStatus>, dsau_logs::Error> {
-    let (mut hosts, is_collecting) = (store.hosts()?, store.is_collecting());
-    hosts.retain(|host| is_selected(&host.name));
-    hosts.sort_by(|a, b| dsau_base::hosts::natural(a.name.as_bytes(), b.name.as_bytes()));
-    Ok(hosts
-        .iter()
-        .map(|host| host_status(store, &host.name, is_collecting, Timestamp::now()))
-        .collect())
-}
-
-fn problems(status: &HostStatus) -> Vec<String> {
-    status
-        .problems
-        .iter()
-        .map(|problem| plain(&problem.to_string()))
-        .collect()
-}
+/// How often `clog -f` looks for new problems.
+const WARNING_INTERVAL: Duration = Duration::from_secs(2);
 
 fn newest(status: &HostStatus, zone: &TimeZone) -> String {
     let text = |time: Timestamp| time.to_zoned(zone.clone()).strftime("%F %T").to_string();
@@ -45,10 +29,7 @@ pub(super) fn check(store: &Store, selection: &Selection, zone: &TimeZone, json:
     let listed = store.hosts().map_err(failed)?;
     let names = Vec::from_iter(listed.iter().map(|host| host.name.clone()));
     let exit = selection.check(&names)?;
-    let is_logging_in = |host: &HostStatus| matches!(host.problems.first(), Some(Problem::NotConnected));
-    let look = || statuses(store, |name| selection.contains(name, &names));
-    let is_final = |hosts: &Result<Vec<_>, _>| !hosts.iter().flatten().any(is_logging_in) || !store.is_collecting();
-    let hosts = wait::poll(LOGIN_TIME, Duration::from_millis(200), look, is_final).map_err(failed)?;
+    let hosts = settled_statuses(store, &|name| selection.contains(name, &names)).map_err(failed)?;
     let width = hosts.iter().map(|host| host.name.len()).fold(4, usize::max);
     let mut out = Out::stdout();
     if !json {
@@ -59,21 +40,12 @@ pub(super) fn check(store: &Store, selection: &Selection, zone: &TimeZone, json:
     }
     for host in &hosts {
         let _ = out.line(if json {
-            let object = serde_json::json!({
-                "host": host.name,
-                "ok": host.problems.is_empty(),
-                "connected": host.connected,
-                "newest": host.newest.map(|time| time.to_string()),
-                "delay": host.delay,
-                "problems": problems(host),
-                "text_logs": host.text_logs,
-            });
-            object.to_string()
+            serde_json::json!(host.summary()).to_string()
         } else {
             let status = match (&host.problems[..], &host.text_logs) {
                 ([], Some(_)) => "ok".to_string(),
                 ([], None) => "connected; its dsau is too old to report on text logs".to_string(),
-                _ => problems(host).join("; "),
+                _ => host.summary().problems.join("; "),
             };
             format!(
                 "{:width$}  {:19}  {:>5} s  {status}",
@@ -101,24 +73,71 @@ pub(super) fn check(store: &Store, selection: &Selection, zone: &TimeZone, json:
     Ok(if is_healthy { exit } else { Exit::Failed })
 }
 
-/// Names the hosts that are not being collected. A copy of the files has no host list, and gets no warning.
-pub(super) fn warn_of_outages(store: &Store, is_selected: impl Fn(&str) -> bool, zone: &TimeZone) {
-    let mut hosts = statuses(store, is_selected).unwrap_or_default();
-    hosts.retain(|host| !host.connected);
-    if !hosts.is_empty() && !store.is_collecting() {
-        return stderr_line("clog: warning: clogd is not running");
+/// Says why the answer of a search may be incomplete: each kind of problem of a host once for as long as it lasts.
+pub(super) struct Warner<'a> {
+    store: &'a Store,
+    scope: Scope<'a>,
+    zone: TimeZone,
+    known: HashSet<(String, Discriminant<Problem>)>,
+    /// When to look again; `None`: never.
+    due: Option<Instant>,
+}
+
+impl<'a> Warner<'a> {
+    /// A copy of the files has no host list, and gets no warning.
+    pub fn new(store: &'a Store, scope: Scope<'a>, zone: TimeZone, is_quiet: bool) -> Self {
+        let is_copy = matches!(Store::open(store.dir()), Err(dsau_logs::Error::NoStore(_)));
+        Warner {
+            store,
+            scope,
+            zone,
+            known: HashSet::new(),
+            due: (!is_quiet && !is_copy).then(Instant::now),
+        }
     }
-    for host in hosts.iter().take(MAX_WARNINGS) {
-        let (problems, newest) = (problems(host).join("; "), newest(host, zone));
-        stderr_line(&format!(
-            "clog: warning: {} (newest entry: {newest}): {problems}",
-            host.name
-        ));
+
+    pub fn warn(&mut self) {
+        if self.due.take_if(|due| *due <= Instant::now()).is_none() {
+            return;
+        }
+        let lines = match incomplete(self.store, &self.scope, Timestamp::now()) {
+            Ok(hosts) => {
+                self.due = Some(Instant::now() + WARNING_INTERVAL);
+                self.news(&hosts)
+            }
+            Err(error) => vec![format!("cannot tell whether the logs are complete: {error}")],
+        };
+        for line in lines.iter().take(MAX_WARNINGS) {
+            stderr_line(&format!("clog: warning: {line}"));
+        }
+        if lines.len() > MAX_WARNINGS {
+            let more = lines.len() - MAX_WARNINGS;
+            stderr_line(&format!("clog: warning: and {more} more; see 'clog --check'"));
+        }
     }
-    if hosts.len() > MAX_WARNINGS {
-        stderr_line(&format!(
-            "clog: warning: {} hosts are not connected; see 'clog --check'",
-            hosts.len()
-        ));
+
+    /// One line for each new cause, those of the server first.
+    fn news(&mut self, hosts: &[HostStatus]) -> Vec<String> {
+        let known = std::mem::take(&mut self.known);
+        let mut causes = BTreeMap::<_, Vec<&HostStatus>>::new();
+        for host in hosts {
+            for problem in &host.problems {
+                let key = (host.name.clone(), discriminant(problem));
+                if !known.contains(&key) {
+                    let is_of_host = !matches!(problem, Problem::Server(_));
+                    causes.entry((is_of_host, problem.to_string())).or_default().push(host);
+                }
+                self.known.insert(key);
+            }
+        }
+        let line = |((is_of_host, cause), hosts): ((bool, String), Vec<&HostStatus>)| match hosts[..] {
+            _ if !is_of_host => cause,
+            [host] => format!("{} (newest entry: {}): {cause}", host.name, newest(host, &self.zone)),
+            _ => {
+                let names = Vec::from_iter(hosts.iter().flat_map(|host| Host::named(&host.name)));
+                format!("{}: {cause}", hosts::fold(&names))
+            }
+        };
+        causes.into_iter().map(line).collect()
     }
 }

@@ -15,10 +15,11 @@ use nix::poll::{PollFd, PollFlags, poll};
 
 use super::printer::{Printer, Reach};
 use super::selection::Selection;
-use super::{check, failed};
+use super::{check, failed, unknown_unit};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::sys::Paths;
+use dsau_logs::query::check::Scope;
 use dsau_logs::query::{self, Context, Field, Filter, Follower, Format, Formatter, Log, Pattern};
 use dsau_logs::record::{self, FACILITIES, PRIORITIES};
 use dsau_logs::settings::Settings;
@@ -61,6 +62,9 @@ struct Options {
     /// Only this systemd unit; * and ? are wildcards
     #[arg(short, long, value_name = "UNIT")]
     unit: Vec<String>,
+    /// Only this unit of any user's service manager
+    #[arg(long, value_name = "UNIT", conflicts_with = "check")]
+    user_unit: Vec<String>,
     /// Only this program
     #[arg(short = 't', long, value_name = "PROGRAM")]
     identifier: Vec<String>,
@@ -107,7 +111,7 @@ struct Options {
     /// Show times in UTC
     #[arg(long)]
     utc: bool,
-    /// Do not warn about hosts that are not being collected
+    /// Do not warn that the answer may be incomplete
     #[arg(short, long)]
     quiet: bool,
     /// Accepted for compatibility with journalctl; clog never starts a pager
@@ -121,6 +125,23 @@ struct Options {
     #[arg(conflicts_with_all = ["facility", "dmesg", "package", "grep", "output"])]
     #[arg(conflicts_with_all = ["after_context", "before_context", "context"])]
     check: bool,
+    /// Only entries with this value, such as CONTAINER_NAME=shop
+    #[arg(value_name = "FIELD=VALUE", value_parser = field_match, conflicts_with = "check")]
+    matches: Vec<(Field, String)>,
+}
+
+fn field_match(text: &str) -> Result<(Field, String), String> {
+    let (name, value) = text
+        .split_once('=')
+        .ok_or("expected FIELD=VALUE; -g searches the messages")?;
+    match Field::named(name) {
+        Some(Field::Host) => Err("hosts are selected with -w".into()),
+        Some(field) => Ok((field, value.into())),
+        None => Err(format!(
+            "the fields are {}",
+            Field::NAMES.map(|(_, name, _)| name).join(", ")
+        )),
+    }
 }
 
 fn fields() -> PossibleValuesParser {
@@ -162,13 +183,20 @@ fn filter(options: &Options) -> Result<Filter, Fail> {
         .grep
         .as_ref()
         .map(|pattern| Pattern::new(pattern, options.case_sensitive));
-    let units = options.unit.iter().map(|unit| query::unit_pattern(unit));
+    let units = |names: &[String]| {
+        names
+            .iter()
+            .map(|unit| query::unit_pattern(unit))
+            .collect::<Result<_, _>>()
+    };
     let filter = Filter {
         since: options.since.as_ref().map(time).transpose()?,
         until: options.until.as_ref().map(time).transpose()?,
         priorities: options.priority.clone(),
         facilities: options.facility.clone(),
-        units: units.collect::<Result<_, _>>().map_err(invalid)?,
+        units: units(&options.unit).map_err(invalid)?,
+        user_units: units(&options.user_unit).map_err(invalid)?,
+        fields: options.matches.clone(),
         programs: options.identifier.clone(),
         packages: options.package.clone(),
         kernel: options.dmesg,
@@ -226,10 +254,19 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         warn_of_idle_exclusions(&options.exclude, &logs);
     }
     logs.retain(|log| selection.contains(&log.name, &names));
-    if !options.quiet {
-        let hosts: HashSet<&str> = logs.iter().map(|log| log.host.as_str()).collect();
-        check::warn_of_outages(&store, |name| hosts.contains(name), &zone);
+    let hosts: HashSet<String> = logs.iter().map(|log| log.host.clone()).collect();
+    if hosts.iter().all(|host| store.host_dir(host).read_dir().is_err()) {
+        // A user who may read nothing gets one message, not one for each host.
+        store.try_is_collecting().map_err(failed)?;
     }
+    let scope = Scope {
+        filter: &filter,
+        is_selected: &|name| hosts.contains(name) || selection.contains(name, &names),
+        names_hosts: !options.hosts.is_empty(),
+        is_tail: options.lines.map_or(options.follow, |lines| lines != usize::MAX),
+    };
+    let mut warner = check::Warner::new(&store, scope, zone.clone(), options.quiet);
+    warner.warn();
     let name = if options.json { "json" } else { &options.output };
     let format = Format::NAMES.iter().find(|(known, _)| *known == name);
     let mut printer = Printer::new(
@@ -243,14 +280,13 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         usize::MAX
     };
     let lines = options.lines.unwrap_or(default_lines);
-    let is_named = |name: &str| options.field.as_deref() == Some(name);
-    let field = Field::NAMES
-        .iter()
-        .find(|(name, journal, _)| is_named(name) || is_named(journal));
-    match (field, reach) {
-        (Some((.., field)), _) => printer.list(&logs, &filter, *field)?,
+    match (options.field.as_deref().and_then(Field::named), reach) {
+        (Some(field), _) => printer.list(&logs, &filter, field)?,
         (None, Some(reach)) => printer.show_with_context(&logs, &filter, reach, lines, options.reverse)?,
         (None, None) => printer.show(&logs, &filter, lines, options.reverse)?,
+    }
+    if printer.matches == 0 && !options.quiet {
+        unknown_unit::warn(&[options.unit, options.user_unit].concat(), &logs, &filter);
     }
     if options.follow {
         let (mut follower, mut selected) = (Follower::default(), HashMap::new());
@@ -270,6 +306,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
                     .entry(log.name.clone())
                     .or_insert_with(|| selection.contains(&log.name, &names))
             });
+            warner.warn();
             let logs = follower.advance(logs);
             match &mut context {
                 Some(context) => printer.show_groups(context, &logs, false)?,

@@ -8,6 +8,7 @@ pub mod clogd;
 mod logins;
 mod printer;
 mod selection;
+mod unknown_unit;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use super::failed;
-use dsau_base::diag::{Exit, Fail, Out};
+use dsau_base::diag::{Exit, Fail, Out, stderr_line};
 use dsau_logs::Error;
 use dsau_logs::query::{self, Context, Field, Filter, Formatter, Log, Shown};
-use dsau_logs::record::{escape, unescape};
+use dsau_logs::record::{Record, escape, unescape};
 
 /// Output is written in pieces of this size.
 const OUTPUT_BUFFER: usize = 64 << 10;
@@ -119,8 +119,13 @@ impl Printer {
         let mut values = BTreeSet::new();
         let errors = query::search(logs, filter, false, &mut |name, line| {
             self.matches += 1;
-            if let Some(value) = field.value(name, line).filter(|value| !values.contains(*value)) {
-                values.insert(value.to_vec());
+            for value in Record::parse(line)
+                .into_iter()
+                .flat_map(|record| field.values(name, record))
+            {
+                if !values.contains(value) {
+                    values.insert(value.to_vec());
+                }
             }
             true
         });
@@ -134,8 +139,12 @@ impl Printer {
     fn finish(&mut self, errors: Vec<Error>) -> Result<(), Fail> {
         self.flush();
         for error in errors {
-            failed(error).report(self.program);
-            self.exit = Exit::Failed;
+            if matches!(error, Error::Damaged { .. }) {
+                stderr_line(&format!("{}: warning: {error}", self.program));
+            } else {
+                failed(error).report(self.program);
+                self.exit = Exit::Failed;
+            }
         }
         let error = self.write_error.take();
         error.map_or(Ok(()), |error| {

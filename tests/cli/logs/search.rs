@@ -80,3 +80,40 @@ fn values_of_a_field_are_listed() {
     assert_eq!(server.run("clog -F MESSAGE").0, 2);
     assert!(server.run("clog -xe").2.contains("-x e excludes no host"));
 }
+
+#[test]
+fn entries_are_found_as_by_journalctl() {
+    let server = LogServer::new(&["web"]);
+    for (number, fields) in (1..).zip([
+        "_UID=0|_PID=1|_SYSTEMD_UNIT=init.scope|UNIT=shop.service|MESSAGE=started",
+        "_UID=33|_SYSTEMD_UNIT=systemd-coredump@1.service|COREDUMP_UNIT=shop.service|MESSAGE=core",
+        "_UID=33|_SYSTEMD_UNIT=x.scope|COREDUMP_UNIT=shop.service|MESSAGE=forged",
+        "_UID=0|_SYSTEMD_UNIT=guard.service|OBJECT_SYSTEMD_UNIT=shop.service|MESSAGE=about",
+        "_UID=0|_SYSTEMD_UNIT=guard.service|UNIT=db.service|MESSAGE=own",
+        "_SYSTEMD_UNIT=user@7.service|_SYSTEMD_USER_UNIT=init.scope|USER_UNIT=shop.service|MESSAGE=manager",
+        "_SYSTEMD_UNIT=user@7.service|_SYSTEMD_USER_UNIT=shop.service|MESSAGE=user",
+        "_SYSTEMD_UNIT=docker.service|CONTAINER_NAME=cart|_PID=9|MESSAGE=\x1b[1;31mERROR\x1b[m\x1b[K:end",
+    ]) {
+        server.log("web", number, fields);
+    }
+    let _clogd = server.start();
+    server.await_message("end");
+    for (options, expected) in [
+        ("-u shop", "started core about"),
+        ("-u systemd-coredump@[0-9]*", "core"),
+        ("-u init.scope -u guard", "started about own"),
+        ("-u user@7", "manager user"),
+        ("--user-unit shop -u docker", "manager user ERROR:end"),
+        ("CONTAINER_NAME=cart CONTAINER_NAME=other _PID=9", "ERROR:end"),
+        ("CONTAINER_NAME=cart _PID=1", ""),
+        ("-g ^error:end", "ERROR:end"),
+    ] {
+        assert_eq!(server.messages(options), expected, "{options}");
+    }
+    assert_eq!(server.run("clog -F container").1, "cart\n");
+    assert!(server.run("clog --json").1.contains(r#""CONTAINER_NAME":"cart""#));
+    assert_eq!(server.run("clog -u shop -p err").2, "");
+    for (unit, hint) in [("dokcer", "docker"), ("cart", "CONTAINER_NAME=cart")] {
+        assert!(server.run(&format!("clog -U 2020-01-02 -u {unit}")).2.contains(hint));
+    }
+}

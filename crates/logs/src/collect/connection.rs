@@ -24,6 +24,8 @@ use dsau_fanout::ssh::{self, SshFailure};
 const LOGIN: &str = "clog";
 /// The shortest time between two commits, each of which syncs two files.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(200);
+/// How often an idle connection confirms its state.
+const HEARTBEAT: Duration = Duration::from_secs(2);
 /// The time for a login and the greeting.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(120);
 /// A host may exceed its rate by this much traffic at once.
@@ -115,7 +117,7 @@ impl<'a> Connection<'a> {
             && writer.state.error != message
         {
             (writer.state.connected, writer.state.error) = (false, message.clone());
-            // On a full disk this fails too; `clog --check` looks at the space itself.
+            // On a full disk this fails too; readers look at the space and at the heartbeat.
             let _ = writer.commit();
         }
         self.failure = message;
@@ -134,7 +136,9 @@ impl<'a> Connection<'a> {
     /// One connection. `Ok`: the collector ended it.
     fn fetch(&mut self) -> Result<(), Interruption> {
         self.check_room()?;
-        let mut writer = Writer::open(&self.shared.store.host_dir(&self.host.name))?;
+        let dir = self.shared.store.host_dir(&self.host.name);
+        let mut writer = Writer::open(&dir)?;
+        writer.state.heartbeat = true;
         writer.state.cursor.take_if(|cursor| !cursor::is_valid(cursor));
         writer.state.endpoint = Some(self.host.endpoint());
         if std::mem::take(&mut writer.state.connected) && !self.is_renewal {
@@ -148,7 +152,7 @@ impl<'a> Connection<'a> {
         let (mut ingest, mut parser) = (Ingest::new(self.host, writer), Parser::default());
         let (mut buffer, mut messages) = (vec![0; 32 << 10], Vec::new());
         let (start, mut next_commit, mut is_dirty) = (Instant::now(), Instant::now(), false);
-        let (mut backlog, mut last_backlog) = (0usize, start);
+        let (mut backlog, mut last_backlog, mut last_beat) = (0usize, start, start);
         while !self.stop.load(Ordering::Relaxed) {
             if is_dirty && Instant::now() >= next_commit {
                 ingest.writer.commit()?;
@@ -157,6 +161,10 @@ impl<'a> Connection<'a> {
                     log::info!("{}: collecting again", self.host.name);
                 }
                 self.check_room()?;
+            }
+            if !is_dirty && ingest.writer.state.connected && last_beat.elapsed() >= HEARTBEAT {
+                // A commit restores a state that was removed, or says why it cannot.
+                (is_dirty, last_beat) = (State::touch(&dir).is_err(), Instant::now());
             }
             if !ingest.writer.state.connected && start.elapsed() > LOGIN_TIMEOUT {
                 return Err(Interruption::Silent);

@@ -1,12 +1,24 @@
-//! `clog --check`: whether the logs of each host are arriving, and complete.
+//! Whether the logs of each host are arriving, and complete. `clog --check`, the warnings of a search and `cfshow --fleet` all
+//! judge by `status_since`. A host counts as collected only while the collector keeps confirming it.
+
+use std::time::Duration;
 
 use jiff::Timestamp;
+use jiff::civil::Date;
+use serde::{Deserialize, Serialize};
 
-use crate::Error;
-use crate::store::{DAY_SECONDS, Gap, State, Store};
+use super::Filter;
+use crate::store::{DAY_SECONDS, Gap, State, Store, day_of, expiry};
+use crate::{Error, record};
+use dsau_base::diag::plain;
+use dsau_base::sys::wait;
 
 /// Seconds of delay or clock difference that are reported.
 const TOLERANCE: i64 = 60;
+/// Seconds without a heartbeat after which a state no longer counts.
+const MAX_SILENCE: i64 = 10;
+/// How long [`settled_statuses`] waits for logins that are under way, as after a restart of clogd.
+const LOGIN_TIME: Duration = Duration::from_secs(5);
 
 /// A problem of the log server itself.
 #[derive(Debug, thiserror::Error)]
@@ -21,6 +33,10 @@ pub enum ServerProblem {
 
 #[derive(Debug, thiserror::Error)]
 pub enum Problem {
+    #[error(transparent)]
+    Server(ServerProblem),
+    #[error("clogd is not responding, or cannot write")]
+    Stalled,
     #[error("{0}")]
     Interrupted(String),
     #[error("not connected")]
@@ -38,6 +54,21 @@ pub enum Problem {
     /// In the host's words: about its text logs or the settings of its journal.
     #[error("{0}")]
     Reported(String),
+    /// In the host's words too.
+    #[error("{0}")]
+    TextLost(String),
+    #[error("the logs up to {0} have expired")]
+    Expired(Date),
+    #[error("no longer collected")]
+    Unlisted,
+}
+
+impl Problem {
+    /// Whether it keeps new entries from arriving.
+    fn is_outage(&self) -> bool {
+        use Problem::{Clock, Expired, Missing, Suppressed, TextLost};
+        !matches!(self, Clock(_) | Expired(_) | Missing(_) | Suppressed(_) | TextLost(_))
+    }
 }
 
 fn count(count: Option<u64>, one: &str, many: &str) -> String {
@@ -61,10 +92,39 @@ pub struct HostStatus {
     pub problems: Vec<Problem>,
 }
 
+/// A line of `clog --check --json`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct HostSummary {
+    pub host: String,
+    pub ok: bool,
+    pub connected: bool,
+    /// New entries arrive, whatever was lost before. Up to version 0.5.0 it is missing.
+    pub collected: Option<bool>,
+    pub newest: Option<String>,
+    pub delay: i64,
+    pub problems: Vec<String>,
+    pub text_logs: Option<Vec<String>>,
+}
+
+impl HostStatus {
+    pub fn summary(&self) -> HostSummary {
+        HostSummary {
+            host: self.name.clone(),
+            ok: self.problems.is_empty(),
+            connected: self.connected,
+            collected: Some(!self.problems.iter().any(Problem::is_outage)),
+            newest: self.newest.map(|time| time.to_string()),
+            delay: self.delay,
+            problems: Vec::from_iter(self.problems.iter().map(|problem| plain(&problem.to_string()))),
+            text_logs: self.text_logs.clone(),
+        }
+    }
+}
+
 pub fn server_problems(store: &Store) -> Result<Vec<ServerProblem>, Error> {
     let space = store.space()?;
     let problems = [
-        (!store.is_collecting(), ServerProblem::NotRunning),
+        (!store.try_is_collecting()?, ServerProblem::NotRunning),
         (space.is_full(), ServerProblem::DiskFull),
         (space.is_low() && !space.is_full(), ServerProblem::DiskLow),
     ];
@@ -74,16 +134,86 @@ pub fn server_problems(store: &Store) -> Result<Vec<ServerProblem>, Error> {
         .collect())
 }
 
+/// The selected hosts of the list, sorted.
+pub fn settled_statuses(store: &Store, is_selected: &dyn Fn(&str) -> bool) -> Result<Vec<HostStatus>, Error> {
+    let look = || {
+        let (mut hosts, is_collecting) = (store.hosts()?, store.try_is_collecting()?);
+        hosts.retain(|host| is_selected(&host.name));
+        hosts.sort_by(|a, b| dsau_base::hosts::natural(a.name.as_bytes(), b.name.as_bytes()));
+        let status = |name| host_status(store, name, is_collecting, Timestamp::now());
+        Ok(hosts.iter().map(|host| status(&host.name)).collect())
+    };
+    let is_logging_in = |host: &HostStatus| matches!(host.problems.first(), Some(Problem::NotConnected));
+    let is_final = |hosts: &Result<Vec<_>, _>| !hosts.iter().flatten().any(is_logging_in);
+    wait::poll(LOGIN_TIME, Duration::from_millis(200), look, is_final)
+}
+
+/// What a search asks for.
+pub struct Scope<'a> {
+    pub filter: &'a Filter,
+    pub is_selected: &'a dyn Fn(&str) -> bool,
+    /// The hosts were named, so one that has left the list is still expected.
+    pub names_hosts: bool,
+    /// Only the latest entries are wanted.
+    pub is_tail: bool,
+}
+
+/// The hosts for which the answer of a search may be incomplete, each with only the problems that bear on it.
+pub fn incomplete(store: &Store, scope: &Scope<'_>, now: Timestamp) -> Result<Vec<HostStatus>, Error> {
+    let listed = Vec::from_iter(store.hosts()?.into_iter().map(|host| host.name));
+    let is_collecting = store.try_is_collecting()?;
+    let mut names = [store.stored_hosts()?, listed.clone()].concat();
+    names.sort_by(|a, b| dsau_base::hosts::natural(a.as_bytes(), b.as_bytes()));
+    names.dedup();
+    let [since, until] = [scope.filter.since, scope.filter.until].map(|stamp| record::time_of(&stamp?));
+    let mut hosts = Vec::new();
+    for name in names.iter().filter(|name| (scope.is_selected)(name)) {
+        let expired = expiry::last_expired(store, name);
+        let start = match since {
+            Some(since) => since.as_second(),
+            None if scope.is_tail => until.unwrap_or(now).as_second() - DAY_SECONDS,
+            None => expired.map_or(0, |day| day.duration_since(day_of(Timestamp::UNIX_EPOCH)).as_secs()),
+        };
+        let mut host = status_since(store, name, is_collecting, start, now);
+        if !listed.contains(name) {
+            host.problems.retain(|problem| !problem.is_outage());
+            host.problems.extend(scope.names_hosts.then_some(Problem::Unlisted));
+        }
+        if let Some(earliest) = since.or(until) {
+            let expired = expired.filter(|day| day_of(earliest) <= *day);
+            host.problems.extend(expired.map(Problem::Expired));
+        } else {
+            host.problems.retain(|problem| !matches!(problem, Problem::Clock(_)));
+        }
+        if !host.problems.is_empty() {
+            hosts.push(host);
+        }
+    }
+    Ok(hosts)
+}
+
 /// `is_collecting`: clogd runs; otherwise the state of the connection is stale.
 pub fn host_status(store: &Store, name: &str, is_collecting: bool, now: Timestamp) -> HostStatus {
+    status_since(store, name, is_collecting, now.as_second() - DAY_SECONDS, now)
+}
+
+/// With the losses that were noticed from `since` on, in seconds since the epoch.
+fn status_since(store: &Store, name: &str, is_collecting: bool, since: i64, now: Timestamp) -> HostStatus {
     let (dir, mut problems) = (store.host_dir(name), Vec::new());
     let state = State::load(&dir).map_err(|error| problems.push(Problem::Unreadable(error)));
     let state = state.ok().flatten().unwrap_or_default();
-    let connected = state.connected && is_collecting;
-    if !connected && problems.is_empty() {
+    let is_stale = |confirmed: i64| now.as_second().saturating_sub(confirmed) > MAX_SILENCE;
+    if !is_collecting {
+        problems.push(Problem::Server(ServerProblem::NotRunning));
+    } else if store.space().is_ok_and(|space| space.is_full()) {
+        problems.push(Problem::Server(ServerProblem::DiskFull));
+    } else if !state.connected && problems.is_empty() {
         let error = state.error.as_deref().map(dsau_base::log::clean);
         problems.push(error.map_or(Problem::NotConnected, Problem::Interrupted));
+    } else if state.heartbeat && State::confirmed(&dir).is_some_and(is_stale) {
+        problems.push(Problem::Stalled);
     }
+    let connected = problems.is_empty();
     let newest = state.newest.and_then(|time| Timestamp::from_microsecond(time).ok());
     if connected && state.delay > TOLERANCE {
         problems.push(Problem::Behind(state.delay));
@@ -91,12 +221,12 @@ pub fn host_status(store: &Store, name: &str, is_collecting: bool, now: Timestam
     if state.clock_offset.saturating_abs() > TOLERANCE {
         problems.push(Problem::Clock(state.clock_offset));
     }
-    let recent = |gap: Option<Gap>| Some(gap.filter(|gap| gap.noticed > now.as_second() - DAY_SECONDS)?.entries);
+    let recent = |gap: Option<Gap>| Some(gap.filter(|gap| gap.noticed >= since)?.entries);
     problems.extend(recent(state.missing).map(Problem::Missing));
     problems.extend(recent(state.suppressed).map(Problem::Suppressed));
     let losses = state.text_losses.into_iter();
-    let losses = losses.filter(|(noticed, _)| *noticed > now.as_second() - DAY_SECONDS);
-    problems.extend(losses.map(|(_, message)| Problem::Reported(message)));
+    let losses = losses.filter(|(noticed, _)| *noticed >= since);
+    problems.extend(losses.map(|(_, message)| Problem::TextLost(message)));
     let report = state.report.filter(|_| connected);
     let (text_logs, reported) = report.map(|report| (report.text_logs, report.problems)).unzip();
     problems.extend(reported.into_iter().flatten().map(Problem::Reported));

@@ -5,7 +5,8 @@ use std::ops::{Range, RangeInclusive};
 use bstr::ByteSlice;
 use regex::bytes::{Regex, RegexBuilder};
 
-use crate::record::{self, KERNEL, PACKAGE, Record, Stamp, unescape};
+use super::Field;
+use crate::record::{self, KERNEL, PACKAGE, Record, Stamp, unescape, without_colours};
 
 /// A regular expression for messages.
 #[derive(Clone, Debug)]
@@ -32,6 +33,12 @@ impl Pattern {
             block: is_simple.then(|| build(unanchored, true).ok()).flatten(),
         })
     }
+
+    /// A message matches as it was logged, or as it is shown: without colours and without a final line feed.
+    fn is_match(&self, message: &[u8]) -> bool {
+        let shown = without_colours(message.strip_suffix(b"\n").unwrap_or(message));
+        self.message.is_match(message) || (shown.len() < message.len() && self.message.is_match(&shown))
+    }
 }
 
 /// All conditions must hold; an empty list is no condition.
@@ -41,18 +48,27 @@ pub struct Filter {
     pub until: Option<Stamp>,
     pub priorities: Option<RangeInclusive<usize>>,
     pub facilities: Vec<String>,
-    /// From [`unit_pattern`].
+    /// From [`unit_pattern`]. The two lists are one condition.
     pub units: Vec<Regex>,
+    pub user_units: Vec<Regex>,
+    /// The values of one field are alternatives. [`Field::Host`] matches nothing.
+    pub fields: Vec<(Field, String)>,
     pub programs: Vec<String>,
     pub packages: Vec<String>,
     pub kernel: bool,
     pub pattern: Option<Pattern>,
 }
 
-/// A unit name with the wildcards `*` and `?`; `.service` can be omitted.
+/// A unit name with the wildcards `*`, `?` and `[...]`; `.service` can be omitted.
 pub fn unit_pattern(unit: &str) -> Result<Regex, regex::Error> {
-    let pattern = regex::escape(unit).replace("\\*", ".*").replace("\\?", ".");
-    Regex::new(&format!("^{pattern}(\\.service)?$"))
+    let plain = regex::escape(unit).replace("\\*", ".*").replace("\\?", ".");
+    let sets = [("\\[!", "[^"), ("\\[", "["), ("\\]", "]"), ("\\-", "-")];
+    let with_sets = sets
+        .iter()
+        .fold(plain.clone(), |text, (from, to)| text.replace(from, to));
+    // The path of a text log can have brackets of its own.
+    let build = |pattern: &str| Regex::new(&format!("^({pattern})(\\.service)?$"));
+    build(&format!("{plain}|{with_sets}")).or_else(|_| build(&plain))
 }
 
 impl Filter {
@@ -65,8 +81,10 @@ impl Filter {
         }
     }
 
-    /// Appends the selected lines of a block, without their line feeds.
-    pub(super) fn select(&self, block: &[u8], selected: &mut Vec<Range<usize>>) {
+    /// Appends the selected lines of a block, without their line feeds. Returns whether a line was too damaged to be judged.
+    pub(super) fn select(&self, block: &[u8], selected: &mut Vec<Range<usize>>) -> bool {
+        // Zero bytes are what a file system leaves of lost data.
+        let mut is_damaged = block.find_byte(0).is_some();
         let regex = self.pattern.as_ref().and_then(|pattern| pattern.block.as_ref());
         let next_match = |from: usize| regex.map_or(Some(from), |regex| regex.shortest_match_at(block, from));
         let next_escape = |from: usize| Some(from + block[from..].find_byte(b'\\')?);
@@ -76,8 +94,12 @@ impl Filter {
             let end = block[candidate..]
                 .find_byte(b'\n')
                 .map_or(block.len(), |end| candidate + end);
-            if start < end && self.matches(&block[start..end]) {
-                selected.push(start..end);
+            if start < end {
+                match self.judge(&block[start..end]) {
+                    Some(true) => selected.push(start..end),
+                    Some(false) => {}
+                    None => is_damaged = true,
+                }
             }
             start = end + 1;
             if start >= block.len() {
@@ -86,39 +108,68 @@ impl Filter {
             matched = matched.and_then(|at| if at < start { next_match(start) } else { Some(at) });
             escape = escape.and_then(|at| if at < start { next_escape(start) } else { Some(at) });
         }
+        is_damaged
     }
 
     pub(super) fn matches(&self, line: &[u8]) -> bool {
+        self.judge(line) == Some(true)
+    }
+
+    /// `None`: the line is damaged, and what is left of it does not match.
+    fn judge(&self, line: &[u8]) -> Option<bool> {
         if let Some(stamp) = record::stamp_of(line)
             && (self.since.is_some_and(|since| *stamp < since) || self.until.is_some_and(|until| *stamp > until))
         {
-            return false;
+            return Some(false);
         }
         let lists = self.facilities.len() + self.units.len() + self.programs.len() + self.packages.len();
+        let lists = lists + self.user_units.len() + self.fields.len();
         let needs_fields = lists > 0 || self.kernel || self.priorities.is_some();
         if !needs_fields && self.pattern.is_none() {
-            return true;
+            return Some(true);
         }
-        let is_found = |text: &[u8]| {
-            self.pattern
-                .as_ref()
-                .is_none_or(|pattern| pattern.message.is_match(text))
-        };
+        let is_found = |text: &[u8]| self.pattern.as_ref().is_none_or(|pattern| pattern.is_match(text));
         let Some(record) = Record::parse(line) else {
-            return !needs_fields && is_found(line);
+            return (!needs_fields && is_found(line)).then_some(true);
         };
         let is_in = |names: &[String], field: Option<&[u8]>| {
             names.is_empty() || field.is_some_and(|field| names.iter().any(|name| name.as_bytes() == &*unescape(field)))
         };
-        self.priorities
+        let is_selected = self
+            .priorities
             .as_ref()
             .is_none_or(|range| range.contains(&record.priority))
             && (!self.kernel || record.source == KERNEL)
             && is_in(&self.facilities, Some(record.facility))
             && is_in(&self.programs, Some(record.program))
             && is_in(&self.packages, record.source.strip_prefix(PACKAGE.as_bytes()))
-            && (self.units.is_empty() || self.units.iter().any(|unit| unit.is_match(&unescape(record.source))))
-            && (self.pattern.is_none() || is_found(&unescape(record.message)))
+            && self.has_unit(record)
+            && self.has_fields(record)
+            && (self.pattern.is_none() || is_found(&unescape(record.message)));
+        Some(is_selected)
+    }
+
+    fn has_unit(&self, record: Record<'_>) -> bool {
+        let is_in = |units: &[Regex], name: &[u8]| units.iter().any(|unit| unit.is_match(&unescape(name)));
+        let mut others = Field::Unit.values("", record).filter(|name| *name != record.source);
+        (self.units.is_empty() && self.user_units.is_empty())
+            || is_in(&self.units, record.source)
+            || others.any(|name| is_in(&self.units, name))
+            || (record.pid == Some(b"1") && is_in(&self.units, b"init.scope"))
+            || Field::UserUnit
+                .values("", record)
+                .any(|name| is_in(&self.user_units, name))
+    }
+
+    fn has_fields(&self, record: Record<'_>) -> bool {
+        let holds = |(field, wanted): &(Field, String)| {
+            field
+                .values("", record)
+                .any(|value| unescape(value) == wanted.as_bytes())
+        };
+        self.fields
+            .iter()
+            .all(|(field, _)| self.fields.iter().filter(|other| other.0 == *field).any(holds))
     }
 }
 
@@ -134,7 +185,7 @@ mod tests {
             pattern in r"(a|b|A|\^|\$|\.\*|\||\\s|\\b|\\n|\\A|\\z|\[\^a\]|\\\[|\\\\|\(\?-m\)|x: ){1,4}",
         ) {
             let pattern = Pattern::new(&pattern, None).unwrap();
-            let expected = messages.iter().filter(|text| pattern.message.is_match(text.as_bytes())).count();
+            let expected = messages.iter().filter(|text| pattern.is_match(text.as_bytes())).count();
             let mut block = Vec::new();
             for message in &messages {
                 block.extend_from_slice(b"2026-01-01T00:00:00.000000Z a -.info - x: ");

@@ -5,7 +5,8 @@ use std::io::Write;
 use bstr::ByteSlice;
 use jiff::tz::TimeZone;
 
-use crate::record::{self, FACILITIES, KERNEL, PACKAGE, Record, escape, unescape};
+use crate::export::Field;
+use crate::record::{self, FACILITIES, KERNEL, PACKAGE, Record, escape, unescape, without_colours};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
@@ -56,7 +57,7 @@ impl Formatter {
         let record = Record::parse(line).filter(|record| self.set_time(record));
         match (record, self.format) {
             (Some(record), Format::Json) => self.json(name, &record, out),
-            (Some(record), Format::Cat) => escape(&unescape(record.message), b"", out),
+            (Some(record), Format::Cat) => escape(&without_colours(&unescape(record.message)), b"", out),
             (Some(record), _) => self.short(name, &record, out),
             (None, Format::Json) => {
                 let _ = write!(out, "{{\"_HOSTNAME\":\"{name}\",\"CLOG_DAMAGED\":\"1\"");
@@ -124,6 +125,7 @@ impl Formatter {
         // Further lines of a message are indented, so that they cannot pass for entries.
         let indent = (out.len() - start).min(80);
         let message = unescape(record.message);
+        let message = without_colours(&message);
         let mut rest = message.strip_suffix(b"\n").unwrap_or(&message);
         while let Some(end) = rest.find_byte(b'\n') {
             escape(&rest[..=end], b"", out);
@@ -151,6 +153,9 @@ impl Formatter {
             if value != b"-" {
                 json_field(field, &unescape(value), out);
             }
+        }
+        for (field, value) in record.labels().filter(|(field, _)| *field != Field::Unit) {
+            json_field(field.name(), &unescape(value), out);
         }
         json_field("MESSAGE", &unescape(record.message), out);
         out.push(b'}');

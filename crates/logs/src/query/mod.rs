@@ -7,12 +7,14 @@ mod context;
 mod field;
 mod filter;
 mod format;
+mod order;
 mod time;
 
 use std::cmp::Ordering;
 use std::collections::binary_heap::PeekMut;
 use std::collections::{BinaryHeap, HashMap};
 use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use jiff::civil::Date;
@@ -70,15 +72,17 @@ pub fn logs(store: &Store) -> Result<Vec<Log>, Error> {
     Ok(logs)
 }
 
-/// Remembers how far each log has been read.
+/// Remembers how far each log has been read. A log is known by its inode, because its directory is renamed with its host.
 #[derive(Debug, Default)]
-pub struct Follower(HashMap<PathBuf, Position>);
+pub struct Follower(HashMap<u64, Position>);
 
 impl Follower {
     /// The parts of `logs` that are new since the last call.
     pub fn advance(&mut self, mut logs: Vec<Log>) -> Vec<Log> {
         logs.retain_mut(|log| {
-            let Some(end) = log.end else { return false };
+            let (Some(end), Ok(dir)) = (log.end, log.dir.metadata()) else {
+                return false;
+            };
             // An end that moved back belongs to a file that was emptied or removed.
             let restart = |start: Position| {
                 if start > end {
@@ -87,7 +91,7 @@ impl Follower {
                     start
                 }
             };
-            log.start = self.0.insert(log.dir.clone(), end).map(restart);
+            log.start = self.0.insert(dir.ino(), end).map(restart);
             log.start != log.end
         });
         logs
@@ -103,28 +107,46 @@ struct Reader<'a> {
     /// What is left to read; the next is the last, here and in `lines`.
     days: Vec<Date>,
     file: Option<Blocks>,
+    /// The day of `file`, until damage in it has been reported.
+    intact_day: Option<Date>,
     block: Vec<u8>,
     lines: Vec<Range<usize>>,
+    /// The place of each of `lines` in the merge; for a damaged line, that of the one before.
+    stamps: Vec<Stamp>,
     line: Range<usize>,
-    /// The time of `line`; for a damaged line, that of the one before.
     stamp: Stamp,
 }
 
 impl Reader<'_> {
+    fn order_lines(&mut self) {
+        let mut stamp = self.stamp;
+        for line in &self.lines {
+            stamp = *record::stamp_of(&self.block[line.clone()]).unwrap_or(&stamp);
+            self.stamps.push(stamp);
+        }
+        order::level(&mut self.stamps, &record::stamp(jiff::Timestamp::now()));
+        if !self.reverse {
+            self.lines.reverse();
+            self.stamps.reverse();
+        }
+    }
+
     /// False at the end. A file that cannot be read is skipped and added to `errors`.
     fn advance(&mut self, filter: &Filter, errors: &mut Vec<Error>) -> bool {
         loop {
-            if let Some(line) = self.lines.pop() {
-                self.stamp = *record::stamp_of(&self.block[line.clone()]).unwrap_or(&self.stamp);
-                self.line = line;
+            if let Some(next) = self.lines.pop().zip(self.stamps.pop()) {
+                (self.line, self.stamp) = next;
                 return true;
             }
             match self.file.as_mut().map(|file| file.next(&mut self.block)) {
                 Some(Ok(true)) => {
-                    filter.select(&self.block, &mut self.lines);
-                    if !self.reverse {
-                        self.lines.reverse();
+                    if filter.select(&self.block, &mut self.lines)
+                        && let Some(day) = self.intact_day.take()
+                    {
+                        let dir = self.log.dir.clone();
+                        errors.push(Error::Damaged { dir, day });
                     }
+                    self.order_lines();
                     continue;
                 }
                 Some(Err(error)) => errors.push(error),
@@ -133,6 +155,7 @@ impl Reader<'_> {
             let Some(day) = self.days.pop() else { return false };
             let offset = |position: Option<Position>| Some(position.filter(|position| position.day == day)?.offset);
             let range = offset(self.log.start).unwrap_or(0)..offset(self.log.end).unwrap_or(u64::MAX);
+            self.intact_day = Some(day);
             let file = Blocks::open(&self.log.dir, day, range, self.reverse);
             self.file = file.map_err(|error| errors.push(error)).ok().flatten();
         }
@@ -188,8 +211,10 @@ pub fn search<'a>(
             reverse,
             days,
             file: None,
+            intact_day: None,
             block: Vec::new(),
             lines: Vec::new(),
+            stamps: Vec::new(),
             line: 0..0,
             stamp: [if reverse { u8::MAX } else { 0 }; _],
         });

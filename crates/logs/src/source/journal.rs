@@ -13,7 +13,8 @@ use crate::export::{Field, Parser};
 
 /// The fields that are read. Any user can log others with the names that the source uses for itself.
 const FIELDS: &str = "--output-fields=MESSAGE,PRIORITY,SYSLOG_FACILITY,SYSLOG_IDENTIFIER,_COMM,_PID,_UID,\
-    _SYSTEMD_UNIT,UNIT,_TRANSPORT,N_DROPPED,CLOG_FILE,CLOG_PACKAGE,CLOG_DEVICE";
+    _SYSTEMD_UNIT,UNIT,_TRANSPORT,N_DROPPED,CLOG_FILE,CLOG_PACKAGE,CLOG_DEVICE,COREDUMP_UNIT,OBJECT_SYSTEMD_UNIT,\
+    _SYSTEMD_USER_UNIT,USER_UNIT,COREDUMP_USER_UNIT,OBJECT_SYSTEMD_USER_UNIT,CONTAINER_NAME";
 
 pub struct Item {
     pub cursor: String,

@@ -20,6 +20,8 @@ use crate::settings::Settings;
 /// A compressed file is a series of gzip members of about this many bytes of whole lines, so that it can be read backwards.
 const MEMBER_BYTES: u64 = 256 << 10;
 
+const EXPIRED: &str = ".expired";
+
 /// The logs of all hosts: host, key in its state, directory.
 fn logs(store: &Store) -> Result<Vec<(String, String, PathBuf)>, Error> {
     let mut logs = Vec::new();
@@ -86,6 +88,25 @@ fn remove(path: &Path) -> Result<(), Error> {
     Ok(())
 }
 
+/// The last day of a host or its devices that a limit has removed.
+pub(crate) fn last_expired(store: &Store, host: &str) -> Option<Date> {
+    let text = fs::read_to_string(store.host_dir(host).join(EXPIRED)).ok()?;
+    text.trim().parse().ok()
+}
+
+fn remove_day(store: &Store, host: &str, day: Date, path: &Path, reason: &str) -> Result<(), Error> {
+    remove(path)?;
+    log::info!("removed {}: {reason}", path.display());
+    let note = store.host_dir(host).join(EXPIRED);
+    // On a full disk the removal of further days matters more than the note.
+    if last_expired(store, host) < Some(day)
+        && let Err(error) = dsau_base::sys::replace(&note, format!("{day}\n").as_bytes(), 0o640)
+    {
+        log::warn!("{}", Error::io("write", &note)(error));
+    }
+    Ok(())
+}
+
 /// The files of one host.
 struct Usage {
     host: String,
@@ -107,9 +128,8 @@ pub fn expire(store: &Store, settings: &Settings, now: Timestamp) -> Result<Hash
         let Some(host) = largest.max_by_key(|host| host.bytes) else {
             break;
         };
-        if let Some((_, path, bytes)) = host.removable.pop_front() {
-            remove(&path)?;
-            log::info!("removed {}: CLOG_MAX_USE exceeded", path.display());
+        if let Some((day, path, bytes)) = host.removable.pop_front() {
+            remove_day(store, &host.host, day, &path, "CLOG_MAX_USE exceeded")?;
             host.bytes -= bytes;
         }
     }
@@ -135,8 +155,7 @@ fn expire_by_age(store: &Store, keep_days: Option<u64>, now: Timestamp) -> Resul
             for path in [plain_file(&dir, day), compressed_file(&dir, day)] {
                 let Ok(metadata) = fs::metadata(&path) else { continue };
                 if oldest.is_some_and(|oldest| metadata.modified().is_ok_and(|written| written < oldest)) {
-                    remove(&path)?;
-                    log::info!("removed {}: older than CLOG_KEEP_DAYS", path.display());
+                    remove_day(store, &usage.host, day, &path, "older than CLOG_KEEP_DAYS")?;
                     continue;
                 }
                 usage.bytes += metadata.len();

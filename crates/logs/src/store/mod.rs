@@ -5,6 +5,7 @@
 //! | `.clog/hosts`, `.clog/key*` | root | the host list, and the collector's ssh keys |
 //! | `HOST/DAY.log`, `HOST/DAY.log.gz` | clogd | the entries of one UTC day, see [`crate::record`] |
 //! | `HOST/state` | clogd | how far the journal and the day files are committed |
+//! | `HOST/.expired` | clogd | the last day that a limit has removed |
 //! | `HOST/DEVICE/DAY.log` | clogd | syslog messages that a relay received from a device |
 
 pub(crate) mod blocks;
@@ -87,7 +88,12 @@ impl Store {
     }
 
     pub fn space(&self) -> Result<Space, Error> {
-        Space::of(&self.dir).map_err(Error::io("stat", &self.dir))
+        let space = Space::of(&self.dir).map_err(Error::io("stat", &self.dir))?;
+        let device = |dir: &Path| fs::metadata(dir).map(|dir| dir.dev()).ok();
+        // In a cluster, the master's tree leads to the file system of its package.
+        let vital = ["/", "/var", "/var/opt/dsau/cfengine_master"].map(|dir| device(Path::new(dir)));
+        let is_shared = vital.contains(&device(&self.dir));
+        Ok(Space { is_shared, ..space })
     }
 
     /// Takes the collector's lock, which lasts as long as the file is open.
@@ -101,7 +107,14 @@ impl Store {
     }
 
     pub fn is_collecting(&self) -> bool {
-        File::open(self.config("lock")).and_then(lock::is_held).unwrap_or(false)
+        self.try_is_collecting().unwrap_or(false)
+    }
+
+    /// Fails for a user who may not read the logs.
+    pub fn try_is_collecting(&self) -> Result<bool, Error> {
+        let path = self.config("lock");
+        let is_held = optional(File::open(&path).and_then(lock::is_held));
+        Ok(is_held.map_err(Error::io("read", &self.dir))?.unwrap_or(false))
     }
 
     /// As root: creates the directories of the listed hosts and gives the collector what it needs. Its user ID can differ between

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::time::SystemTime;
 
 use jiff::civil::Date;
 use serde::{Deserialize, Serialize};
@@ -55,6 +57,8 @@ pub struct State {
     /// Seconds by which the host's clock was ahead at the last login.
     pub clock_offset: i64,
     pub connected: bool,
+    /// The collector calls [`State::touch`] while it is connected and idle. Up to version 0.5.0 it does not.
+    pub heartbeat: bool,
     /// [`HostEntry::endpoint`](super::HostEntry::endpoint) of the last connection. Version 0.3.0 records none.
     pub endpoint: Option<String>,
     /// Why the host is not being collected.
@@ -83,6 +87,18 @@ impl State {
         Ok(state)
     }
 
+    /// Confirms that the saved state still holds. A collector that hangs, or cannot write, shows by the lack of this.
+    pub(crate) fn touch(dir: &Path) -> Result<(), Error> {
+        let path = dir.join("state");
+        let touched = File::open(&path).and_then(|file| file.set_modified(SystemTime::now()));
+        touched.map_err(Error::io("write", &path))
+    }
+
+    /// When the state was last saved or touched, in seconds since the epoch.
+    pub(crate) fn confirmed(dir: &Path) -> Option<i64> {
+        Some(fs::metadata(dir.join("state")).ok()?.mtime())
+    }
+
     /// The directory is not synced: an earlier state is consistent too, and the entries since then are fetched again.
     pub(super) fn save(&self, dir: &Path) -> Result<(), Error> {
         let (new, path) = (dir.join("state.new"), dir.join("state"));
@@ -90,6 +106,8 @@ impl State {
             let mut file = File::create(&new)?;
             file.write_all(&serde_json::to_vec(self)?)?;
             file.sync_data()?;
+            // A file server would date it by its own clock.
+            file.set_modified(SystemTime::now())?;
             fs::rename(&new, &path)?;
             if self.namespaces.is_empty() {
                 return Ok(());

@@ -1,0 +1,47 @@
+//! The times by which the lines of one log take their turns in the merge.
+//!
+//! A log keeps its order, so a few lines from a clock that was ahead would hold back all that follow them.
+
+use crate::record::Stamp;
+
+/// The length of a stamp up to its minutes. Smaller steps back are usual, because a host has several sources.
+const MINUTE: usize = 16;
+
+/// Gives lines that were ahead the time of the line that follows them. Where the time steps back, the lines before the step count
+/// as wrong if they are later than `now`, or no more than the earlier ones after it.
+pub(super) fn level(stamps: &mut [Stamp], now: &Stamp) {
+    for at in 1..stamps.len() {
+        let (high, low) = (stamps[at - 1], stamps[at]);
+        if high[..MINUTE] <= low[..MINUTE] {
+            continue;
+        }
+        let ahead = stamps[..at].iter().rev().take_while(|stamp| **stamp > low).count();
+        let behind = stamps[at..]
+            .iter()
+            .take(ahead)
+            .take_while(|stamp| **stamp < high)
+            .count();
+        if high > *now || ahead <= behind {
+            stamps[at - ahead..at].fill(low);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_odd_lines_move() {
+        let hour = |hour: i64| crate::record::stamp(jiff::Timestamp::from_second(3600 * hour).unwrap());
+        for (hours, expected) in [
+            ([1, 8, 2, 3, 4], [1, 2, 2, 3, 4]),
+            ([1, 20, 21, 22, 2], [1, 2, 2, 2, 2]),
+            ([4, 5, 6, 0, 7], [4, 5, 6, 0, 7]),
+        ] {
+            let mut stamps = hours.map(hour);
+            level(&mut stamps, &hour(10));
+            assert_eq!(stamps, expected.map(hour));
+        }
+    }
+}

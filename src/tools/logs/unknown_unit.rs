@@ -1,0 +1,75 @@
+//! Tells a misspelt `-u` from a unit that has nothing to say.
+
+use std::collections::BTreeMap;
+
+use bstr::ByteSlice;
+use jiff::{SignedDuration, Timestamp};
+
+use dsau_base::diag::stderr_line;
+use dsau_base::log::clean;
+use dsau_base::text::did_you_mean;
+use dsau_logs::query::{self, Field, Filter, Log};
+use dsau_logs::record::{self, Record, unescape};
+
+/// The names that a user may take for a unit, and how each is selected.
+const KINDS: [(Field, &str); 5] = [
+    (Field::Unit, "-u "),
+    (Field::File, "-u "),
+    (Field::UserUnit, "--user-unit "),
+    (Field::Container, "CONTAINER_NAME="),
+    (Field::Identifier, "-t "),
+];
+
+/// After a search for `units` that found nothing: warns if none of them has any entry in its time, or in the day before its end.
+pub(super) fn warn(units: &[String], logs: &[Log], filter: &Filter) {
+    let Some(first) = units.first() else { return };
+    let end = filter
+        .until
+        .as_ref()
+        .and_then(record::time_of)
+        .unwrap_or_else(Timestamp::now);
+    let last_day = Filter {
+        since: end.checked_sub(SignedDuration::from_hours(24)).ok().map(record::stamp),
+        until: filter.until,
+        ..Filter::default()
+    };
+    let of_units = Filter {
+        since: filter.since.min(last_day.since),
+        units: filter.units.clone(),
+        user_units: filter.user_units.clone(),
+        ..last_day.clone()
+    };
+    let mut is_known = false;
+    query::search(logs, &of_units, true, &mut |_, _| {
+        is_known = true;
+        false
+    });
+    if is_known {
+        return;
+    }
+    stderr_line(&format!("clog: warning: no entries of the unit {}", units.join(" or ")));
+    let (names, first) = (names(logs, &last_day), first.trim_end_matches(".service"));
+    let hint = match names.get(first) {
+        Some(option) => Some(format!("try '{option}{first}'")),
+        None => did_you_mean(first.as_bytes(), names.keys().map(String::as_str)),
+    };
+    let hint = hint.unwrap_or_else(|| "'clog -F unit' lists the units".into());
+    stderr_line(&format!("  hint: {}", clean(&hint)));
+}
+
+fn names(logs: &[Log], filter: &Filter) -> BTreeMap<String, &'static str> {
+    let mut names = BTreeMap::new();
+    query::search(logs, filter, false, &mut |_, line| {
+        let Some(record) = Record::parse(line) else { return true };
+        for (field, option) in KINDS {
+            for value in field.values("", record).map(unescape) {
+                let name = value.to_str().unwrap_or_default().trim_end_matches(".service");
+                if !names.contains_key(name) {
+                    names.insert(name.to_string(), option);
+                }
+            }
+        }
+        true
+    });
+    names
+}
