@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use support::power::{self, Disk, Loss};
 use support::wait_for;
 
+mod completeness;
 mod namesakes;
 mod search;
 
@@ -201,7 +202,8 @@ fn gaps_and_refused_logins_are_reported() {
             .2
             .contains("locked (newest entry: none): login refused")
     });
-    assert_eq!(server.run("clog -w web").2, "");
+    assert!(server.run("clog -w web").2.contains("10 entries missing"));
+    assert_eq!(server.run("clog -w web -S tomorrow").2, "");
     let (status, table, _) = server.run("clog --check -w web");
     assert_eq!(status, 1);
     assert!(table.contains("10 entries missing; 7 messages dropped"), "{table}");

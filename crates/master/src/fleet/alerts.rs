@@ -1,5 +1,7 @@
 //! One message when hosts become failing or silent, when they have a new failure, when they recover, and when a pause without an
-//! end has lasted a day.
+//! end has lasted a day. The same message tells of logs that no longer arrive, and of a degraded cluster.
+
+mod outages;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -12,6 +14,7 @@ use super::overview::Fold;
 use super::{HostState, HostView, Overview, PromiseNote, problems};
 use dsau_base::text::counted;
 use dsau_transfer::state::{Pause, Store};
+use outages::Outages;
 
 const FILE: &str = "alerts";
 /// A file of its own, because members of a cluster that run 0.3.0 read and rewrite [`FILE`].
@@ -112,10 +115,14 @@ pub fn alert<E>(
             .ok()
             .flatten()
             .unwrap_or_default();
+        let outages: Outages = Store::peek(&records.join(Outages::FILE))
+            .ok()
+            .flatten()
+            .unwrap_or_default();
         saved = store.update(FAILURES_FILE, |known: &mut BTreeMap<String, Failures>| {
             let mut new_pauses = long_pauses(overview);
             new_pauses.retain(|key, _| !told_pauses.contains(key));
-            if let Some(alert) = compose(reported, known, &new_pauses, overview, fold) {
+            if let Some(alert) = compose(reported, known, &new_pauses, &outages, overview, fold) {
                 result = deliver(&alert);
             }
             if result.is_ok() {
@@ -137,6 +144,10 @@ pub fn alert<E>(
             let pauses = BTreeSet::from_iter(long_pauses(overview).into_keys());
             if pauses != told_pauses {
                 noted = store.put(PAUSES_FILE, &pauses);
+            }
+            let current = Outages::of(overview);
+            if current != outages && noted.is_ok() {
+                noted = store.put(Outages::FILE, &current);
             }
         }
     })?;
@@ -191,6 +202,7 @@ fn compose(
     reported: &Reported,
     known: &BTreeMap<String, Failures>,
     pauses: &BTreeMap<String, (&str, Pause)>,
+    outages: &Outages,
     overview: &Overview,
     fold: Fold,
 ) -> Option<Alert> {
@@ -220,7 +232,9 @@ fn compose(
         (recovered.len(), "recovered"),
     ];
     let part = |(count, what): (usize, &str)| format!("{} {what}", counted(count, "host"));
-    let parts: Vec<String> = counts.into_iter().filter(|(count, _)| *count > 0).map(part).collect();
+    let mut parts: Vec<String> = counts.into_iter().filter(|(count, _)| *count > 0).map(part).collect();
+    let news = outages.news(overview, fold);
+    parts.extend(news.iter().map(|(subject, _)| subject.clone()));
     if parts.is_empty() {
         return None;
     }
@@ -239,6 +253,12 @@ fn compose(
     }
     for (host, pause) in pauses.values().take(MAX_CAUSES) {
         let _ = writeln!(text, "paused: {host}\n    {pause}");
+    }
+    for paragraph in news
+        .iter()
+        .flat_map(|(_, paragraphs)| paragraphs.iter().take(MAX_CAUSES))
+    {
+        let _ = writeln!(text, "{paragraph}");
     }
     for (what, names) in [("recovered", recovered), ("still failing or silent", still)] {
         if !names.is_empty() {
@@ -365,6 +385,34 @@ mod tests {
                 text.contains(expected) && causes == usize::from(!expected.is_empty()),
                 "{expected}: {text}"
             );
+        }
+    }
+
+    #[test]
+    fn each_outage_is_delivered_once() {
+        let dir = tempfile::tempdir().unwrap();
+        for (collected, reasons, works, expected) in [
+            (true, vec![], true, ""),
+            (false, vec![], false, "logs of 1 host not collected"),
+            (false, vec![], true, "logs of 1 host not collected"),
+            (false, vec!["n2 is down for 3 s"], true, "cluster degraded"),
+            (false, vec!["n2 is down for 9 s"], true, ""),
+            (false, vec!["n3 is down for 9 s"], true, "cluster degraded"),
+            (true, vec![], true, "logs of 1 host collected again, cluster recovered"),
+            (true, vec![], true, ""),
+        ] {
+            let mut overview = Overview::default();
+            overview.logs.hosts.entry("a".into()).or_default().collected = collected;
+            overview.cluster.get_or_insert_default().reasons = reasons.into_iter().map(String::from).collect();
+            let mut subject = String::new();
+            let deliver = |alert: &Alert| {
+                subject.clone_from(&alert.subject);
+                if works { Ok(()) } else { Err(()) }
+            };
+            let _ = alert(dir.path(), &overview, |names| names.join(","), deliver).unwrap();
+            assert_eq!((&*subject, overview.is_ok()), (expected, true));
+            overview.logs.is_required = true;
+            assert_eq!(overview.is_ok(), collected);
         }
     }
 

@@ -101,6 +101,26 @@ pub fn openmetrics(overview: &Overview) -> String {
         "The operating system and the kernel, as labels.",
         &mut systems,
     );
+    let logs = overview.logs.hosts.iter();
+    let mut logs = logs.map(|(name, logs)| (format!("host=\"{}\"", escaped(name)), i64::from(logs.collected)));
+    family(
+        "dsau_host_logs_collected",
+        "1 if new log entries of the host arrive.",
+        &mut logs,
+    );
+    // cmviewcl has this metric too. A collector that reads both files needs the same help, and labels that differ.
+    let mut cluster = overview.cluster.iter().map(|cluster| {
+        let [name, master] = [&cluster.name, &overview.master].map(|text| escaped(text));
+        (
+            format!("cluster=\"{name}\",master=\"{master}\""),
+            i64::from(cluster.reasons.is_empty()),
+        )
+    });
+    family(
+        "dsau_cluster_ok",
+        "Whether everything runs that should, and could fail over.",
+        &mut cluster,
+    );
     out.push_str("# EOF\n");
     out
 }

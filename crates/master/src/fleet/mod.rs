@@ -18,6 +18,7 @@
 //! | `policy_files` | the comparison of the policy that a host ran with that of a tree |
 //! | `master_tree` | what clients should have without staging: [`MasterTree`] |
 //! | `state` | the definition of "in sync" |
+//! | `health` | the collection of logs, and the cluster of the master: [`Collection`], [`ClusterHealth`] |
 //! | `overview` | all hosts with their state: [`Sources::overview`] |
 //! | `page`, `metrics`, `alerts` | the overview as HTML and as OpenMetrics text; messages about its changes |
 
@@ -25,6 +26,7 @@ mod alerts;
 mod archive;
 mod facts;
 mod generations;
+mod health;
 mod history;
 mod master_tree;
 mod metrics;
@@ -43,6 +45,7 @@ pub use alerts::{Alert, alert};
 pub use archive::{Archive, LastChange, StoredReport};
 pub use facts::{Facts, Updates};
 pub use generations::{GenerationsReport, Withdrawn};
+pub use health::{ClusterHealth, Collection, HostLogs};
 pub use history::{PastRun, RunOutcome};
 pub use master_tree::MasterTree;
 pub use metrics::openmetrics;

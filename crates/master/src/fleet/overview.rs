@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::health::{ClusterHealth, Collection};
 use super::history::{self, PastRun, RunOutcome};
 use super::newest::last_run;
 use super::sequence::position;
@@ -112,9 +113,35 @@ pub struct Overview {
     pub notes: Vec<String>,
     #[serde(default)]
     pub rollout: Option<UnfinishedRollout>,
+    #[serde(default)]
+    pub logs: Collection,
+    /// `None`: the master is in no cluster.
+    #[serde(default)]
+    pub cluster: Option<ClusterHealth>,
 }
 
 impl Overview {
+    /// Keeps only the hosts with these names.
+    pub fn retain(&mut self, is_kept: impl Fn(&str) -> bool) {
+        self.hosts.retain(|host| is_kept(&host.name));
+        self.logs.hosts.retain(|name, _| is_kept(name));
+    }
+
+    /// What `--exit-status` asks for. The cluster never counts.
+    pub fn is_ok(&self) -> bool {
+        self.hosts.iter().all(|host| host.state == HostState::InSync)
+            && (!self.logs.is_required || self.logs.stopped().is_empty())
+    }
+
+    /// One sentence for each reason why the cluster is degraded.
+    pub fn cluster_notes(&self) -> Vec<String> {
+        let Some(ClusterHealth { name, reasons }) = &self.cluster else {
+            return Vec::new();
+        };
+        let note = |reason| format!("cluster {name} is degraded: {reason}");
+        reasons.iter().map(note).collect()
+    }
+
     /// The hosts by the revision of their last run, the newest first. Empty without staging, and if all have the same.
     pub fn revisions(&self) -> Vec<(u64, Vec<&str>)> {
         let mut hosts: BTreeMap<u64, Vec<&str>> = BTreeMap::new();

@@ -60,7 +60,7 @@ pub fn page(overview: &Overview, fold: Fold) -> Result<String, PageError> {
         "script": SCRIPT,
         "master": overview.master,
         "written": time(overview.now),
-        "notes": ([notes(overview), overview.drain_notes(fold)].concat()),
+        "notes": ([health_notes(overview, fold), notes(overview), overview.drain_notes(fold)].concat()),
         "upkeep": upkeep(overview, fold),
         "rollout": overview.rollout_note(),
         "revisions": overview.revisions().iter().map(revision).collect::<Vec<_>>(),
@@ -75,6 +75,22 @@ pub fn page(overview: &Overview, fold: Fold) -> Result<String, PageError> {
     let mut engine = Handlebars::new();
     engine.register_escape_fn(|text| handlebars::html_escape(&dsau_base::log::clean(text)));
     Ok(engine.render_template(TEMPLATE, &values)?)
+}
+
+/// The problems of logs, and what follows the colon in a reason of the cluster, may quote programs and name private files.
+fn health_notes(overview: &Overview, fold: Fold) -> Vec<String> {
+    let public = |note: &String| Vec::from_iter(note.split(": ").take(2)).join(": ");
+    let mut notes = Vec::from_iter(overview.cluster_notes().iter().map(public));
+    notes.dedup();
+    for (collected, what) in [(false, "are not being collected"), (true, "may be incomplete")] {
+        let hosts = overview.logs.hosts.iter();
+        let hosts = hosts.filter(|(_, logs)| logs.collected == collected && !logs.problems.is_empty());
+        let names = Vec::from_iter(hosts.map(|(name, _)| name.as_str()));
+        if !names.is_empty() {
+            notes.push(format!("logs of {} {what}; 'cfshow --fleet' says why", fold(&names)));
+        }
+    }
+    notes
 }
 
 /// The page only counts leftovers: their lines may name private files.
@@ -230,7 +246,7 @@ mod tests {
             hosts: vec![host],
             pushes: vec![push],
             notes: vec![text.into()],
-            rollout: None,
+            ..Overview::default()
         };
         page(&overview, |names| names.join(",")).unwrap()
     }

@@ -218,7 +218,7 @@ impl Evidence<'_> {
         } else {
             (
                 HostState::Unknown,
-                "connects, but sends no reports; it may be running an older version of dsau",
+                "connects, but has not reported under this name; it may be new or renamed",
             )
         };
         (state, why.into())

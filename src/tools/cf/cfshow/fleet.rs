@@ -4,6 +4,7 @@ mod alert;
 mod facts;
 mod json;
 mod lines;
+mod logs;
 mod site;
 mod viewer;
 
@@ -19,7 +20,7 @@ use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
 use dsau_base::hosts::HostName;
 use dsau_base::sys::Paths;
 use dsau_base::text::same_host;
-use dsau_master::fleet::{self, Archive, HostState, HostView, Overview};
+use dsau_master::fleet::{self, Archive, HostView, Overview};
 use dsau_master::{Master, NotMaster, attempts};
 use dsau_transfer::fsx::{Dir, Wanted, write_whole};
 
@@ -40,7 +41,7 @@ pub struct FleetOptions {
     /// With --fleet: exit with status 1 unless all hosts shown are in sync
     #[arg(long, requires = "fleet")]
     exit_status: bool,
-    /// With --fleet: send an alert if hosts have become failing or silent, or have recovered
+    /// With --fleet: send an alert if hosts, their logs or the cluster have new problems, or have recovered
     #[arg(long, requires = "fleet", conflicts_with_all = ["page", "metrics", "exit_status", "host", "regex", "json"])]
     alert: bool,
     /// With --fleet: remove the reports and the history of a retired host
@@ -70,10 +71,12 @@ pub fn show(options: &FleetOptions, regex: Option<&regex::Regex>, as_json: bool)
         return Out::stdout().line(json).map(|()| Exit::Done).map_err(cannot_write);
     }
     if let Some(regex) = regex {
-        overview.hosts.retain(|host| regex.is_match(&host.name));
+        overview.retain(|name| regex.is_match(name));
     }
     if let Some(name) = &options.host {
-        overview.hosts = vec![named(&overview.hosts, name)?.clone()];
+        let host = named(&overview.hosts, name)?.clone();
+        overview.retain(|name| name == host.name);
+        overview.hosts = vec![host];
     }
     let (page, metrics) = (options.page.as_deref(), options.metrics.as_deref());
     if let Some(file) = page {
@@ -108,7 +111,7 @@ pub fn show(options: &FleetOptions, regex: Option<&regex::Regex>, as_json: bool)
         let notes = overview.notes.iter();
         notes.for_each(|note| stderr_line(&format!("cfshow: {note}")));
         match (&options.host, hosts.as_slice()) {
-            (Some(_), [host]) => lines::history(host, overview.now),
+            (Some(_), [host]) => lines::history(host, &overview),
             _ => lines::summary(&overview),
         }
     };
@@ -116,8 +119,7 @@ pub fn show(options: &FleetOptions, regex: Option<&regex::Regex>, as_json: bool)
     for line in lines {
         out.line(harmless(line.as_bytes())).map_err(cannot_write)?;
     }
-    let is_in_sync = hosts.iter().all(|host| host.state == HostState::InSync);
-    Ok(if options.exit_status && !is_in_sync {
+    Ok(if options.exit_status && !overview.is_ok() {
         Exit::Failed
     } else {
         Exit::Done

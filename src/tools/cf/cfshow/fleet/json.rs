@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use dsau_base::text::iso_time;
-use dsau_master::fleet::{Facts, HostView, Overview, PastRun};
+use dsau_master::fleet::{ClusterHealth, Facts, HostView, Overview, PastRun};
 use dsau_transfer::state::Pause;
 
 /// The records have 0 for "never".
@@ -32,6 +32,8 @@ pub(super) fn line(host: &HostView, overview: &Overview, with_runs: bool) -> Str
         "pause": host.pause.as_ref().map(pause),
         "pauses": Vec::from_iter(host.pause.iter().flat_map(Pause::all).map(|one| pause(&one))),
         "facts": host.facts.as_ref().map(|facts| upkeep(facts, overview.now)),
+        "logs": overview.logs.hosts.get(&host.name),
+        "cluster": overview.cluster.as_ref().map(cluster),
         "drained": host.drained,
         "leftovers": host.leftovers,
         "changed": host.last_change.as_ref().and_then(|last| time(last.at)),
@@ -52,6 +54,10 @@ pub(super) fn line(host: &HostView, overview: &Overview, with_runs: bool) -> Str
         object["runs"] = host.runs.iter().rev().map(run).collect();
     }
     object.to_string()
+}
+
+fn cluster(cluster: &ClusterHealth) -> Value {
+    json!({"name": cluster.name, "ok": cluster.reasons.is_empty(), "reasons": cluster.reasons})
 }
 
 fn upkeep(facts: &Facts, now: i64) -> Value {

@@ -54,6 +54,10 @@ pub(super) fn summary(overview: &Overview) -> Vec<String> {
     }
     lines.extend(overview.rollout_note());
     lines.extend(overview.drain_notes(folded));
+    for (problem, hosts) in overview.logs.problems() {
+        lines.push(format!("logs of {}: {problem}", folded(&hosts)));
+    }
+    lines.extend(overview.cluster_notes());
     let leftovers = overview.leftovers();
     lines.extend(
         leftovers
@@ -114,7 +118,8 @@ fn last_changes(hosts: &[HostView], by_revision: bool, now: i64) -> Vec<String> 
 }
 
 /// The state of one host, then its runs with the newest first. Runs in a row that did the same share a line.
-pub(super) fn history(host: &HostView, now: i64) -> Vec<String> {
+pub(super) fn history(host: &HostView, overview: &Overview) -> Vec<String> {
+    let now = overview.now;
     let mut lines = vec![match (host.state, &*host.why) {
         (state, "") => format!("{}: {}", host.name, state.name()),
         (HostState::Paused, why) => format!("{}: {why}", host.name),
@@ -137,6 +142,9 @@ pub(super) fn history(host: &HostView, now: i64) -> Vec<String> {
             .map(|service| format!("  service {service} is drained")),
     );
     lines.extend(host.leftovers.iter().map(|line| format!("  {line}")));
+    if let Some(logs) = overview.logs.hosts.get(&host.name) {
+        lines.extend(logs.problems.iter().map(|problem| format!("  logs: {problem}")));
+    }
     let is_same = |one: &PastRun, other: &PastRun| {
         (one.outcome, one.is_paused, one.revision, &one.changes, &one.failures)
             == (

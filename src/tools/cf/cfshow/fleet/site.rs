@@ -4,13 +4,16 @@ use std::collections::{BTreeSet, HashSet};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::time::Duration;
 
+use super::logs::Collector;
 use dsau_base::diag::{Exit, Fail};
 use dsau_base::hosts::{CfrunHosts, HostName, ThisMachine};
 use dsau_base::text::{normalized_host_name, same_host};
+use dsau_cluster::status::{HealthError, health};
 use dsau_master::fleet::{
-    Archive, ExpectedHost, HostRole, HostState, HostView, MasterTree, Overview, ReportedRevision, Revisions, Sources,
-    StoredReport,
+    Archive, ClusterHealth, ExpectedHost, HostRole, HostState, HostView, MasterTree, Overview, ReportedRevision,
+    Revisions, Sources, StoredReport,
 };
 use dsau_master::names::{find_listed, this_machine};
 use dsau_master::staging::Targets;
@@ -23,12 +26,16 @@ use dsau_transfer::sync;
 
 /// Pushes that the page lists.
 const MAX_PUSHES: usize = 8;
+/// A dead node costs the time-out of a connection.
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn cannot_read(path: &Path) -> impl Fn(io::Error) -> Fail {
     move |error| Fail::new(Exit::Failed, format!("cannot read the records in {}", path.display())).because(error)
 }
 
 pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
+    // These two can take a while, so they come before the reports are read.
+    let (cluster, collector) = (cluster_health(master), Collector::ask(master));
     let (host, state, records) = (HostFacts::detect(), master.paths().state(), master.records());
     let mut reports = Archive::below(&state).all().map_err(cannot_read(&state))?;
     reports.extend(Archive::below(records).all().map_err(cannot_read(records))?);
@@ -102,16 +109,39 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
     };
     notes.extend(copied);
     notes.extend(master.misnamed_hosts(hosts.iter().map(|host| (&*host.name, &*host.own_name))));
+    notes.extend(collector.iter().flat_map(Collector::notes));
     let pushes = master.push_log().and_then(|log| log.pushes());
     let pushes = pushes.map_err(cannot_read(records))?;
     Ok(Overview {
         master: host.full,
         now: now.as_second(),
+        logs: collector
+            .map(|collector| collector.collection(&hosts))
+            .unwrap_or_default(),
+        cluster,
         hosts,
         pushes: pushes.into_iter().rev().take(MAX_PUSHES).collect(),
         notes,
         rollout: targets.as_ref().and_then(Targets::unfinished_rollout),
     })
+}
+
+fn cluster_health(master: &Master) -> Option<ClusterHealth> {
+    match health(master.paths(), CLUSTER_TIMEOUT) {
+        Ok(None) | Err(HealthError::NotRoot) => None,
+        Ok(Some(health)) => Some(ClusterHealth {
+            name: health.name,
+            reasons: health.reasons.into_iter().map(|reason| reason.message).collect(),
+        }),
+        Err(error) => {
+            let cluster = dsau_cluster::here(master.paths()).ok();
+            let name = cluster.as_ref().and_then(|cluster| cluster.name());
+            Some(ClusterHealth {
+                name: name.unwrap_or("?").into(),
+                reasons: vec![error.to_string()],
+            })
+        }
+    }
 }
 
 /// Whether cfservd is set up to run, and does not.

@@ -1,0 +1,71 @@
+//! The part of an alert that is about the collection of logs and the cluster of the master.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::fleet::overview::{Fold, Overview};
+use dsau_base::log::clean;
+use dsau_base::text::counted;
+
+/// What was wrong at one check.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Outages {
+    /// The hosts whose logs did not arrive. Another cause is no news: a host that is down fails in several ways in turn.
+    logs: BTreeSet<String>,
+    /// From [`identity`].
+    cluster: BTreeSet<String>,
+}
+
+/// A reason without its numbers, which may be ages. The digits in a name such as `node2` stay.
+fn identity(reason: &str) -> String {
+    let is_number = |word: &&str| word.chars().find(|c| c.is_alphanumeric()).is_some_and(char::is_numeric);
+    Vec::from_iter(reason.split(' ').filter(|word| !is_number(word))).join(" ")
+}
+
+impl Outages {
+    pub const FILE: &str = "alerted-outages";
+
+    pub fn of(overview: &Overview) -> Outages {
+        Outages {
+            logs: overview.logs.stopped().into_iter().map(String::from).collect(),
+            cluster: overview.cluster_notes().iter().map(|note| identity(note)).collect(),
+        }
+    }
+
+    /// What has changed since this check: parts of the subject, each with its paragraphs.
+    pub fn news(&self, overview: &Overview, fold: Fold) -> Vec<(String, Vec<String>)> {
+        let (now, mut news) = (Outages::of(overview), Vec::new());
+        let mut stopped = overview.logs.clone();
+        stopped
+            .hosts
+            .retain(|name, logs| !logs.collected && !self.logs.contains(name));
+        if !stopped.hosts.is_empty() {
+            let causes = stopped.problems().into_iter();
+            let causes =
+                causes.map(|(cause, hosts)| format!("logs not collected: {}\n    {}", fold(&hosts), clean(cause)));
+            let hosts = counted(stopped.hosts.len(), "host");
+            news.push((format!("logs of {hosts} not collected"), causes.collect()));
+        }
+        let resumed = self.logs.difference(&now.logs).map(String::as_str);
+        let resumed = Vec::from_iter(resumed.filter(|name| overview.logs.hosts.contains_key(*name)));
+        if !resumed.is_empty() {
+            let subject = format!("logs of {} collected again", counted(resumed.len(), "host"));
+            news.push((subject, vec![format!("logs collected again: {}", fold(&resumed))]));
+        }
+        if !now.cluster.is_subset(&self.cluster) {
+            let reasons = Vec::from_iter(overview.cluster_notes().iter().map(|note| clean(note)));
+            news.push(("cluster degraded".into(), reasons));
+        } else if let Some(cluster) = &overview.cluster
+            && now.cluster.is_empty()
+            && !self.cluster.is_empty()
+        {
+            news.push((
+                "cluster recovered".into(),
+                vec![format!("cluster {} is ok", cluster.name)],
+            ));
+        }
+        news
+    }
+}

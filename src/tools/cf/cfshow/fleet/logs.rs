@@ -1,0 +1,145 @@
+//! Asks the log server which logs arrive. It is this master, or the package `clog` of its cluster.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bstr::ByteSlice;
+
+use dsau_base::diag::plain;
+use dsau_base::hosts::{Host, HostName};
+use dsau_base::sys::Paths;
+use dsau_base::sys::time_limit::DetachedCall;
+use dsau_cluster::applied::Applied;
+use dsau_fanout::fan::{self, HostOutput, Input, Job, Options};
+use dsau_logs::query::check::{HostSummary, ServerProblem, settled_statuses};
+use dsau_logs::settings::Settings;
+use dsau_logs::store::Store;
+use dsau_master::Master;
+use dsau_master::fleet::{Collection, HostLogs, HostRole, HostView};
+use dsau_master::names::Namesakes;
+
+/// For a file system or a node that hangs.
+const TIMEOUT: Duration = Duration::from_secs(15);
+const REMOTE_TIMEOUT: Duration = Duration::from_secs(12);
+const MAX_OUTPUT: usize = 64 << 20;
+
+#[derive(Default)]
+struct Answer {
+    hosts: Vec<HostSummary>,
+    /// By name: what the collector connects to.
+    addresses: HashMap<String, String>,
+    is_space_low: bool,
+}
+
+pub(super) struct Collector {
+    is_required: bool,
+    answer: Result<Answer, String>,
+}
+
+fn is_enabled(_master: &Master) -> bool {
+    false
+}
+
+impl Collector {
+    /// `None`: the site has no log server that the master knows of.
+    pub fn ask(master: &Master) -> Option<Collector> {
+        let (paths, is_required) = (master.paths().clone(), is_enabled(master));
+        let applied = Applied::read(&paths.at("/etc/cmcluster/cmclconfig")).ok().flatten();
+        let is_package = applied.is_some_and(|applied| applied.packages.contains_key("clog"));
+        // Invalid settings stop the collector, and are reported below.
+        let is_server = Settings::load(&paths).map_or(true, |settings| settings.server);
+        if !is_required && !is_package && !is_server {
+            return None;
+        }
+        let ask = move || match read_store(&paths) {
+            Err(dsau_logs::Error::NoStore(_)) if is_package => ask_members(&paths),
+            answer => answer.map_err(|error| plain(&error.to_string())),
+        };
+        let answer = DetachedCall::start("logs", ask).and_then(|call| call.wait(TIMEOUT));
+        let answer = answer.unwrap_or_else(|| Err("the log directory does not respond".into()));
+        Some(Collector { is_required, answer })
+    }
+
+    pub fn notes(&self) -> Option<String> {
+        let is_low = self.answer.as_ref().is_ok_and(|answer| answer.is_space_low);
+        is_low.then(|| ServerProblem::DiskLow.to_string())
+    }
+
+    /// Every listed host of the site should be collected.
+    pub fn collection(self, site: &[HostView]) -> Collection {
+        let (answer, cause) = match self.answer {
+            Ok(answer) => (answer, "not in the host list of clogd; see 'clog_wizard --add'".into()),
+            Err(cause) => (Answer::default(), cause),
+        };
+        let missing = HostLogs {
+            collected: false,
+            problems: vec![cause],
+        };
+        let namesakes = Namesakes::among(site.iter().map(|host| &host.name));
+        let (mut hosts, mut taken) = (BTreeMap::new(), HashSet::new());
+        for host in site {
+            let means_it = |name: &String| *name == host.address || namesakes.means(name, &host.name);
+            let by_name = answer.hosts.iter().find(|one| means_it(&one.host));
+            let by_address = |one: &&HostSummary| answer.addresses.get(&one.host).is_some_and(means_it);
+            if let Some(summary) = by_name.or_else(|| answer.hosts.iter().find(by_address)) {
+                taken.insert(&summary.host);
+                hosts.insert(host.name.clone(), logs_of(summary));
+            } else if host.role != HostRole::Unlisted {
+                hosts.insert(host.name.clone(), missing.clone());
+            }
+        }
+        for other in answer.hosts.iter().filter(|one| !taken.contains(&one.host)) {
+            hosts.entry(other.host.clone()).or_insert_with(|| logs_of(other));
+        }
+        let is_required = self.is_required;
+        Collection { is_required, hosts }
+    }
+}
+
+fn logs_of(summary: &HostSummary) -> HostLogs {
+    HostLogs {
+        collected: summary.collected.unwrap_or(summary.connected),
+        problems: summary.problems.clone(),
+    }
+}
+
+fn read_store(paths: &Paths) -> Result<Answer, dsau_logs::Error> {
+    let store = Store::open(Settings::load(paths)?.dir(paths))?;
+    let (hosts, space) = (settled_statuses(&store, &|_| true)?, store.space()?);
+    Ok(Answer {
+        hosts: hosts.iter().map(|host| host.summary()).collect(),
+        addresses: store
+            .hosts()?
+            .into_iter()
+            .map(|host| (host.name, host.address))
+            .collect(),
+        is_space_low: space.is_low() && !space.is_full(),
+    })
+}
+
+/// Only the member that runs the package has the log directory, and prints hosts.
+fn ask_members(paths: &Paths) -> Result<Answer, String> {
+    let cluster = dsau_cluster::here(paths).map_err(|error| error.to_string())?;
+    let ssh = Arc::new(dsau_cluster::node::root_ssh());
+    let command = ["/opt/dsau/bin/clog --check --json".into()].into();
+    let others = cluster
+        .members()
+        .iter()
+        .filter(|name| !HostName::new(name).has_own_label());
+    let others = others.flat_map(|name| Host::named(name));
+    let jobs = Vec::from_iter(others.map(|host| Job::over(&ssh, host, &command, Input::Nothing)));
+    let options = Options {
+        command_timeout: Some(REMOTE_TIMEOUT),
+        ..Options::windowed(jobs.len().max(1))
+    };
+    let outputs =
+        fan::collect(&jobs, &options, None, MAX_OUTPUT).map_err(|error| format!("cannot run ssh: {error}"))?;
+    let answer = |output: &HostOutput| Answer {
+        hosts: output.out.lines().flat_map(serde_json::from_slice).collect(),
+        addresses: HashMap::new(),
+        is_space_low: output.err.contains_str(ServerProblem::DiskLow.to_string()),
+    };
+    let answer = outputs.iter().map(answer).find(|answer| !answer.hosts.is_empty());
+    answer.ok_or_else(|| "the package clog is down, or its node does not respond".into())
+}

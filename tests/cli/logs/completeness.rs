@@ -1,0 +1,91 @@
+//! What a search and the overview of a master say about logs that do not arrive.
+
+use std::time::SystemTime;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use super::*;
+
+impl LogServer {
+    fn backdate(&self, name: &str) {
+        let file = fs::File::open(self.path(name)).unwrap();
+        file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+    }
+}
+
+#[test]
+fn hung_collector_is_noticed_by_search_and_follower() {
+    let server = LogServer::new(&["web"]);
+    let clogd = server.start();
+    wait_for("the check to pass", || server.run("clog --check").0 == 0);
+    let mut follow = Process(server.tool("clog").arg("-f").stderr(Stdio::piped()).spawn().unwrap());
+    let pid = Pid::from_raw(clogd.0.id().try_into().unwrap());
+    kill(pid, Signal::SIGSTOP).unwrap();
+    server.backdate("clog/web/state");
+    let mut warnings = BufReader::new(follow.0.stderr.take().unwrap()).lines();
+    assert!(warnings.next().unwrap().unwrap().contains("clogd is not responding"));
+    assert!(server.run("clog").2.contains("clogd is not responding"));
+    assert!(server.run("clog --check --json").1.contains(r#""ok":false"#));
+    assert_eq!(server.run("clog -q").2, "");
+    kill(pid, Signal::SIGCONT).unwrap();
+    wait_for("the heartbeat", || server.run("clog").2.is_empty());
+}
+
+#[test]
+fn search_warns_of_what_bears_on_it() {
+    let server = LogServer::new(&[]);
+    server.write("clog/web/2020-01-01.log", "");
+    server.backdate("clog/web/2020-01-01.log");
+    server.write("clog/web/2020-01-05.log", "half a li\n");
+    let _clogd = server.start();
+    wait_for("the expiry", || server.path("clog/web/.expired").exists());
+    for (line, expected) in [
+        ("clog", ""),
+        ("clog -S 2020-01-03", ""),
+        ("clog -S 2019-12-01", "up to 2020-01-01 have expired"),
+        ("clog -U 2019-12-01", "up to 2020-01-01 have expired"),
+        ("clog -w web", "no longer collected"),
+        ("clog -p err", "damaged lines of 2020-01-05"),
+    ] {
+        let (status, _, errors) = server.run(line);
+        assert!(
+            status == 0 && errors.contains(expected) && errors.is_empty() == expected.is_empty(),
+            "{line}: {errors}"
+        );
+    }
+    server.write("clog/.clog/hosts", "web\n");
+    assert!(
+        server
+            .run("clog")
+            .2
+            .contains("cannot tell whether the logs are complete")
+    );
+}
+
+#[test]
+fn overview_names_stopped_and_missing_hosts() {
+    let server = LogServer::new(&["127.0.0.2", "127.0.0.3"]);
+    server.write("var/opt/dsau/cfengine_master/inputs/cfagent.conf", "");
+    server.write(
+        "var/opt/dsau/cfengine_master/inputs/cfrun.hosts",
+        "127.0.0.2\n127.0.0.3\n127.0.0.4\n",
+    );
+    server.write("journal/127.0.0.3.command", "echo secret >&2; exit 1");
+    let show = |options: &str| server.run(format!("cfshow --fleet {options}").trim()).1;
+    assert!(!show("").contains("logs"));
+    server.write("etc/rc.config.d/clog", "CLOG_CONFIGURED=1\nCLOG_SERVER=1\n");
+    assert!(show("").contains("clogd is not running"));
+    let _clogd = server.start();
+    wait_for("the cause", || {
+        show("").contains("logs of 127.0.0.3: the connection ended")
+    });
+    wait_for("the login", || {
+        show("--json 127.0.0.2").contains(r#""logs":{"collected":true"#)
+    });
+    assert!(show("127.0.0.4").contains("  logs: not in the host list"));
+    assert!(show("--metrics -").contains("dsau_host_logs_collected{host=\"127.0.0.3\"} 0"));
+    show(&format!("--page {}", server.path("page").display()));
+    let page = fs::read_to_string(server.path("page")).unwrap();
+    assert!(page.contains("are not being collected") && !page.contains("secret"));
+}
