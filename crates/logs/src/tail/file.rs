@@ -267,7 +267,10 @@ impl Followed {
                 let mark = view.mark(progress.mark.offset + (bytes.len() - rest.len()) as u64);
                 let old = std::mem::replace(&mut progress.mark, mark.ok_or(io::ErrorKind::UnexpectedEof)?);
                 checkpoint(progress, &mut self.checkpoint, old, self.changed);
-                self.changed = Instant::now();
+                // A line that has only waited is not new.
+                if !self.is_idle {
+                    self.changed = Instant::now();
+                }
             }
             self.start.clone_from(&view.start);
             if !is_end || count == CHUNK_LINES {
