@@ -610,6 +610,20 @@ fn start_with_broken_policy_uses_last_good_one() {
 }
 
 #[test]
+fn new_client_refuses_all_until_its_policy_arrives() {
+    let (server, client) = (Host::new(SERVER), Host::new("127.0.0.2"));
+    server.meets(&client);
+    server.write("srv/one", "one\n");
+    server.write("var/opt/dsau/cfengine/inputs/update.conf", "");
+    let master = Master::boot(server);
+    let root = master.host.root.path().join("srv");
+    refused(master.connect(&client).unwrap().manifest(&root, &all()));
+    write_policy(&master.host, POLICY);
+    master.says("reloaded the policy");
+    assert!(master.connect(&client).unwrap().manifest(&root, &all()).is_ok());
+}
+
+#[test]
 fn policy_errors_prevent_start() {
     let host = Host::new(SERVER);
     let run = |args: &[&str]| {

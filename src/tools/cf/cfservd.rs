@@ -105,7 +105,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             policy.read_last_good(&errors).ok_or(failed)?
         }
     };
-    if policy.seen.is_empty() {
+    if policy.seen.is_empty() && !policy.await_first() {
         return Err(
             Fail::new(Exit::Policy, format!("policy file {} does not exist", policy.entry))
                 .hint(format!("it belongs in {}", policy.paths.inputs().display())),

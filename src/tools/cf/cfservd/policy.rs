@@ -126,6 +126,20 @@ impl Policy {
         Some(config)
     }
 
+    /// Watches for the policy that the first run of the agent will fetch. Without one, nothing is admitted. False: none is to come.
+    pub fn await_first(&mut self) -> bool {
+        let inputs = self.paths.inputs();
+        let is_coming = self.last_good_dir.is_some() && inputs.join("update.conf").exists();
+        if is_coming {
+            warn!(
+                "{} does not exist yet: refusing all requests until cfagent has fetched it",
+                self.entry
+            );
+            self.seen = vec![(inputs.join(self.entry.to_string()), None)];
+        }
+        is_coming
+    }
+
     /// Logs the errors of a policy that is not used.
     pub fn refuse(&mut self, errors: &[PolicyError]) {
         for error in errors {
