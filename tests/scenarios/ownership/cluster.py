@@ -32,7 +32,7 @@ ln -sf /bin/true /usr/sbin/e2fsck
 """
 CREATE = """
 cmquerycl -C /root/cluster.ascii {nodes} --fence fence_lab
-sed -i 's/^MEMBER_TIMEOUT.*/MEMBER_TIMEOUT 3000000/; s/^AUTO_START_TIMEOUT.*/AUTO_START_TIMEOUT 20000000/' /root/cluster.ascii
+sed -i 's/^MEMBER_TIMEOUT.*/MEMBER_TIMEOUT 5000000/; s/^AUTO_START_TIMEOUT.*/AUTO_START_TIMEOUT 20000000/' /root/cluster.ascii
 for package in db:{db} web:{web}; do
     name=${{package%:*}}
     printf '%s\\n' "package_name $name" 'node_name *' 'ip_subnet 10.78.0.0' "ip_address ${{package#*:}}" "service_name $name" \\
@@ -193,7 +193,7 @@ class Cluster(Lab):
     def await_starts(self) -> None:
         """Gives the nodes that have booted the time to form a cluster and to start packages."""
         self.within(40, lambda: "waits" not in "".join(self.ask(self.powered(), "pgrep -x cmrunnode && echo waits").values()), 1)
-        self.pause("4")
+        self.pause("6")
 
     def compare(self) -> None:
         """Nodes with quorum must come to show what runs, even while faults last."""

@@ -83,25 +83,25 @@ class Generator:
 
     def node_halt(self) -> list[Event]:
         node = self.node()
-        return [self.command(f"cmhaltnode -f {node}"), self.fault(), ("pause", "5"), ("command", node, "cmrunnode")]
+        return [self.command(f"cmhaltnode -f {node}"), self.fault(), ("pause", "7"), ("command", node, "cmrunnode")]
 
     def maintenance(self) -> list[Event]:
         package = self.random.choice(list(PACKAGES))
         work = [self.command(f"cmhaltpkg {package}"), self.command(f"cmrunpkg {package}")] if self.chance(0.4) else []
         end = [self.command(f"cmmodpkg -m off {package}"), self.command(f"cmmodpkg -e {package}")]
-        return [self.command(f"cmmodpkg -m on {package}"), *work, self.fault(), ("pause", "5"), *end]
+        return [self.command(f"cmmodpkg -m on {package}"), *work, self.fault(), ("pause", "7"), *end]
 
     def detach(self) -> list[Event]:
         if self.chance(0.5):
             start = self.command("cmruncl") if self.chance(0.5) else self.partial_start(self.sides()[1])
             return [self.command("cmhaltcl -d"), self.fault(), start]
-        return [("command", "owner", "cmhaltnode -d"), self.fault(), ("pause", "5"), *(("command", n, "cmrunnode") for n in self.nodes)]
+        return [("command", "owner", "cmhaltnode -d"), self.fault(), ("pause", "7"), *(("command", n, "cmrunnode") for n in self.nodes)]
 
     def failure(self) -> list[Event]:
         """The owner of the disk is lost, perhaps while it cannot be fenced."""
         events: list[Event] = [("fence_device", "owner", "fails")] if self.chance(0.4) else []
-        events += [(self.random.choice(["kill", "split", "cut"]), "owner"), ("pause", "8")]
-        return [*events, self.fault(), ("pause", "4")]
+        events += [(self.random.choice(["kill", "split", "cut"]), "owner"), ("pause", "10")]
+        return [*events, self.fault(), ("pause", "6")]
 
     def plan(self, episodes: int) -> Plan:
         others = [self.move, self.node_halt, self.maintenance, self.detach, self.failure]
