@@ -321,6 +321,7 @@ fn copies_revision(run: &Run<'_>, job: &Job) -> bool {
 fn note_unchecked(run: &mut Run<'_>, action: &str, job: &Job) {
     let services = &mut run.effects.state.services;
     if !services.by_key.is_empty() {
+        services.unchecked_rules.insert(job.id.0);
         services.unchecked.insert(RunState::key(run.query.phase, action, job));
     }
 }

@@ -174,7 +174,7 @@ pub fn consult(
 }
 
 /// A permit is `PACKAGE/units/UNIT`.
-fn package_of(permit: &Path) -> &OsStr {
+pub(super) fn package_of(permit: &Path) -> &OsStr {
     permit.iter().nth_back(2).unwrap_or_default()
 }
 

@@ -17,6 +17,7 @@
 //! | `drain` | taking the host out of its load balancer, and bringing it back |
 //! | `neighbours` | the other units that a step changes, for a withdrawal: [`Neighbours`] |
 //! | `cluster` | the units of cluster packages: what the owner has tried, for its standbys |
+//! | `package_files` | whether a standby has the watched files of the owner |
 
 mod activation;
 pub mod cluster;
@@ -25,6 +26,7 @@ pub mod drain;
 pub mod links;
 mod managers;
 mod neighbours;
+pub mod package_files;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -48,5 +50,6 @@ pub use state::all_states::{dismiss_rejections, forget_states, owe_reloads, stat
 pub use state::checks::AcceptedChecks;
 pub use state::commit;
 pub use state::other_rules::OtherRules;
+pub use state::provisions;
 pub use state::rejection::Intent;
 pub use state::watch::{Inherited, Observed, Retiring, Watch, Watches};

@@ -1,10 +1,11 @@
 //! `services:`: keeps services running or stopped, and has them load the watched files that other rules change. It runs after
 //! the passes. `rules` reads the attributes, `queue` orders a round of services, `settle` carries out the promise of one,
 //! `report` has its messages, `finish` ends the round, and `sharing` combines the rules of a policy and its methods. `draining`
-//! finds the services with `drain=`, and undrains them at the end.
+//! finds the services with `drain=`, and undrains them at the end. `provided` records for a cluster which watched files are current.
 
 mod draining;
 mod finish;
+mod provided;
 mod queue;
 mod report;
 mod rules;
@@ -148,6 +149,11 @@ fn record_end(run: &mut Run<'_>) {
     let is_complete = run.query.options.is_whole() && run.effects.called.is_none();
     if is_complete && run.query.phase == Phase::Main && state.has_current_policy {
         crate::cluster::note_run(run.query.paths, state.trial.revision(), &state.services);
+        if let Err(error) = provided::record(run) {
+            run.effects
+                .report
+                .error(format_args!("Cannot record the watched files for the cluster: {error}"));
+        }
     }
 }
 

@@ -25,7 +25,7 @@ use dsau_base::sys::Paths;
 use dsau_base::sys::lock::LockGuard;
 use dsau_transfer::state::Store;
 
-pub(super) const DIR: &str = "services";
+pub const DIR: &str = "services";
 const RECORD: &str = "record";
 /// `services/NAME#ID` has the rejection of one call of a method. Unlike the rest of the state, it describes the rules of one policy.
 pub(super) const METHOD_MARK: char = '#';
@@ -101,6 +101,8 @@ pub struct Watches {
     pub by_key: BTreeMap<String, Watch>,
     /// The lock keys of promises that were skipped or failed: this run cannot tell what they would change.
     pub unchecked: HashSet<String>,
+    /// The numbers of their rules.
+    pub unchecked_rules: HashSet<usize>,
     /// The members of downloads that a copy has yet to install, each with its depth in its download.
     pub missing_members: BTreeMap<PathBuf, usize>,
     /// When a step of a service, or a rule that follows the services, has last acted; on the monotonic clock.

@@ -1,0 +1,170 @@
+//! The watched files that are as the policy provides them for this host. Only a node of a cluster records this: it tells a template
+//! that rightly differs between the nodes from a file that is out of date, or was edited.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::rejection::{is_stable, key_of_path, state_of};
+use crate::changes::undo::{Pattern, Scope, expand, resolve_parent};
+use crate::services::decisions::spec::Spec;
+use dsau_base::sys::Paths;
+use dsau_transfer::fsx;
+use dsau_transfer::state::Store;
+
+/// In the directory of the service.
+const FILE: &str = "provisions";
+/// Of one service.
+const MAX_FILES: usize = 10_000;
+/// In bytes. A larger file is not read.
+const MAX_SIZE: u64 = 4 << 20;
+const MAX_REVISIONS: usize = 8;
+/// Backups, and what a running service leaves among its files.
+const IGNORED: &[&str] = &[
+    "*.cfsaved",
+    "*.cfnew",
+    "*.cfedited",
+    "*.cfdisabled",
+    "*.dpkg-*",
+    "*.ucf-*",
+    "*.rpmnew",
+    "*.rpmsave",
+    "*.bak",
+    "*.orig",
+    "*.log",
+    "*.pid",
+    "*.lock",
+    "__pycache__",
+];
+
+/// The class directory that a file comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Origin {
+    All,
+    Group,
+    /// That of the host, or none.
+    Other,
+}
+
+/// The runs that have left one version of a file in place.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Provision {
+    pub origin: Origin,
+    /// With staging: the IDs of their latest revisions.
+    pub revisions: Vec<String>,
+    /// Without: from the beginning of the first to the end of the last, in seconds since the epoch.
+    pub period: Option<(u64, u64)>,
+}
+
+impl Provision {
+    /// Whether one policy has asked for both versions. A node that has the file of all hosts in place of a group's has missed the group.
+    pub fn matches(&self, other: &Provision) -> bool {
+        let origins = [self.origin, other.origin];
+        let overlaps = |(own, theirs): ((u64, u64), (u64, u64))| own.0 <= theirs.1 && theirs.0 <= own.1;
+        !(origins.contains(&Origin::All) && origins.contains(&Origin::Group))
+            && (self.revisions.iter().any(|id| other.revisions.contains(id))
+                || self.period.zip(other.period).is_some_and(overlaps))
+    }
+
+    fn after(mut self, earlier: Provision) -> Provision {
+        let older = Vec::from_iter(earlier.revisions.into_iter().filter(|id| !self.revisions.contains(id)));
+        self.revisions.extend(older);
+        self.revisions.truncate(MAX_REVISIONS);
+        self.period = self
+            .period
+            .map(|(began, ended)| (earlier.period.map_or(began, |period| period.0), ended));
+        self
+    }
+}
+
+/// By path: the state of the file, and the runs that have provided it so.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Provisions(BTreeMap<String, (String, Provision)>);
+
+impl Provisions {
+    pub fn read(dir: &Path) -> Provisions {
+        Store::peek(&dir.join(FILE)).ok().flatten().unwrap_or_default()
+    }
+
+    /// `None` if the file has changed since.
+    pub fn get(&self, path: &Path) -> Option<Provision> {
+        let (state, provision) = self.0.get(&key_of_path(path))?;
+        (*state == state_of(path)).then(|| provision.clone())
+    }
+
+    /// `provided` says whether this run has left a file as its rules want it.
+    pub fn record(dir: &Path, files: &[PathBuf], provided: impl Fn(&Path) -> Option<Provision>) -> io::Result<()> {
+        let old = Provisions::read(dir);
+        let entry = |path: &PathBuf| {
+            path.symlink_metadata().ok().filter(|meta| meta.size() <= MAX_SIZE)?;
+            let provision = match (provided(path), old.get(path)) {
+                (Some(new), Some(earlier)) => new.after(earlier),
+                (new, earlier) => new.or(earlier)?,
+            };
+            Some((key_of_path(path), (state_of(path), provision)))
+        };
+        let new = Provisions(files.iter().filter_map(entry).collect());
+        if new == old {
+            Ok(())
+        } else {
+            Store::open(dir)?.put(FILE, &new)
+        }
+    }
+}
+
+/// The patterns of a scope that all nodes should have alike. The units of software packages and generated ones are left out.
+pub fn common_trees(paths: &Paths, spec: &Spec, scope: &Scope) -> BTreeSet<PathBuf> {
+    let Scope::Below(patterns) = scope else {
+        return BTreeSet::new();
+    };
+    let vendor = ["/lib", "/usr/lib", "/usr/share"].map(|top| paths.at(top));
+    let trees = patterns.iter().filter_map(Pattern::tree).map(PathBuf::from);
+    let trees = trees.filter(|tree| is_stable(tree) && !vendor.iter().any(|top| tree.starts_with(top)));
+    trees.chain(spec.watch.iter().cloned()).collect()
+}
+
+/// The files and links in these trees, outside of `excluded`.
+pub fn files_in(trees: &BTreeSet<PathBuf>, excluded: &BTreeSet<PathBuf>) -> Vec<PathBuf> {
+    let is_ignored =
+        |name: &[u8]| fsx::is_work_file(name) || IGNORED.iter().any(|pattern| fsx::matches(pattern.as_bytes(), name));
+    let (mut queue, mut files) = (
+        BTreeSet::from_iter(trees.iter().flat_map(|tree| expand(tree))),
+        Vec::new(),
+    );
+    while let Some(path) = queue.pop_first().filter(|_| files.len() < MAX_FILES) {
+        let resolved = resolve_parent(&path).unwrap_or_default();
+        if is_ignored(path.file_name().unwrap_or_default().as_bytes()) && !trees.contains(&path)
+            || resolved.ancestors().any(|dir| excluded.contains(dir))
+        {
+            continue;
+        }
+        match path.symlink_metadata() {
+            Ok(meta) if meta.is_dir() => queue.extend(
+                path.read_dir()
+                    .into_iter()
+                    .flatten()
+                    .flatten()
+                    .map(|entry| entry.path()),
+            ),
+            Ok(meta) if meta.is_file() || meta.is_symlink() => files.push(path),
+            _ => {}
+        }
+    }
+    files
+}
+
+/// Of the content of a file, of the size of a large one, or of the target of a link.
+pub fn digest_of(path: &Path) -> io::Result<[u8; 32]> {
+    let meta = path.symlink_metadata()?;
+    if meta.is_symlink() {
+        Ok(blake3::hash(path.read_link()?.as_os_str().as_bytes()).into())
+    } else if meta.size() > MAX_SIZE {
+        Ok(blake3::hash(&meta.size().to_le_bytes()).into())
+    } else {
+        dsau_base::sys::at::open_plain(path).and_then(fsx::digest_of)
+    }
+}
