@@ -51,7 +51,13 @@ fn faults_show_before_the_failover() {
     lab.wait("qs", "corosync-qnetd-tool -lv | grep -c 'TLS active:.*Yes' | grep -x 2");
     lab.wait("n1", "cmviewcl -f line | grep -x summary=ok");
 
+    lab.ok(
+        "n1",
+        "cmrunpkg --move -n n2 web && ! pidof serve && cmrunpkg --move web",
+    );
+    let process = lab.ok("n1", "pidof serve");
     lab.ok("n2", "rm /root/serve /root/valid");
+    assert_eq!(lab.ok("n1", "! cmrunpkg --move -n n2 web && pidof serve"), process);
     for warning in ["/root/serve", "validate_cmd failed"] {
         lab.wait(
             "n1",

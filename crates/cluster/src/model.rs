@@ -264,6 +264,15 @@ pub struct FenceDevice {
     pub parameters: Vec<(Spanned<String>, String)>,
 }
 
+impl FenceDevice {
+    pub fn plain_parameters(&self) -> Vec<(String, String)> {
+        self.parameters
+            .iter()
+            .map(|(name, value)| (name.to_string(), value.clone()))
+            .collect()
+    }
+}
+
 /// SUBNET of the cluster file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MonitoredSubnet {

@@ -17,6 +17,8 @@ pub struct Trouble {
     pub node: Option<String>,
     /// The same for a package.
     pub package: Option<String>,
+    /// The package could run nevertheless, so it holds up neither a move nor a rolling upgrade.
+    pub is_advisory: bool,
 }
 
 impl Trouble {
@@ -26,7 +28,17 @@ impl Trouble {
             hint: hint.into(),
             node: None,
             package: None,
+            is_advisory: false,
         }
+    }
+
+    pub fn not_ready(node: &str, package: &str, why: &str, hint: &str) -> Trouble {
+        let what = format!("node {node} is not ready to run package {package}: {why}");
+        Trouble::new(what, hint).of_node(node).of_package(package)
+    }
+
+    pub fn is_about(&self, node: &str, package: &str) -> bool {
+        self.node.as_deref() == Some(node) && self.package.as_deref() == Some(package)
     }
 
     pub fn of_node(self, node: &str) -> Trouble {

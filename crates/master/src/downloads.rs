@@ -126,6 +126,14 @@ impl Master {
             .map(|key| path_of(key))
             .find(|path| served_path(path).is_some()))
     }
+
+    /// Whether it keeps any download that it has fetched.
+    pub fn has_downloads(&self) -> bool {
+        DownloadStore::of(self)
+            .dir
+            .read_dir()
+            .is_ok_and(|mut entries| entries.next().is_some())
+    }
 }
 
 pub(crate) struct DownloadStore {

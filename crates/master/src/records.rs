@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::attempts;
-use crate::history::{Contents, PushLog, RecentTrees};
+use crate::history::{Contents, Push, PushLog, RecentTrees};
 use dsau_base::sys::Paths;
 use dsau_transfer::state::Store;
 
@@ -124,6 +124,11 @@ impl Master {
         } else {
             self.paths.ppkeys().join(STAGING_MARK)
         }
+    }
+
+    /// The history, without waiting for a push that is running.
+    pub fn recorded_pushes(&self) -> Vec<Push> {
+        PushLog::peek(&self.history_dir())
     }
 
     /// Opens the history. Records that an earlier version kept in the state directory of this machine are merged into it.

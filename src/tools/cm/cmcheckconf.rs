@@ -1,15 +1,19 @@
 //! `cmcheckconf`: checks cluster and package files.
 
+use std::sync::{Mutex, PoisonError};
+
 use clap::Args;
 
 use super::Site;
 use super::preview::{Prediction, errors, protect_caller};
 use super::probes::DiskProbe;
+use super::view::View;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_cluster::control::{ChangeRequest, Packages, Proposal};
 use dsau_cluster::engine::{NodeEvent, Simulation};
+use dsau_cluster::status::{DegradationKind, Summary};
 
 pub static TOOL: Tool = Tool {
     name: "cmcheckconf",
@@ -63,6 +67,29 @@ fn reset(node: &str, force: bool) -> Result<Exit, Fail> {
     Ok(Exit::Done)
 }
 
+/// Prints why the cluster is degraded, except for the causes that the check of the files has `printed`.
+fn print_reasons(printed: &[String]) -> Result<(), Fail> {
+    let mut view = View::of(&Site::open(None)?, true)?;
+    view.troubles.retain(
+        |trouble| match (&trouble.package, &trouble.node, trouble.what.split_once(": ")) {
+            (Some(package), Some(node), Some((_, why))) => {
+                !printed.contains(&format!("package {package}: node {node}: {why}"))
+            }
+            _ => true,
+        },
+    );
+    for reason in Summary::of(&view.status, &view.details, &view.troubles).reasons() {
+        let label = if reason.kind == DegradationKind::Configured {
+            "note"
+        } else {
+            "warning"
+        };
+        stderr_line(&format!("{}: {label}: {}", TOOL.name, reason.what));
+        stderr_line(&format!("  hint: {}", reason.hint));
+    }
+    Ok(())
+}
+
 fn main(args: &super::Args) -> Result<Exit, Fail> {
     let options: Options = crate::tools::options(&TOOL, args)?;
     let paths = Paths::from_env();
@@ -77,8 +104,15 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         ..ChangeRequest::default()
     };
     let applied = request.cluster.is_none() && request.packages.is_empty();
-    let proposal =
-        Proposal::make(&request, &paths, &super::warner(&TOOL)).map_err(|error| super::refused(&TOOL, error))?;
+    let warnings = Mutex::new(Vec::new());
+    let warn = |text: &str| {
+        super::warner(&TOOL)(text);
+        warnings
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .push(text.to_string());
+    };
+    let proposal = Proposal::make(&request, &paths, &warn).map_err(|error| super::refused(&TOOL, error))?;
     if options.verbose {
         let nodes = proposal
             .nodes
@@ -98,12 +132,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     }
     super::warn_unfenced(&TOOL, &proposal);
     if applied {
-        // The packages have had their warnings.
-        let troubles = super::view::View::of(&Site::open(None)?, true)?.troubles;
-        let of_nodes = troubles
-            .iter()
-            .filter(|trouble| trouble.node.is_some() && trouble.package.is_none());
-        of_nodes.for_each(|trouble| super::warner(&TOOL)(&trouble.what));
+        print_reasons(&warnings.into_inner().unwrap_or_default())?;
     } else {
         super::preview::announce(&TOOL, &proposal, &paths);
     }

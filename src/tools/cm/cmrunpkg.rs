@@ -1,14 +1,17 @@
 //! `cmrunpkg`: runs halted packages.
 
+use std::time::Duration;
+
 use clap::Args;
 
 use super::Site;
 use super::preview::{Prediction, Preview, errors, protect_caller};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_cluster::control::{ControlError, Packages, check_start};
+use dsau_cluster::control::{ControlError, Packages, Running, check_start};
 use dsau_cluster::engine::running_on;
 use dsau_cluster::model::{PackageConfig, PackageType};
+use dsau_cluster::node::Member;
 use dsau_cluster::node::protocol::Request;
 use dsau_cluster::package::NodeRequest;
 
@@ -21,6 +24,9 @@ pub static TOOL: Tool = Tool {
     main,
 };
 
+/// How long `--move` observes the packages after their start.
+const OBSERVATION: Duration = Duration::from_secs(15);
+
 #[derive(clap::Args)]
 struct Options {
     #[command(flatten)]
@@ -28,6 +34,9 @@ struct Options {
     /// Let the failover policy select the node
     #[arg(short = 'a', conflicts_with = "nodes")]
     automatic: bool,
+    /// Halt the packages where they run, start them on the node, and enable their switching
+    #[arg(long = "move", conflicts_with_all = ["automatic", "last_module", "excluded"])]
+    moves: bool,
     /// In maintenance mode: start the modules only up to this one
     #[arg(short = 'm', value_name = "MODULE", conflicts_with = "test")]
     last_module: Option<String>,
@@ -136,6 +145,80 @@ fn run(
     if is_up { Ok(()) } else { running.run(package, node) }
 }
 
+/// The steps of a move. `packages` are in the order of their halts.
+fn relocate(cluster: &Packages<'_>, packages: &[&PackageConfig], node: &str, say: &dyn Fn(&str)) -> Vec<ControlError> {
+    let halt_and_run = || {
+        let state = cluster.engine.state()?;
+        let owner = |package: &PackageConfig| running_on(&state, &package.name).pop();
+        let moving = packages
+            .iter()
+            .filter(|package| owner(package).as_deref() != Some(node));
+        for package in moving.clone().filter(|package| owner(package).is_some()) {
+            say(&format!("Halting package {}", package.name));
+            cluster.halt(package, &[])?;
+        }
+        moving.rev().try_for_each(|package| {
+            say(&format!("Running package {} on node {node}", package.name));
+            cluster.run(package, node)
+        })
+    };
+    let moved = halt_and_run();
+    // Also after a failure, so that the packages start wherever they can.
+    let enabled = packages.iter().rev().map(|package| cluster.switch(package, &[], true));
+    errors([moved].into_iter().chain(enabled))
+}
+
+/// Refuses a node that could not run the packages, and warns of what else it lacks.
+fn check_target(site: &Site, running: &Packages<'_>, packages: &[&PackageConfig], node: &str) -> Result<(), Fail> {
+    let mut troubles = super::view::check_target(site, &running.engine, node)?;
+    troubles.retain(|trouble| packages.iter().any(|package| trouble.is_about(node, &package.name)));
+    if let Some(fatal) = troubles.iter().find(|trouble| !trouble.is_advisory) {
+        return Err(Fail::new(Exit::Failed, "nothing was moved")
+            .because(&fatal.what)
+            .hint(&fatal.hint));
+    }
+    troubles.iter().for_each(|trouble| super::warner(&TOOL)(&trouble.what));
+    Ok(())
+}
+
+fn move_packages(
+    site: &Site,
+    member: &Member,
+    packages: Vec<&PackageConfig>,
+    options: &Options,
+    args: &super::Args,
+) -> Result<Exit, Fail> {
+    if let Some(package) = packages.iter().find(|package| package.kind != PackageType::Failover) {
+        return Err(Fail::new(
+            Exit::Failed,
+            format!("package {} cannot move: it is not a failover package", package.name),
+        ));
+    }
+    let (running, node) = (
+        site.running_packages(member),
+        options.nodes.first().unwrap_or(&site.here),
+    );
+    let packages = running.halt_order(packages)?;
+    let prediction = Prediction::of(site, member, |_, copy| relocate(copy, &packages, node, &|_| {}))?.succeeds()?;
+    check_target(site, &running, &packages, node)?;
+    if options.preview.test {
+        return prediction.print(&TOOL);
+    }
+    protect_caller(&site.paths, || Ok(prediction.into_steps()))?;
+    let before = Running::of(&running.engine).map_err(ControlError::from)?;
+    super::record(&TOOL, args, super::Effect::Other, &options.packages, [member]);
+    let errors = relocate(&running, &packages, node, &super::print);
+    errors.iter().for_each(super::report);
+    let failed = super::outcomes::report(&TOOL, &running, (&packages, &before), OBSERVATION);
+    let state = running.engine.state().map_err(ControlError::from)?;
+    let has_arrived = |package: &&PackageConfig| running_on(&state, &package.name).contains(node);
+    if !errors.is_empty() || !failed.is_empty() || !packages.iter().all(has_arrived) {
+        return Err(Fail::new(Exit::Failed, format!("the move to {node} has failed")));
+    }
+    super::print("cmrunpkg: All specified packages are running");
+    Ok(Exit::Done)
+}
+
 fn main(args: &super::Args) -> Result<Exit, Fail> {
     let options: Options = crate::tools::options(&TOOL, args)?;
     super::with_role(&TOOL, args)?;
@@ -149,6 +232,9 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         return Err(Fail::usage("a failover package runs on one node: specify -n only once"));
     }
     let member = site.running_member()?;
+    if options.moves {
+        return move_packages(&site, &member, packages, &options, args);
+    }
     let running = site.running_packages(&member);
     packages
         .iter()

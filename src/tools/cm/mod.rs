@@ -20,6 +20,7 @@ pub mod cmrunpkg;
 pub mod cmscancl;
 pub mod cmversion;
 pub mod cmviewcl;
+mod inventory;
 mod members;
 mod outcomes;
 pub mod package;

@@ -71,7 +71,7 @@ impl Prediction {
     /// Warns of the packages that would stay down, and of the starts on nodes that are not ready for them. The simulation takes every
     /// start for a success.
     pub fn warn_of_risks(self, tool: &'static Tool, site: &Site) -> Result<Prediction, Fail> {
-        self.warn_of(tool, &View::of(site, false)?.troubles, &[]);
+        self.warn_of(tool, &View::of(site, true)?.troubles, &[]);
         let failover = site
             .packages
             .iter()
@@ -98,6 +98,18 @@ impl Prediction {
             .iter()
             .filter(is_relevant)
             .for_each(|trouble| super::warner(tool)(&trouble.what));
+    }
+
+    /// Fails with its first error.
+    pub fn succeeds(self) -> Result<Prediction, ControlError> {
+        let Prediction { steps, errors } = self;
+        errors.into_iter().next().map_or(
+            Ok(Prediction {
+                steps,
+                errors: Vec::new(),
+            }),
+            Err,
+        )
     }
 
     /// The actions on packages, in order.

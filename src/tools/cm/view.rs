@@ -1,14 +1,15 @@
 //! The state of the cluster, collected from Pacemaker and from the nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::Site;
+use super::{Site, inventory};
 use dsau_base::diag::Fail;
 use dsau_cluster::control::{self, ControlError, Outcome, Running, probe};
 use dsau_cluster::engine::{Engine, EngineNode, EngineState, Votes};
 use dsau_cluster::model::PackageConfig;
 use dsau_cluster::node::protocol::{Reply, Request};
 use dsau_cluster::node::{ClusterNodes, Member};
+use dsau_cluster::plan::fence_query_time;
 use dsau_cluster::readiness::{self, Reports};
 use dsau_cluster::status::{self, ClusterStatus, Configured, Details, NodeReport};
 use dsau_cluster::troubles::{self, Trouble};
@@ -119,6 +120,7 @@ impl View {
         // A query of a fence device could be in the way of the fencing.
         if state.quorate && state.nodes.iter().all(|node| !node.unclean) {
             self.troubles.extend(check_now(site, &nodes, state, published));
+            self.troubles.extend(inventory::troubles(site, &nodes, state));
         }
         let readiness = site.readiness(state, published);
         let counted = |votes: Votes| {
@@ -134,10 +136,19 @@ impl View {
             tolerated_failures: self.votes.as_ref().map(|votes| votes.tolerated_failures(state)),
             ..status::details(&site.cluster, &site.packages, Some(state), &said)
         };
+        let unready = BTreeSet::from_iter(
+            self.troubles
+                .iter()
+                .filter_map(|it| it.node.as_deref().zip(it.package.as_deref())),
+        );
         for package in &site.packages {
             let detail = self.details.packages.get_mut(&*package.name);
             for node in detail.into_iter().flat_map(|detail| &mut detail.nodes) {
-                node.is_ready = readiness.is_ready(package, &node.name);
+                node.is_ready = if unready.contains(&(node.name.as_str(), package.name.as_str())) {
+                    Some(false)
+                } else {
+                    readiness.is_ready(package, &node.name)
+                };
             }
         }
     }
@@ -178,6 +189,34 @@ fn stranded(site: &Site, member: &Member, running: &Running) -> Vec<Trouble> {
     site.packages.iter().filter_map(trouble).collect()
 }
 
+fn check_request(site: &Site) -> Request {
+    Request::Readiness {
+        packages: None,
+        fence_time: fence_query_time(&site.cluster),
+    }
+}
+
+/// The warnings about the readiness of the nodes, after a new check on `target`, which must answer.
+pub(super) fn check_target(site: &Site, engine: &Engine<'_>, target: &str) -> Result<Vec<Trouble>, ControlError> {
+    let (state, mut reports) = (engine.state()?, readiness::published(engine));
+    let (nodes, failed) = site.connect(&site.node_names());
+    if let Some(error) = failed.into_iter().find(|error| error.node() == target) {
+        return Err(error.into());
+    }
+    if let Some(member) = nodes.member(target) {
+        match member.ask(&check_request(site)) {
+            Ok(Reply::Readiness(check)) => reports.entry(member.name.clone()).or_default().check = Some(*check),
+            Err(error) if !error.is_unknown_request() => return Err(error.into()),
+            _ => {}
+        }
+    }
+    Ok([
+        site.readiness(&state, &reports).troubles(),
+        inventory::troubles(site, &nodes, &state),
+    ]
+    .concat())
+}
+
 /// Has the nodes check themselves whose reports are out of date, as in the first seconds after a change. Returns a warning for each
 /// that cannot; a version without such checks gets none.
 fn check_now(site: &Site, nodes: &ClusterNodes, state: &EngineState, published: &mut Reports) -> Vec<Trouble> {
@@ -191,7 +230,7 @@ fn check_now(site: &Site, nodes: &ClusterNodes, state: &EngineState, published: 
         |name: &String| unchecked.contains(name) && published.get(name).is_none_or(|report| !report.is_overdue);
     let check = |member: &Member| {
         is_due(&member.name)
-            .then(|| member.ask(&Request::Readiness { packages: None }))
+            .then(|| member.ask(&check_request(site)))
             .transpose()
     };
     let mut troubles = Vec::new();

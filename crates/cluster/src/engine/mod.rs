@@ -288,8 +288,8 @@ impl<'a> Engine<'a> {
     }
 
     /// Resets a node with its fence devices, as after a failure.
-    pub fn fence(&self, node: &str) -> Result<(), EngineError> {
-        let args = ["--reboot", node, "--timeout=120"];
+    pub fn fence(&self, node: &str, limit: Duration) -> Result<(), EngineError> {
+        let args = ["--reboot", node, &format!("--timeout={}", limit.as_secs())];
         self.tool(EngineTool::StonithAdmin, &args, "").map(drop)
     }
 

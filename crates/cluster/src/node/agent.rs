@@ -143,21 +143,15 @@ impl NodeAgent {
                 .map_err(|error| error.to_string()),
             Request::CheckReach { hosts, addresses } => check_reach(hosts, addresses),
             Request::Package { action } => package::answer(&self.paths, action).map_err(|error| error.to_string()),
-            Request::Readiness { packages } => {
+            Request::Readiness { packages, .. } => {
                 let files = |texts: &Vec<String>| readiness::check_files(&self.paths, texts);
                 match packages.as_ref().map_or_else(|| readiness::check(&self.paths), files) {
                     Ok(check) => return Reply::Readiness(Box::new(check)),
                     Err(error) => Err(format!("cannot check its readiness: {error}")),
                 }
             }
-            Request::AnswerStandby { question } => {
-                let program = self.paths.opt().join("sbin").join(package::PROGRAM);
-                match run_program(&program, &["answer-standby"], question, Duration::from_secs(45)) {
-                    Ok(Some(output)) => return Reply::Tool(output),
-                    Ok(None) => Err("its agent's state could not be read in time".into()),
-                    Err(error) => Err(format!("cannot run {}: {error}", program.display())),
-                }
-            }
+            Request::AnswerStandby { question } => return self.pass_on("answer-standby", question),
+            Request::Inventory { question } => return self.pass_on("inventory", question),
             Request::FollowQuorumServer if self.configured() && programs::runs("corosync") => {
                 super::follow_quorum_server(&self.paths)
             }
@@ -183,6 +177,17 @@ impl NodeAgent {
             Ok(()) => Reply::Done,
             Err(why) => Reply::Failed { why },
         }
+    }
+
+    /// Has cmserviced(8) answer a question about the state of cfagent(8).
+    fn pass_on(&self, action: &str, question: &str) -> Reply {
+        let program = self.paths.opt().join("sbin").join(package::PROGRAM);
+        let why = match run_program(&program, &[action], question, Duration::from_secs(45)) {
+            Ok(Some(output)) => return Reply::Tool(output),
+            Ok(None) => "its agent's state could not be read in time".into(),
+            Err(error) => format!("cannot run {}: {error}", program.display()),
+        };
+        Reply::Failed { why }
     }
 
     /// Takes a lock that the kernel releases when this process ends, even if it is killed.
@@ -427,6 +432,7 @@ fn check_quorum_server(host: &str) -> Result<(), String> {
         }
     }
     Err(format!(
-        "the quorum server {host} is not responding on port {QUORUM_SERVER_PORT}: {last}"
+        "the quorum server {host} is not responding on port {QUORUM_SERVER_PORT}: {last}; \
+         on an rpm system, run 'corosync-qnetd-certutil -i' and 'systemctl enable --now corosync-qnetd' there once"
     ))
 }

@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 
 use super::lock_device;
 use crate::engine::run_program;
-use crate::model::{ClusterConfig, FenceDevice, Node};
-use crate::plan::{is_watchdog, names_plug, needs_unfencing, watchdog_timeouts};
+use crate::model::{ClusterConfig, Node};
+use crate::plan::{FenceTimes, has_status, is_watchdog, names_plug, needs_unfencing, watchdog_timeouts};
 use dsau_base::sys::Paths;
 
-/// How long a management board may take.
+/// A command waits at least this long for a device.
 const LIMIT: Duration = Duration::from_secs(40);
-/// The same in a periodic check, whose result must not be late.
-const PERIODIC_LIMIT: Duration = Duration::from_secs(20);
+/// The longest wait for the cluster to notice that a node is off.
+const NOTICE: Duration = Duration::from_secs(20);
 /// A management board may refuse a login while it serves another one.
 const SECOND_TRY: Duration = Duration::from_secs(2);
 /// The exit status of a fence agent if the node is off.
@@ -83,7 +83,16 @@ pub(super) fn check(
     node: &str,
     running: bool,
 ) -> Result<(), FenceError> {
-    judge(query(program, parameters, node, LIMIT)?, node, running)
+    judge(
+        query(
+            program,
+            parameters,
+            node,
+            FenceTimes::of_parameters(parameters).query.max(LIMIT),
+        )?,
+        node,
+        running,
+    )
 }
 
 fn judge(power: Power, node: &str, running: bool) -> Result<(), FenceError> {
@@ -93,32 +102,26 @@ fn judge(power: Power, node: &str, running: bool) -> Result<(), FenceError> {
     }
 }
 
-fn parameters_of(device: &FenceDevice) -> Vec<(String, String)> {
-    let parameters = device.parameters.iter();
-    parameters
-        .map(|(name, value)| (name.to_string(), value.clone()))
-        .collect()
-}
-
 /// Asks all devices of a running node. The first failure is the result.
 pub(super) fn check_devices(paths: &Paths, cluster: &ClusterConfig, node: &Node) -> Result<(), String> {
     node.fencing
         .iter()
-        .filter(|device| !is_watchdog(device))
+        .filter(|device| has_status(device))
         .try_for_each(|device| {
             let program = paths.at("/usr/sbin").join(&*device.agent);
-            let (begun, parameters) = (Instant::now(), parameters_of(device));
+            let (begun, parameters) = (Instant::now(), device.plain_parameters());
+            let limit = FenceTimes::of(device).query;
             let ask = |limit| query(&program, &parameters, &node.name, limit);
-            let power = ask(PERIODIC_LIMIT).or_else(|error| {
-                if begun.elapsed() > PERIODIC_LIMIT / 4 {
+            let power = ask(limit).or_else(|error| {
+                if begun.elapsed() > limit / 4 {
                     return Err(error);
                 }
                 std::thread::sleep(SECOND_TRY);
-                ask(PERIODIC_LIMIT.saturating_sub(begun.elapsed()))
+                ask(limit.saturating_sub(begun.elapsed()))
             });
             // The node may have just lost its power. The result does not count once the cluster has noticed that.
             if matches!(power, Ok(Power::Off)) {
-                std::thread::sleep(PERIODIC_LIMIT.min(cluster.failure_timeout() + SECOND_TRY * 2));
+                std::thread::sleep(NOTICE.min(cluster.failure_timeout() + SECOND_TRY * 2));
             }
             power
                 .and_then(|power| judge(power, &node.name, true))
@@ -161,12 +164,12 @@ pub(crate) enum Power {
 /// Asks all devices of a node. It is off if one says so and none says otherwise.
 pub(crate) fn power_state(paths: &Paths, node: &Node) -> Power {
     let mut state = None;
-    for device in node.fencing.iter().filter(|device| !is_watchdog(device)) {
+    for device in node.fencing.iter().filter(|device| has_status(device)) {
         let answer = query(
             &paths.at("/usr/sbin").join(&*device.agent),
-            &parameters_of(device),
+            &device.plain_parameters(),
             &node.name,
-            LIMIT,
+            FenceTimes::of(device).query.max(LIMIT),
         );
         state = match (answer, state) {
             (Ok(Power::On), _) => return Power::On,

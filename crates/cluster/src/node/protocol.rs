@@ -12,7 +12,7 @@ use crate::history::{Command, Event};
 use crate::local_node::InterfaceInfo;
 use crate::package::disks::{Source, Storage, Use};
 use crate::package::{NodeRequest, ServiceState};
-use crate::plan::Detached;
+use crate::plan::{Detached, FenceTimes};
 use crate::readiness::Check;
 
 /// Grows when an older agent would misunderstand a request.
@@ -104,9 +104,14 @@ pub enum Request {
     Readiness {
         /// The texts of their files. None: check all that is applied, and publish the result.
         packages: Option<Vec<String>>,
+        /// How much longer the command waits, for the queries of fence devices.
+        #[serde(skip)]
+        fence_time: Duration,
     },
     /// Pass the question of a standby's cfagent(8) to `cmserviced answer-standby`. Answered by [`Reply::Tool`].
     AnswerStandby { question: String },
+    /// The same for `cmserviced inventory`.
+    Inventory { question: String },
     /// Connect to the quorum server as the files in force say.
     FollowQuorumServer,
     /// Keep this node from joining at boot until the next [`Request::Start`], or end that.
@@ -202,7 +207,9 @@ impl Request {
             Request::Dispatch { .. } => 900,
             // The first commit stops the sample cluster of the distribution, and either may reload systemd several times.
             Request::Commit { .. } | Request::RollBack => 300,
-            Request::Package { .. } | Request::Readiness { .. } | Request::FollowQuorumServer => 300,
+            Request::Package { .. } | Request::FollowQuorumServer => 300,
+            Request::Readiness { fence_time, .. } => 300 + 2 * fence_time.as_secs(),
+            Request::CheckFencing { parameters, .. } => 40 + FenceTimes::of_parameters(parameters).query.as_secs(),
             _ => 60,
         })
     }

@@ -13,11 +13,12 @@ use super::fencing::{check_devices, check_fence_tools};
 use crate::applied::Applied;
 use crate::config_files::ConfigKind;
 use crate::configuration::Configuration;
-use crate::engine::{Connections, Engine, EngineState, LocalRunner, ServerConnection, escape_non_ascii};
+use crate::engine::{Engine, EngineState, LocalRunner, ServerConnection, escape_non_ascii};
 use crate::files;
 use crate::local_node::this_node;
 use crate::model::{ClusterConfig, PackageConfig};
 use crate::package::{inspect, keeper};
+use crate::plan::fence_query_time;
 use crate::readiness::{ATTRIBUTE, Check, Report, Reports, Scope, published};
 use dsau_base::rcconf::{RcFile, UnknownLines};
 use dsau_base::sys::{Paths, lock, replace, session};
@@ -29,11 +30,11 @@ const RESULT: &str = "/run/dsau/readiness";
 const SETTINGS: &str = "/etc/rc.config.d/cmcluster";
 /// The default of `READINESS_INTERVAL`, in seconds.
 const INTERVAL: u64 = 60;
-/// A check that takes longer than this many seconds hangs.
-const OVERDUE: u64 = 180;
+/// A check that takes longer than this many seconds, besides its fence devices, hangs.
+const OVERDUE: u64 = 160;
 /// The seconds by which an answer of the quorum server may be late.
 const ECHO_DELAY: u64 = 2;
-/// How long a command waits for a check that is running already.
+/// How long a command waits for a check that is running already, besides its fence devices.
 const PATIENCE: Duration = Duration::from_secs(45);
 
 /// The times are seconds on the monotonic clock.
@@ -81,10 +82,12 @@ fn interval(paths: &Paths) -> u64 {
 /// Changes what is stored, and publishes the report if it differs from `known`.
 fn update(
     paths: &Paths,
-    mut connections: Connections,
+    cluster: &ClusterConfig,
     known: Option<&Report>,
     change: impl FnOnce(&mut Stored),
 ) -> io::Result<Report> {
+    let mut connections = Engine::new(&LocalRunner).connections(cluster.quorum_server.is_some());
+    let limit = OVERDUE + fence_query_time(cluster).as_secs();
     let lock = lock_file(paths, "update")?;
     lock::exclusive(&lock)?;
     let before = fs::read(paths.at(RESULT)).unwrap_or_default();
@@ -98,7 +101,7 @@ fn update(
     let is_lost = after != before && replace(&paths.at(RESULT), &after, 0o600).is_err();
     let report = Report {
         connections,
-        is_overdue: is_lost || stored.due_since.is_some_and(|since| now() > since + OVERDUE),
+        is_overdue: is_lost || stored.due_since.is_some_and(|since| now() > since + limit),
         check: stored.check,
     };
     if known != Some(&report) {
@@ -121,8 +124,7 @@ pub(crate) fn keep(
     let mut reports = published(&engine);
     let scope = Scope::of(cluster, generation, state, &reports, node);
     let mut is_due = false;
-    let connections = engine.connections(cluster.quorum_server.is_some());
-    let report = update(paths, connections, reports.get(node), |stored| {
+    let report = update(paths, cluster, reports.get(node), |stored| {
         let is_current = stored.check.as_ref().is_some_and(|check| check.scope == scope);
         // A query could be in the way of the fencing.
         let is_fencing = state.nodes.iter().any(|node| node.unclean);
@@ -141,7 +143,8 @@ pub(crate) fn keep(
 /// Checks the applied configuration on this node now, and publishes the result.
 pub fn check(paths: &Paths) -> io::Result<Check> {
     let lock = lock_file(paths, "lock")?;
-    if !lock::exclusive_within(&lock, PATIENCE)? {
+    let fence_time = Configuration::load(paths).map(|applied| fence_query_time(&applied.cluster));
+    if !lock::exclusive_within(&lock, PATIENCE + fence_time.unwrap_or_default())? {
         return Err(io::Error::other("an earlier check has not ended"));
     }
     let applied = Applied::read(&ConfigKind::Applied.path(paths)).map_err(io::Error::other)?;
@@ -165,14 +168,9 @@ pub fn check(paths: &Paths) -> io::Result<Check> {
         fencing: neighbour.and_then(|neighbour| check_devices(paths, &cluster, neighbour).err()),
         ..check_packages(paths, own, scope, &node)
     };
-    update(
-        paths,
-        engine.connections(cluster.quorum_server.is_some()),
-        None,
-        |stored| {
-            (stored.check, stored.checked_at, stored.due_since) = (Some(check.clone()), begun, None);
-        },
-    )?;
+    update(paths, &cluster, None, |stored| {
+        (stored.check, stored.checked_at, stored.due_since) = (Some(check.clone()), begun, None);
+    })?;
     Ok(check)
 }
 

@@ -59,7 +59,7 @@ fn rules(configuration: &Configuration, here: &str) -> String {
             ["cmhaltpkg", "cmmodpkg -e", "cmmodpkg -d", "cmrunpkg"].map(|call| format!("{SBIN}/{call} {name}")),
         );
         for node in package.nodes_in(&configuration.cluster) {
-            let calls = ["cmrunpkg", "cmmodpkg -e", "cmmodpkg -d"];
+            let calls = ["cmrunpkg", "cmrunpkg --move", "cmmodpkg -e", "cmmodpkg -d"];
             commands.extend(calls.map(|call| format!("{SBIN}/{call} -n {node} {name}")));
         }
         package.access.iter().for_each(|access| rule(access, commands.clone()));

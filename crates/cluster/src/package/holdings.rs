@@ -48,6 +48,14 @@ pub fn holdings(paths: &Paths, package: &str) -> Holdings {
     }
 }
 
+/// The file systems of all packages that are up on this node.
+pub fn mount_points(paths: &Paths) -> BTreeSet<PathBuf> {
+    let mounts = StartRecord::of_others(paths, "")
+        .into_iter()
+        .flat_map(|(_, record)| record.mounts);
+    mounts.map(|(mount, _)| mount.point.into()).collect()
+}
+
 /// Why a file system that appeared during the start counts as the package's. If several packages claim one, the strongest wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -52,7 +52,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub use agent::{Agent, ClusterChecks, Refusal, Status};
-pub use holdings::{Holdings, holdings};
+pub use holdings::{Holdings, holdings, mount_points};
 pub use inspect::{Inspection, inspect};
 pub use layout::is_shared_mount;
 pub use parameters::{ParameterError, Parameters, metadata};

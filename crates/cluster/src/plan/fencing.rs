@@ -2,11 +2,15 @@
 
 #[cfg(test)]
 mod tests;
+mod times;
 mod watchdog;
+
+use std::time::Duration;
 
 use super::by_node;
 use super::xml::Element;
 use crate::model::{ClusterConfig, FenceDevice, Node};
+pub use times::FenceTimes;
 pub use watchdog::{WatchdogError, is_watchdog, watchdog_timeouts};
 
 /// The fence agent that resets a node over a lock device.
@@ -44,6 +48,28 @@ pub(super) fn timeouts(cluster: &ClusterConfig) -> Vec<(&'static str, String)> {
     ]
 }
 
+/// Whether a device only waits for the message of a crashed node that is writing its dump.
+pub fn is_kdump(device: &FenceDevice) -> bool {
+    device.agent.rsplit('/').next() == Some("fence_kdump")
+}
+
+/// Whether a device can be asked for the state of its node.
+pub fn has_status(device: &FenceDevice) -> bool {
+    !is_watchdog(device) && !is_kdump(device)
+}
+
+/// How long the queries of all devices of one node may take.
+pub fn fence_query_time(cluster: &ClusterConfig) -> Duration {
+    let time = |node: &Node| {
+        node.fencing
+            .iter()
+            .filter(|device| has_status(device))
+            .map(|device| FenceTimes::of(device).query)
+            .sum()
+    };
+    cluster.nodes.iter().map(time).max().unwrap_or_default()
+}
+
 /// Whether a node must register with this agent's device before it can be cut off from it.
 pub fn needs_unfencing(agent: &str) -> bool {
     matches!(agent.rsplit('/').next(), Some("fence_scsi" | "fence_mpath"))
@@ -71,11 +97,28 @@ fn node_device(node: &Node, level: usize, device: &FenceDevice, has_advantage: b
     if has_advantage && !names().any(|name| name.starts_with("pcmk_delay_")) {
         parameters.push(("pcmk_delay_base", ADVANTAGE));
     }
+    if is_kdump(device) {
+        // Its monitor tests the kernel of the node that listens, not that of the node which it fences.
+        let actions = [("pcmk_reboot_action", "off"), ("pcmk_monitor_action", "metadata")];
+        parameters.extend(
+            actions
+                .into_iter()
+                .filter(|(action, _)| !names().any(|name| name == *action)),
+        );
+    }
+    let times = FenceTimes::of(device);
+    let action = format!("{}s", times.action.as_secs());
+    if times.action > times::ACTION {
+        let unset = times::ACTION_TIMEOUTS
+            .into_iter()
+            .filter(|timeout| !names().any(|name| name == *timeout));
+        parameters.extend(unset.map(|name| (name, action.as_str())));
+    }
     let written = device.parameters.iter();
     parameters.extend(written.map(|(name, value)| (name.as_str(), value.as_str())));
     let parameters = Element::pairs("instance_attributes", &format!("{id}-parameters"), parameters);
     Fencing {
-        resource: fence_resource(&id, &device.agent, parameters),
+        resource: fence_resource(&id, &device.agent, parameters, times),
         levels: vec![fence_level(&node.name, level, &id)],
         // A node unfences itself, and cannot use a device that has a negative score there.
         elsewhere: (!needs_unfencing(&device.agent)).then(|| {
@@ -117,7 +160,7 @@ pub(super) fn devices(cluster: &ClusterConfig) -> Vec<Fencing> {
         });
         let level = |node: &Node| fence_level(&node.name, node.fencing.len() + 1, id);
         devices.push(Fencing {
-            resource: fence_resource(id, LOCK_AGENT, parameters),
+            resource: fence_resource(id, LOCK_AGENT, parameters, FenceTimes::of_parameters(&[])),
             levels: cluster.nodes.iter().map(level).collect(),
             elsewhere: None,
         });
@@ -125,11 +168,14 @@ pub(super) fn devices(cluster: &ClusterConfig) -> Vec<Fencing> {
     devices
 }
 
-fn fence_resource(id: &str, agent: &str, parameters: impl IntoIterator<Item = Element>) -> Element {
-    let monitor = Element::with_id("op", format!("{id}-monitor"))
-        .set("name", "monitor")
-        .set("interval", "60s")
-        .set("timeout", "60s");
+fn fence_resource(id: &str, agent: &str, parameters: impl IntoIterator<Item = Element>, times: FenceTimes) -> Element {
+    let operation = |name: &str, interval: &str| {
+        Element::with_id("op", format!("{id}-{name}"))
+            .set("name", name)
+            .set("interval", interval)
+            .set("timeout", format!("{}s", times.query.as_secs().max(60)))
+    };
+    let start = times.has_slow_queries().then(|| operation("start", "0"));
     let mut meta = vec![
         // A device that did not answer for a while is used again by itself.
         ("failure-timeout", "60s"),
@@ -144,7 +190,9 @@ fn fence_resource(id: &str, agent: &str, parameters: impl IntoIterator<Item = El
         .set("type", agent)
         .with(Element::pairs("meta_attributes", &format!("{id}-meta"), meta))
         .with(parameters)
-        .with([Element::new("operations").with([monitor])])
+        .with([Element::new("operations")
+            .with([operation("monitor", "60s")])
+            .with(start)])
 }
 
 fn fence_level(node: &str, level: usize, device: &str) -> Element {

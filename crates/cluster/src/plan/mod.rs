@@ -38,7 +38,10 @@ pub(crate) mod xml;
 pub use cib::{cib, cib_with_detached};
 pub use corosync::{CONF_HEADER, corosync_conf, corosync_conf_adding};
 pub use difference::difference;
-pub use fencing::{LOCK_AGENT, WatchdogError, is_watchdog, names_plug, needs_unfencing, watchdog_timeouts};
+pub use fencing::{
+    FenceTimes, LOCK_AGENT, WatchdogError, fence_query_time, has_status, is_kdump, is_watchdog, names_plug,
+    needs_unfencing, watchdog_timeouts,
+};
 pub use mode::{Detached, MODE, Mode};
 pub use xml::XmlError;
 

@@ -128,10 +128,11 @@ impl Readiness<'_> {
     pub fn troubles(&self) -> Vec<Trouble> {
         let mut troubles = Vec::new();
         for package in self.packages {
-            troubles.extend(self.package_problems(package).into_iter().map(|(node, why)| {
-                let what = format!("node {node} is not ready to run package {}: {why}", package.name);
-                Trouble::new(what, RECHECK).of_node(node).of_package(&package.name)
-            }));
+            troubles.extend(
+                self.package_problems(package)
+                    .into_iter()
+                    .map(|(node, why)| Trouble::not_ready(node, &package.name, &why, RECHECK)),
+            );
         }
         for (node, check) in self.checks() {
             let own = check.problems.iter();

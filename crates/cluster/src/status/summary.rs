@@ -8,7 +8,7 @@ use crate::troubles::Trouble;
 pub enum DegradationKind {
     /// A [`Trouble`], which the states do not show.
     Trouble,
-    /// A state other than the configured one, such as a halted node.
+    /// A state that also occurs during maintenance, such as a halted node, or an advisory [`Trouble`].
     State,
     /// A package is down as configured. This is no warning.
     Configured,
@@ -49,7 +49,16 @@ fn word(is_degraded: bool) -> &'static str {
 impl Summary {
     pub fn of(cluster: &ClusterStatus, details: &Details, troubles: &[Trouble]) -> Summary {
         let known = troubles.iter().cloned();
-        let mut reasons = Vec::from_iter(known.map(|trouble| Degradation::new(DegradationKind::Trouble, trouble)));
+        let mut reasons = Vec::from_iter(known.map(|trouble| {
+            Degradation::new(
+                if trouble.is_advisory {
+                    DegradationKind::State
+                } else {
+                    DegradationKind::Trouble
+                },
+                trouble,
+            )
+        }));
         if cluster.status != "up" {
             let what = format!("the status of the cluster is {}", cluster.status);
             if cluster.nodes.iter().all(|node| node.status != "up") {

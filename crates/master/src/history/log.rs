@@ -148,6 +148,15 @@ impl PushLog {
         })
     }
 
+    /// As [`PushLog::pushes`] for the log in this directory, without its lock; empty if it cannot be read.
+    pub(crate) fn peek(dir: &Path) -> Vec<Push> {
+        Store::peek::<Pushes>(&dir.join(LOG))
+            .ok()
+            .flatten()
+            .unwrap_or_default()
+            .pushes
+    }
+
     /// All pushes, the oldest first.
     pub fn pushes(&self) -> io::Result<Vec<Push>> {
         Ok(self.store.read::<Pushes>(LOG)?.0.pushes)

@@ -4,6 +4,7 @@
 //! system: there `/var/opt/dsau/cfengine_master` is a link to them.
 
 mod completion;
+pub mod equipment;
 mod locations;
 mod members;
 mod service;

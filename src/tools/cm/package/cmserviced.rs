@@ -33,7 +33,8 @@ const VOTES: &str = "votes";
 const UNGUARD: &str = "unguard";
 const SHARES_MOUNT: &str = "shares-mount";
 const RELEASE_LOGS: &str = "release-logs";
-const ACTIONS: [&str; 21] = [
+const INVENTORY: &str = "inventory";
+const ACTIONS: [&str; 22] = [
     "start",
     "stop",
     "monitor",
@@ -55,6 +56,7 @@ const ACTIONS: [&str; 21] = [
     AWAIT_HEALTH,
     ASK_OWNER,
     ANSWER_STANDBY,
+    INVENTORY,
 ];
 
 #[derive(clap::Args)]
@@ -114,6 +116,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
     if action == ANSWER_STANDBY {
         return super::standby::answer(&paths);
+    }
+    if action == INVENTORY {
+        return super::standby::inventory(&paths);
     }
     if action == UNGUARD {
         let removed = dsau_cluster::node::unguard(&paths);

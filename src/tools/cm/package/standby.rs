@@ -1,4 +1,5 @@
-//! Carries the question of a standby's cfagent(8) to the node that runs the package. Question and answer are JSON.
+//! Carries the question of a standby's cfagent(8) to the node that runs the package. It also answers for the inventory of this node.
+//! Question and answer are JSON.
 
 use std::io::Read;
 
@@ -53,4 +54,12 @@ pub(super) fn answer(paths: &Paths) -> Result<Exit, Fail> {
     let question = serde_json::from_str(&read_question()?);
     let question = question.map_err(|error| Fail::new(Exit::Failed, "cannot read the question").because(error))?;
     print(&answer_standby(paths, &this_node(), &question))
+}
+
+pub(super) fn inventory(paths: &Paths) -> Result<Exit, Fail> {
+    let answer = crate::tools::cm::inventory::answer(paths, &read_question()?);
+    crate::tools::cm::print(
+        &answer.map_err(|error| Fail::new(Exit::Failed, "cannot answer the question").because(error))?,
+    );
+    Ok(Exit::Done)
 }

@@ -192,24 +192,31 @@ fn tell_csync(
     if hosts.is_empty() || !configuration.packages.iter().any(is_csync) {
         return;
     }
+    let command = |host: &str| format!("'csync_dispatcher {} {host}'", event.word());
     let owner = running_on(state, CSYNC);
     let master = owner
         .first()
         .and_then(|owner| nodes.members.iter().find(|member| member.name == *owner));
     let Some(master) = master else {
-        let word = event.word();
-        let hosts = hosts.join(", ");
-        log::warn!("package csync is not running; once it is, run 'csync_dispatcher {word}' on its node for {hosts}");
+        for host in hosts {
+            log::warn!(
+                "package csync is not running; once it is, run {} on its node",
+                command(host)
+            );
+        }
         return;
     };
     for host in hosts {
-        let host = host.to_string();
+        let (command, host) = (command(host), host.to_string());
         say(&format!(
             "Notifying the configuration master on {} about {host}.",
             master.name
         ));
         if let Err(error) = master.ask(&Request::Dispatch { event, host }) {
-            log::warn!("cannot notify the configuration master: {error}");
+            log::warn!(
+                "cannot notify the configuration master: {error}; once fixed, run {command} on {}",
+                master.name
+            );
         }
     }
 }

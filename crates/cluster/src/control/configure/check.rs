@@ -3,7 +3,7 @@
 use crate::configuration::Configuration;
 use crate::control::Progress;
 use crate::control::error::ControlError;
-use crate::model::{ClusterConfig, FenceDevice, Node, PackageConfig, Pos, Spanned};
+use crate::model::{ClusterConfig, FenceDevice, Node, PackageConfig, Pos};
 use crate::node::protocol::{NodeInfo, Reply, Request, VERSION};
 use crate::node::{ClusterNodes, Member, MemberError};
 use crate::plan;
@@ -136,7 +136,7 @@ pub fn check_needs(nodes: &ClusterNodes, cluster: &ClusterConfig) -> Vec<(Pos, M
         .collect();
     agents.sort_by(|(one, _), (other, _)| one.cmp(other));
     agents.dedup_by(|(one, _), (other, _)| one == other);
-    let mut wrong = Vec::new();
+    let mut wrong = Vec::from_iter(cluster.nodes.iter().filter_map(final_kdump));
     for member in nodes
         .members
         .iter()
@@ -165,6 +165,16 @@ pub fn check_needs(nodes: &ClusterNodes, cluster: &ClusterConfig) -> Vec<(Pos, M
     wrong
 }
 
+/// With fence_kdump as its last level, a node that has hung or lost its power would never be fenced.
+fn final_kdump(node: &Node) -> Option<(Pos, MemberError)> {
+    let last = node
+        .fencing
+        .last()
+        .filter(|last| plan::is_kdump(last) && node.lock_lun.is_none())?;
+    let why = "fence_kdump notices only a kernel crash; add a FENCE_AGENT after it that cuts the power";
+    Some((last.agent.pos.clone(), MemberError::refused(&node.name, why.into())))
+}
+
 /// Queries new and changed fence devices, each from another node than the one it fences. Others are not queried: a device may be
 /// down together with its machine.
 pub fn check_fencing(
@@ -186,12 +196,11 @@ pub fn check_fencing(
         else {
             continue;
         };
-        let devices = node.fencing.iter().filter(|device| !plan::is_watchdog(device));
+        let devices = node.fencing.iter().filter(|device| plan::has_status(device));
         for device in devices.filter(|device| !known(node, device)) {
-            let pair = |(name, value): &(Spanned<String>, String)| (name.to_string(), value.clone());
             let request = Request::CheckFencing {
                 agent: device.agent.to_string(),
-                parameters: device.parameters.iter().map(pair).collect(),
+                parameters: device.plain_parameters(),
                 node: node.name.to_string(),
                 running: nodes.members.iter().any(|member| *member.name == *node.name),
             };
@@ -218,4 +227,24 @@ pub fn check_reach(nodes: &ClusterNodes, cluster: &ClusterConfig) -> Vec<MemberE
         .into_iter()
         .filter_map(|reply: Result<Reply, MemberError>| reply.err())
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kdump_is_never_the_last_level() {
+        for (next, is_refused) in [
+            ("", true),
+            ("FENCE_AGENT fence_apc", false),
+            ("CLUSTER_LOCK_LUN /dev/sdb", false),
+        ] {
+            let file = format!(
+                "CLUSTER_NAME c\nNODE_NAME n1\nNETWORK_INTERFACE eth0\nHEARTBEAT_IP 192.0.2.1\nFENCE_AGENT fence_kdump\n{next}\n"
+            );
+            let cluster = crate::files::read_cluster("c", file.as_bytes()).unwrap().config;
+            assert_eq!(final_kdump(&cluster.nodes[0]).is_some(), is_refused, "{next}");
+        }
+    }
 }

@@ -30,7 +30,7 @@ impl Absent {
 
 /// Whether a device can cut a node off. A watchdog cannot: it does not reset a node that has quorum in a cluster of its own.
 pub fn can_be_fenced(node: &Node) -> bool {
-    node.lock_lun.is_some() || node.fencing.iter().any(|device| !plan::is_watchdog(device))
+    node.lock_lun.is_some() || node.fencing.iter().any(plan::has_status)
 }
 
 /// Whether the nodes that are present may form the cluster. The result: the missing nodes that are down; the others are fenced.

@@ -13,7 +13,7 @@ use super::survey::Running;
 use crate::engine::{Engine, EngineState, Simulation, halt_failed_on, running_on};
 use crate::model::{ClusterConfig, PackageConfig, PackageType};
 use crate::obstacle::ClusterView;
-use crate::plan::attributes;
+use crate::plan::{FenceTimes, attributes};
 use dsau_base::sys::{Paths, wait};
 use halting::{await_halt, not_halted};
 
@@ -182,7 +182,9 @@ impl Packages<'_> {
 
     /// Has the cluster cut the power of a node and give it back.
     pub fn reset(&self, node: &str) -> Result<(), ControlError> {
-        Ok(self.engine.fence(node)?)
+        let devices = self.config.node(node).into_iter().flat_map(|node| &node.fencing);
+        let time: Duration = devices.map(|device| FenceTimes::of(device).action).sum();
+        Ok(self.engine.fence(node, time.max(MARGIN) + MARGIN)?)
     }
 
     /// These packages, and all running packages that depend on them, directly or not.

@@ -90,3 +90,27 @@ fn unsafe_watchdog_setups_are_refused() {
         assert!(!cib_of(&cluster).contains("stonith-watchdog-timeout"));
     }
 }
+
+#[test]
+fn device_gets_its_configured_time() {
+    for (parameter, query, action) in [
+        ("ip=x", 20, 60),
+        ("pcmk_monitor_timeout=120", 120, 60),
+        ("pcmk_status_timeout=2min", 120, 60),
+        ("pcmk_monitor_timeout=soon", 20, 60),
+        ("pcmk_reboot_timeout=900s", 900, 900),
+        ("power_timeout=240", 260, 260),
+    ] {
+        let lines = format!(" FENCE_AGENT fence_kdump\n FENCE_AGENT fence_apc\n FENCE_PARAMETER {parameter}\n");
+        let cluster = cluster(3, &lines, "");
+        let cib = cib_of(&cluster);
+        assert_eq!(fence_query_time(&cluster).as_secs(), query, "{parameter}");
+        let start = cib.lines().find(|line| line.contains("sg-fence-n1-2-start"));
+        assert_eq!(
+            start.is_some_and(|line| line.contains(&format!("{query}s"))),
+            query > 20
+        );
+        assert_eq!(has_value(&cib, "pcmk_off_timeout", &format!("{action}s")), action > 60);
+        assert!(has_value(&cib, "pcmk_reboot_action", "off") && has_value(&cib, "pcmk_monitor_action", "metadata"));
+    }
+}

@@ -13,6 +13,7 @@ use crate::model::{PackageConfig, Part, ServiceCommand};
 use crate::node::protocol::{Reply, Request};
 use crate::node::{ClusterNodes, Member, MemberError};
 use crate::package::NodeRequest;
+use crate::plan;
 use crate::readiness::{Check, package_problems};
 
 fn ask(member: &Member, action: NodeRequest) -> Result<(), MemberError> {
@@ -120,7 +121,8 @@ pub(super) fn check_readiness(
         // A node is compared with the others, also if it alone is concerned.
         let own = own.filter(|package| nodes.members.iter().any(|one| is_concerned(package, &one.name)));
         let packages = (!is_applied).then(|| own.clone().map(file).collect());
-        match member.ask(&Request::Readiness { packages }) {
+        let fence_time = plan::fence_query_time(&after.cluster);
+        match member.ask(&Request::Readiness { packages, fence_time }) {
             Ok(Reply::Readiness(check)) => Ok((node, *check)),
             Err(error) if !error.is_unknown_request() => Err(error),
             // Earlier versions know of one problem at most.

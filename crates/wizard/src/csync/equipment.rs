@@ -1,0 +1,315 @@
+//! What a member needs on its own disks to be the master. Everything else is on the package's file system.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use dsau_base::digest::{hex, sha256};
+use dsau_base::rcconf::{RcFile, UnknownLines};
+use dsau_base::sys::Paths;
+use dsau_master::{Master, secrets};
+use dsau_transfer::keys::KeyStore;
+use nix::unistd::{Group, User};
+use serde::{Deserialize, Serialize};
+
+use crate::site::local;
+
+const SEARCH_PATH: [&str; 6] = [
+    "/usr/local/sbin",
+    "/usr/local/bin",
+    "/usr/sbin",
+    "/usr/bin",
+    "/sbin",
+    "/bin",
+];
+const CRONTABS: [&str; 3] = [
+    "/var/spool/cron/crontabs/root",
+    "/var/spool/cron/tabs/root",
+    "/var/spool/cron/root",
+];
+const SCRIPT: &str = "/etc/cmcluster/csync/csync";
+const VIEWERS: &str = "dsau-viewers";
+const VIEWER_RULE: &str = "/etc/sudoers.d/dsau-viewers";
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum Item {
+    Key,
+    Script,
+    /// cfservd is configured, and not masked.
+    Server,
+    RunningServer,
+    Schedule,
+    Program(String),
+    /// That of somebody who has pushed.
+    Account(String),
+    Viewer(String),
+    ViewerRule,
+    LogDirectory,
+}
+
+/// Something that the site uses.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Need {
+    /// An [`Item`], which an older member may not know.
+    item: serde_json::Value,
+    /// What the master has of it.
+    value: String,
+}
+
+/// A need that a member does not meet.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Shortfall {
+    pub what: String,
+    pub hint: String,
+    /// Clients would not be served.
+    pub is_fatal: bool,
+}
+
+/// What the site uses of this node; nothing unless it runs the package.
+pub fn needs(paths: &Paths) -> Vec<Need> {
+    let Some(master) = Master::find(paths).ok().filter(Master::is_package) else {
+        return Vec::new();
+    };
+    let pushes = master.recorded_pushes();
+    let viewers = Group::from_name(VIEWERS)
+        .ok()
+        .flatten()
+        .map(|group| group.mem)
+        .unwrap_or_default();
+    let users = BTreeSet::from_iter(
+        pushes
+            .iter()
+            .map(|push| push.user.clone())
+            .filter(|user| user != "root"),
+    );
+    let programs: [(bool, &[&str]); 4] = [
+        (secrets::is_enabled(&master), &["age"]),
+        (master.has_downloads(), &["curl", "git", "gzip", "xz", "zstd", "bzip2"]),
+        (
+            pushes.iter().any(|push| !push.commit.is_empty()),
+            &["git", "git-lfs", "git-crypt"],
+        ),
+        (!viewers.is_empty() || !users.is_empty(), &["sudo"]),
+    ];
+    let programs = programs
+        .iter()
+        .filter(|(is_used, _)| *is_used)
+        .flat_map(|(_, names)| names.iter().map(ToString::to_string));
+    let mut items = BTreeSet::from([
+        Item::Key,
+        Item::Script,
+        Item::Server,
+        Item::RunningServer,
+        Item::Schedule,
+        Item::ViewerRule,
+        Item::LogDirectory,
+    ]);
+    items.extend(programs.chain(alert_programs(paths)).map(Item::Program));
+    items.extend(users.into_iter().map(Item::Account));
+    items.extend(viewers.into_iter().map(Item::Viewer));
+    let need = |item: Item| {
+        Some(Need {
+            value: item.value(paths).or_else(|| item.is_essential().then(String::new))?,
+            item: serde_json::to_value(item).ok()?,
+        })
+    };
+    items.into_iter().filter_map(need).collect()
+}
+
+/// What this member, `node`, lacks.
+pub fn shortfalls(paths: &Paths, node: &str, needs: &[Need]) -> Vec<Shortfall> {
+    let known = needs
+        .iter()
+        .filter_map(|need| Some((Item::deserialize(&need.item).ok()?, &need.value)));
+    let unmet = BTreeMap::from_iter(known.filter(|(item, value)| item.value(paths).as_ref() != Some(value)));
+    unmet.keys().map(|item| item.shortfall(node)).collect()
+}
+
+fn active_lines(file: &Path) -> Vec<String> {
+    let text = fs::read(file).unwrap_or_default();
+    String::from_utf8_lossy(&text)
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty() && !line.starts_with('#'))
+        .map(String::from)
+        .collect()
+}
+
+/// From the text of the policy, because loading it would run its commands.
+fn alert_programs(paths: &Paths) -> Vec<String> {
+    let program = |line: String| match line.split_once("FleetAlertCommand") {
+        Some((_, rest)) => rest
+            .split(|c: char| c.is_whitespace() || "=()\"'".contains(c))
+            .find(|word| !word.is_empty())
+            .map(String::from),
+        None => line.contains("FleetAlertMail").then(|| "sendmail".into()),
+    };
+    let files = paths
+        .inputs()
+        .read_dir()
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|file| file.path());
+    let current = files.filter(|file| file.extension().is_none_or(|extension| extension != "cfsaved"));
+    current
+        .flat_map(|file| active_lines(&file))
+        .filter_map(program)
+        .collect()
+}
+
+fn setting(paths: &Paths, file: &str, name: &str) -> Option<String> {
+    let settings = RcFile::load(&paths.at("/etc/rc.config.d").join(file), UnknownLines::Keep).ok()?;
+    settings.get(name).map(|value| value.to_string())
+}
+
+impl Item {
+    fn is_essential(&self) -> bool {
+        matches!(self, Item::Key | Item::Server) || *self == Item::Program("age".into())
+    }
+
+    /// `None` if this node lacks it; empty if it only has to exist.
+    fn value(&self, paths: &Paths) -> Option<String> {
+        let exists = match self {
+            Item::Key => return Some(KeyStore::at(paths.ppkeys()).load_local().ok()?.public().pem()),
+            Item::Script => return Some(hex(&sha256(active_lines(&paths.at(SCRIPT)).join("\n").as_bytes()))),
+            Item::LogDirectory => {
+                let is_on_package = |dir: &String| {
+                    let mount = Path::new(dir).parent().unwrap_or(Path::new(""));
+                    active_lines(&paths.at(SCRIPT)).contains(&format!("FS[0]=\"{}\"", mount.display()))
+                };
+                return setting(paths, "clog", "CLOG_DIR").filter(is_on_package);
+            }
+            Item::Server => {
+                // A link to /dev/null is empty, too.
+                let is_masked = |top: &&str| {
+                    paths
+                        .at(top)
+                        .join("systemd/system/cfservd.service")
+                        .metadata()
+                        .is_ok_and(|unit| unit.len() == 0)
+                };
+                setting(paths, "cfservd", "CSYNC_CONFIGURED").as_deref() == Some("1")
+                    && !["/etc", "/run"].iter().any(is_masked)
+            }
+            Item::RunningServer => local::daemon_pid(paths, "cfservd").is_some(),
+            Item::Schedule => {
+                local::daemon_pid(paths, "cfexecd").is_some()
+                    || paths
+                        .at("/etc/systemd/system/timers.target.wants/cfexecd.timer")
+                        .exists()
+                    || CRONTABS
+                        .iter()
+                        .flat_map(|file| active_lines(&paths.at(file)))
+                        .any(|line| line.contains("cfexecd"))
+            }
+            Item::Program(name) => {
+                let mut found = SEARCH_PATH
+                    .iter()
+                    .filter_map(|dir| paths.at(dir).join(name).metadata().ok());
+                found.any(|file| file.is_file() && file.permissions().mode() & 0o100 != 0)
+            }
+            Item::Account(name) => User::from_name(name).is_ok_and(|user| user.is_some()),
+            Item::Viewer(name) => Group::from_name(VIEWERS).ok()??.mem.contains(name),
+            Item::ViewerRule => {
+                paths.at(VIEWER_RULE).exists() && Group::from_name(VIEWERS).is_ok_and(|group| group.is_some())
+            }
+        };
+        exists.then(String::new)
+    }
+
+    fn shortfall(&self, node: &str) -> Shortfall {
+        let dispatch = format!("run 'csync_dispatcher MEMBER_ADDED: {node}' on the node that runs the package");
+        let run = |command: &str| format!("run '{command}' on {node}");
+        let (what, hint) = match self {
+            Item::Key => ("it does not have the master's key".into(), dispatch),
+            Item::Script => (format!("{SCRIPT} differs from the master's"), dispatch),
+            Item::Server => (
+                "cfservd is masked, or not configured to start".into(),
+                run("systemctl unmask cfservd") + ", and set CSYNC_CONFIGURED=1 in its /etc/rc.config.d/cfservd",
+            ),
+            Item::RunningServer => ("cfservd is not running".into(), run("/sbin/init.d/cfservd start")),
+            Item::Schedule => (
+                "it has no scheduled runs, which also send the alerts".into(),
+                format!("have cfexecd run on {node} as on the master"),
+            ),
+            Item::Program(name) => (
+                format!("the program {name} is not installed"),
+                format!("install it on {node}"),
+            ),
+            Item::Account(name) => (
+                format!("the user {name}, who has pushed, does not exist"),
+                format!("create that account on {node}, with its keys and its rule for sudo"),
+            ),
+            Item::Viewer(name) => (
+                format!("the user {name} is not in the group {VIEWERS}"),
+                run(&format!("usermod -aG {VIEWERS} {name}")),
+            ),
+            Item::ViewerRule => (
+                format!("the group {VIEWERS} or {VIEWER_RULE} is missing"),
+                format!("push the example 'viewers' to {node}"),
+            ),
+            Item::LogDirectory => (
+                "CLOG_DIR in /etc/rc.config.d/clog differs from the master's".into(),
+                dispatch,
+            ),
+        };
+        Shortfall {
+            what,
+            hint,
+            is_fatal: self.is_essential(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn standby_needs_what_the_site_uses() {
+        let top = tempfile::tempdir().unwrap();
+        let paths = Paths::under(top.path());
+        let write = |file: &str, text: &str| local::write(&paths.at(file), text.as_bytes(), 0o755).unwrap();
+        local::ensure_own_key(&KeyStore::at(paths.ppkeys()), &[]).unwrap();
+        write("/csync/dsau/cfengine_master/inputs/cfagent.conf", "");
+        write("/csync/dsau/records/age-identity", "");
+        write("/csync/dsau/records/downloads/a", "");
+        write(
+            "/var/opt/dsau/cfengine/inputs/cf.main",
+            "# FleetAlertMail = ( a )\nFleetAlertCommand = ( \"notify -x\" )",
+        );
+        std::os::unix::fs::symlink(paths.at("/csync/dsau/cfengine_master"), paths.master()).unwrap();
+        // Each file, and whether its loss is fatal.
+        let files = [
+            (SCRIPT, "FS[0]=\"/csync\"", Some(false)),
+            ("/etc/rc.config.d/cfservd", "CSYNC_CONFIGURED=1", Some(true)),
+            ("/etc/rc.config.d/clog", "CLOG_DIR=/csync/clog", Some(false)),
+            (CRONTABS[0], "0 * * * * cfexecd -F", Some(false)),
+            ("/usr/bin/age", "", Some(true)),
+            ("/usr/bin/curl", "", Some(false)),
+            ("/usr/bin/notify", "", Some(false)),
+            ("/usr/bin/git-lfs", "", None),
+            ("/usr/sbin/sendmail", "", None),
+        ];
+        files.iter().for_each(|(file, text, _)| write(file, text));
+        let needs = needs(&paths);
+        for (file, text, expected) in files {
+            fs::remove_file(paths.at(file)).unwrap();
+            assert_eq!(
+                shortfalls(&paths, "n2", &needs).first().map(|it| it.is_fatal),
+                expected,
+                "{file}"
+            );
+            write(file, text);
+        }
+        fs::remove_dir_all(paths.ppkeys()).unwrap();
+        local::ensure_own_key(&KeyStore::at(paths.ppkeys()), &[]).unwrap();
+        write("/etc/systemd/system/cfservd.service", "");
+        assert_eq!(
+            shortfalls(&paths, "n2", &needs).iter().filter(|it| it.is_fatal).count(),
+            2
+        );
+    }
+}
