@@ -170,11 +170,16 @@ mod tests {
     fn only_the_policy_excuses_a_difference() {
         let top = tempfile::tempdir().unwrap();
         let owner = [("old", Some((All, 1))), ("n1", Some((All, 2))), ("n1", Some((All, 3)))];
-        let cases: [(&str, &[Step<'_>], usize); 9] = [
+        let cases: [(&str, &[Step<'_>], usize); 10] = [
             ("equal", &[("n1", None)], 0),
             ("template", &[("n2", Some((All, 3)))], 0),
             ("file of the host", &[("n2", Some((Other, 3)))], 0),
             ("missed another change", &[("n2", Some((All, 2))), ("n2", None)], 0),
+            (
+                "reverted",
+                &[("n2", Some((All, 3))), ("bad", Some((All, 4))), ("n2", None)],
+                0,
+            ),
             ("behind", &[("n2", Some((All, 1)))], 1),
             ("ahead", &[("n2", Some((All, 4)))], 1),
             ("edited", &[("n2", Some((All, 3))), ("x", None)], 1),

@@ -22,6 +22,8 @@ const FILE: &str = "provisions";
 const MAX_FILES: usize = 10_000;
 /// In bytes. A larger file is not read.
 const MAX_SIZE: u64 = 4 << 20;
+/// Of one file. A revert brings an earlier one back.
+const MAX_VERSIONS: usize = 4;
 const MAX_REVISIONS: usize = 8;
 /// Backups, and what a running service leaves among its files.
 const IGNORED: &[&str] = &[
@@ -81,9 +83,9 @@ impl Provision {
     }
 }
 
-/// By path: the state of the file, and the runs that have provided it so.
+/// By path: the latest states of the file, newest first, each with the runs that have provided it so.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Provisions(BTreeMap<String, (String, Provision)>);
+pub struct Provisions(BTreeMap<String, Vec<(String, Provision)>>);
 
 impl Provisions {
     pub fn read(dir: &Path) -> Provisions {
@@ -92,8 +94,11 @@ impl Provisions {
 
     /// `None` if the file has changed since.
     pub fn get(&self, path: &Path) -> Option<Provision> {
-        let (state, provision) = self.0.get(&key_of_path(path))?;
-        (*state == state_of(path)).then(|| provision.clone())
+        let (versions, state) = (self.0.get(&key_of_path(path))?, state_of(path));
+        versions
+            .iter()
+            .find(|(known, _)| *known == state)
+            .map(|(_, provision)| provision.clone())
     }
 
     /// `provided` says whether this run has left a file as its rules want it.
@@ -101,11 +106,16 @@ impl Provisions {
         let old = Provisions::read(dir);
         let entry = |path: &PathBuf| {
             path.symlink_metadata().ok().filter(|meta| meta.size() <= MAX_SIZE)?;
-            let provision = match (provided(path), old.get(path)) {
-                (Some(new), Some(earlier)) => new.after(earlier),
-                (new, earlier) => new.or(earlier)?,
-            };
-            Some((key_of_path(path), (state_of(path), provision)))
+            let mut versions = old.0.get(&key_of_path(path)).cloned().unwrap_or_default();
+            if let Some(mut provision) = provided(path) {
+                let state = state_of(path);
+                if versions.first().is_some_and(|(known, _)| *known == state) {
+                    provision = provision.after(versions.remove(0).1);
+                }
+                versions.insert(0, (state, provision));
+                versions.truncate(MAX_VERSIONS);
+            }
+            (!versions.is_empty()).then(|| (key_of_path(path), versions))
         };
         let new = Provisions(files.iter().filter_map(entry).collect());
         if new == old {
