@@ -21,6 +21,8 @@ const VALIDATE_TIMEOUT: Duration = Duration::from_secs(30);
 const PUSH_TIME: Duration = Duration::from_secs(20);
 /// A file system of home directories has many more owners.
 const MAX_OWNERS: usize = 8;
+/// clogd(8) gives its files to these accounts at each start, whatever their IDs.
+const LOG_ACCOUNTS: [&str; 2] = ["user clogd", "group clogd"];
 /// The depth to which symbolic links are followed.
 const MAX_LINKS: usize = 8;
 /// The longest problem in characters.
@@ -272,7 +274,9 @@ impl Inspector<'_> {
             .flat_map(|point| owners_of(point))
             .take(MAX_OWNERS)
             .collect();
-        for account in &self.accounts | &self.found.owners {
+        let mut accounts = &self.accounts | &self.found.owners;
+        accounts.retain(|account| !LOG_ACCOUNTS.contains(&account.as_str()));
+        for account in accounts {
             let numbers = numbers(&account);
             if numbers.is_empty() {
                 self.problem(format!("the {account}, which owns its data, does not exist"));
@@ -357,7 +361,7 @@ mod tests {
             &Paths::under(root.path()),
             &config,
             "n1",
-            &["user nosuch".into()].into(),
+            &["user clogd".into(), "user nosuch".into()].into(),
         )
         .problems
     }
