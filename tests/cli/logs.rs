@@ -11,6 +11,7 @@ use support::wait_for;
 mod completeness;
 mod namesakes;
 mod search;
+mod site;
 
 const KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 /// Sends the file `journal/ADDRESS` from the cursor on, and then what is appended. `ADDRESS.command` replaces all that.

@@ -54,6 +54,34 @@ fn logs_are_collected_from_setup_to_removal() {
     );
     lab.ok("log", "! systemctl -q is-enabled clogd && clog -w web -g before");
     server_refuses_ed25519(&lab, &root_key);
+    collector_follows_the_site(&lab);
+}
+
+/// The switch takes over the existing collector.
+fn collector_follows_the_site(lab: &Lab) {
+    lab.ok("log", "csync_wizard --quick --enable clog web");
+    lab.ok("web", "echo line >/var/log/shop.log");
+    lab.ok(
+        "log",
+        "cd /var/opt/dsau/cfengine_master; echo 'classes: any:: shop = ( web )' >>inputs/cf.main
+         echo 'CLOG_ADDITIONAL_LOG_DIRS[0]=/var/log/shop.log' | install -D -m 644 /dev/stdin master_files/shop/etc/dsau/clog.d/shop.conf
+         cfrun --exit-status",
+    );
+    lab.wait(
+        "log",
+        "setpriv --reuid nobody --regid adm --clear-groups clog -w @shop -t shop -g line",
+    );
+    lab.ok(
+        "log",
+        "clog_wizard --remove web && clog_wizard --add web && csync_wizard --remove web",
+    );
+    let key = lab.ok("log", "cut -d ' ' -f 2 /clog/.clog/key.pub");
+    assert!(!lab.sh("web", "cat ~clog/.ssh/authorized_keys").out.contains(key.trim()));
+    lab.ok("log", "csync_wizard web && csync_wizard --rename web www");
+    assert_eq!(
+        lab.ok("log", "ls /clog; clog -w web -t shop -o cat"),
+        "log\nwww\nline\n"
+    );
 }
 
 fn second_name_and_wrong_key(lab: &Lab, wrong_key: &str) {
@@ -64,9 +92,9 @@ fn second_name_and_wrong_key(lab: &Lab, wrong_key: &str) {
     );
     lab.ok(
         "log",
-        &format!("clog_wizard --add admin@{address} && clog_wizard --remove {address}"),
+        &format!("clog_wizard --add admin@{address} && clog -w {address} -g before"),
     );
-    lab.ok("web", "[ -s ~clog/.ssh/authorized_keys ]");
+    assert_eq!(lab.ok("log", "ls /clog"), "log\nweb\n");
     let ran = lab.sh(
         "log",
         &format!("clog_wizard --add web --host-key '{}'", wrong_key.trim()),
@@ -187,7 +215,6 @@ fn client_authorizes_the_server(lab: &Lab) {
     lab.ok("web", "rm ~admin/.ssh/authorized_keys; logger -t test again");
     lab.ok("log", &format!("{} --relay", dialog.lines().last().unwrap()));
     lab.wait("log", "clog -t test -g again");
-    // What was collected under the second name is still there.
     assert_eq!(
         lab.ok("log", "clog -w web -t test -o cat"),
         "before\nunseen\nafter\nagain\n"

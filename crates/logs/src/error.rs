@@ -60,7 +60,7 @@ impl Error {
             }
             Error::State { .. } => Some("remove the file; collection then resumes after the newest stored entry"),
             Error::NoStore(_) => Some(
-                "run this on the log server (in a cluster: where the package clog runs), or set one up with 'clog_wizard -w HOSTS'",
+                "run this on the log server (in a cluster: where the package clog or csync runs), or set one up with 'clog_wizard -w HOSTS'",
             ),
             Error::NoUser(_) => Some("create it with 'systemd-sysusers dsau.conf'"),
             _ => None,

@@ -1,5 +1,6 @@
 //! The settings in `/etc/rc.config.d/clog`; clogd(8) lists them.
 
+use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -9,8 +10,11 @@ use dsau_base::sys::Paths;
 use dsau_base::text::did_you_mean;
 
 use crate::Error;
+use crate::error::optional;
 
 pub const RC_FILE: &str = "/etc/rc.config.d/clog";
+/// Its files `*.conf` name further text logs.
+const DROP_INS: &str = "/etc/dsau/clog.d";
 const LOG_DIRS: &str = "CLOG_ADDITIONAL_LOG_DIRS";
 const LOG_START: &str = "CLOG_ADDITIONAL_LOG_START";
 const KEYS: [&str; 11] = [
@@ -29,7 +33,7 @@ const KEYS: [&str; 11] = [
 ];
 
 /// A text log, a directory of them, or a pattern of either.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct TextLogSetting {
     pub path: PathBuf,
     /// What the files contain when the setting is new is skipped.
@@ -72,6 +76,33 @@ impl Settings {
     /// The settings of this machine.
     pub fn load(paths: &Paths) -> Result<Self, Error> {
         Settings::default().overridden_by(&paths.at(RC_FILE))
+    }
+
+    /// As [`Settings::load`], with the text logs of the drop-in files. Only clog_tail reads those, so a mistake in one stops no server.
+    pub fn load_with_drop_ins(paths: &Paths) -> Result<Self, Error> {
+        let (mut settings, dir) = (Settings::load(paths)?, paths.at(DROP_INS));
+        let names = std::fs::read_dir(&dir).and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
+        let mut names: Vec<OsString> = optional(names).map_err(Error::io("read", &dir))?.unwrap_or_default();
+        names.retain(|name| name.as_encoded_bytes().ends_with(b".conf") && !name.as_encoded_bytes().starts_with(b"."));
+        names.sort();
+        for name in names {
+            let file = RcFile::load(&dir.join(name), UnknownLines::Refuse)?;
+            settings = settings.with(&file)?;
+            if let Some(other) = file
+                .settings()
+                .find(|setting| !setting.key.starts_with("CLOG_ADDITIONAL_LOG_"))
+            {
+                return Err(file
+                    .error(other.line, format!("{} can be set only in {RC_FILE}", other.key))
+                    .into());
+            }
+        }
+        Ok(settings)
+    }
+
+    /// The settings of another machine.
+    pub(crate) fn parse(text: &str) -> Result<Self, RcError> {
+        Settings::default().with(&RcFile::parse("clog", text.as_bytes(), UnknownLines::Refuse)?)
     }
 
     /// The log directory, below `DSAU_ROOT` if that is set.
@@ -184,20 +215,36 @@ fn size(text: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<Settings, RcError> {
-        Settings::default().with(&RcFile::parse("clog", text.as_bytes(), UnknownLines::Refuse)?)
+    #[test]
+    fn drop_ins_add_only_text_logs() {
+        let root = tempfile::tempdir().unwrap();
+        let paths = Paths::under(root.path());
+        let write = |name: &str, text: &str| std::fs::write(paths.at(DROP_INS).join(name), text).unwrap();
+        std::fs::create_dir_all(paths.at(DROP_INS)).unwrap();
+        write(
+            "a.conf",
+            "CLOG_ADDITIONAL_LOG_DIRS[0]=/a\nCLOG_ADDITIONAL_LOG_START[0]=end\n",
+        );
+        write("b.conf", "CLOG_ADDITIONAL_LOG_DIRS[0]=/b\n");
+        write("b.conf.cfsaved", "CLOG_ADDITIONAL_LOG_DIRS[0]=/old\n");
+        let logs = Settings::load_with_drop_ins(&paths).unwrap().text_logs;
+        let logs = Vec::from_iter(logs.iter().map(|log| (log.path.to_str().unwrap(), log.from_end)));
+        assert_eq!(logs, [("/a", true), ("/b", false)]);
+        write("c.conf", "CLOG_KEEP_DAYS=1\n");
+        let error = Settings::load_with_drop_ins(&paths).unwrap_err().to_string();
+        assert!(error.contains("c.conf:1: CLOG_KEEP_DAYS can be set only in"), "{error}");
     }
 
     #[test]
     fn shipped_file_has_the_defaults() {
         let shipped = include_str!("../../../init/rc.config.d/clog");
-        assert_eq!(parse(shipped).unwrap(), Settings::default());
+        assert_eq!(Settings::parse(shipped).unwrap(), Settings::default());
     }
 
     #[test]
     fn windows_file_is_read() {
         let text = "\u{feff}CLOG_MAX_USE=2G\r\nCLOG_KEEP_DAYS=0\r\nCLOG_ADDITIONAL_LOG_DIRS[0]=/srv/log\r\n";
-        let settings = parse(text).unwrap();
+        let settings = Settings::parse(text).unwrap();
         assert_eq!((settings.max_use, settings.keep_days), (Some(2 << 30), None));
         assert_eq!(settings.text_logs[0].path, Path::new("/srv/log"));
     }
@@ -213,7 +260,7 @@ mod tests {
             ("CLOG_ADDITIONAL_LOG_START[0]=tail", "beginning or end"),
             ("CLOG_DIR=clog", "expected an absolute path"),
         ] {
-            let error = parse(text).unwrap_err().to_string();
+            let error = Settings::parse(text).unwrap_err().to_string();
             assert!(error.contains(message), "{error}");
         }
     }

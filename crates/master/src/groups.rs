@@ -66,6 +66,18 @@ pub fn group_members(
     class: &str,
     hosts: &[impl AsRef<str>],
 ) -> Result<Vec<String>, Undecidable> {
+    members_of_groups(paths, groups, &[class], hosts)
+        .pop()
+        .unwrap_or(Ok(Vec::new()))
+}
+
+/// As [`group_members`], for each of several classes.
+pub fn members_of_groups(
+    paths: &Paths,
+    groups: &Groups,
+    classes: &[&str],
+    hosts: &[impl AsRef<str>],
+) -> Vec<Result<Vec<String>, Undecidable>> {
     let hosts = Vec::from_iter(hosts.iter().map(AsRef::as_ref));
     let stored = Master::find(paths).ok().and_then(|master| {
         let registry = Targets::read_stored(&master).ok()??.registry;
@@ -84,7 +96,7 @@ pub fn group_members(
     registry.register(paths, &listed, called);
     let (names, none) = (groups.names(), Registry::default());
     let site = Site::new(&groups.0, &names, if is_staged { &registry } else { &none });
-    let mut members = Vec::new();
+    let mut results = Vec::from_iter(classes.iter().map(|_| Ok(Vec::new())));
     for host in hosts {
         let name = normalized_host_name(host);
         let mut known = registry.known_host(&name);
@@ -101,14 +113,17 @@ pub fn group_members(
         if !is_staged {
             known.name = host;
         }
-        match site.has_class(known, class.into()) {
-            Membership::Yes => members.push(host.to_string()),
-            Membership::No => {}
-            Membership::Unknown => {
-                let (class, host) = (class.to_string(), host.to_string());
-                return Err(Undecidable { class, host });
+        for (&class, result) in classes.iter().zip(&mut results) {
+            let Ok(members) = result else { continue };
+            match site.has_class(known, class.into()) {
+                Membership::Yes => members.push(host.to_string()),
+                Membership::No => {}
+                Membership::Unknown => {
+                    let (class, host) = (class.to_string(), host.to_string());
+                    *result = Err(Undecidable { class, host });
+                }
             }
         }
     }
-    Ok(members)
+    results
 }

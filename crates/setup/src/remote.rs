@@ -114,6 +114,11 @@ pub trait ScriptRunner {
     /// Connects to this address from now on, and expects the host key of `host` there.
     fn set_address(&self, _host: &str, _address: IpAddr) {}
 
+    /// The address that was set for a host.
+    fn address(&self, _host: &str) -> Option<IpAddr> {
+        None
+    }
+
     /// The name or address that ssh_config(5) has for a host.
     fn target(&self, _host: &str) -> Option<String> {
         None
@@ -350,6 +355,10 @@ impl ScriptRunner for SshRemote {
 
     fn set_address(&self, host: &str, address: IpAddr) {
         self.addresses.borrow_mut().insert(host.to_string(), address);
+    }
+
+    fn address(&self, host: &str) -> Option<IpAddr> {
+        self.addresses.borrow().get(host).copied()
     }
 
     fn target(&self, host: &str) -> Option<String> {

@@ -13,7 +13,7 @@
 //! | `operations` | setting up, adding, removing, new keys, recovery |
 //! | `transaction` | the steps of a run, its journal and its rollback |
 //! | `csync` | the service of the package, and members that come and go |
-//! | `clients` | resolving, installing, checking, retrying and releasing clients |
+//! | `clients` | resolving, installing, checking, retrying and releasing clients; collecting their logs |
 //! | `role` | whether this system is the master |
 //! | `cluster` | the members, their storage and their shared files |
 //! | `context`, `this_node` | the connections to the outside, and the options |
@@ -50,6 +50,7 @@ pub use remote::installation::Package;
 pub use remote::logins::remembered_logins;
 pub use remote::push::PushFailure;
 pub use site::answers::{Action, Answers};
+pub use site::clog::{LogCoverage, is_clog_enabled, log_coverage, log_site, log_store, package_log_dir};
 pub use site::current_config::CurrentConfig;
 pub use site::examples::switch as switch_example;
 pub use site::local;

@@ -321,6 +321,10 @@ fn execute(args: &[OsString]) -> Result<Exit, Fail> {
     if let Some(recorder) = recorder {
         let recorder = recorder.lock().unwrap_or_else(PoisonError::into_inner).clone();
         recorder.finish(&options, &ending, &mut servers);
+        // On a master, cfrun does this.
+        if !options.dry_run && dsau_master::Master::find(&paths).is_err() {
+            crate::tools::logs::site::refresh(TOOL.name, &paths);
+        }
     }
     Ok(Exit::Code(ending.status))
 }

@@ -211,6 +211,9 @@ fn call_hosts(
     // Any other error, such as an unknown group, may follow from what the checkout lacks.
     let refusal = source.as_ref().and_then(Source::refusal).cloned();
     let ended = call.run(source, options, classes);
+    if locked.is_some() && pace != dsau_master::push::Pace::Preview {
+        crate::tools::logs::site::refresh(TOOL.name, &Paths::from_env());
+    }
     ended.map_err(|fail| refusal.map_or(fail, |refusal| source::failed(refusal.into())))
 }
 

@@ -61,6 +61,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         let nodes = cluster.nodes.iter().map(|node| (node.name.as_str(), addresses(node)));
         members.delete(member, &nodes.collect::<Vec<_>>())
     };
+    crate::tools::logs::site::refresh(TOOL.name, &paths);
     for error in &errors {
         ::log::error!("{error}");
         stderr_line(&format!("csync_dispatcher: {error}"));

@@ -12,7 +12,7 @@ use signal_hook::iterator::Signals;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail};
 use dsau_base::sys::Paths;
-use dsau_wizard::csync::MasterService;
+use dsau_wizard::csync::{MasterService, with_collector};
 
 pub static TOOL: Tool = Tool {
     name: "csync_mon",
@@ -46,8 +46,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         }
     });
     let paths = Paths::from_env();
-    MasterService::new(&paths, address, &mount)
-        .run(&stopped)
-        .map(|()| Exit::Done)
-        .map_err(|error| Fail::new(Exit::Failed, error))
+    with_collector(&paths, &mount, || {
+        MasterService::new(&paths, address, &mount).run(&stopped)
+    })
+    .map(|()| Exit::Done)
+    .map_err(|error| Fail::new(Exit::Failed, error))
 }

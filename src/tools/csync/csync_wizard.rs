@@ -9,6 +9,7 @@ use clap::{Args, ValueHint};
 use crate::tools::cf::policy_check;
 use crate::tools::fan::password_prompt;
 use crate::tools::fan::targets::SystemSources;
+use crate::tools::logs::site;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, Out};
 use dsau_base::hosts;
@@ -68,10 +69,10 @@ struct Options {
     /// List the examples in cf.main, and which are on
     #[arg(long, group = "what")]
     examples: bool,
-    /// Enable an example in cf.main, staging, strict, secrets or roaming
+    /// Enable an example in cf.main, staging, strict, secrets, roaming or clog
     #[arg(long, value_name = "EXAMPLE", conflicts_with = "what")]
     enable: Vec<String>,
-    /// Disable an example in cf.main, staging, strict or roaming
+    /// Disable an example in cf.main, staging, strict, roaming or clog
     #[arg(long, value_name = "EXAMPLE", group = "what")]
     disable: Vec<String>,
     /// The usual setup: --install, and enable files, staging, schedule and strict
@@ -165,6 +166,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             report_woken_rules(&paths, wizard.dialog)?;
         }
         if answers.is_none() {
+            site::refresh_with(TOOL.name, &paths, &remote);
             return Ok(done);
         }
     }
@@ -189,6 +191,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         (None, None) if options.backups => wizard.backups(),
         (None, None) => wizard.menu(),
     };
+    if !options.examples && !options.backups {
+        site::refresh_with(TOOL.name, &paths, &remote);
+    }
     done.map_err(failed)
 }
 

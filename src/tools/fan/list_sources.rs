@@ -1,5 +1,6 @@
 //! What host lists refer to: files, standard input and groups.
 
+use std::collections::BTreeMap;
 use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 
@@ -34,8 +35,36 @@ fn cluster_group(paths: &Paths, which: &str) -> Result<Vec<String>, ListError> {
 fn policy_group(paths: &Paths, inputs: Option<&Path>, name: &str) -> Option<Result<Vec<String>, ListError>> {
     let groups = dsau_master::groups::Groups::of_site(paths, inputs);
     groups.names().get(name)?;
-    let clients = CfrunHosts::read(&paths.cfrun_hosts()).ok()?.hosts;
-    let mut hosts: Vec<String> = clients.into_iter().map(|host| host.name).collect();
+    let hosts = with_master(paths, clients(paths)?);
+    Some(dsau_master::groups::group_members(paths, &groups, name, &hosts).map_err(ListError::new))
+}
+
+/// The members of each group, or why the master cannot tell them.
+pub type GroupTable = BTreeMap<String, Result<Vec<String>, String>>;
+
+/// The groups that need the files of the master: those of the policy, and `cfrun`.
+pub fn policy_groups(paths: &Paths) -> GroupTable {
+    let Some(clients) = clients(paths) else {
+        return GroupTable::new();
+    };
+    let groups = dsau_master::groups::Groups::of_site(paths, None);
+    let (names, hosts) = (groups.names(), with_master(paths, clients.clone()));
+    let classes = Vec::from_iter(names.iter().map(String::as_str));
+    let members = dsau_master::groups::members_of_groups(paths, &groups, &classes, &hosts).into_iter();
+    let members = members.map(|members| members.map_err(|error| error.to_string()));
+    names
+        .into_iter()
+        .zip(members)
+        .chain([("cfrun".into(), Ok(clients))])
+        .collect()
+}
+
+fn clients(paths: &Paths) -> Option<Vec<String>> {
+    let hosts = CfrunHosts::read(&paths.cfrun_hosts()).ok()?.hosts;
+    Some(hosts.into_iter().map(|host| host.name).collect())
+}
+
+fn with_master(paths: &Paths, mut hosts: Vec<String>) -> Vec<String> {
     // A master that the wizard has set up manages itself too.
     if paths.wizard_answers().exists() {
         let machine = this_machine(&HostFacts::detect());
@@ -46,7 +75,7 @@ fn policy_group(paths: &Paths, inputs: Option<&Path>, name: &str) -> Option<Resu
             hosts.push(if is_ambiguous { machine.name } else { own });
         }
     }
-    Some(dsau_master::groups::group_members(paths, &groups, name, &hosts).map_err(ListError::new))
+    hosts
 }
 
 /// The groups that host lists can name.
@@ -72,6 +101,8 @@ pub struct SystemSources {
     pub names_as_written: bool,
     /// The policy whose classes are groups, if it is not that of the site.
     pub inputs: Option<PathBuf>,
+    /// A copy of [`policy_groups`], for a user who cannot read the files of the master.
+    pub copied_groups: GroupTable,
 }
 
 impl SystemSources {
@@ -112,6 +143,7 @@ impl Default for SystemSources {
             notes: Vec::new(),
             names_as_written: false,
             inputs: None,
+            copied_groups: GroupTable::new(),
         }
     }
 }
@@ -139,7 +171,10 @@ impl ListSources for SystemSources {
         if group.source.is_some() || self.names_as_written || !self.names(group.within).is_ok_and(is_undefined) {
             return Err(error);
         }
-        let members = policy_group(&Paths::from_env(), self.inputs.as_deref(), group.name).ok_or(error)??;
+        let members = match self.copied_groups.get(group.name) {
+            Some(members) => members.clone().map_err(ListError::new)?,
+            None => policy_group(&Paths::from_env(), self.inputs.as_deref(), group.name).ok_or(error)??,
+        };
         Ok(GroupText {
             text: members.join("\n").into_bytes(),
             place: format!("class {} of the policy", group.name),

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use super::list_sources::{GroupsOf, SystemSources};
+pub use super::list_sources::{GroupsOf, SystemSources, policy_groups};
 use super::target_options::TargetOptions;
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::{self, Host, HostFilter, HostName, HostSet, ListError, ListNote, kernel_host_name};

@@ -11,8 +11,10 @@ use super::failed;
 use super::selection::Selection;
 use dsau_base::diag::{Exit, Fail, Out, stderr_line};
 use dsau_base::hosts::{self, Host};
+use dsau_base::sys::Paths;
 use dsau_logs::query::check::{HostStatus, Problem, Scope, incomplete, server_problems, settled_statuses};
-use dsau_logs::store::Store;
+use dsau_logs::store::{MissingHost, Store};
+use dsau_wizard::{LogCoverage, log_coverage};
 
 /// Warnings that a search prints at once.
 const MAX_WARNINGS: usize = 5;
@@ -24,12 +26,50 @@ fn newest(status: &HostStatus, zone: &TimeZone) -> String {
     status.newest.map_or_else(|| "none".to_string(), text)
 }
 
+/// The selected hosts of csync that the collector lacks; none for another directory than this machine's.
+fn coverage(store: &Store, is_selected: &dyn Fn(&str) -> bool) -> LogCoverage {
+    let mut coverage = log_coverage(&Paths::from_env());
+    let is_own = coverage.store.as_ref().is_some_and(|own| own.dir() == store.dir());
+    coverage.missing.retain(|host| is_own && is_selected(&host.name));
+    coverage
+}
+
+/// For a search: names those that were not left out on purpose.
+pub(super) fn warn_of_missing(store: &Store, is_selected: &dyn Fn(&str) -> bool) {
+    let mut missing = coverage(store, is_selected).missing;
+    missing.retain(|host| !host.is_excluded);
+    warn_of(&missing);
+}
+
+fn warn_of(missing: &[MissingHost]) {
+    for (names, reason) in MissingHost::by_reason(missing) {
+        stderr_line(&format!(
+            "clog: warning: the logs of {names} are not collected: {reason}"
+        ));
+    }
+}
+
 pub(super) fn check(store: &Store, selection: &Selection, zone: &TimeZone, json: bool) -> Result<Exit, Fail> {
     let store = &Store::open(store.dir()).map_err(failed)?;
     let listed = store.hosts().map_err(failed)?;
-    let names = Vec::from_iter(listed.iter().map(|host| host.name.clone()));
+    let mut names = Vec::from_iter(listed.iter().map(|host| host.name.clone()));
+    let LogCoverage {
+        is_enabled, missing, ..
+    } = coverage(store, &|name| selection.contains(name, &names));
+    // Only a collector that follows csync fails for a client that it lacks.
+    let (required, others): (Vec<_>, Vec<_>) = missing.into_iter().partition(|host| is_enabled && !host.is_excluded);
+    warn_of(&others);
+    names.extend(required.iter().map(|host| host.name.clone()));
     let exit = selection.check(&names)?;
-    let hosts = settled_statuses(store, &|name| selection.contains(name, &names)).map_err(failed)?;
+    let mut hosts = settled_statuses(store, &|name| selection.contains(name, &names)).map_err(failed)?;
+    hosts.extend(required.into_iter().map(|host| HostStatus {
+        name: host.name,
+        newest: None,
+        delay: 0,
+        connected: false,
+        text_logs: None,
+        problems: vec![Problem::Interrupted(host.reason)],
+    }));
     let width = hosts.iter().map(|host| host.name.len()).fold(4, usize::max);
     let mut out = Out::stdout();
     if !json {

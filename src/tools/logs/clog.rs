@@ -221,9 +221,9 @@ fn reach(options: &Options) -> Result<Option<Reach>, Fail> {
 }
 
 /// `clog -xe`, typed as for journalctl, would otherwise print everything without a word.
-fn warn_of_idle_exclusions(lists: &[String], logs: &[Log]) {
+fn warn_of_idle_exclusions(store: &Store, lists: &[String], logs: &[Log]) {
     for list in lists {
-        let selection = Selection::parse(std::slice::from_ref(list), &[]);
+        let selection = Selection::parse(store, std::slice::from_ref(list), &[]);
         if selection.is_ok_and(|selection| !logs.iter().any(|log| selection.contains(&log.name, &[]))) {
             stderr_line(&format!("clog: warning: -x {list} excludes no host"));
         }
@@ -232,13 +232,14 @@ fn warn_of_idle_exclusions(lists: &[String], logs: &[Log]) {
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let options: Options = crate::tools::options(&TOOL, args)?;
-    let (filter, selection) = (filter(&options)?, Selection::parse(&options.hosts, &options.exclude)?);
+    let filter = filter(&options)?;
     let reach = reach(&options)?;
     let paths = Paths::from_env();
     let store = match &options.directory {
         Some(dir) => Store::at(dir),
         None => Store::open(Settings::load(&paths).map_err(failed)?.dir(&paths)).map_err(failed)?,
     };
+    let selection = Selection::parse(&store, &options.hosts, &options.exclude)?;
     let zone = if options.utc { TimeZone::UTC } else { TimeZone::system() };
     if options.check {
         return check::check(&store, &selection, &zone, options.json);
@@ -249,9 +250,12 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         Store::open(store.dir()).map_err(failed)?;
     }
     let names = Vec::from_iter(logs.iter().map(|log| log.name.clone()));
+    if !options.quiet {
+        check::warn_of_missing(&store, &|name| selection.contains(name, &names));
+    }
     let exit = selection.check(&names)?;
     if !options.quiet {
-        warn_of_idle_exclusions(&options.exclude, &logs);
+        warn_of_idle_exclusions(&store, &options.exclude, &logs);
     }
     logs.retain(|log| selection.contains(&log.name, &names));
     let hosts: HashSet<String> = logs.iter().map(|log| log.host.clone()).collect();

@@ -108,7 +108,7 @@ fn run_daemon(paths: &Paths) -> Result<(), Fail> {
 
 /// The first poll is part of the start: it fixes where new logs begin.
 fn start(paths: &Paths, status: &mut StatusFile) -> Result<(Tailer, Settings), Error> {
-    let settings = Settings::load(paths)?;
+    let settings = Settings::load_with_drop_ins(paths)?;
     let mut tailer = Tailer::new(paths)?;
     tailer.poll(&settings)?;
     status.write(tailer.report.clone())?;
@@ -126,7 +126,9 @@ fn follow(
         // One more poll after the signal takes the last lines before a shutdown.
         let (is_last, start) = (stop.load(Ordering::Relaxed), Instant::now());
         // Invalid settings leave the last valid ones in force.
-        let invalid = Settings::load(paths).map(|loaded| settings = loaded).err();
+        let invalid = Settings::load_with_drop_ins(paths)
+            .map(|loaded| settings = loaded)
+            .err();
         let has_more = tailer.poll(&settings)?;
         if is_last {
             return tailer.commit();

@@ -17,6 +17,7 @@ use dsau_fanout::ssh::known_hosts::PublicKey;
 use dsau_logs::setup::{Addition, Server, SetupError, Storage, TextLogs, Wizard};
 use dsau_setup::dialog::TextDialog;
 use dsau_setup::remote::SshRemote;
+use dsau_wizard::{is_clog_enabled, log_coverage, log_store, package_log_dir};
 
 pub static TOOL: Tool = Tool {
     name: "clog_wizard",
@@ -92,14 +93,24 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if paths.at("/") == Path::new("/") && !nix::unistd::geteuid().is_root() {
         return Err(Fail::new(Exit::Failed, "only root can configure log consolidation"));
     }
+    if options.disable && is_clog_enabled(&paths) {
+        return Err(
+            Fail::usage("the collector follows the hosts of csync").hint("run 'csync_wizard --disable clog' first")
+        );
+    }
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
     let (mut input, mut out) = (io::BufReader::new(io::stdin()), Out::stdout());
     let mut wizard = Wizard {
         paths: &paths,
         remote: &logins,
         dialog: &mut TextDialog::new(&mut input, &mut out, io::stdin().is_terminal()),
+        master_dir: package_log_dir(&paths),
         failures: Vec::new(),
     };
+    if !hosts.is_empty() {
+        // cfrun.hosts may have been edited. A failure is reported by the second attempt below.
+        let _ = log_store(&paths).map(|store| super::site::publish(&paths, &store));
+    }
     let result = if options.disable {
         wizard.disable()
     } else if options.add_members {
@@ -108,7 +119,14 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         wizard.remove(&hosts)
     } else if !options.add.is_empty() {
         let (host_key, relay) = (options.host_key, options.relay);
-        wizard.add(&hosts, &Addition { host_key, relay })
+        wizard.add(
+            &hosts,
+            &Addition {
+                host_key,
+                relay,
+                ..Addition::default()
+            },
+        )
     } else if hosts.is_empty() && options.device.is_none() {
         wizard.interview(&expand)
     } else {
@@ -127,12 +145,26 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         add: options.text_log,
         from_end: options.from_end,
         remove: options.remove_text_log,
+        group: Some(lists.join("\n")).filter(|list| names_group(list)),
     };
     let result = result.and_then(|()| wizard.change_text_logs(&hosts, &text_logs));
+    // The package calls --add-members every few seconds.
+    if result.is_ok() && !options.add_members {
+        super::site::refresh_with(TOOL.name, &paths, &logins);
+        for line in log_coverage(&paths).lines() {
+            wizard.dialog.line(&line).map_err(|error| failed(&error.into()))?;
+        }
+    }
     for failure in &wizard.failures {
         failed(failure).report(TOOL.name);
     }
     result.map(|()| wizard.exit()).map_err(|error| failed(&error))
+}
+
+/// Whether a host list has `@GROUP`, and not only `USER@HOST`.
+fn names_group(list: &str) -> bool {
+    let ends_with_user = |text: &str| text.ends_with(|last: char| last.is_alphanumeric() || last == '_');
+    list.match_indices('@').any(|(at, _)| !ends_with_user(&list[..at]))
 }
 
 fn expand(list: &str) -> Result<Vec<Host>, ListError> {

@@ -8,6 +8,7 @@ pub mod clogd;
 mod logins;
 mod printer;
 mod selection;
+pub(super) mod site;
 mod unknown_unit;
 
 use std::sync::Arc;

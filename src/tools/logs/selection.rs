@@ -1,59 +1,76 @@
 //! The hosts that `clog -w` and `-x` select among those that have logs.
 
 use std::cell::RefCell;
+use std::collections::HashMap;
 
 use crate::tools::fan::targets::{SystemSources, unusable_list};
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_base::hosts::{self, Host, HostFilter, HostSet};
+use dsau_base::hosts::{self, Host, HostFilter, HostName, HostSet};
+use dsau_logs::store::Store;
 
 pub(super) struct Selection {
     included: Vec<HostFilter>,
     excluded: Vec<HostFilter>,
     /// The hosts that `-w` names without patterns.
     named: Vec<Host>,
+    /// For hosts of the store, the words of the lists that mean them in another way than by their names.
+    other_names: HashMap<String, Vec<String>>,
     sources: RefCell<SystemSources>,
 }
 
 impl Selection {
-    pub fn parse(included: &[String], excluded: &[String]) -> Result<Self, Fail> {
+    pub fn parse(store: &Store, included: &[String], excluded: &[String]) -> Result<Self, Fail> {
         let mut sources = SystemSources::default();
+        if !nix::unistd::geteuid().is_root() {
+            sources.copied_groups = store.site().groups;
+        }
         let mut parse = |option, lists: &[String]| -> Result<Vec<HostFilter>, Fail> {
             let parse = |list: &String| {
                 HostFilter::parse(option, list, &mut sources).map_err(|error| unusable_list(Some(option), &error))
             };
             lists.iter().map(parse).collect()
         };
-        let (included_filters, excluded) = (parse("-w", included)?, parse("-x", excluded)?);
-        let plain = included.iter().filter(|list| !list.contains(['*', '?']));
-        let named = plain.flat_map(|list| hosts::expand_with(list, &mut sources)).flatten();
+        let (included_filters, excluded_filters) = (parse("-w", included)?, parse("-x", excluded)?);
+        let [named, left_out] = [included, excluded].map(|lists| {
+            let plain = lists.iter().filter(|list| !list.contains(['*', '?']));
+            Vec::from_iter(plain.flat_map(|list| hosts::expand_with(list, &mut sources)).flatten())
+        });
         Ok(Selection {
-            named: named.collect(),
+            other_names: store.other_names(named.iter().chain(&left_out)),
+            named,
             included: included_filters,
-            excluded,
+            excluded: excluded_filters,
             sources: RefCell::new(sources),
         })
     }
 
+    fn other_names(&self, name: &str) -> impl Iterator<Item = &String> {
+        self.other_names.get(name).into_iter().flatten()
+    }
+
     /// Where `known` has a host's name in another spelling too, the two may be namesakes, and the resolver decides.
     pub fn contains(&self, name: &str, known: &[String]) -> bool {
-        let alike = || {
-            known
+        let has_name = |filter: &HostFilter, name: &str| {
+            let alike = known
                 .iter()
                 .map(String::as_str)
-                .filter(|other| hosts::HostName::new(name).is_alike(other))
-        };
-        let matches = |filter: &HostFilter| {
-            let mut set: HostSet = alike().chain([name]).flat_map(Host::named).collect();
+                .filter(|other| HostName::new(name).is_alike(other));
+            let mut set: HostSet = alike.chain([name]).flat_map(Host::named).collect();
             filter.remove_from(&mut set, &mut *self.sources.borrow_mut());
             !Host::named(name).is_ok_and(|host| set.contains(&host))
         };
+        let matches = |filter| has_name(filter, name) || self.other_names(name).any(|other| has_name(filter, other));
         (self.included.is_empty() || self.included.iter().any(matches)) && !self.excluded.iter().any(matches)
     }
 
     /// Reports the names in `-w` that have no logs, so that a typing error does not look like a quiet host.
     pub fn check(&self, known: &[String]) -> Result<Exit, Fail> {
         let mut unknown = self.named.clone();
-        unknown.retain(|host| !known.iter().any(|name| hosts::HostName::new(name).is_alike(&host.name)));
+        unknown.retain(|host| {
+            !known.iter().any(|name| {
+                HostName::new(name).is_alike(&host.name) || self.other_names(name).any(|other| *other == host.name)
+            })
+        });
         let unknown = hosts::fold(&unknown);
         let has_lists = !self.included.is_empty() || !self.excluded.is_empty();
         if has_lists && !known.iter().any(|name| self.contains(name, known)) {

@@ -91,6 +91,7 @@ impl<'a> Connection<'a> {
     }
 
     pub fn run(mut self) {
+        let _directory = self.shared.store.hold_host(&self.host.name);
         let mut delay = Duration::ZERO;
         while !self.stop.load(Ordering::Relaxed) {
             let start = Instant::now();
@@ -140,6 +141,9 @@ impl<'a> Connection<'a> {
         let mut writer = Writer::open(&dir)?;
         writer.state.heartbeat = true;
         writer.state.cursor.take_if(|cursor| !cursor::is_valid(cursor));
+        if self.shared.store.is_reinstalled(&self.host.name, &writer.state) {
+            writer.state.start_over(&self.shared.store.host_dir(&self.host.name))?;
+        }
         writer.state.endpoint = Some(self.host.endpoint());
         if std::mem::take(&mut writer.state.connected) && !self.is_renewal {
             writer.commit()?;

@@ -30,7 +30,7 @@ pub enum SetupError {
     #[error("this system is not a member of a cluster")]
     NotMember,
     #[error("cannot read the cluster configuration: {0}")]
-    Cluster(Box<dyn std::error::Error>),
+    Cluster(Box<dyn std::error::Error + Send + Sync>),
     #[error("{0} is not one of the hosts that logs are collected from")]
     UnknownHost(String),
     #[error("host name '{name}' is ambiguous: {}", hosts.join(", "))]

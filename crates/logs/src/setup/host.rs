@@ -11,7 +11,7 @@ use dsau_setup::process::{ScriptOutput, run_with_input};
 use dsau_setup::remote::{RemoteError, ScriptCall};
 
 use super::{HostError, SetupError, Wizard};
-use crate::store::HostEntry;
+use crate::store::{HostEntry, Roster};
 
 const PROGRAM: &str = "/opt/dsau/libexec/clog_host";
 const REMOTE_COMMAND: &str = "exec /opt/dsau/libexec/clog_host \"$@\"";
@@ -44,19 +44,18 @@ pub(super) fn run(command: &mut Command) -> Result<(), SetupError> {
     Err(SetupError::Program { program, message })
 }
 
-/// The entry for a host, with the address and port that root's ssh configuration gives it.
-pub(super) fn entry(host: &Host, key: PublicKey) -> HostEntry {
-    let mut command = Command::new(ssh::program("DSAU_SSH", "ssh"));
-    let output = run_with_input(command.args(["-G", "--", &host.name]), b"").unwrap_or_default();
-    let config = HostConfig::parse(&String::from_utf8_lossy(&output.stdout), Path::new("/"));
-    let address = Some(config.hostname).filter(|address| Host::named(address).is_ok());
-    HostEntry {
-        name: host.name.trim_end_matches('.').to_ascii_lowercase(),
-        key,
-        address: address.unwrap_or_else(|| host.name.clone()),
-        port: host.port.unwrap_or(config.port),
-        relay: false,
-    }
+/// The name of a host's directory.
+pub(super) fn stored_name(name: &str) -> String {
+    name.trim_end_matches('.').to_ascii_lowercase()
+}
+
+/// The entry of a member of the cluster. The resolver is not asked, because a node's name may lead to a private network.
+pub(super) fn of_member<'a>(roster: &'a Roster, member: &Host) -> Option<&'a HostEntry> {
+    let is_alike = |name: &String| HostName::new(&member.name).is_alike(name);
+    let entries = roster.hosts.iter();
+    let mut alike = entries.filter(|entry| is_alike(&entry.name) || roster.aliases(&entry.name).any(is_alike));
+    let exact = alike.clone().find(|entry| same_host(&entry.name, &member.name));
+    exact.or_else(|| alike.next().filter(|_| alike.next().is_none()))
 }
 
 /// The key in the last line of the output; login scripts can print lines before it.
@@ -67,12 +66,6 @@ pub(super) fn key_in(output: &str) -> Result<PublicKey, HostError> {
         .and_then(PublicKey::parse)
         .ok_or(HostError::InvalidKey)
 }
-
-/// `clog_host` of version 0.3.0 has no command for this.
-const PRINT_HOST_KEYS: &str = r#"PATH=$PATH:/usr/sbin
-sshd -T 2>/dev/null | sed -n 's/^hostkey //Ip' | while read -r file; do ssh-keygen -y -P '' -f "$file"; done
-cat /etc/ssh/ssh_host_*_key.pub
-exit 0"#;
 
 /// How the wizard reaches a listed host.
 pub(super) fn of_entry(entry: &HostEntry) -> Host {
@@ -89,7 +82,7 @@ pub(super) fn warnings_in(output: &str) -> impl Iterator<Item = String> {
     warnings.map(crate::report::printable)
 }
 
-fn result(output: Result<ScriptOutput, RemoteError>) -> Result<String, HostError> {
+pub(super) fn result(output: Result<ScriptOutput, RemoteError>) -> Result<String, HostError> {
     let output = output?;
     let message = dsau_base::log::clean(&output.last_line());
     match output.status {
@@ -113,11 +106,15 @@ impl Wizard<'_> {
         self.locally(args).map_err(|source| SetupError::Host { host, source })
     }
 
-    /// The host keys that these hosts have now. A host that was installed anew may have been added again under another name.
-    pub(super) fn host_keys(&self, hosts: &[Host]) -> Vec<Result<Vec<PublicKey>, HostError>> {
-        let outputs = self.run_on(hosts, PRINT_HOST_KEYS, &[], || Ok(String::new()));
-        let keys = |output: String| output.lines().filter_map(PublicKey::parse).collect();
-        outputs.into_iter().map(|output| output.map(keys)).collect()
+    /// The address and port at which the wizard reaches a host, by root's ssh configuration.
+    pub(super) fn endpoint(&self, host: &Host) -> (String, u16) {
+        let name = self.remote.alias(&host.name).unwrap_or_else(|| host.name.clone());
+        let mut command = Command::new(ssh::program("DSAU_SSH", "ssh"));
+        let output = run_with_input(command.args(["-G", "--", &name]), b"").unwrap_or_default();
+        let config = HostConfig::parse(&String::from_utf8_lossy(&output.stdout), Path::new("/"));
+        let moved = self.remote.address(&host.name).map(|address| address.to_string());
+        let address = moved.or(Some(config.hostname).filter(|address| Host::named(address).is_ok()));
+        (address.unwrap_or(name), host.port.unwrap_or(config.port))
     }
 
     /// Runs `clog_host`, and returns the output of each host, in their order.
@@ -126,7 +123,7 @@ impl Wizard<'_> {
     }
 
     /// `locally` stands in for the script on this host.
-    fn run_on(
+    pub(super) fn run_on(
         &self,
         hosts: &[Host],
         script: &'static str,

@@ -4,45 +4,44 @@
 //! if a later step fails or, after a kill, by the next run.
 
 mod dialog;
+mod enroll;
 mod error;
+mod follow;
 mod host;
 mod keys;
 mod package;
+mod probe;
+mod remove;
 mod text_logs;
 mod transaction;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use dsau_base::diag::Exit;
-use dsau_base::hosts::{self, Host, HostName};
+use dsau_base::hosts::{self, Host};
 use dsau_base::rcconf;
-use dsau_base::sys::{Paths, wait};
-use dsau_base::text::same_host;
-use dsau_fanout::ssh::Cause;
-use dsau_fanout::ssh::known_hosts::PublicKey;
+use dsau_base::sys::Paths;
 use dsau_setup::dialog::Dialog;
-use dsau_setup::remote::{RemoteError, ScriptRunner};
-use jiff::Timestamp;
+use dsau_setup::remote::ScriptRunner;
 
 use crate::Error;
-use crate::query::check;
 use crate::settings::{RC_FILE, Settings};
-use crate::store::{HostEntry, State, Store, is_valid_name};
+use crate::store::{HostEntry, Roster, Store};
 
+pub use enroll::Addition;
 pub use error::{HostError, SetupError};
+pub use follow::Visit;
 pub use package::Storage;
 pub use text_logs::TextLogs;
-
-/// How long clogd may take to log in to the new hosts.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct Wizard<'a> {
     pub paths: &'a Paths,
     pub remote: &'a dyn ScriptRunner,
     pub dialog: &'a mut dyn Dialog,
+    /// The log directory on the file system of the package csync, if this system is a member of a highly available master.
+    pub master_dir: Option<String>,
     /// The hosts that were left out, or that clogd cannot reach.
     pub failures: Vec<SetupError>,
 }
@@ -57,14 +56,6 @@ pub struct Server {
     pub own_logs: bool,
     /// Run as a package of the cluster, on this storage.
     pub storage: Option<Storage>,
-}
-
-/// How hosts are added.
-#[derive(Debug, Default)]
-pub struct Addition {
-    /// The host has authorized the server itself, and has this key.
-    pub host_key: Option<PublicKey>,
-    pub relay: bool,
 }
 
 impl Wizard<'_> {
@@ -86,12 +77,17 @@ impl Wizard<'_> {
         let dir = valid_directory(&dir)?;
         let is_package = self.has_package()?;
         let is_moved = Path::new(&dir) != settings.dir || (server.storage.is_some() && !is_package);
-        if (settings.server || is_package) && is_moved {
+        if (settings.server || is_package || self.master_store().is_some()) && is_moved {
             return Err(SetupError::AlreadyServer(settings.dir));
         }
         let store = Store::at(self.paths.at(&dir));
         if is_package {
             Store::open(store.dir())?;
+            return self.add_to(&store, &server.hosts, &Addition::default());
+        }
+        if self.master_dir.as_ref() == Some(&dir) && !settings.server && server.storage.is_none() {
+            let members = self.enroll_members(&store, &dir, &settings)?;
+            self.await_connections(&store, members)?;
             return self.add_to(&store, &server.hosts, &Addition::default());
         }
         check_empty(&store)?;
@@ -100,7 +96,7 @@ impl Wizard<'_> {
             return self.add_to(&store, &server.hosts, &Addition::default());
         }
         self.transact(&store, |wizard| {
-            wizard.on_this_host(&["server"])?;
+            wizard.prepare_server()?;
             create_store(&store)?;
             let rc_file = wizard.paths.at(RC_FILE);
             for (key, value) in [("CLOG_DIR", &*dir), ("CLOG_SERVER", "1"), ("CLOG_CONFIGURED", "1")] {
@@ -122,240 +118,36 @@ impl Wizard<'_> {
         self.add_to(&self.store()?, hosts, addition)
     }
 
-    fn add_to(&mut self, store: &Store, hosts: &[Host], addition: &Addition) -> Result<(), SetupError> {
-        let added = self.enroll(store, hosts, addition, None)?;
-        self.await_connections(store, added)
-    }
-
-    /// Authorizes the server on the hosts and lists them. Returns their names. `member_dir`: they are members of the cluster, whose
-    /// package has this directory.
-    fn enroll(
-        &mut self,
-        store: &Store,
-        hosts: &[Host],
-        addition: &Addition,
-        member_dir: Option<&str>,
-    ) -> Result<Vec<String>, SetupError> {
-        if let Some(host) = hosts
-            .iter()
-            .find(|host| host.user.is_some() || !is_valid_name(&host.name))
-        {
-            return Err(SetupError::Invalid {
-                what: "host",
-                value: host.to_string(),
-                expected: "expected NAME or NAME:PORT",
-            });
-        }
-        let mut list = store.hosts()?;
-        let keys: Vec<Result<PublicKey, HostError>> = match &addition.host_key {
-            Some(key) => hosts.iter().map(|_| Ok(key.clone())).collect(),
-            None => {
-                let outputs = self.authorize(store, hosts, member_dir)?;
-                for (host, output) in hosts.iter().zip(&outputs) {
-                    for warning in output.iter().flat_map(|output| host::warnings_in(output)) {
-                        self.say(&format!("Warning: {}: {warning}", host.name))?;
-                    }
-                }
-                outputs.into_iter().map(|output| host::key_in(&output?)).collect()
-            }
-        };
-        let (mut added, mut new_hosts) = (Vec::new(), Vec::new());
-        for (host, key) in hosts.iter().zip(keys) {
-            let mut entry = match key {
-                Ok(key) => host::entry(host, key),
-                Err(source) => {
-                    let host = host.name.clone();
-                    self.failures.push(SetupError::Host { host, source });
-                    continue;
-                }
-            };
-            entry.relay = addition.relay || host::is_own(&host.name);
-            // The same host with and without its domain keeps its first name.
-            let is_same = |known: &&mut HostEntry| {
-                known.name == entry.name
-                    || (known.key == entry.key
-                        && HostName::new(&known.name).short() == HostName::new(&entry.name).short())
-            };
-            match list.iter_mut().find(is_same) {
-                Some(known) => {
-                    (entry.name, entry.relay) = (known.name.clone(), entry.relay || known.relay);
-                    entry.port = if host.port.is_none() && entry.port == 22 {
-                        known.port
-                    } else {
-                        entry.port
-                    };
-                    known.clone_from(&entry);
-                }
-                None => {
-                    new_hosts.push(host.clone());
-                    list.push(entry.clone());
-                }
-            }
-            added.push(entry.name);
-        }
-        if added.is_empty() {
-            return Ok(added);
-        }
-        // The directories come first: clogd starts on a host as soon as it is listed.
-        let saved = store.prepare_for(&list).and_then(|_| store.save_hosts(&list));
-        if saved.is_err() && addition.host_key.is_none() {
-            let _ = self.revoke_keys(store, &new_hosts);
-        }
-        saved?;
-        Ok(added)
-    }
-
-    /// Proves the whole path: clogd logs in with its own key and the pinned host key.
-    fn await_connections(&mut self, store: &Store, mut waiting: Vec<String>) -> Result<(), SetupError> {
-        let status = |name: &str| check::host_status(store, name, store.is_collecting(), Timestamp::now());
-        let list = store.hosts()?;
-        // A connection that was made before the entry changed proves nothing.
-        let is_current = |name: &str| {
-            let used = State::load(&store.host_dir(name))
-                .ok()
-                .flatten()
-                .and_then(|state| state.endpoint);
-            used.is_none_or(|used| list.iter().any(|entry| entry.name == name && entry.endpoint() == used))
-        };
-        let mut connected = Vec::new();
-        wait::until(CONNECT_TIMEOUT, Duration::from_millis(100), || {
-            connected.extend(waiting.extract_if(.., |name| is_current(name) && status(name).connected));
-            waiting.is_empty()
-        });
-        for host in waiting {
-            let problem = status(&host)
-                .problems
-                .first()
-                .map(ToString::to_string)
-                .unwrap_or_default();
-            let source = HostError::Script(format!("added, but clogd cannot log in as user clog yet: {problem}"));
-            self.failures.push(SetupError::Host { host, source });
-        }
-        if !connected.is_empty() {
-            self.say(&format!(
-                "Collecting the logs of {} in {}.",
-                fold(&connected),
-                store.dir().display()
-            ))?;
-        }
-        Ok(())
-    }
-
-    /// Stops collecting from hosts. Their logs stay until they expire.
-    pub fn remove(&mut self, hosts: &[Host]) -> Result<(), SetupError> {
-        let _lock = self.begin()?;
-        let store = self.store()?;
-        let (mut list, mut removed) = (store.hosts()?, Vec::new());
-        let members = if self.has_package()? {
-            self.members()?
-        } else {
-            Vec::new()
-        };
-        for host in hosts {
-            let index = find(&list, &host.name)?;
-            if members
-                .iter()
-                .any(|member| find_alike(&list, &member.name).ok() == Some(index))
-            {
-                return Err(SetupError::Member(host.name.clone()));
-            }
-            removed.push(list.remove(index));
-        }
-        // Before any change: this may ask for a password.
-        let mut present = self
-            .host_keys(&Vec::from_iter(removed.iter().map(host::of_entry)))
-            .into_iter();
-        let mut going = Vec::new();
-        for entry in removed {
-            match present.next() {
-                Some(Err(source)) if self.may_be_mistyped(&entry.name, &source) => {
-                    let host = entry.name.clone();
-                    self.failures.push(SetupError::Host { host, source });
-                    list.push(entry);
-                }
-                keys => going.push((entry, keys.and_then(Result::ok).unwrap_or_default())),
-            }
-        }
-        store.save_hosts(&list)?;
-        let mut revoked = Vec::new();
-        for (entry, keys) in going {
-            match list.iter().find(|other| other.key == entry.key || keys.contains(&other.key)) {
-                Some(other) => self.say(&format!(
-                    "Removed {0}. {1} has the same host key, so the server's key stays authorized; if {0} is another system, run \
-                     'clog_wizard --disable' on it.",
-                    entry.name, other.name
-                ))?,
-                None => revoked.push(entry),
-            }
-        }
-        self.revoke(&store, &revoked)
-    }
-
-    /// Whether a host has refused a user or a password, so that another try can succeed.
-    fn may_be_mistyped(&self, name: &str, error: &HostError) -> bool {
-        match error {
-            HostError::Remote(RemoteError::Unreachable(failure)) => {
-                failure.cause == Cause::Auth && self.remote.user(name).is_some_and(|user| user != "root")
-            }
-            _ => matches!(error, HostError::Remote(RemoteError::Sudo(_))),
-        }
-    }
-
-    fn revoke(&mut self, store: &Store, entries: &[HostEntry]) -> Result<(), SetupError> {
-        let hosts: Vec<Host> = entries.iter().map(host::of_entry).collect();
-        let outputs = self.revoke_keys(store, &hosts)?;
-        for (host, output) in hosts.iter().zip(outputs) {
-            if let Err(error) = output {
-                let message = format!(
-                    "removed, but the server's key is still authorized there until 'clog_wizard --disable' is run on it: {error}"
-                );
-                let (host, source) = (host.name.clone(), HostError::Script(message));
-                self.failures.push(SetupError::Host { host, source });
-            }
-        }
-        if !hosts.is_empty() {
-            let (names, dir) = (hosts::fold(&hosts), store.dir().display());
-            self.say(&format!("Stopped collecting from {names}. The logs remain in {dir}."))?;
-        }
-        Ok(())
-    }
-
-    /// Ends all roles of this system. The collected logs stay.
-    pub fn disable(&mut self) -> Result<(), SetupError> {
-        let _lock = self.begin()?;
-        let is_package = self.has_package()?;
-        match self.store() {
-            Ok(store) => {
-                let list = store.hosts()?;
-                let answers = self.host_keys(&Vec::from_iter(list.iter().map(host::of_entry)));
-                for (entry, answer) in list.iter().zip(answers) {
-                    if let Some(source) = answer.err().filter(|error| self.may_be_mistyped(&entry.name, error)) {
-                        let host = entry.name.clone();
-                        return Err(SetupError::Host { host, source });
-                    }
-                }
-                // The list goes last, so that an interrupted run can be repeated.
-                self.revoke(&store, &list)?;
-                store.save_hosts(&[])?;
-            }
-            Err(SetupError::NotServer) => {}
-            Err(SetupError::Store(Error::NoStore(_))) if !is_package => {}
-            Err(error) => return Err(error),
-        }
-        if is_package {
-            self.delete_package()?;
-        }
-        self.on_this_host(&["disable"])?;
-        self.say("Log consolidation is disabled on this system.")
+    /// Creates the user of clogd. Fails if this system cannot be a log server.
+    pub fn prepare_server(&self) -> Result<(), SetupError> {
+        self.on_this_host(&["server"]).map(drop)
     }
 
     /// The directory of this log server.
     fn store(&self) -> Result<Store, SetupError> {
+        if let Some(store) = self.master_store() {
+            return Ok(store);
+        }
         let settings = Settings::load(self.paths)?;
-        if !settings.server && !self.has_package()? {
+        let is_standby = settings.configured
+            && self
+                .master_dir
+                .as_ref()
+                .is_some_and(|dir| settings.dir == Path::new(dir));
+        if !settings.server && !is_standby && !self.has_package()? {
             return Err(SetupError::NotServer);
         }
         Ok(Store::open(settings.dir(self.paths))?)
+    }
+
+    fn fail(&mut self, host: &str, source: HostError) {
+        let host = host.to_string();
+        self.failures.push(SetupError::Host { host, source });
+    }
+
+    fn has_failed(&self, name: &str) -> bool {
+        let is_about_it = |failure: &SetupError| matches!(failure, SetupError::Host { host, .. } if host == name);
+        self.failures.iter().any(is_about_it)
     }
 
     fn say(&mut self, text: &str) -> Result<(), SetupError> {
@@ -363,29 +155,14 @@ impl Wizard<'_> {
     }
 }
 
-/// As [`find_alike`], unless the entry is another machine. Not for a cluster's node names, which may lead to a private network.
-fn find(list: &[HostEntry], name: &str) -> Result<usize, SetupError> {
-    let index = find_alike(list, name)?;
-    if HostName::new(name).is_same_host(&list[index].name) {
-        Ok(index)
-    } else {
-        Err(SetupError::UnknownHost(name.into()))
-    }
-}
-
-/// The entry with this name, or else the only one that differs just in having or lacking a domain.
-fn find_alike(list: &[HostEntry], name: &str) -> Result<usize, SetupError> {
-    if let Some(exact) = list.iter().position(|known| same_host(&known.name, name)) {
-        return Ok(exact);
-    }
-    let typed = HostName::new(name);
-    let alike = Vec::from_iter((0..list.len()).filter(|index| typed.is_alike(&list[*index].name)));
-    match alike[..] {
-        [index] => Ok(index),
-        [] => Err(SetupError::UnknownHost(name.into())),
-        _ => Err(SetupError::AmbiguousHost {
-            name: name.into(),
-            hosts: alike.iter().map(|index| list[*index].name.clone()).collect(),
+/// The one listed host that a typed name means.
+fn find<'a>(roster: &'a Roster, host: &Host) -> Result<&'a HostEntry, SetupError> {
+    match &roster.find(&host.name, host.port)[..] {
+        [entry] => Ok(entry),
+        [] => Err(SetupError::UnknownHost(host.name.clone())),
+        entries => Err(SetupError::AmbiguousHost {
+            name: host.name.clone(),
+            hosts: entries.iter().map(|entry| entry.name.clone()).collect(),
         }),
     }
 }

@@ -1,5 +1,7 @@
 //! The log server as the package `clog` of a cluster. Its file system has the logs, the cursors, the key and the host list, so another
 //! node continues exactly where the last one stopped. Nobody connects to the package, so it needs no address.
+//!
+//! A log directory on the file system of the package `csync` works in the same way; csync_mon(8) runs its clogd.
 
 use std::fs;
 use std::process::Command;
@@ -8,9 +10,10 @@ use dsau_base::hosts::Host;
 use dsau_base::sys;
 use dsau_cluster::applied::Applied;
 
-use super::{Addition, SetupError, Wizard, check_empty, create_store, find_alike, host, is_plain, valid_directory};
+use super::{Addition, SetupError, Wizard, check_empty, create_store, host, is_plain, valid_directory};
 use crate::Error;
 use crate::settings::Settings;
+use crate::space::Space;
 use crate::store::Store;
 
 const PACKAGE: &str = "clog";
@@ -52,10 +55,21 @@ impl Storage {
 }
 
 impl Wizard<'_> {
-    pub(super) fn has_package(&self) -> Result<bool, SetupError> {
+    /// Whether the cluster has the package clog.
+    pub fn has_package(&self) -> Result<bool, SetupError> {
         let applied = Applied::read(&self.paths.at("/etc/cmcluster/cmclconfig"));
         let applied = applied.map_err(|error| SetupError::Cluster(error.into()))?;
         Ok(applied.is_some_and(|applied| applied.packages.contains_key(PACKAGE)))
+    }
+
+    /// The log directory of the package csync, if that runs here and collects logs.
+    pub(super) fn master_store(&self) -> Option<Store> {
+        Some(Store::at(self.paths.at(self.master_dir.as_ref()?))).filter(Store::is_in_use)
+    }
+
+    /// Whether the directory moves between the members of a cluster.
+    pub(super) fn is_shared(&self, store: &Store) -> Result<bool, SetupError> {
+        Ok(self.master_store().is_some_and(|shared| shared.dir() == store.dir()) || self.has_package()?)
     }
 
     /// Empty outside a cluster.
@@ -125,19 +139,37 @@ impl Wizard<'_> {
         self.await_connections(&store, added)
     }
 
-    fn enroll_members(&mut self, store: &Store, dir: &str, settings: &Settings) -> Result<Vec<String>, SetupError> {
+    pub(super) fn enroll_members(
+        &mut self,
+        store: &Store,
+        dir: &str,
+        settings: &Settings,
+    ) -> Result<Vec<String>, SetupError> {
         use std::os::unix::fs::MetadataExt;
         let device = |path: &std::path::Path| fs::metadata(path).map(|metadata| metadata.dev()).ok();
-        if device(store.dir()) == device(&store.dir().join("..")) {
+        let is_beside_master = self.master_dir.as_deref() == Some(dir);
+        let mount = store.dir().parent().filter(|_| is_beside_master).unwrap_or(store.dir());
+        if device(mount) == device(&mount.join("..")) {
             return Err(Error::NoStore(store.dir().to_path_buf()).into());
         }
         // The limits move with the logs: a node with other settings must not expire them early.
         let limits = store.config("limits");
         if !limits.exists() || !store.config("hosts").exists() {
             check_empty(store)?;
-            self.on_this_host(&["server"])?;
+            self.prepare_server()?;
+            let mut settings = settings.clone();
+            if is_beside_master && settings.max_use.is_none() && !store.config("hosts").exists() {
+                // Logs must not take the room that pushes need. A new limit on a directory that was moved here would remove logs.
+                let megabytes = Space::of(mount).map_err(Error::io("stat", mount))?.free >> 21;
+                settings.max_use = Some(megabytes.max(1) << 20);
+                self.say(&format!(
+                    "The logs may use {megabytes} MiB, half of the free space of {}; {} has the limits.",
+                    mount.display(),
+                    limits.display()
+                ))?;
+            }
             let text = format!(
-                "# The limits of the package clog; see clogd(8).\n{}",
+                "# The limits of this log directory; see clogd(8).\n{}",
                 settings.limits_text()
             );
             let written =
@@ -145,13 +177,14 @@ impl Wizard<'_> {
             written.map_err(Error::io("write", &limits))?;
             create_store(store)?;
         }
-        let (list, mut members) = (store.hosts()?, self.members()?);
+        let (roster, mut members) = (store.roster()?, self.members()?);
         // A member that was added as an ordinary host before it joined is not a relay yet, and lacks the package's settings.
-        members.retain(|member| !find_alike(&list, &member.name).is_ok_and(|index| list[index].relay));
+        members.retain(|member| !host::of_member(&roster, member).is_some_and(|entry| entry.relay));
         let addition = Addition {
             relay: true,
+            member_dir: Some(dir.to_string()),
             ..Addition::default()
         };
-        self.enroll(store, &members, &addition, Some(dir))
+        self.enroll(store, &members, &addition)
     }
 }

@@ -82,6 +82,11 @@ impl Store {
         Ok(hosts)
     }
 
+    /// Whether there is a host list that `clog_wizard --disable` has not emptied.
+    pub fn is_in_use(&self) -> bool {
+        self.config("hosts").exists() && !self.hosts().is_ok_and(|hosts| hosts.is_empty())
+    }
+
     pub fn save_hosts(&self, hosts: &[HostEntry]) -> Result<(), Error> {
         let mut text = String::from("# The hosts that clogd(8) collects from; clog_wizard(1) maintains this file.\n");
         for host in hosts {

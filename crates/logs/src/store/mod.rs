@@ -3,14 +3,18 @@
 //! | path | owner | content |
 //! |---|---|---|
 //! | `.clog/hosts`, `.clog/key*` | root | the host list, and the collector's ssh keys |
+//! | `.clog/machines`, `.clog/site` | root | which machine each host is, and the hosts and groups of csync |
 //! | `HOST/DAY.log`, `HOST/DAY.log.gz` | clogd | the entries of one UTC day, see [`crate::record`] |
 //! | `HOST/state` | clogd | how far the journal and the day files are committed |
 //! | `HOST/.expired` | clogd | the last day that a limit has removed |
 //! | `HOST/DEVICE/DAY.log` | clogd | syslog messages that a relay received from a device |
 
 pub(crate) mod blocks;
+mod coverage;
 pub mod expiry;
 mod hosts;
+mod roster;
+mod site;
 mod state;
 mod writer;
 
@@ -29,7 +33,11 @@ use crate::error::optional;
 use crate::space::Space;
 use dsau_base::sys::lock;
 
+pub use coverage::MissingHost;
 pub use hosts::{HostEntry, is_valid_name};
+pub use roster::Roster;
+pub(crate) use roster::{Identity, Machine};
+pub use site::{Site, SiteHost};
 pub(crate) use state::DAY_SECONDS;
 pub use state::{Gap, OWN_LOG, Position, State};
 pub use writer::Writer;

@@ -99,6 +99,15 @@ impl State {
         Some(fs::metadata(dir.join("state")).ok()?.mtime())
     }
 
+    /// Forgets how far the host has been read, for one that was installed anew. Its stored logs stay.
+    pub(crate) fn start_over(&mut self, dir: &Path) -> Result<(), Error> {
+        (self.cursor, self.newest, self.namespaces) = (None, None, BTreeMap::new());
+        let copy = dir.join(NAMESPACES);
+        optional(fs::remove_file(&copy))
+            .map(drop)
+            .map_err(Error::io("remove", &copy))
+    }
+
     /// The directory is not synced: an earlier state is consistent too, and the entries since then are fetched again.
     pub(super) fn save(&self, dir: &Path) -> Result<(), Error> {
         let (new, path) = (dir.join("state.new"), dir.join("state"));

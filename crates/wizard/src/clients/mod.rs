@@ -4,6 +4,7 @@ pub mod departure;
 pub mod health;
 pub mod install;
 pub mod leftovers;
+pub mod logs;
 pub mod reach;
 pub mod reports;
 pub mod resolve;

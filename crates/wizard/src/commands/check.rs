@@ -9,6 +9,7 @@ use dsau_base::sys::Paths;
 use dsau_transfer::keys::KeyStore;
 
 use crate::clients::health::{self, digest, evaluate, unreachable_client};
+use crate::clients::logs;
 use crate::cluster::lookup::{self, own_cluster};
 use crate::context::Wizard;
 use crate::error::{ClientError, WizardError, worst_exit};
@@ -83,7 +84,12 @@ impl Wizard<'_> {
         let checked = all.iter_mut().map(|(health, _)| health).collect();
         health::check_connections(self.env(), checked, &here, is_down);
         let mut exit = Exit::Done;
-        for (health, member) in all {
+        let uncollected = logs::problems(self.paths)?;
+        for (mut health, member) in all {
+            if let Some(problem) = uncollected.get(&health.client) {
+                health.ok = false;
+                health.trouble.push(format!("its logs are not collected: {problem}"));
+            }
             let status = match (&health.ok, &member.fault) {
                 (true, _) => Exit::Done,
                 (false, Some(ClientError::Unreachable(_))) => Exit::Unreachable,

@@ -1,8 +1,9 @@
 //! `--remove`.
 
 use dsau_base::diag::Exit;
+use dsau_logs::setup::Visit;
 
-use crate::clients::{departure, retry_list};
+use crate::clients::{departure, logs, retry_list};
 use crate::context::Wizard;
 use crate::dialog::text;
 use crate::error::{WizardError, worst_exit};
@@ -46,6 +47,10 @@ impl Wizard<'_> {
             departure::unconfigure(self.paths, self.names, self.dialog, &master, &mut fleet)?;
             departure::report_removed(self.env(), self.dialog, &fleet)?;
             exit = worst_exit(fleet.exit(), exit);
+            exit = worst_exit(
+                exit,
+                logs::follow(self.env(), self.dialog, Visit::Named(&fleet.succeeded_names()))?,
+            );
         }
         if retry_list::drop_retries(self.env(), self.dialog, &never_added)? {
             for name in &never_added {

@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use dsau_base::diag::Exit;
 use dsau_base::hosts::CfrunHostsFile;
 
-use crate::clients::{reports, resolve};
+use crate::clients::{logs, reports, resolve};
 use crate::context::Wizard;
 use crate::dialog::prompt::Prompt;
-use crate::error::WizardError;
+use crate::error::{WizardError, worst_exit};
 use crate::names::{NameError, is_name, refuse_ambiguous};
 use crate::operations::recover::recover;
 use crate::role;
@@ -80,6 +80,9 @@ impl Wizard<'_> {
                 "The name {new} does not resolve. It is listed as typed, and ssh cannot reach the client by it."
             ));
         }
-        Ok(before)
+        Ok(worst_exit(
+            before,
+            logs::follow_rename(self.env(), self.dialog, &old, &new)?,
+        ))
     }
 }

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use dsau_base::diag::Exit;
 use dsau_base::hosts::Host;
+use dsau_logs::setup::Visit;
 
-use crate::clients::retry_list;
+use crate::clients::{logs, retry_list};
 use crate::cluster::requirements::require_owner;
 use crate::context::Wizard;
 use crate::error::{WizardError, worst_exit};
@@ -13,10 +14,10 @@ use crate::operations::add::add;
 use crate::operations::recover::recover;
 use crate::remote::installation::Package;
 use crate::remote::logins;
-use crate::site::local;
+use crate::site::{clog, local};
 
 impl Wizard<'_> {
-    /// Configures the clients that failed in earlier runs.
+    /// Configures the clients that failed in earlier runs, and repairs the collection of logs.
     pub fn retry(&mut self) -> Result<Exit, WizardError> {
         let _lock = local::lock(self.paths)?;
         let before = recover(self)?;
@@ -25,7 +26,6 @@ impl Wizard<'_> {
         let clients: Vec<String> = retry_list::stored_retries(self.paths)?.iter().map(take).collect();
         if clients.is_empty() {
             self.dialog.say("All requested clients are configured.")?;
-            return Ok(before);
         }
         let (mut stored, mut groups) = (retry_list::retry_options(self.paths), BTreeMap::<_, Vec<String>>::new());
         for name in clients {
@@ -45,6 +45,9 @@ impl Wizard<'_> {
                 self.options.install = true;
             }
             exit = worst_exit(add(self, &clients)?, exit);
+        }
+        if clog::is_wanted(self.paths) {
+            exit = worst_exit(exit, logs::follow(self.env(), self.dialog, Visit::Unfinished)?);
         }
         Ok(exit)
     }

@@ -3,6 +3,7 @@
 use dsau_base::diag::Exit;
 use dsau_setup::dialog::Dialog;
 
+use crate::clients::logs;
 use crate::cluster::requirements::{
     require_of_members, require_owner, require_staging_support, require_strict_support,
 };
@@ -11,7 +12,7 @@ use crate::error::WizardError;
 use crate::remote::client;
 use crate::role;
 use crate::site::current_config::CurrentConfig;
-use crate::site::{examples, local, roaming, secrets, staging, strict, trust};
+use crate::site::{clog, examples, local, roaming, secrets, staging, strict, trust};
 
 impl Wizard<'_> {
     /// Lists the examples of cf.main.
@@ -23,6 +24,7 @@ impl Wizard<'_> {
         all.push((staging::NAME, staging::ABOUT, staging::is_wanted(self.paths)));
         all.push((secrets::NAME, secrets::ABOUT, secrets::is_enabled(self.paths)));
         all.push((roaming::NAME, roaming::ABOUT, trust::is_roaming(self.paths)));
+        all.push((clog::NAME, clog::ABOUT, clog::is_wanted(self.paths)));
         let width = all.iter().map(|(name, ..)| name.len()).max().unwrap_or(0);
         for (name, about, is_on) in all {
             let state = if is_on { "on " } else { "off" };
@@ -31,7 +33,7 @@ impl Wizard<'_> {
         Ok(Exit::Done)
     }
 
-    /// Enables or disables examples, roaming, staging and secrets. Before the master is set up this prepares it.
+    /// Enables or disables examples, roaming, staging, secrets and clog. Before the master is set up this prepares it.
     pub fn switch_examples(&mut self, names: &[String], on: bool) -> Result<Exit, WizardError> {
         let _lock = local::lock(self.paths)?;
         require_owner(self.env())?;
@@ -39,6 +41,7 @@ impl Wizard<'_> {
         let (staging, examples): (Vec<_>, Vec<_>) = names.iter().cloned().partition(|name| name == staging::NAME);
         let (roaming, examples): (Vec<_>, Vec<_>) = examples.into_iter().partition(|name| name == roaming::NAME);
         let (secrets, examples): (Vec<_>, Vec<_>) = examples.into_iter().partition(|name| name == secrets::NAME);
+        let (clog, examples): (Vec<_>, Vec<_>) = examples.into_iter().partition(|name| name == clog::NAME);
         if !on && !secrets.is_empty() {
             return Err(WizardError::SecretsStay);
         }
@@ -95,6 +98,12 @@ impl Wizard<'_> {
         }
         if !secrets.is_empty() {
             enable_secrets(self.env(), self.dialog)?;
+        }
+        if !clog.is_empty() {
+            if on {
+                return logs::enable(self.env(), self.dialog);
+            }
+            logs::disable(self.paths, self.dialog)?;
         }
         Ok(Exit::Done)
     }

@@ -9,7 +9,7 @@ use dsau_base::text::read_file;
 use dsau_setup::backup::{Backups, SavedFile, is_version};
 use dsau_setup::dialog::Dialog;
 
-use crate::clients::{departure, reports, retry_list};
+use crate::clients::{departure, logs, reports, retry_list};
 use crate::cluster::requirements::{refuse_beside_package, require_owner};
 use crate::context::{Environment, Wizard};
 use crate::dialog::prompt::Prompt;
@@ -132,7 +132,8 @@ impl Wizard<'_> {
             self.dialog
                 .say("With staging enabled, clients keep their policy until the next push: run cfrun.")?;
         }
-        Ok(worst_exit(fleet.exit(), before))
+        let collected = logs::follow_restore(self.env(), self.dialog)?;
+        Ok(worst_exit(worst_exit(fleet.exit(), collected), before))
     }
 }
 

@@ -3,14 +3,17 @@
 use std::net::IpAddr;
 
 use dsau_base::sys::Paths;
+use dsau_logs::setup::Visit;
+use dsau_setup::dialog::ReplayDialog;
 use dsau_setup::remote::ScriptRunner;
 use dsau_transfer::keys::{KeyStore, PublicKey};
 
+use crate::clients::logs;
 use crate::cluster::{membership, shared_files};
 use crate::error::{ClientError, WizardError};
 use crate::names::{self, NameService, ResolvedHost};
-use crate::remote::client;
-use crate::site::{files, local, policy, staging, strict};
+use crate::remote::{client, logins};
+use crate::site::{clog, files, local, policy, staging, strict};
 
 /// Why a member is not, or not wholly, configured.
 #[derive(Debug, thiserror::Error)]
@@ -98,7 +101,25 @@ impl Members<'_> {
             .and_then(|step| step.run(self.remote))
             .map_err(at_host)?;
         errors.extend(warning.map(at_host));
+        errors.extend(self.follow_with_logs(host));
         Ok(())
+    }
+
+    /// Makes the log collector follow a member that has come or gone.
+    fn follow_with_logs(&self, host: &str) -> Vec<MemberError> {
+        if !clog::is_wanted(self.paths) {
+            return Vec::new();
+        }
+        logins::load_logins(self.paths, self.names, self.remote);
+        let (names, mut messages) = ([self.listed_name(host)], Vec::new());
+        let (dialog, hosts) = (&mut ReplayDialog::new(&mut messages), || {
+            Ok(clog::log_site(self.paths)?.hosts)
+        });
+        let errors = logs::update(self.paths, self.remote, dialog, Visit::Named(&names), hosts);
+        for line in String::from_utf8_lossy(&messages).lines() {
+            ::log::info!("{line}");
+        }
+        errors.into_iter().map(MemberError::from).collect()
     }
 
     fn listed_name(&self, host: &str) -> String {
@@ -139,7 +160,7 @@ impl Members<'_> {
                 source,
             })
         });
-        here.chain(there).collect()
+        here.chain(there).chain(self.follow_with_logs(host)).collect()
     }
 
     /// Has the other members trust the new one, which has the same key as they.

@@ -3,6 +3,7 @@
 //! Every member runs `cfservd`. The one that runs the package also serves the master's files, which are on the package's file
 //! system: there `/var/opt/dsau/cfengine_master` is a link to them.
 
+mod collector;
 mod completion;
 pub mod equipment;
 mod locations;
@@ -10,6 +11,7 @@ mod members;
 mod service;
 mod trusted_keys;
 
+pub use collector::with_collector;
 pub use members::{MemberError, Members};
 pub use service::{MasterService, ServiceError};
 pub(crate) use trusted_keys::TrustedKeys;

@@ -9,8 +9,10 @@ use dsau_base::diag::Exit;
 use dsau_base::hosts::HostName;
 use dsau_base::rcconf::RcError;
 use dsau_base::text::FileError;
+use dsau_logs::setup::{HostError, SetupError};
 use dsau_master::staging::StagingError;
 use dsau_setup::dialog::DialogError;
+use dsau_setup::remote::RemoteError;
 use dsau_transfer::keys::KeyError;
 
 use super::cluster::ClusterError;
@@ -50,6 +52,10 @@ pub enum WizardError {
     Cluster(ClusterError),
     /// The revisions cannot be read or changed.
     Staging(StagingError),
+    /// The log collector cannot be set up, or cannot collect from a host.
+    Logs(SetupError),
+    /// The log collector is to follow the site, and is not on this system.
+    CollectorElsewhere,
     /// Without staging, every client can read all files of the master.
     SecretsNeedStaging,
     /// A strict site has revisions.
@@ -154,7 +160,11 @@ impl WizardError {
             | WizardError::AddressTaken { .. }
             | WizardError::NoBackup(_)
             | WizardError::Name(_) => Exit::Policy,
-            WizardError::NotAll(_) => Exit::Unreachable,
+            WizardError::NotAll(_)
+            | WizardError::Logs(SetupError::Host {
+                source: HostError::Remote(RemoteError::Unreachable(_)),
+                ..
+            }) => Exit::Unreachable,
             WizardError::RolledBack(cause)
             | WizardError::PartialRekey(cause)
             | WizardError::RollbackFailed { cause, .. } => cause.exit(),
@@ -169,6 +179,14 @@ impl WizardError {
                 "give it a fully qualified name in DNS or in /etc/hosts: ADDRESS NAME.DOMAIN NAME".to_string()
             }
             WizardError::Cluster(error) => return error.hint().into_iter().collect(),
+            WizardError::Logs(SetupError::NotEmpty(_)) => {
+                "name an empty directory as CLOG_DIR in /etc/rc.config.d/clog".to_string()
+            }
+            WizardError::Logs(error) => return error.hint().into_iter().collect(),
+            WizardError::CollectorElsewhere => {
+                "mount its directory, or run the package csync on its node; then run 'csync_wizard --enable clog'"
+                    .to_string()
+            }
             WizardError::Staging(StagingError::Privacy(refusal)) => refusal.hint(),
             WizardError::Staging(StagingError::Conflict(conflict)) => conflict.hint(),
             WizardError::SecretsNeedStaging => "run 'csync_wizard --enable staging --enable secrets'".to_string(),
@@ -233,6 +251,8 @@ impl fmt::Display for WizardError {
             WizardError::DialogError(e) => e.fmt(f),
             WizardError::Cluster(e) => e.fmt(f),
             WizardError::Staging(e) => e.fmt(f),
+            WizardError::Logs(e) => write!(f, "cannot collect logs: {e}"),
+            WizardError::CollectorElsewhere => f.write_str("the log collector is not on this system"),
             WizardError::Name(e) => e.fmt(f),
             WizardError::Files(e) => e.fmt(f),
             WizardError::Hosts(e) => e.fmt(f),
@@ -312,6 +332,7 @@ from!(
     Files(FilesError),
     Hosts(FileError),
     Key(KeyError),
+    Logs(SetupError),
     Rc(RcError),
     Staging(StagingError),
 );

@@ -2,10 +2,11 @@
 
 use dsau_base::diag::Exit;
 use dsau_base::sys::DeferredSignals;
+use dsau_logs::setup::Visit;
 
 use super::set_up::set_up;
 use super::summary;
-use crate::clients::{departure, install, resolve, retry_list};
+use crate::clients::{departure, install, logs, resolve, retry_list};
 use crate::context::Wizard;
 use crate::dialog::text;
 use crate::error::{WizardError, worst_exit};
@@ -87,10 +88,11 @@ pub(crate) fn add(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exit, Wiz
     }
     retry_list::record_failed(wizard.env(), wizard.dialog, &wizard.options, &run.master, fleet, &lost)?;
     summary::report_first_runs(wizard, &run)?;
+    let collected = logs::follow(wizard.env(), wizard.dialog, Visit::Named(&fleet.succeeded_names()))?;
     summary::show_next_step(wizard, &run)?;
     Ok(worst_exit(
         fleet.exit(),
-        if lost.is_empty() { Exit::Done } else { Exit::Failed },
+        if lost.is_empty() { collected } else { Exit::Failed },
     ))
 }
 

@@ -6,7 +6,7 @@ use dsau_setup::dialog::Dialog;
 use dsau_setup::remote::ScriptRunner;
 
 use super::add::add_again;
-use crate::clients::{departure, leftovers, reports, retry_list};
+use crate::clients::{departure, leftovers, logs, reports, retry_list};
 use crate::cluster::lookup;
 use crate::context::{Environment, Wizard};
 use crate::dialog::prompt::Prompt;
@@ -84,13 +84,14 @@ pub(crate) fn remove(
     known_secrets.iter().try_for_each(|line| wizard.dialog.line(line))?;
     retry_list::drop_retries(wizard.env(), wizard.dialog, &going)?;
     reports::retire_reports(wizard.paths, &going)?;
+    let collected = logs::follow_removal(wizard.env(), wizard.dialog, &going)?;
     // A client that was gone from the start is no error.
     let has_failed = fleet.failed().any(|(member, fault)| {
         !faulty.contains(&member.host.name)
             || unreachable != IfUnreachable::Ask && is_still_there(wizard.remote, member, fault)
     });
     Ok(worst_exit(
-        if has_failed { Exit::Failed } else { Exit::Done },
+        if has_failed { Exit::Failed } else { collected },
         staying.exit(),
     ))
 }

@@ -6,7 +6,7 @@ use dsau_master::Master;
 
 use super::plan::{plan_package, plan_single};
 use super::summary;
-use crate::clients::retry_list;
+use crate::clients::{logs, retry_list};
 use crate::context::Wizard;
 use crate::dialog::prompt::Prompt;
 use crate::dialog::text;
@@ -56,6 +56,7 @@ pub(crate) fn set_up(wizard: &mut Wizard<'_>, answers: &Answers) -> Result<Exit,
         summary::show_screens(wizard.paths, wizard.dialog, &run.master)?;
     }
     summary::report_first_runs(wizard, &run)?;
+    exit = worst_exit(exit, logs::follow_set_up(wizard.env(), wizard.dialog)?);
     summary::show_next_step(wizard, &run)?;
     Ok(worst_exit(exit, nodes.exit()))
 }

@@ -233,6 +233,11 @@ pub(crate) fn supports_strict(host: &str) -> ClientStep<()> {
     simple_step("checking the version", call, |_| Ok(()))
 }
 
+pub(crate) fn supports_clog(host: &str) -> ClientStep<()> {
+    let call = call(host, scripts::SUPPORTS_CLOG, Vec::new(), b"");
+    simple_step("preparing log collection", call, |_| Ok(()))
+}
+
 pub(crate) fn supports_secrets(host: &str) -> ClientStep<()> {
     let call = call(host, scripts::SUPPORTS_SECRETS, Vec::new(), b"");
     simple_step("checking for age", call, |_| Ok(()))

@@ -1,6 +1,7 @@
 //! The configuration on this system: policy, keys, answers, services, and what can be enabled.
 
 pub mod answers;
+pub mod clog;
 pub mod current_config;
 pub mod examples;
 pub mod files;

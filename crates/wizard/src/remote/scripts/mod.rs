@@ -55,3 +55,4 @@ pub const SUPPORTS_SECRETS: &str = include_str!("supports_secrets.sh");
 pub const SUPPORTS_VALUES: &str = include_str!("supports_values.sh");
 /// Fails if a member could not serve a strict site.
 pub const SUPPORTS_STRICT: &str = include_str!("supports_strict.sh");
+pub const SUPPORTS_CLOG: &str = include_str!("supports_clog.sh");

@@ -1,6 +1,6 @@
 //! Asks the log server which logs arrive. It is this master, or the package `clog` of its cluster.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use dsau_logs::store::Store;
 use dsau_master::Master;
 use dsau_master::fleet::{Collection, HostLogs, HostRole, HostView};
 use dsau_master::names::Namesakes;
+use dsau_wizard::{LogCoverage, is_clog_enabled, log_coverage, log_store};
 
 /// For a file system or a node that hangs.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -27,8 +28,8 @@ const MAX_OUTPUT: usize = 64 << 20;
 #[derive(Default)]
 struct Answer {
     hosts: Vec<HostSummary>,
-    /// By name: what the collector connects to.
-    addresses: HashMap<String, String>,
+    /// Empty if the collector is on another node.
+    coverage: LogCoverage,
     is_space_low: bool,
 }
 
@@ -37,19 +38,16 @@ pub(super) struct Collector {
     answer: Result<Answer, String>,
 }
 
-fn is_enabled(_master: &Master) -> bool {
-    false
-}
-
 impl Collector {
     /// `None`: the site has no log server that the master knows of.
     pub fn ask(master: &Master) -> Option<Collector> {
-        let (paths, is_required) = (master.paths().clone(), is_enabled(master));
+        let (paths, is_required) = (master.paths().clone(), is_clog_enabled(master.paths()));
         let applied = Applied::read(&paths.at("/etc/cmcluster/cmclconfig")).ok().flatten();
         let is_package = applied.is_some_and(|applied| applied.packages.contains_key("clog"));
         // Invalid settings stop the collector, and are reported below.
         let is_server = Settings::load(&paths).map_or(true, |settings| settings.server);
-        if !is_required && !is_package && !is_server {
+        let is_beside_master = master.is_package() && log_store(&paths).is_some();
+        if !is_required && !is_package && !is_server && !is_beside_master {
             return None;
         }
         let ask = move || match read_store(&paths) {
@@ -66,7 +64,7 @@ impl Collector {
         is_low.then(|| ServerProblem::DiskLow.to_string())
     }
 
-    /// Every listed host of the site should be collected.
+    /// Every listed host of the site should be collected, unless it was left out on purpose.
     pub fn collection(self, site: &[HostView]) -> Collection {
         let (answer, cause) = match self.answer {
             Ok(answer) => (answer, "not in the host list of clogd; see 'clog_wizard --add'".into()),
@@ -79,12 +77,19 @@ impl Collector {
         let namesakes = Namesakes::among(site.iter().map(|host| &host.name));
         let (mut hosts, mut taken) = (BTreeMap::new(), HashSet::new());
         for host in site {
-            let means_it = |name: &String| *name == host.address || namesakes.means(name, &host.name);
-            let by_name = answer.hosts.iter().find(|one| means_it(&one.host));
-            let by_address = |one: &&HostSummary| answer.addresses.get(&one.host).is_some_and(means_it);
-            if let Some(summary) = by_name.or_else(|| answer.hosts.iter().find(by_address)) {
+            let absent = answer.coverage.missing.iter().find(|one| one.name == host.name);
+            let is_its = |one: &&HostSummary| match answer.coverage.listed.get(&host.name) {
+                Some(name) => one.host == *name,
+                None => absent.is_none() && (one.host == host.address || namesakes.means(&one.host, &host.name)),
+            };
+            if let Some(summary) = answer.hosts.iter().find(is_its) {
                 taken.insert(&summary.host);
                 hosts.insert(host.name.clone(), logs_of(summary));
+            } else if let Some(absent) = absent {
+                let problems = vec![absent.reason.clone()];
+                if !absent.is_excluded {
+                    hosts.insert(host.name.clone(), HostLogs { problems, ..missing });
+                }
             } else if host.role != HostRole::Unlisted {
                 hosts.insert(host.name.clone(), missing.clone());
             }
@@ -109,11 +114,7 @@ fn read_store(paths: &Paths) -> Result<Answer, dsau_logs::Error> {
     let (hosts, space) = (settled_statuses(&store, &|_| true)?, store.space()?);
     Ok(Answer {
         hosts: hosts.iter().map(|host| host.summary()).collect(),
-        addresses: store
-            .hosts()?
-            .into_iter()
-            .map(|host| (host.name, host.address))
-            .collect(),
+        coverage: log_coverage(paths),
         is_space_low: space.is_low() && !space.is_full(),
     })
 }
@@ -137,7 +138,7 @@ fn ask_members(paths: &Paths) -> Result<Answer, String> {
         fan::collect(&jobs, &options, None, MAX_OUTPUT).map_err(|error| format!("cannot run ssh: {error}"))?;
     let answer = |output: &HostOutput| Answer {
         hosts: output.out.lines().flat_map(serde_json::from_slice).collect(),
-        addresses: HashMap::new(),
+        coverage: LogCoverage::default(),
         is_space_low: output.err.contains_str(ServerProblem::DiskLow.to_string()),
     };
     let answer = outputs.iter().map(answer).find(|answer| !answer.hosts.is_empty());

@@ -1,0 +1,239 @@
+//! `--enable clog`, and the step after each change of the hosts that makes the log collector follow it.
+//!
+//! That step is outside the run's transaction: a client whose logs cannot be collected stays a client, and is named until they are.
+
+use std::collections::BTreeMap;
+
+use dsau_base::diag::Exit;
+use dsau_base::sys::Paths;
+use dsau_logs::query::check::host_status;
+use dsau_logs::setup::{self, Server, SetupError, Visit};
+use dsau_logs::store::{SiteHost, Store};
+use dsau_setup::dialog::Dialog;
+use dsau_setup::remote::ScriptRunner;
+
+use crate::cluster::requirements::require_of_members;
+use crate::context::Environment;
+use crate::dialog::prompt::Prompt;
+use crate::error::WizardError;
+use crate::remote::{client, logins};
+use crate::site::clog::{self, log_coverage, log_site, log_store, package_log_dir};
+use crate::site::current_config::CurrentConfig;
+use crate::site::{files, local};
+
+fn collector<'a>(paths: &'a Paths, remote: &'a dyn ScriptRunner, dialog: &'a mut dyn Dialog) -> setup::Wizard<'a> {
+    setup::Wizard {
+        paths,
+        remote,
+        dialog,
+        master_dir: package_log_dir(paths),
+        failures: Vec::new(),
+    }
+}
+
+/// Sets up a collector unless this system has one, and adds all hosts. Can be repeated.
+pub(crate) fn enable(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Exit, WizardError> {
+    let paths = env.paths;
+    if CurrentConfig::read(paths)?.policy_host.is_none() {
+        collector(paths, env.remote, dialog).prepare_server()?;
+        local::write(&clog::request_file(paths), b"", files::MODE)?;
+        dialog.detail("Log collection is enabled: it starts when the master is set up.")?;
+        return Ok(Exit::Done);
+    }
+    logins::load_logins(paths, env.names, env.remote);
+    let shared = package_log_dir(paths);
+    let store = match log_store(paths) {
+        Some(store) => store,
+        None => create(env, dialog, shared.clone())?,
+    };
+    let file = clog::switch_file(paths);
+    if let Some(records) = file.parent().filter(|records| !records.exists()) {
+        dsau_setup::backup::private_dir(records)
+            .map_err(WizardError::io(format!("cannot create {}", records.display())))?;
+    }
+    local::write(&file, b"", files::MODE)?;
+    local::remove(&clog::request_file(paths))?;
+    dialog.detail("Log collection is enabled: it follows the hosts as they are added, renamed and removed.")?;
+    if shared.is_some_and(|dir| paths.at(&dir) != store.dir()) {
+        dialog.line(
+            "The existing collector is not part of the package csync. It follows only while both run on the same node.",
+        )?;
+    }
+    follow(env, dialog, Visit::All)
+}
+
+fn create(env: Environment<'_>, dialog: &mut dyn Dialog, dir: Option<String>) -> Result<Store, WizardError> {
+    let mut collector = collector(env.paths, env.remote, dialog);
+    if collector.has_package()? {
+        return Err(WizardError::CollectorElsewhere);
+    }
+    if dir.is_some() {
+        require_of_members(env, client::supports_clog)?;
+    }
+    collector.set_up(Server {
+        dir,
+        own_logs: true,
+        ..Server::default()
+    })?;
+    let failure = collector.failures.pop().unwrap_or(SetupError::NotServer);
+    Ok(log_store(env.paths).ok_or(failure)?)
+}
+
+/// The collector keeps running, so no entry is lost by mistake.
+pub(crate) fn disable(paths: &Paths, dialog: &mut dyn Dialog) -> Result<(), WizardError> {
+    local::remove(&clog::request_file(paths))?;
+    local::remove(&clog::switch_file(paths))?;
+    dialog.line("The log collector no longer follows the hosts of the site.")?;
+    if log_store(paths).is_some() {
+        dialog.line("It keeps collecting from those that it has: 'clog_wizard --disable' ends that.")?;
+    }
+    Ok(())
+}
+
+/// After the master was set up, perhaps in another form than before.
+pub(crate) fn follow_set_up(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Exit, WizardError> {
+    if !clog::is_wanted(env.paths) {
+        return follow(env, dialog, Visit::All);
+    }
+    enable(env, dialog).or_else(|error| dialog.report_error(&error).map(|()| Exit::Failed))
+}
+
+/// After a backup was restored. A system that is no longer a master keeps collecting only its own logs.
+pub(crate) fn follow_restore(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Exit, WizardError> {
+    if CurrentConfig::read(env.paths)?.policy_host.is_some() {
+        return follow(env, dialog, Visit::Named(&[]));
+    }
+    let exit = follow_with(env, dialog, Visit::Named(&[]), || Ok(vec![clog::own_host()]))?;
+    if clog::is_wanted(env.paths) {
+        disable(env.paths, dialog)?;
+    }
+    Ok(exit)
+}
+
+/// After clients were removed. A collector that does not follow keeps them, and its login there.
+pub(crate) fn follow_removal(
+    env: Environment<'_>,
+    dialog: &mut dyn Dialog,
+    names: &[String],
+) -> Result<Exit, WizardError> {
+    let exit = follow(env, dialog, Visit::Named(&[]))?;
+    if !clog::is_wanted(env.paths)
+        && let Some(roster) = log_store(env.paths).and_then(|store| store.roster().ok())
+    {
+        for entry in names.iter().flat_map(|name| roster.find(name, None)) {
+            dialog.line(&format!(
+                "The logs of {0} are still collected: 'clog_wizard --remove {0}' ends that.",
+                entry.name
+            ))?;
+        }
+    }
+    Ok(exit)
+}
+
+/// After a client was renamed. Its line has the old name as an alias only if that is not an address.
+pub(crate) fn follow_rename(
+    env: Environment<'_>,
+    dialog: &mut dyn Dialog,
+    old: &str,
+    new: &str,
+) -> Result<Exit, WizardError> {
+    logins::load_logins(env.paths, env.names, env.remote);
+    follow_with(env, dialog, Visit::Named(&[]), || {
+        let mut hosts = log_site(env.paths)?.hosts;
+        for host in hosts.iter_mut().filter(|host| host.name == new) {
+            host.aliases.push(old.to_string());
+        }
+        Ok(hosts)
+    })
+}
+
+/// Makes the collector follow if the switch is on, and names the hosts that it lacks in any case.
+pub(crate) fn follow(env: Environment<'_>, dialog: &mut dyn Dialog, visit: Visit<'_>) -> Result<Exit, WizardError> {
+    follow_with(env, dialog, visit, || Ok(log_site(env.paths)?.hosts))
+}
+
+fn follow_with(
+    env: Environment<'_>,
+    dialog: &mut dyn Dialog,
+    visit: Visit<'_>,
+    hosts: impl FnOnce() -> Result<Vec<SiteHost>, WizardError>,
+) -> Result<Exit, WizardError> {
+    let errors = update(env.paths, env.remote, dialog, visit, hosts);
+    let coverage = log_coverage(env.paths);
+    if env.paths.master().join("inputs/cfrun.hosts").exists() {
+        for line in coverage.lines() {
+            dialog.line(&line)?;
+        }
+    }
+    let is_named = |name: &String| coverage.missing.iter().any(|host| host.name == *name);
+    for error in &errors {
+        match error {
+            WizardError::Logs(SetupError::Host { host, .. }) if is_named(host) && error.hints().is_empty() => {}
+            _ => dialog.report_error(error)?,
+        }
+    }
+    // Status 4 says that nothing else has failed.
+    let exits = errors.iter().map(WizardError::exit);
+    Ok(exits
+        .min_by_key(|exit| *exit == Exit::Unreachable)
+        .unwrap_or(Exit::Done))
+}
+
+/// Does nothing unless the switch is on. Returns all that has failed.
+pub(crate) fn update(
+    paths: &Paths,
+    remote: &dyn ScriptRunner,
+    dialog: &mut dyn Dialog,
+    visit: Visit<'_>,
+    hosts: impl FnOnce() -> Result<Vec<SiteHost>, WizardError>,
+) -> Vec<WizardError> {
+    if !clog::is_clog_enabled(paths) {
+        return Vec::new();
+    }
+    let Some(store) = log_store(paths) else {
+        return vec![WizardError::CollectorElsewhere];
+    };
+    let mut collector = collector(paths, remote, dialog);
+    let result = hosts().and_then(|hosts| {
+        // Only as a repair: behind NAT, the address from which a client connects does not lead to it.
+        if matches!(visit, Visit::Unfinished) {
+            logins::follow_moves(
+                paths,
+                remote,
+                &Vec::from_iter(hosts.iter().map(|host| host.name.clone())),
+            );
+        }
+        Ok(collector.follow(&store, &hosts, visit)?)
+    });
+    collector
+        .failures
+        .into_iter()
+        .map(WizardError::from)
+        .chain(result.err())
+        .collect()
+}
+
+/// For `--check`: why the logs of hosts do not arrive, by their names. Empty unless the switch is on.
+pub(crate) fn problems(paths: &Paths) -> Result<BTreeMap<String, String>, WizardError> {
+    if !clog::is_clog_enabled(paths) {
+        return Ok(BTreeMap::new());
+    }
+    let site = log_site(paths)?;
+    let Some(store) = log_store(paths) else {
+        let names = site.hosts.into_iter().map(|host| host.name);
+        return Ok(names
+            .map(|name| (name, WizardError::CollectorElsewhere.to_string()))
+            .collect());
+    };
+    let roster = store.roster().map_err(SetupError::from)?;
+    let (listed, mut missing) = roster.coverage(&site);
+    missing.retain(|host| !host.is_excluded);
+    let mut problems = BTreeMap::from_iter(missing.into_iter().map(|host| (host.name, host.reason)));
+    for (client, name) in listed {
+        let status = host_status(&store, &name, store.is_collecting(), jiff::Timestamp::now());
+        if let Some(problem) = status.problems.first().filter(|_| !status.connected) {
+            problems.insert(client, problem.to_string());
+        }
+    }
+    Ok(problems)
+}
