@@ -102,6 +102,11 @@ impl LogServer {
         output.lines().collect::<Vec<_>>().join(" ")
     }
 
+    /// Old entries count as a delay until the host has nothing more to send.
+    fn await_no_warning(&self) {
+        wait_for("the end of the backlog", || self.run("clog").2.is_empty());
+    }
+
     fn await_message(&self, message: &str) {
         wait_for(message, || self.messages("").contains(message));
     }
@@ -117,6 +122,7 @@ fn options_select_entries_across_hosts() {
     server.log("db1", 4, "SYSLOG_FACILITY=2|MESSAGE=four");
     let _clogd = server.start();
     server.await_message("One two three four");
+    server.await_no_warning();
     for (options, expected) in [
         ("-r", "four three two One"),
         ("-n 2", "three four"),

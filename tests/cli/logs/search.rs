@@ -112,6 +112,7 @@ fn entries_are_found_as_by_journalctl() {
     }
     assert_eq!(server.run("clog -F container").1, "cart\n");
     assert!(server.run("clog --json").1.contains(r#""CONTAINER_NAME":"cart""#));
+    server.await_no_warning();
     assert_eq!(server.run("clog -u shop -p err").2, "");
     for (unit, hint) in [("dokcer", "docker"), ("cart", "CONTAINER_NAME=cart")] {
         assert!(server.run(&format!("clog -U 2020-01-02 -u {unit}")).2.contains(hint));
