@@ -13,6 +13,18 @@ SSH = "ssh -i /root/.ssh/bench -o BatchMode=yes"
 BASELINE = "/var/opt/baseline"
 PEERS = {"rsync": "rsync", "cf-agent": "cfengine3", "strace": "strace"}
 
+# CRC-32 finds a copy that went wrong, and takes a tenth of the time of a cryptographic digest.
+DIGEST = "cd \"$1\" && find . -type f -print0 | sort -z | xargs -0 cksum | sha256sum"
+FILL = """import os, sys
+tree, files, size = sys.argv[1], int(sys.argv[2]), int(sys.argv[3])
+for i in range(files):
+    d = f"{tree}/d{i % 100:02}"
+    os.makedirs(d, exist_ok=True)
+    with open(f"{d}/f{i:05}", "wb") as f:
+        for _ in range(0, size, 1 << 20):
+            f.write(os.urandom(min(size, 1 << 20)))
+"""
+
 # Runs a command in a host; the clock starts inside, so that entering costs nothing.
 TIMER = """import json, resource, subprocess, sys, time
 start = time.monotonic()
@@ -90,7 +102,7 @@ for pid in filter(str.isdigit, os.listdir('/proc')):
 print(used, memory / 1024, peak / 1024)"""
 
 
-def die(what):
+def die(what: str) -> None:
     sys.exit(f"benches/sync: {what}")
 
 
@@ -103,38 +115,42 @@ def install_peers():
         subprocess.run(["systemctl", "disable", "--now", "cfengine3"], check=False, capture_output=True)
 
 
+def install(build: bool) -> str:
+    """Installs the dist build in a directory, and returns that."""
+    built = os.path.join(ROOT, "target/bench-root")
+    if build:
+        subprocess.run(["make", "-s", "-C", ROOT, "dist"], check=True)
+    shutil.rmtree(built, ignore_errors=True)
+    subprocess.run(["make", "-s", "-C", ROOT, "install", f"DESTDIR={built}"], check=True, stdout=subprocess.DEVNULL)
+    return built
+
+
 class Lab:
-    def __init__(self, build, installation=None):
+    def __init__(self, installation: str, disk: str | None = None):
         self.words = [os.path.join(ROOT, "tests/lab/lab"), "-n", f"bench{os.getpid()}"]
-        built = installation or os.path.join(ROOT, "target/bench-root")
-        if not installation:
-            if build:
-                subprocess.run(["make", "-s", "-C", ROOT, "dist"], check=True)
-            shutil.rmtree(built, ignore_errors=True)
-            subprocess.run(["make", "-s", "-C", ROOT, "install", f"DESTDIR={built}"], check=True, stdout=subprocess.DEVNULL)
-        subprocess.run([*self.words, "-r", built, "up", "3"], check=True, stdout=subprocess.DEVNULL)
+        subprocess.run([*self.words, "-r", installation, *(["-d", disk] if disk else []), "up", "3"], check=True, stdout=subprocess.DEVNULL)
         self.background = []
 
-    def down(self):
+    def down(self) -> None:
         for process in self.background:
             process.kill()
         subprocess.run([*self.words, "down"], check=False, capture_output=True)
 
-    def sh(self, host, script, *words, given=None):
+    def sh(self, host: str, script: str, *words: str, given: str | None = None) -> str:
         command = [*self.words, "sh", host, "sh", "-c", script, "sh", *words]
         result = subprocess.run(command, text=True, capture_output=True, input=given)
         if result.returncode != 0:
             die(f"{host}: {script}\n{result.stdout}{result.stderr}")
         return result.stdout
 
-    def python(self, host, program, *words, given=None):
+    def python(self, host: str, program: str, *words: str, given: str | None = None) -> tuple[str, str]:
         command = [*self.words, "sh", host, "/usr/bin/python3", "-c", program, *words]
         result = subprocess.run(command, text=True, capture_output=True, input=given)
         if result.returncode != 0:
             die(f"{host}: {' '.join(words)}\n{result.stdout}{result.stderr}")
         return result.stdout, result.stderr
 
-    def write(self, host, path, text, mode="600"):
+    def write(self, host: str, path: str, text: str, mode: str = "600") -> None:
         self.sh(host, 'mkdir -p "${1%/*}" && umask 077 && cat >"$1" && chmod "$2" "$1"', path, mode, given=text)
 
     def put_programs(self, host, installation, root):
@@ -147,11 +163,11 @@ class Lab:
         process = subprocess.Popen([*self.words, "sh", host, *words], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         self.background.append(process)
 
-    def timed(self, words, env=None):
-        """Wall, processor seconds and largest memory in MiB of a run on the client."""
-        out, err = self.python(CLIENT, TIMER, *["env", *(f"{k}={v}" for k, v in (env or {}).items()), *words])
+    def timed(self, words, env=None, host: str = CLIENT, is_silent: bool = True) -> tuple[float, float, float]:
+        """Wall, processor seconds and largest memory in MiB of a run."""
+        out, err = self.python(host, TIMER, *["env", *(f"{k}={v}" for k, v in (env or {}).items()), *words])
         wall, cpu, memory, code = json.loads(out.splitlines()[-1])
-        if code != 0 or err.strip():
+        if code != 0 or is_silent and err.strip():
             die(f"{' '.join(words)}: status {code}\n{err}")
         return wall, cpu, memory
 
