@@ -9,6 +9,9 @@ const MAX_THREADS: usize = 4;
 /// How long the calling thread waits for the others before it calls `tick` again.
 const WAIT: Duration = Duration::from_millis(1);
 
+/// Files for one part of [`map_parts`], if each takes a few system calls. Fewer are not worth a thread.
+pub const FILES_PER_PART: usize = 256;
+
 /// Called now and then; its error ends the work.
 pub type Tick<'a> = dyn FnMut() -> io::Result<()> + 'a;
 
@@ -30,11 +33,13 @@ pub fn for_each<T: Send>(
             done.push((number, result.inspect_err(|_| stopped.store(true, Ordering::Relaxed))?));
         }
     };
-    let others = thread::available_parallelism()
-        .map_or(1, usize::from)
-        .min(MAX_THREADS)
-        .min(count)
-        .saturating_sub(1);
+    // Asking for the processors reads several files.
+    let processors = if count > 1 {
+        thread::available_parallelism().map_or(1, usize::from)
+    } else {
+        1
+    };
+    let others = processors.min(MAX_THREADS).min(count).saturating_sub(1);
     let here = thread::current();
     let mut done = thread::scope(|scope| {
         let other = || {
@@ -80,4 +85,33 @@ pub fn for_each<T: Send>(
     })?;
     done.sort_unstable_by_key(|(number, _)| *number);
     Ok(done.into_iter().map(|(_, result)| result).collect())
+}
+
+/// Calls `work` for each of some parts, such as the chunks of a slice. After an error no further part is begun.
+pub fn map_parts<P: Sync, T: Send>(
+    parts: impl Iterator<Item = P>,
+    work: impl Fn(&P) -> io::Result<T> + Sync,
+) -> io::Result<Vec<T>> {
+    let parts = Vec::from_iter(parts);
+    let has_failed = AtomicBool::new(false);
+    let one = |number: usize, _: &mut Tick<'_>| {
+        if has_failed.load(Ordering::Relaxed) {
+            return Err(ErrorKind::Interrupted.into());
+        }
+        work(&parts[number]).inspect_err(|_| has_failed.store(true, Ordering::Relaxed))
+    };
+    for_each(parts.len(), &one, &mut || Ok(()))
+}
+
+/// Calls two functions at the same time, or in turn where no thread can be started.
+pub fn both<A, B: Send>(here: impl FnOnce() -> A, beside: impl Fn() -> B + Sync) -> (A, B) {
+    thread::scope(|scope| {
+        let started = thread::Builder::new().spawn_scoped(scope, &beside);
+        let first = here();
+        let second = match started {
+            Ok(thread) => thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+            Err(_) => beside(),
+        };
+        (first, second)
+    })
 }

@@ -218,6 +218,9 @@ fn link_or_copy(from: &Dir, name: &BStr, to: &Dir, second: &BStr) -> io::Result<
         // A faulty program that was replaced must not stay runnable with the rights of its owner.
         return copy(from, name, to, second);
     }
+    if from.hard_link(name, to, second).is_ok() {
+        return Ok(());
+    }
     let temp = temp_files::temp_name();
     match from.hard_link(name, to, temp.as_ref()) {
         Ok(()) => {

@@ -10,6 +10,7 @@
 //! | `digests` | a cache of file digests: [`Digests`] |
 //! | `local` | this machine as a source: [`Local`] |
 //! | `replace` | atomic replacement of a file: [`StagedFile`] |
+//! | `ready` | many replacements with one sync: [`ReadyFile`] |
 //! | `create` | directories, links and devices with their SELinux label |
 //! | `pipelined_write` | reading and writing a large file in parallel |
 //! | `temp_files` | temporary files, and parts of large files from interrupted transfers |
@@ -26,6 +27,7 @@ mod local;
 mod manifest;
 mod pipelined_write;
 mod place;
+mod ready;
 mod remove;
 mod replace;
 mod scan;
@@ -44,6 +46,7 @@ pub use local::Local;
 pub(crate) use manifest::{MIN_ENTRY, encode as encode_entry, encode_time};
 pub use manifest::{Manifest, manifest_order};
 pub use place::Place;
+pub use ready::{ReadyFile, batch_len, make_ready, split_name};
 pub use remove::remove_tree;
 pub use replace::{StagedFile, Sync, Wanted, rename_or_overwrite, sync_staged, write_staged};
 pub use scan::{Bounds, DigestOf, WORK_FILES, digest_of, is_work_file, scan, scan_encoded, scan_in};

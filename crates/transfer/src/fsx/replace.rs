@@ -424,8 +424,8 @@ pub fn sync_staged<'f>(files: impl IntoIterator<Item = (&'f Dir, &'f BStr)>) -> 
     Ok(())
 }
 
-/// Writes a small file under a name that [`super::temp_name`] gave, to be renamed to `name` by the caller. Only where
-/// nothing is replaced ([`Wanted::fresh`]). The content is not digested.
+/// Writes a small file under a name that [`super::temp_name`] gave, to be renamed to `name` by the caller.
+/// The content is not digested.
 pub fn write_staged(dir: &Dir, temp: &BStr, name: &BStr, content: &[u8], wanted: &Wanted) -> io::Result<()> {
     let file = temp_files::create_named(dir, temp)?;
     let mut fresh = StagedFile::with_file(dir, (temp.to_owned(), file)).vouched();

@@ -26,7 +26,7 @@ const MAX_DEPTH: usize = 250;
 ///
 /// The last component of `root` is not followed when it is a link, unless the path ends in `/` or `/.`. What cannot be
 /// read below the root is handed to `trouble` with its path below the root, and the walk goes on; what vanishes
-/// meanwhile is left out. Only a failure at the root itself is an error.
+/// meanwhile is left out, as are our own temporary files. Only a failure at the root itself is an error.
 pub fn scan(root: &Path, select: &Select, trouble: &mut dyn FnMut(&BStr, io::Error)) -> io::Result<Vec<Entry>> {
     Ok(scan_encoded(root, select, trouble)?.to_vec())
 }
@@ -110,10 +110,11 @@ pub(super) fn digest_in(dir: &Dir, name: &BStr, meta: &Meta) -> io::Result<[u8; 
 
 /// blake3 of everything a reader gives.
 pub fn digest_of(reader: impl Read) -> io::Result<[u8; 32]> {
-    digest_sized(reader, u64::MAX)
+    // Most files are small, and the buffer is cleared for each.
+    digest_sized(reader, 16 * 1024 - 1)
 }
 
-/// As [`digest_of`], with a buffer for about `size` bytes.
+/// As [`digest_of`], with a buffer that grows if there are more than `size` bytes.
 pub(super) fn digest_sized(mut reader: impl Read, size: u64) -> io::Result<[u8; 32]> {
     const MIN_BUFFER: usize = 512;
     const MAX_BUFFER: usize = 128 * 1024;
@@ -126,6 +127,9 @@ pub(super) fn digest_sized(mut reader: impl Read, size: u64) -> io::Result<[u8; 
             Ok(0) => return Ok(*hasher.finalize().as_bytes()),
             Ok(read) => {
                 hasher.update(&buffer[..read]);
+                if read == buffer.len() {
+                    buffer.resize(MAX_BUFFER, 0);
+                }
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
@@ -210,7 +214,7 @@ impl Walk<'_, '_, '_> {
             below.truncate(prefix);
             below.extend_from_slice(&name);
             let below = below.as_bstr();
-            if any_matches(&self.select.ignore, below) {
+            if any_matches(&self.select.ignore, below) || super::is_temporary(name.as_ref()) {
                 continue;
             }
             let result = dir.look(name.as_ref()).and_then(|meta| match meta {

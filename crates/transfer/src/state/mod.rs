@@ -35,5 +35,5 @@ pub use hosts::{Contact, Direction, Hosts, Sighting};
 pub use pause::Pause;
 pub use records::{Classes, CurrentPolicy, Digests, Promises, RunSummary, Runs, key_of};
 pub use running_average::RunningAverage;
-pub use store::{DamagedFile, Store};
+pub use store::{DamagedFile, Store, Version};
 pub use transcript::Transcript;

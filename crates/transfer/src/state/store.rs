@@ -23,6 +23,18 @@ pub struct Store {
     reads_only: bool,
 }
 
+/// The first line of a state file, which stands for its content.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Version([u8; MAGIC.len() + 64]);
+
+impl Version {
+    fn of(mut file: impl io::Read) -> Option<Version> {
+        let mut version = Version([0; MAGIC.len() + 64]);
+        file.read_exact(&mut version.0).ok()?;
+        Some(version)
+    }
+}
+
 /// A state file with a wrong checksum or format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedFile {
@@ -133,6 +145,22 @@ impl Store {
         self.write(&dir, name, &encode(value)?, Durability::Synced)
     }
 
+    /// The checksum of a file that is only ever written with a sync; `None` if it cannot be read.
+    pub fn version(&self, name: &str) -> Option<Version> {
+        Version::of(File::open(self.dir.join(name)).ok()?)
+    }
+
+    /// Replaces such a file without reading it, if it still has this version. Returns the new one, or `None` if it has another.
+    pub fn put_over<T: Serialize>(&self, name: &str, version: Version, value: &T) -> io::Result<Option<Version>> {
+        let (dir, _lock) = self.lock(name)?;
+        if self.version(name) != Some(version) {
+            return Ok(None);
+        }
+        let bytes = encode(value)?;
+        self.write(&dir, name, &bytes, Durability::Synced)?;
+        Ok(Version::of(bytes.as_slice()))
+    }
+
     /// Writes a new version of a file. The caller holds its lock, which has given it `dir`.
     pub(super) fn write(&self, dir: &Dir, name: &str, content: &[u8], durability: Durability) -> io::Result<()> {
         self.may_write()?;
@@ -191,7 +219,9 @@ pub(super) fn with_checksum(magic: &str, body: &[u8]) -> Vec<u8> {
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(checked_body(bytes)?).map_err(|error| error.to_string())
+    // As a whole, which is much faster than for each string.
+    let body = str::from_utf8(checked_body(bytes)?).map_err(|error| error.to_string())?;
+    serde_json::from_str(body).map_err(|error| error.to_string())
 }
 
 /// What follows the first line, if its checksum is right.

@@ -1,0 +1,104 @@
+//! Many new files that are written on several threads and synced together, before the first one replaces anything.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::{Dir, StagedFile, Wanted, rename_or_overwrite, sweep, sync_staged};
+use dsau_base::sys::threads::map_parts;
+
+/// A batch ends when it has this many files,
+const MAX_FILES: usize = 4096;
+/// or this many bytes,
+const MAX_BYTES: u64 = 64 << 20;
+/// or files in this many directories, each of which is held open.
+const MAX_DIRS: usize = 128;
+
+/// A complete file under a temporary name. It is removed unless it is installed.
+#[derive(Debug)]
+pub struct ReadyFile {
+    dir: Arc<Dir>,
+    temp: BString,
+    name: BString,
+    pub digest: Option<[u8; 32]>,
+    is_installed: AtomicBool,
+}
+
+impl ReadyFile {
+    /// Gives it its name, without a sync. Fails unless `dir` is the directory in which it was written.
+    pub fn install(&self, dir: &Dir) -> io::Result<()> {
+        rename_or_overwrite(dir, self.temp.as_bstr(), self.name.as_bstr())?;
+        self.is_installed.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Installs a batch durably.
+    pub fn install_all(files: &[ReadyFile]) -> io::Result<()> {
+        let groups = || files.chunk_by(|one, next| Arc::ptr_eq(&one.dir, &next.dir));
+        map_parts(groups(), |group| {
+            group.iter().try_for_each(|file| file.install(&file.dir))
+        })?;
+        groups().try_for_each(|group| group[0].dir.sync())
+    }
+}
+
+impl Drop for ReadyFile {
+    fn drop(&mut self) {
+        if !*self.is_installed.get_mut() {
+            let _ = self.dir.unlink(self.temp.as_bstr());
+        }
+    }
+}
+
+/// The directory of a path with its slash, and the name in it.
+pub fn split_name(path: &[u8]) -> (&BStr, &BStr) {
+    let (parent, name) = path.split_at(path.rfind_byte(b'/').map_or(0, |at| at + 1));
+    (parent.as_bstr(), name.as_bstr())
+}
+
+/// How many of these files, each with its path and size, make the next batch.
+pub fn batch_len<'p>(files: impl Iterator<Item = (&'p BStr, u64)>) -> usize {
+    let (mut count, mut bytes, mut dirs, mut last) = (0, 0, 0, None);
+    for (path, size) in files.take(MAX_FILES) {
+        let parent = split_name(path).0;
+        dirs += usize::from(last.replace(parent) != Some(parent));
+        (count, bytes) = (count + 1, bytes + size);
+        if bytes >= MAX_BYTES || dirs >= MAX_DIRS {
+            break;
+        }
+    }
+    count
+}
+
+/// Writes and syncs one batch, and returns its files in order. `open` opens a directory of the paths. After an error nothing is left.
+pub fn make_ready<T: Sync>(
+    files: &[(&BStr, T)],
+    open: impl Fn(&BStr) -> io::Result<Dir> + Sync,
+    write: impl for<'d> Fn(&T, &'d Dir) -> io::Result<(StagedFile<'d>, Wanted)> + Sync,
+) -> io::Result<Vec<ReadyFile>> {
+    // By directory: two threads in the same one would wait for its lock.
+    let groups = files.chunk_by(|one, next| split_name(one.0).0 == split_name(next.0).0);
+    let written = map_parts(groups, |group| {
+        let dir = Arc::new(open(split_name(group[0].0).0)?);
+        // What a killed process has left is only litter.
+        let _ = sweep(&dir);
+        let mut ready = Vec::new();
+        for (path, file) in *group {
+            let (staged, wanted) = write(file, &dir)?;
+            let name = split_name(path).1;
+            ready.push(ReadyFile {
+                dir: Arc::clone(&dir),
+                digest: staged.digest(),
+                temp: staged.stage(name, &wanted)?,
+                name: name.into(),
+                is_installed: AtomicBool::new(false),
+            });
+        }
+        Ok(ready)
+    })?;
+    let ready = Vec::from_iter(written.into_iter().flatten());
+    sync_staged(ready.iter().map(|file| (&*file.dir, file.temp.as_bstr())))?;
+    Ok(ready)
+}
