@@ -61,6 +61,7 @@ impl Site {
         all.add(self.tree.allowances.iter().filter_map(Allowance::unknown_check), &[]);
         // What a broken file defines would seem to be missing everywhere.
         if self.judge_hosts(&mut all) {
+            self.tree.read_beginnings();
             let mut replaced = None;
             match purpose {
                 Purpose::Check => self.judge_unlisted_master(&mut all),

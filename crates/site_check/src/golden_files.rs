@@ -68,11 +68,12 @@ pub fn check_uncopied_golden_files(program: &Program) -> Option<Finding> {
 
 /// Empty if the file cannot be read, or no check would find anything in it.
 pub(crate) fn beginning(path: &Path) -> Vec<u8> {
-    let mut text = Vec::new();
+    // Without room for all of it, the reads would begin with 32 bytes.
+    let mut text = Vec::with_capacity(policy::LINTED_BYTES as usize);
     let read =
         dsau_base::sys::at::open_plain(path).and_then(|file| file.take(policy::LINTED_BYTES).read_to_end(&mut text));
     match read {
-        Ok(_) if policy::may_have_finding(&text) => text,
+        Ok(_) if policy::may_have_finding(&text) => text.into_boxed_slice().into(),
         _ => Vec::new(),
     }
 }

@@ -15,6 +15,7 @@ use bstr::{BStr, BString, ByteSlice};
 use crate::allow::{Allowance, allowances};
 use crate::encrypted;
 use dsau_agent::BytesPath;
+use dsau_base::sys::threads::{FILES_PER_PART, map_parts};
 use dsau_base::template::{self, Cause, GoldenTemplate, TemplateError};
 use dsau_base::text::{did_you_mean, error_text, is_typo, read_to_limit};
 use dsau_policy::data::{
@@ -352,6 +353,24 @@ impl Tree {
         let mut known = self.beginnings.borrow_mut();
         let read = || crate::golden_files::beginning(&self.dir.join(path.as_path()));
         known.entry(path.into()).or_insert_with(read).clone()
+    }
+
+    /// Reads the beginnings of all golden files, on several threads.
+    pub fn read_beginnings(&self) {
+        let files = self.golden_files().filter(|(_, entry)| entry.kind == Kind::File);
+        let (dir, paths) = (&self.dir, Vec::from_iter(files.map(|(_, entry)| &entry.path)));
+        let read = |path: &&BString| {
+            (
+                (*path).clone(),
+                crate::golden_files::beginning(&dir.join(path.as_path())),
+            )
+        };
+        let parts = map_parts(paths.chunks(FILES_PER_PART), |paths| {
+            Ok(Vec::from_iter(paths.iter().map(read)))
+        });
+        self.beginnings
+            .borrow_mut()
+            .extend(parts.into_iter().flatten().flatten());
     }
 
     /// Whether a directory within its class directory keeps other users from a golden file.

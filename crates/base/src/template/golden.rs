@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::handlebars::{RETRY_WORK, STACK_BYTES, engine, on_large_stack, parts_of, render_error, work};
 use super::typed::{self, Budget, Data};
-use super::{TemplateError, Usage, partials};
+use super::{Examined, TemplateError, Usage, partials};
 use crate::text::{TextError, TextFormat};
 
 /// Nesting that the stack of any thread holds.
@@ -23,6 +23,7 @@ pub struct GoldenTemplate {
     format: TextFormat,
     uses: Uses,
     usage: Usage,
+    examined: Examined,
     budget: Budget,
 }
 
@@ -66,6 +67,7 @@ impl GoldenTemplate {
         let mut engine = engine();
         let (budget, mut uses) = (typed::register(&mut engine), Uses::default());
         let (mut starts, mut lines, mut usage) = (Vec::new(), 0, Usage::default());
+        let mut examined = Examined::default();
         for (index, part) in parts.iter().enumerate() {
             let place = Place {
                 line: lines,
@@ -76,6 +78,7 @@ impl GoldenTemplate {
             };
             let mut adapt = |template: &mut Template| {
                 usage.add(file, lines, template);
+                examined.add(template);
                 uses.template(template, lines, place)
             };
             partials::register(&mut engine, &index.to_string(), part, STACK_BYTES, &mut adapt)
@@ -90,6 +93,7 @@ impl GoldenTemplate {
             format,
             uses,
             usage,
+            examined,
             budget,
         })
     }
@@ -111,6 +115,10 @@ impl GoldenTemplate {
 
     pub fn usage(&self) -> &Usage {
         &self.usage
+    }
+
+    pub fn examined(&self) -> &Examined {
+        &self.examined
     }
 
     /// Every word that may name a value.

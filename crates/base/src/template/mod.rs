@@ -8,11 +8,13 @@
 //! | `handlebars` | renders handlebars |
 //! | `golden`, `typed` | the templates of golden files; their data and helpers |
 //! | `usage`, `mistakes` | for checks: the values that a golden template reads; the words that handlebars would ignore |
+//! | `examined` | for checks: the values whose text can make a golden template fail |
 //! | `partials` | counts how deep handlebars partials include each other |
 //! | `scan` | splits a template into text and tokens |
 //! | `values` | the values of tokens |
 
 mod blocks;
+mod examined;
 mod golden;
 mod handlebars;
 mod mistakes;
@@ -22,6 +24,7 @@ mod typed;
 mod usage;
 mod values;
 
+pub use examined::{Examined, MAX_TYPICAL_OUTPUT, is_typical};
 pub use golden::GoldenTemplate;
 pub use mistakes::{Mistake, is_helper, mistakes_in_text};
 pub use typed::{Data, decimal};

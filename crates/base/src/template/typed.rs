@@ -389,7 +389,7 @@ fn without_hidden(mut value: Value) -> Value {
     value
 }
 
-fn is_true(value: &Value) -> bool {
+pub(super) fn is_true(value: &Value) -> bool {
     let is_word = |text: &str| ["false", "off", "no", "0"].contains(&text.trim().to_ascii_lowercase().as_str());
     value.is_truthy(false) && !value.as_str().is_some_and(is_word)
 }

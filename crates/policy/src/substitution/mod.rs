@@ -9,10 +9,12 @@
 //! | `quote` | a value as text within a command, a path or a regular expression |
 //! | `rules` | a rule once for each element of its lists |
 //! | `template` | what a template of a golden file sees |
+//! | `summary` | digests of values, by which a check renders a template once for similar hosts |
 //! | `unknown` | references that have no variable and no value |
 
 mod quote;
 pub(crate) mod reference;
 pub(crate) mod rules;
+pub(crate) mod summary;
 pub(crate) mod template;
 pub(crate) mod unknown;

@@ -5,6 +5,7 @@ use serde_json::Value;
 
 use super::reference::{Found, Resolver, Stop, pieces};
 use super::rules::{inline_variables, names_value};
+use super::summary::{Likeness, ValueDigests};
 use crate::Context;
 use crate::role_paths::{local_name_in, role_of_file};
 use crate::values::layer::{Kind, Node, Secret};
@@ -60,19 +61,62 @@ impl TemplateInput<'_> {
         data.map_err(|why| template.error(why))
     }
 
+    /// For a check: data in which each value is only a digest. It cannot be rendered.
+    pub fn summary(
+        &self,
+        template: &GoldenTemplate,
+        likeness: Likeness,
+        digests: &mut ValueDigests,
+    ) -> Result<Data, TemplateError> {
+        // An element takes the place of other values, so it needs them whole.
+        if self.origin.is_some_and(|origin| !origin.elements.is_empty()) {
+            return self.data(template);
+        }
+        let data = self.data_of_host(template, &mut |name, node| {
+            let digest = digests.of(name, node, template.examined(), likeness);
+            Ok(digest
+                .as_chunks()
+                .0
+                .iter()
+                .map(|word| u64::from_be_bytes(*word))
+                .collect())
+        });
+        data.map_err(|why| template.error(why))
+    }
+
     fn data_with(&self, template: &GoldenTemplate, secret: &dyn Fn(Option<&Secret>) -> String) -> Result<Data, String> {
-        let (context, mut data) = (self.context, Data::default());
+        let context = self.context;
         let json = |node: &Node| match node.secrets().iter().find(|node| node.kind == Kind::Secret(None)) {
             Some(node) if self.is_unknown.is_none() => {
                 Err(format!("{} was not decrypted by the master", node.pos.file))
             }
             _ => Ok(node.to_json(secret, decimal)),
         };
+        let mut data = self.data_of_host(template, &mut |_, node| json(node))?;
+        for (name, key, element) in self.origin.iter().flat_map(|origin| &origin.elements) {
+            data.set_element(name, key.as_deref(), json(element)?);
+            if role_of_file(template.file()).is_some_and(|role| context.roles().iter().any(|own| own == role)) {
+                let mut tables = context.values().root.iter();
+                if let Some((table, _)) = tables.find(|(_, table)| has_element(table, name, element)) {
+                    data.set_element_in(table, name);
+                }
+            }
+        }
+        Ok(data)
+    }
+
+    /// `json` gets each value with its name in the template.
+    fn data_of_host(
+        &self,
+        template: &GoldenTemplate,
+        json: &mut dyn FnMut(&str, &Node) -> Result<Value, String>,
+    ) -> Result<Data, String> {
+        let (context, mut data) = (self.context, Data::default());
         for written in template.names() {
             let local = self.local_name(template, written);
             let name = local.as_deref().unwrap_or(written);
             if let Some(node) = context.values().root.get(name) {
-                data.set(written, json(node)?);
+                data.set(written, json(written, node)?);
             } else if self.is_unknown.is_some_and(|is_unknown| is_unknown(name)) {
                 data.set_unknown(written);
             } else if let Some(text) = context.get(name) {
@@ -99,15 +143,6 @@ impl TemplateInput<'_> {
                 let array: serde_json::Map<String, Value> = array.collect();
                 if !array.is_empty() {
                     data.set(written, array.into());
-                }
-            }
-        }
-        for (name, key, element) in self.origin.iter().flat_map(|origin| &origin.elements) {
-            data.set_element(name, key.as_deref(), json(element)?);
-            if role_of_file(template.file()).is_some_and(|role| context.roles().iter().any(|own| own == role)) {
-                let mut tables = context.values().root.iter();
-                if let Some((table, _)) = tables.find(|(_, table)| has_element(table, name, element)) {
-                    data.set_element_in(table, name);
                 }
             }
         }

@@ -1,17 +1,27 @@
 //! Renders the templates of a host.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use bstr::{BStr, BString};
 
-use dsau_base::template::{Cause, Data, GoldenTemplate, TemplateError};
-use dsau_policy::data::{Origin, Rendering, TemplateInput};
+use dsau_base::template::{Cause, Data, GoldenTemplate, MAX_TYPICAL_OUTPUT, TemplateError};
+use dsau_policy::data::{Likeness, Origin, Rendering, TemplateInput, ValueDigests};
 use dsau_policy::{PolicyError, Rule, SiteNames};
 
 use super::{Host, Prepared, Source};
 
-/// The errors of templates by path and data.
-pub type Renderings = HashMap<BString, HashMap<Data, Option<PolicyError>>>;
+/// By the path of a template.
+pub type Renderings = HashMap<BString, Results>;
+
+/// What the hosts so far have shown of one template, by the summaries of their values.
+#[derive(Default)]
+pub struct Results {
+    digests: ValueDigests,
+    /// It renders with all values of these shapes.
+    fitting: HashSet<Data>,
+    /// Its errors with exactly these values.
+    others: HashMap<Data, Option<PolicyError>>,
+}
 
 impl<'s> Host<'s> {
     fn with_input<T>(
@@ -59,36 +69,60 @@ impl<'s> Host<'s> {
             Ok(template) => template,
             Err(error) => return Some(error),
         };
-        let data = match self.with_input(source.origin(), prepared, |input| input.data(template)) {
-            Ok(data) => data,
-            Err(error) => return Some(tree.template_error(path, error)),
-        };
         let mut renderings = self.site.renderings.borrow_mut();
-        let error = renderings
-            .entry(path.into())
-            .or_default()
-            .entry(data)
-            .or_insert_with_key(|data| {
-                let error = template.render(data).err()?;
-                let name = match &error {
-                    TemplateError::Bad {
-                        what: Cause::NoValue(name),
-                        ..
-                    } => Some(name.as_str()),
-                    _ => None,
-                };
-                // What only the host knows may decide which branch is taken, or which key is looked up.
-                let is_nowhere = |name: &str| {
-                    let top = name.split('.').next().unwrap_or(name);
-                    !(top.starts_with('@') || self.site.has_value(top) || self.site.outline.assigns(top))
-                };
-                if template.arguments().any(|name| data.is_unknown(name)) && !name.is_some_and(is_nowhere) {
-                    return None;
-                }
-                let of_element = || Some(format!("it is rendered for {}", source.origin()?.element()?));
-                let hint = name.and_then(|name| self.hint_for(name).or_else(of_element));
-                Some(tree.template_error(path, error).with_hint(hint))
-            });
-        error.clone()
+        let results = renderings.entry(path.into()).or_default();
+        let judged = self.with_input(source.origin(), prepared, |input| {
+            let shape = input.summary(template, Likeness::Shape, &mut results.digests)?;
+            if results.fitting.contains(&shape) {
+                return Ok(None);
+            }
+            let exact = input.summary(template, Likeness::Exact, &mut results.digests)?;
+            if let Some(error) = results.others.get(&exact) {
+                return Ok(error.clone());
+            }
+            let data = input.data(template)?;
+            let rendered = template.render(&data);
+            if rendered
+                .as_ref()
+                .is_ok_and(|content| content.len() <= MAX_TYPICAL_OUTPUT)
+            {
+                results.fitting.insert(shape);
+                return Ok(None);
+            }
+            let error = rendered
+                .err()
+                .and_then(|error| self.certain_error((path, template), source, &data, error));
+            results.others.insert(exact, error.clone());
+            Ok(error)
+        });
+        judged.unwrap_or_else(|error| Some(tree.template_error(path, error)))
+    }
+
+    /// The error of a rendering with its hint, unless the host may not have it.
+    fn certain_error(
+        &self,
+        (path, template): (&BStr, &GoldenTemplate),
+        source: &Source<'_>,
+        data: &Data,
+        error: TemplateError,
+    ) -> Option<PolicyError> {
+        let name = match &error {
+            TemplateError::Bad {
+                what: Cause::NoValue(name),
+                ..
+            } => Some(name.as_str()),
+            _ => None,
+        };
+        // What only the host knows may decide which branch is taken, or which key is looked up.
+        let is_nowhere = |name: &str| {
+            let top = name.split('.').next().unwrap_or(name);
+            !(top.starts_with('@') || self.site.has_value(top) || self.site.outline.assigns(top))
+        };
+        if template.arguments().any(|name| data.is_unknown(name)) && !name.is_some_and(is_nowhere) {
+            return None;
+        }
+        let of_element = || Some(format!("it is rendered for {}", source.origin()?.element()?));
+        let hint = name.and_then(|name| self.hint_for(name).or_else(of_element));
+        Some(self.site.tree.template_error(path, error).with_hint(hint))
     }
 }
