@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::mpsc::RecvTimeoutError;
-use std::time::SystemTime;
+use std::time::{Duration, Instant, SystemTime};
 
 use bstr::{BStr, BString, ByteSlice};
 
@@ -16,6 +16,9 @@ use dsau_base::sys::process::PUSHED;
 use dsau_master::fleet::MAX_REPORT;
 use dsau_transfer::state::Transcript;
 use dsau_transfer::wire::{self, Code, Reply};
+
+/// How long a line may wait for others. A user watches the output, but a packet for each line of a large tree is costly.
+const MAX_DELAY: Duration = Duration::from_millis(10);
 
 impl Connection<'_> {
     /// The program must be admitted to the client like a file.
@@ -63,8 +66,14 @@ impl Connection<'_> {
             self.send_line(id, &line)?;
         }
         let mut report = Vec::new();
+        let mut unsent_since: Option<Instant> = None;
         loop {
-            match events.recv_timeout(ALIVE_INTERVAL) {
+            if unsent_since.take_if(|since| since.elapsed() >= MAX_DELAY).is_some() {
+                self.channel.flush()?;
+            }
+            match events
+                .recv_timeout(unsent_since.map_or(ALIVE_INTERVAL, |since| MAX_DELAY.saturating_sub(since.elapsed())))
+            {
                 Ok(AgentEvent::Line(line)) => {
                     if let Some(piece) = line.strip_prefix(mark.as_bytes()) {
                         let piece = piece.strip_prefix(b" ").unwrap_or(piece);
@@ -74,8 +83,7 @@ impl Connection<'_> {
                         continue;
                     }
                     self.send_line(id, &line)?;
-                    // A user watches the output: no line waits for the next one.
-                    self.channel.flush()?;
+                    unsent_since.get_or_insert_with(Instant::now);
                 }
                 Ok(AgentEvent::Exit(status)) => {
                     if let Some(summary) = self.session.fleet().then(|| exec::run_summary(started)).flatten() {
@@ -91,6 +99,7 @@ impl Connection<'_> {
                 }
                 Ok(AgentEvent::Killed) => return self.refuse_resume(id, "the agent ended without a result"),
                 Ok(AgentEvent::Failed(error)) => return self.refuse_start(id, program.as_ref(), &error),
+                Err(RecvTimeoutError::Timeout) if unsent_since.is_some() => {}
                 Err(RecvTimeoutError::Timeout) => {
                     self.reply(id, &Reply::Alive)?;
                     self.channel.flush()?;
