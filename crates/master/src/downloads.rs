@@ -175,7 +175,7 @@ impl DownloadStore {
             index.insert(key_of(path), stored);
         }
         let store = Store::open(&self.dir)?;
-        let mut batch = self.contents.batch(new.iter().map(|content| content.size).sum())?;
+        let batch = self.contents.batch(new.iter().map(|content| content.size).sum())?;
         fetched.read(new, &mut |content, reader| {
             if batch.add(reader)?.0 != content.digest.to_string() {
                 return Err(io::Error::other("it changed while being read"));
@@ -236,7 +236,7 @@ mod tests {
         let store = DownloadStore::of(&site.master);
         let indexes = Store::open(&store.dir).unwrap();
         for release in 1..=4 {
-            let mut batch = store.contents.batch(0).unwrap();
+            let batch = store.contents.batch(0).unwrap();
             let index = Index::from_iter(["shared".into(), release.to_string()].map(|text| {
                 let (digest, size) = batch.add(&mut text.as_bytes()).unwrap();
                 (

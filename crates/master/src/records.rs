@@ -16,6 +16,8 @@ use dsau_transfer::state::Store;
 const PACKAGE_SCRIPT: &str = "/etc/cmcluster/csync/csync";
 /// The served tree, below the mount point of the package.
 const PACKAGE_TREE: &str = "dsau/cfengine_master";
+/// The directory in the records that has the pushes.
+const HISTORY: &str = "pushes";
 /// The file in the records that switches staging on.
 pub(crate) const TARGETS: &str = "targets";
 /// The file among the keys that shows that the records have had [`TARGETS`].
@@ -28,6 +30,7 @@ pub struct Master {
     tree: PathBuf,
     records: PathBuf,
     is_package: bool,
+    contents: Contents,
     pub(crate) recent_trees: RecentTrees,
 }
 
@@ -73,17 +76,20 @@ impl Master {
             tree: paths.master(),
             records: paths.records(),
             is_package: false,
+            contents: Contents::of(&paths.records().join(HISTORY)),
             recent_trees: RecentTrees::default(),
         }
     }
 
     /// The places on the package's file system, whether or not the package runs.
     pub fn on_package(paths: &Paths, mount: &Path) -> Master {
+        let records = mount.join("dsau/records");
         Master {
             paths: paths.clone(),
             tree: mount.join(PACKAGE_TREE),
-            records: mount.join("dsau/records"),
             is_package: true,
+            contents: Contents::of(&records.join(HISTORY)),
+            records,
             recent_trees: RecentTrees::default(),
         }
     }
@@ -109,12 +115,12 @@ impl Master {
     }
 
     pub(crate) fn history_dir(&self) -> PathBuf {
-        self.records.join("pushes")
+        self.records.join(HISTORY)
     }
 
     /// The contents of the files in the history. Reading them needs no lock.
     pub(crate) fn contents(&self) -> Contents {
-        Contents::of(&self.history_dir())
+        self.contents.clone()
     }
 
     /// The sign of staging outside the records. It is kept with the keys, without which no client is served either.
@@ -134,7 +140,9 @@ impl Master {
     /// Opens the history. Records that an earlier version kept in the state directory of this machine are merged into it.
     pub fn push_log(&self) -> io::Result<PushLog> {
         Store::open(&self.records)?;
-        let log = PushLog::open(&self.records, &self.tree, self.recent_trees.clone())?;
+        let mut log = PushLog::open(&self.records, &self.tree, self.recent_trees.clone())?;
+        // Clones know what the others have added.
+        log.contents = self.contents();
         log.import(&self.paths.state())?;
         attempts::import(&self.paths.state(), &self.records)?;
         Ok(log)

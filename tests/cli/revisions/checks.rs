@@ -23,7 +23,10 @@ fn stray_text_is_found_after_a_good_push() {
     let site = checked_site("");
     site.push_twice();
     assert!(site.master().records().join("passed-check").exists());
-    let contents = || site.master().push_log().unwrap().contents();
+    let contents = || {
+        let files = site.master().records().join("pushes/contents").read_dir().unwrap();
+        std::collections::BTreeSet::from_iter(files.map(|file| file.unwrap().file_name()))
+    };
     let before = contents();
     site.write(MOTD, "{{fqhost}}");
     site.cfrun(&[]).failure().stderr(contains("[unexpanded-reference]"));

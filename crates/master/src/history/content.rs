@@ -2,11 +2,16 @@
 
 use std::collections::HashSet;
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use bstr::{BString, ByteSlice};
+
+use super::stamp::{FileStamp, stamp_of};
 use dsau_transfer::fsx::{self, Dir};
+use dsau_transfer::state::Store;
 
 /// The largest file whose content is kept for the history alone.
 const MAX_HISTORY_FILE: u64 = 64 << 20;
@@ -14,6 +19,10 @@ const MAX_HISTORY_FILE: u64 = 64 << 20;
 const RESERVE: u64 = 1 << 20;
 /// For more new files, one syncfs(2) is faster than an fsync(2) of each.
 const MAX_SYNCED_SINGLY: usize = 64;
+/// Bytes that are read at once. A smaller content is not written if it is stored already.
+const PIECE: usize = 128 << 10;
+/// A cache beside the contents: the stamp of their directory, and their bytes at that time.
+const SIZE: &str = "size";
 
 /// What a tree is kept for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,34 +40,72 @@ impl Retention {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Contents(PathBuf);
+pub(crate) struct Contents {
+    dir: PathBuf,
+    added: Arc<Mutex<Added>>,
+}
+
+/// What a [`Contents`] and its clones have added. It spares a push the listing of the whole history.
+#[derive(Debug, Default)]
+struct Added {
+    /// That of the directory before the first one.
+    stamp: Option<FileStamp>,
+    contents: Vec<(String, u64)>,
+}
+
+/// See [`Contents::remove_since`].
+#[derive(Clone, Copy)]
+pub(crate) struct Mark(usize);
+
+impl PartialEq for Contents {
+    fn eq(&self, other: &Self) -> bool {
+        self.dir == other.dir
+    }
+}
+
+impl Eq for Contents {}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 impl Contents {
     /// The contents in the directory of a history, or in that of the downloads.
     pub fn of(dir: &Path) -> Self {
-        Contents(dir.join("contents"))
+        Contents {
+            dir: dir.join("contents"),
+            added: Arc::default(),
+        }
     }
 
     pub fn path(&self, digest: &str) -> PathBuf {
-        self.0.join(digest)
+        self.dir.join(digest)
     }
 
     pub fn has(&self, digest: &str, size: u64) -> bool {
         fs::metadata(self.path(digest)).is_ok_and(|meta| meta.len() == size)
     }
 
+    /// The digests of those that it does not have with these sizes.
+    pub fn missing<'d>(&self, wanted: impl Iterator<Item = (&'d str, u64)>) -> HashSet<String> {
+        let dir = Dir::open(&self.dir).ok();
+        let size_of = |digest: &str| Some(dir.as_ref()?.look_through(digest.into()).ok()??.size());
+        let missing = wanted.filter(|(digest, size)| size_of(digest) != Some(*size));
+        missing.map(|(digest, _)| digest.into()).collect()
+    }
+
     /// Begins to add contents of `size` bytes in all.
     pub fn batch(&self, size: u64) -> io::Result<Batch<'_>> {
-        let dir = self.0.with_file_name("incoming");
+        let dir = self.dir.with_file_name("incoming");
         remove_all(&dir)?;
-        fs::create_dir_all(&self.0)?;
-        let space = nix::sys::statvfs::statvfs(&self.0)?;
+        fs::create_dir_all(&self.dir)?;
+        let space = nix::sys::statvfs::statvfs(&self.dir)?;
         let free = space.blocks_available().saturating_mul(space.fragment_size());
         if size > 0 && space.blocks() > 0 && free < size.saturating_add(RESERVE) {
             let (needed, free) = (size.saturating_add(RESERVE) >> 10, free >> 10);
             let text = format!(
                 "not enough space in {}: {needed} KiB needed, {free} KiB free",
-                self.0.display()
+                self.dir.display()
             );
             return Err(io::Error::new(io::ErrorKind::StorageFull, text));
         }
@@ -66,20 +113,22 @@ impl Contents {
         Ok(Batch {
             contents: self,
             dir,
-            digests: Vec::new(),
-            buffer: vec![0; 128 << 10],
+            stored: Dir::open(&self.dir)?,
+            writers: Mutex::default(),
+            next_writer: AtomicUsize::new(0),
         })
     }
 
     /// Opens a content that is whole. A damaged one is removed, so that the next push stores it again.
     pub fn open(&self, digest: &str) -> io::Result<File> {
-        let open = || File::open(self.path(digest));
-        let found = fsx::digest_of(open()?)?;
+        let mut file = File::open(self.path(digest))?;
+        let found = fsx::digest_of(&file)?;
         if blake3::Hash::from_bytes(found).to_hex().as_str() != digest {
             let _ = fs::remove_file(self.path(digest));
             return Err(io::ErrorKind::NotFound.into());
         }
-        open()
+        file.rewind()?;
+        Ok(file)
     }
 
     /// The content of a text file; `None` if it is missing or too long.
@@ -90,18 +139,48 @@ impl Contents {
     }
 
     pub fn size(&self) -> u64 {
-        let files = fs::read_dir(&self.0).into_iter().flatten().flatten();
+        let files = fs::read_dir(&self.dir).into_iter().flatten().flatten();
         files.filter_map(|file| Some(file.metadata().ok()?.len())).sum()
     }
 
+    /// As [`Contents::size`], but from the last call if nobody else has changed the directory since. `cache` keeps that result.
+    pub fn estimated_size(&self, cache: &Store) -> u64 {
+        let cached = cache
+            .cached(SIZE)
+            .and_then(|(text, _)| serde_json::from_slice::<(FileStamp, u64)>(&text).ok());
+        let (now, added) = (stamp_of(&self.dir).ok(), locked(&self.added));
+        let size = match cached {
+            Some((stamp, size)) if Some(stamp) == now => return size,
+            Some((stamp, size)) if Some(stamp) == added.stamp => {
+                size + added.contents.iter().map(|(_, size)| size).sum::<u64>()
+            }
+            _ => self.size(),
+        };
+        // Without it, the next push only takes longer.
+        let _ = serde_json::to_vec(&(now, size)).map(|text| cache.cache(SIZE, &text));
+        size
+    }
+
+    pub fn mark(&self) -> Mark {
+        Mark(locked(&self.added).contents.len())
+    }
+
+    /// Removes the contents that this value and its clones have added since a mark, and that were not stored before.
+    pub fn remove_since(&self, mark: Mark) {
+        let added = &mut locked(&self.added).contents;
+        for (digest, _) in added.split_off(mark.0.min(added.len())) {
+            let _ = fs::remove_file(self.path(&digest));
+        }
+    }
+
     pub fn names(&self) -> HashSet<String> {
-        let files = fs::read_dir(&self.0).into_iter().flatten().flatten();
+        let files = fs::read_dir(&self.dir).into_iter().flatten().flatten();
         files.filter_map(|file| file.file_name().into_string().ok()).collect()
     }
 
     /// Removes contents that nothing refers to.
     pub fn keep_only(&self, digests: &HashSet<String>) {
-        for file in fs::read_dir(&self.0).into_iter().flatten().flatten() {
+        for file in fs::read_dir(&self.dir).into_iter().flatten().flatten() {
             if file.file_name().to_str().is_none_or(|name| !digests.contains(name)) {
                 let _ = fs::remove_file(file.path());
             }
@@ -113,48 +192,115 @@ impl Contents {
 pub(crate) struct Batch<'a> {
     contents: &'a Contents,
     dir: PathBuf,
-    /// By the number that is the name of the file.
-    digests: Vec<String>,
+    stored: Dir,
+    /// Those that no thread is using.
+    writers: Mutex<Vec<Writer>>,
+    next_writer: AtomicUsize,
+}
+
+/// Each has a directory of its own, because two threads in the same one would wait for its lock.
+struct Writer {
+    dir: Dir,
+    /// Name, digest and size.
+    files: Vec<(BString, String, u64)>,
     buffer: Vec<u8>,
 }
 
-impl Batch<'_> {
-    fn file(&self, number: usize) -> PathBuf {
-        self.dir.join(number.to_string())
-    }
-
-    /// Copies a content; returns the digest and size of exactly what was copied.
-    pub fn add(&mut self, reader: &mut dyn Read) -> io::Result<(String, u64)> {
-        let path = self.file(self.digests.len());
-        let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+impl Writer {
+    fn add(&mut self, reader: &mut dyn Read, stored: &Dir) -> io::Result<(String, u64)> {
         let mut hasher = blake3::Hasher::new();
-        loop {
-            let read = reader.read(&mut self.buffer)?;
-            if read == 0 {
-                break;
+        let mut piece = read_piece(reader, &mut self.buffer)?;
+        hasher.update(piece);
+        if piece.len() < PIECE {
+            let digest = hasher.finalize().to_hex();
+            if has_exactly(stored, &digest, piece) {
+                return Ok((digest.to_string(), hasher.count()));
             }
-            hasher.update(&self.buffer[..read]);
-            file.write_all(&self.buffer[..read])?;
+        }
+        let name = BString::from(self.files.len().to_string());
+        let mut file = self.dir.create_new(name.as_bstr(), 0o600)?;
+        file.write_all(piece)?;
+        while piece.len() == PIECE {
+            piece = read_piece(reader, &mut self.buffer)?;
+            hasher.update(piece);
+            file.write_all(piece)?;
         }
         let digest = hasher.finalize().to_hex().to_string();
-        self.digests.push(digest.clone());
+        self.files.push((name, digest.clone(), hasher.count()));
         Ok((digest, hasher.count()))
+    }
+}
+
+/// Fills the buffer, unless the content ends before.
+fn read_piece<'b>(reader: &mut dyn Read, buffer: &'b mut [u8]) -> io::Result<&'b [u8]> {
+    let mut filled = 0;
+    while filled < buffer.len() {
+        match reader.read(&mut buffer[filled..])? {
+            0 => break,
+            read => filled += read,
+        }
+    }
+    Ok(&buffer[..filled])
+}
+
+/// It is compared, so that storing a content again repairs a damaged one.
+fn has_exactly(stored: &Dir, digest: &str, content: &[u8]) -> bool {
+    let compare = |mut file: File| Ok(read_piece(&mut file, &mut vec![0; content.len() + 1])? == content);
+    stored.read(digest.into()).and_then(compare).unwrap_or(false)
+}
+
+impl Batch<'_> {
+    fn new_writer(&self) -> io::Result<Writer> {
+        let dir = self
+            .dir
+            .join(self.next_writer.fetch_add(1, Ordering::Relaxed).to_string());
+        fs::create_dir(&dir)?;
+        Ok(Writer {
+            dir: Dir::open(&dir)?,
+            files: Vec::new(),
+            buffer: vec![0; PIECE],
+        })
+    }
+
+    /// Copies a content; returns the digest and size of exactly what was copied. Several threads may do so at once.
+    pub fn add(&self, reader: &mut dyn Read) -> io::Result<(String, u64)> {
+        let idle = locked(&self.writers).pop();
+        let mut writer = idle.map_or_else(|| self.new_writer(), Ok)?;
+        let added = writer.add(reader, &self.stored);
+        if added.is_err() {
+            // The next content gets the name of the part.
+            let _ = writer.dir.unlink(writer.files.len().to_string().as_str().into());
+        }
+        locked(&self.writers).push(writer);
+        added
     }
 
     pub fn commit(self) -> io::Result<()> {
-        if self.digests.is_empty() {
+        let writers = std::mem::take(&mut *locked(&self.writers));
+        if writers.is_empty() {
             return Ok(());
         }
-        let contents = Dir::open(&self.contents.0)?;
-        if self.digests.len() > MAX_SYNCED_SINGLY {
-            contents.sync_file_system()?;
+        let files = || {
+            writers
+                .iter()
+                .flat_map(|writer| writer.files.iter().map(|file| (&writer.dir, file)))
+        };
+        if files().count() > MAX_SYNCED_SINGLY {
+            self.stored.sync_file_system()?;
         } else {
-            (0..self.digests.len()).try_for_each(|number| File::open(self.file(number))?.sync_all())?;
+            files().try_for_each(|(dir, (name, ..))| dir.read(name.as_bstr())?.sync_all())?;
         }
-        for (number, digest) in self.digests.iter().enumerate() {
-            fs::rename(self.file(number), self.contents.path(digest))?;
+        let mut added = locked(&self.contents.added);
+        added.stamp = added.stamp.or_else(|| stamp_of(&self.contents.dir).ok());
+        for (dir, (name, digest, size)) in files() {
+            let is_new = self.stored.look(digest.as_str().into())?.is_none();
+            dir.rename(name.as_bstr(), &self.stored, digest.as_str().into())?;
+            if is_new {
+                added.contents.push((digest.clone(), *size));
+            }
         }
-        contents.sync()
+        // Also for those that were stored already: a push that was killed may not have synced their names.
+        self.stored.sync()
     }
 }
 

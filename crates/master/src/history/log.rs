@@ -214,7 +214,7 @@ impl PushLog {
 
     /// Stores the contents of the working tree as it is now.
     pub fn freeze(&self, retention: Retention) -> io::Result<TreeState> {
-        TreeState::freeze(&self.tree, &self.newest()?, &self.contents, retention)
+        TreeState::freeze(&self.tree, || self.newest(), &self.contents, retention)
     }
 
     /// Appends a push of a frozen tree. Its numbers and changes are filled in; returns its number. If `push` names a revision that has
@@ -322,7 +322,7 @@ impl PushLog {
             pushes.drain(..surplus - idle.len());
             self.store
                 .update(LOG, |log: &mut Pushes| log.pushes.clone_from(&pushes))?;
-        } else if self.size() <= MAX_BYTES {
+        } else if self.size_of_trees() + self.contents.estimated_size(&self.store) <= MAX_BYTES {
             return Ok(());
         }
         let mut recent: Vec<u64> = pushes.iter().map(|push| push.tree).collect();
@@ -343,19 +343,19 @@ impl PushLog {
             }
             self.contents.keep_only(&used);
             // The last two trees stay in any case: the one before is what a rollback needs.
-            if self.size() <= MAX_BYTES || recent.len() <= 2 {
+            if self.size_of_trees() + self.contents.size() <= MAX_BYTES || recent.len() <= 2 {
                 return Ok(());
             }
             recent.drain(..(recent.len() / 2).min(recent.len() - 2));
         }
     }
 
-    fn size(&self) -> u64 {
+    fn size_of_trees(&self) -> u64 {
         let files = std::fs::read_dir(self.store.dir()).into_iter().flatten().flatten();
         let trees = files
             .filter_map(|file| file.metadata().ok())
             .filter(std::fs::Metadata::is_file);
-        trees.map(|meta| meta.len()).sum::<u64>() + self.contents.size()
+        trees.map(|meta| meta.len()).sum()
     }
 
     /// Without staging, the push whose tree a rollback restores. The pushes that changed something are a stack, from which each
@@ -427,16 +427,6 @@ impl PushLog {
     pub fn restore(&self, wanted: &TreeState) -> io::Result<Vec<BString>> {
         let (now, wanted) = self.restoration(wanted)?;
         restore(&self.tree, &now, &wanted, &self.contents)
-    }
-
-    /// The contents that are stored now. [`PushLog::drop_contents_since`] returns to them.
-    pub fn contents(&self) -> HashSet<String> {
-        self.contents.names()
-    }
-
-    /// Removes the contents that a dry run has stored.
-    pub fn drop_contents_since(&self, before: &HashSet<String>) {
-        self.contents.keep_only(before);
     }
 
     /// The revisions before and after a push, for each group of its hosts. Without staging, the one before is that of the last push.

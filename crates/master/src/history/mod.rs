@@ -5,9 +5,10 @@
 //! |---|---|
 //! | `log`, `outcome` | the list of pushes, [`PushLog`], and what became of each |
 //! | `tree` | the tree as it was at one moment, [`TreeState`], and what differs between two |
+//! | `scan` | reading such a tree from a directory |
 //! | `inputs`, `outline_cache` | the policy in a tree |
 //! | `classes` | its directories and values of classes |
-//! | `recent` | the trees that were read last |
+//! | `recent`, `stamp` | the trees that were read last; whether a file has been replaced |
 //! | `content` | the contents of files, each kept once |
 //! | `diff` | the changes of a push as text |
 //! | `restore` | making the tree what it was |
@@ -27,16 +28,19 @@ mod outline_cache;
 mod paths;
 mod recent;
 mod restore;
+mod scan;
 mod snapshot;
+mod stamp;
 #[cfg(test)]
 mod tests;
 mod tree;
 
 pub(crate) use classes::{GOLDEN, VALUES, class_name, class_of, private_files, top_names, value_classes};
-pub(crate) use content::{Contents, remove_all};
+pub(crate) use content::{Contents, Mark, remove_all};
 pub(crate) use inputs::{Inputs, outline_in};
 pub(crate) use log::{MAX_PATHS, file_of};
-pub(crate) use recent::{FileStamp, RecentTrees, stamp_of};
+pub(crate) use recent::RecentTrees;
+pub(crate) use stamp::{FileStamp, stamp_of};
 pub(crate) use tree::{
     CLIENTS, MASTER_ONLY, MAX_POLICY, MEMBERS, ObjectKind, RECIPIENTS, SECRET_SUFFIX, TreeObject, path_of, place_of,
 };

@@ -3,23 +3,15 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::TreeState;
+use super::stamp::{FileStamp, stamp_of};
 use dsau_transfer::state::Store;
 
 /// The pushed tree, the newest one before it, and that of the hosts.
 const MAX_TREES: usize = 3;
-
-/// Device, inode, size and ctime of a file.
-pub(crate) type FileStamp = (u64, u64, u64, i64, i64);
-
-pub(crate) fn stamp_of(path: &Path) -> io::Result<FileStamp> {
-    let meta = path.metadata()?;
-    Ok((meta.dev(), meta.ino(), meta.len(), meta.ctime(), meta.ctime_nsec()))
-}
 
 /// Clones share one cache. The tree that was used last comes first.
 #[derive(Clone, Default)]

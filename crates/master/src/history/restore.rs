@@ -1,5 +1,6 @@
 //! Restores an earlier tree. All contents are checked before the first object is changed; files are replaced atomically.
 
+use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -9,8 +10,9 @@ use bstr::{BStr, BString, ByteSlice, ByteVec};
 use super::content::Contents;
 use super::tree::{Change, MAX_POLICY, ObjectKind, TreeObject, TreeState};
 use dsau_base::sys::names::addresses_of;
+use dsau_base::sys::threads::{FILES_PER_PART, map_parts};
 use dsau_policy::Outline;
-use dsau_transfer::fsx::{Dir, StagedFile, Wanted, place_symlink, remove_tree};
+use dsau_transfer::fsx::{Dir, ReadyFile, StagedFile, Wanted, batch_len, make_ready, place_symlink, remove_tree};
 use dsau_transfer::state::key_of;
 
 /// Keeps what connects the master and its clients in a tree that is about to be restored or pushed: the name of the master, and the domains
@@ -55,7 +57,7 @@ fn replace_value(
     variable: &str,
     (old, new): (&str, &str),
 ) -> io::Result<bool> {
-    let (mut batch, mut found) = (contents.batch(0)?, false);
+    let (batch, mut found) = (contents.batch(0)?, false);
     for (_, object) in tree.objects.iter_mut().filter(|(key, _)| key.starts_with("inputs/")) {
         let Some(text) = contents.text(&object.digest, MAX_POLICY) else {
             continue;
@@ -82,38 +84,17 @@ pub(super) fn restore(
     contents: &Contents,
 ) -> io::Result<Vec<BString>> {
     let changes = now.changes(wanted);
-    for (path, _) in &changes {
-        let file = |state: &TreeState| {
-            let object = state
-                .objects
-                .get(&key_of(path))
-                .filter(|object| object.kind == ObjectKind::File);
-            object.map(|object| object.digest.clone())
-        };
-        let (current, old) = (file(now), file(wanted));
-        if let Some(current) = current.filter(|current| old.as_ref() != Some(current))
-            && contents.open(&current).is_err()
-        {
-            let why = format!(
-                "{path} would be lost: its content is not in the history (it may be too large); move it aside first"
-            );
-            return Err(io::Error::other(why));
-        }
-        if let Some(old) = old
-            && let Err(error) = contents.open(&old)
-        {
-            let why = match error.kind() {
-                io::ErrorKind::NotFound => format!("the old content of {path} was not kept"),
-                kind => return Err(io::Error::new(kind, format!("the old content of {path}: {error}"))),
-            };
-            return Err(io::Error::new(io::ErrorKind::NotFound, why));
-        }
-    }
+    map_parts(changes.chunks(FILES_PER_PART), |changes| {
+        changes
+            .iter()
+            .try_for_each(|(path, _)| check_contents(path, now, wanted, contents))
+    })?;
     let top = Dir::open(tree)?;
     // What is in a directory goes before the directory itself.
     for (path, _) in changes.iter().rev().filter(|(_, change)| *change == Change::Removed) {
         remove(&top, path.as_bstr())?;
     }
+    let mut files = Vec::new();
     for (path, _) in changes.iter().filter(|(_, change)| *change != Change::Removed) {
         if let Some(object) = wanted.objects.get(&key_of(path)) {
             let now = now.objects.get(&key_of(path));
@@ -121,10 +102,53 @@ pub(super) fn restore(
                 let (dir, name) = top.parent_of(path.as_bstr())?;
                 remove_tree(&dir, name, &mut |_, _, _| ())?;
             }
-            put(&top, path.as_bstr(), object, contents)?;
+            match object.kind {
+                ObjectKind::File => files.push((path.as_bstr(), object)),
+                ObjectKind::Dir => put_directory(&top, path.as_bstr(), object)?,
+                ObjectKind::Link => {
+                    let (dir, name) = top.parent_of(path.as_bstr())?;
+                    place_symlink(&dir, name, Vec::unescape_bytes(&object.target).as_bstr())?;
+                }
+            }
         }
     }
+    let mut rest = files.as_slice();
+    while !rest.is_empty() {
+        let batch;
+        (batch, rest) = rest.split_at(batch_len(rest.iter().map(|(path, object)| (*path, object.size))));
+        put_files(&top, batch, contents)?;
+    }
     Ok(changes.into_iter().map(|(path, _)| path).collect())
+}
+
+/// Fails unless the history has what a path has now, and what it is to get.
+fn check_contents(path: &BString, now: &TreeState, wanted: &TreeState, contents: &Contents) -> io::Result<()> {
+    let file = |state: &TreeState| {
+        let object = state
+            .objects
+            .get(&key_of(path))
+            .filter(|object| object.kind == ObjectKind::File);
+        object.map(|object| object.digest.clone())
+    };
+    let (current, old) = (file(now), file(wanted));
+    if let Some(current) = current.filter(|current| old.as_ref() != Some(current))
+        && contents.open(&current).is_err()
+    {
+        let why = format!(
+            "{path} would be lost: its content is not in the history (it may be too large); move it aside first"
+        );
+        return Err(io::Error::other(why));
+    }
+    if let Some(old) = old
+        && let Err(error) = contents.open(&old)
+    {
+        let why = match error.kind() {
+            io::ErrorKind::NotFound => format!("the old content of {path} was not kept"),
+            kind => return Err(io::Error::new(kind, format!("the old content of {path}: {error}"))),
+        };
+        return Err(io::Error::new(io::ErrorKind::NotFound, why));
+    }
+    Ok(())
 }
 
 /// A directory stays if it still has files that no push has recorded.
@@ -142,30 +166,34 @@ fn remove(top: &Dir, path: &BStr) -> io::Result<()> {
     }
 }
 
-fn put(top: &Dir, path: &BStr, object: &TreeObject, contents: &Contents) -> io::Result<()> {
+fn put_directory(top: &Dir, path: &BStr, object: &TreeObject) -> io::Result<()> {
     let (dir, name) = top.parent_of(path)?;
-    match object.kind {
-        ObjectKind::Dir => {
-            if dir.look(name)?.is_none() {
-                dir.mkdir(name, 0o700)?;
-            }
-            let made = dir.object(name)?;
-            made.chown(Some(object.uid), Some(object.gid))?;
-            made.chmod(object.mode)
-        }
-        ObjectKind::Link => place_symlink(&dir, name, Vec::unescape_bytes(&object.target).as_bstr()),
-        ObjectKind::File => {
-            let mut staged = StagedFile::new(&dir)?;
-            staged.fill(&mut contents.open(&object.digest)?)?;
+    if dir.look(name)?.is_none() {
+        dir.mkdir(name, 0o700)?;
+    }
+    let made = dir.object(name)?;
+    made.chown(Some(object.uid), Some(object.gid))?;
+    made.chmod(object.mode)
+}
+
+fn put_files(top: &Dir, files: &[(&BStr, &TreeObject)], contents: &Contents) -> io::Result<()> {
+    let ready = make_ready(
+        files,
+        |dir| top.dir_beneath(dir),
+        |object, dir| {
+            let mut staged = StagedFile::new(dir)?;
+            staged.fill(&mut File::open(contents.path(&object.digest))?)?;
             let wanted = Wanted {
                 mode: object.mode,
                 uid: Some(object.uid),
                 gid: Some(object.gid),
                 times: Some((object.mtime.into(), object.mtime.into())),
+                digest: Some(blake3::Hash::from_hex(&object.digest).map_err(io::Error::other)?.into()),
                 carry: true,
                 ..Wanted::default()
             };
-            staged.commit(name, &wanted, None).map(drop)
-        }
-    }
+            Ok((staged, wanted))
+        },
+    )?;
+    ReadyFile::install_all(&ready)
 }

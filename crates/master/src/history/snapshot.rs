@@ -63,8 +63,8 @@ impl Snapshot {
     pub fn of(records: &Path, source: &Path, left_out: &BTreeSet<BString>) -> io::Result<Snapshot> {
         let mut snapshot = Snapshot::empty(records)?;
         let dir = &snapshot.dir;
-        let tree = TreeState::read_with(source, left_out, &mut |path, mut file| {
-            let copy = dir.join(path.to_path_lossy());
+        let tree = TreeState::read_with(source, left_out, &|entry, mut file| {
+            let copy = dir.join(entry.path.to_path_lossy());
             fs::create_dir_all(copy.parent().unwrap_or(dir))?;
             let size = io::copy(&mut file, &mut File::create_new(&copy)?)?;
             let digest = blake3::Hash::from_bytes(fsx::digest_of(File::open(&copy)?)?);
@@ -95,7 +95,7 @@ impl Snapshot {
             .iter()
             .filter(|(_, object)| object.kind == ObjectKind::File);
         let new = Vec::from_iter(files.filter(|(_, object)| !contents.has(&object.digest, object.size)));
-        let mut batch = contents.batch(new.iter().map(|(_, object)| object.size).sum())?;
+        let batch = contents.batch(new.iter().map(|(_, object)| object.size).sum())?;
         for (key, _) in new {
             batch.add(&mut File::open(self.path(key))?)?;
         }

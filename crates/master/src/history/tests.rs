@@ -201,3 +201,64 @@ fn histories_of_members_are_merged() {
     restore(&log, 3).unwrap();
     assert_eq!(site.read("motd"), "single");
 }
+
+#[test]
+fn large_tree_is_restored_in_batches() {
+    let site = Site::new();
+    let paths = Vec::from_iter((0..600).map(|number| format!("d{}/f{number}", number % 150)));
+    for version in ["one", "two"] {
+        paths
+            .iter()
+            .for_each(|path| site.write(path, &format!("{path} {version}")));
+        site.record();
+    }
+    // A killed restore has left this; no process has its number.
+    let litter = "d1/.dsau-new.99999999-0123456789abcdef";
+    site.write(litter, "half");
+    let log = site.master.push_log().unwrap();
+    assert!(!log.has_unpushed_edits().unwrap());
+    assert_eq!(restore(&log, 1).unwrap().len(), paths.len());
+    assert!(paths.iter().all(|path| site.read(path) == format!("{path} one")));
+    assert!(!site.master.tree().join(litter).exists());
+}
+
+#[test]
+fn lost_or_damaged_contents_are_stored_again() {
+    let site = Site::new();
+    let stored = |text: &str| site.master.contents().path(&blake3::hash(text.as_bytes()).to_hex());
+    let texts = ["lost", "cut", "flipped"];
+    texts.iter().for_each(|text| site.write(text, text));
+    // A file is read in any case while its stamp is new.
+    std::thread::sleep(std::time::Duration::from_millis(150));
+    site.record();
+    fs::remove_file(stored("lost")).unwrap();
+    fs::write(stored("cut"), "c").unwrap();
+    fs::write(stored("flipped"), "FLIPPED").unwrap();
+    site.write("flipped", "flipped");
+    site.record();
+    assert_eq!(texts.map(|text| fs::read_to_string(stored(text)).unwrap()), texts);
+}
+
+#[test]
+fn only_new_contents_are_counted_and_taken_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cache, large) = (Store::open(dir.path()).unwrap(), "x".repeat(200_000));
+    let push = |texts: &[&str]| {
+        // The directory gets another stamp.
+        std::thread::sleep(std::time::Duration::from_millis(20));
+        let contents = Contents::of(dir.path());
+        let (mark, batch) = (contents.mark(), contents.batch(0).unwrap());
+        texts
+            .iter()
+            .for_each(|text| drop(batch.add(&mut text.as_bytes()).unwrap()));
+        batch.commit().unwrap();
+        (contents, mark)
+    };
+    assert_eq!(push(&["a", &large]).0.estimated_size(&cache), 200_001);
+    assert_eq!(push(&["a", &large, "bb", "bb"]).0.estimated_size(&cache), 200_003);
+    push(&["killed"]);
+    assert_eq!(push(&["c"]).0.estimated_size(&cache), 200_010);
+    let (contents, mark) = push(&["a", &large, "refused"]);
+    contents.remove_since(mark);
+    assert_eq!([contents.size(), contents.estimated_size(&cache)], [200_010; 2]);
+}

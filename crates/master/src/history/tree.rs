@@ -1,21 +1,17 @@
 //! The objects of a tree with their attributes and the digests of their contents.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::io;
-use std::path::Path;
+use std::collections::BTreeMap;
 
-use bstr::{BStr, BString, ByteSlice, ByteVec};
+use bstr::{BString, ByteSlice, ByteVec};
 use serde::{Deserialize, Serialize};
 
-use super::content::{Contents, Retention};
+use super::content::Contents;
 use crate::shared::{Shared, dense_map};
-use dsau_base::sys::at::file_meta;
 use dsau_base::sys::clock;
 use dsau_policy::data::{Layer, ValueFile, ValueNames};
 use dsau_policy::download::{installed_name, served_path};
 use dsau_policy::role_paths::{RolePath, rules_of_role};
-use dsau_transfer::fsx::{self, Dir, Entry, EntryRef, Kind, PERSON, Select, Stamp, WORK_FILES};
+use dsau_transfer::fsx::{EntryRef, PERSON, Stamp};
 use dsau_transfer::state::key_of;
 
 /// The list of clients in a tree.
@@ -96,7 +92,7 @@ impl Change {
 }
 
 impl TreeObject {
-    fn same_file(&self, entry: &EntryRef<'_>) -> bool {
+    pub(super) fn same_file(&self, entry: &EntryRef<'_>) -> bool {
         let (ctime, mtime) = (nanos(entry.ctime), nanos(entry.mtime));
         self.kind == ObjectKind::File
             && !self.recheck
@@ -146,12 +142,8 @@ pub(crate) fn place_of(path: &[u8]) -> Option<&[u8]> {
     Some(installed_name(&rest[rest.find_byte(b'/')?..]))
 }
 
-fn in_path(path: &BStr, error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("{path}: {error}"))
-}
-
 impl TreeObject {
-    fn of(entry: &EntryRef<'_>, kind: ObjectKind, began: i128) -> TreeObject {
+    pub(super) fn of(entry: &EntryRef<'_>, kind: ObjectKind, began: i128) -> TreeObject {
         TreeObject {
             kind,
             mode: entry.mode,
@@ -238,133 +230,6 @@ impl TreeState {
                 .or_default()
                 .extend(layer.iter().flat_map(Layer::dotted_names));
         }
-    }
-
-    /// Looks at the tree. Files that have not changed since `before` are not read again.
-    pub fn read(tree: &Path, before: &TreeState) -> io::Result<TreeState> {
-        let (mut state, unknown) = TreeState::list(tree, before, |_| true)?;
-        state.fill(tree, unknown, false, &mut |_, file| hash(file))?;
-        Ok(state)
-    }
-
-    /// As [`TreeState::read`], and stores the contents durably.
-    pub(super) fn freeze(
-        tree: &Path,
-        before: &TreeState,
-        contents: &Contents,
-        retention: Retention,
-    ) -> io::Result<Self> {
-        let is_kept = |object: &TreeObject| !retention.keeps(object.size) || contents.has(&object.digest, object.size);
-        let (mut state, unknown) = TreeState::list(tree, before, is_kept)?;
-        let sizes = unknown.iter().map(|entry| entry.size);
-        let mut batch = contents.batch(sizes.filter(|size| retention.keeps(*size)).sum())?;
-        state.fill(tree, unknown, retention == Retention::Revision, &mut |_, mut file| {
-            if retention.keeps(file.metadata()?.len()) {
-                batch.add(&mut file)
-            } else {
-                hash(file)
-            }
-        })?;
-        batch.commit()?;
-        Ok(state)
-    }
-
-    /// Stores the content of a single file, which may be a link to one.
-    pub(crate) fn freeze_file(path: &Path, contents: &Contents) -> io::Result<TreeObject> {
-        let mut file = File::open(path)?;
-        let object = TreeObject::of(&Entry::of("".into(), &file_meta(&file)?), ObjectKind::File, 0);
-        let mut batch = contents.batch(object.size)?;
-        let content = batch.add(&mut file)?;
-        batch.commit()?;
-        Ok(object.with_content(content))
-    }
-
-    /// Looks at the tree without what is at or below the paths `left_out`, and has `read` read each file. One that is being written is
-    /// an error.
-    pub(super) fn read_with(
-        tree: &Path,
-        left_out: &BTreeSet<BString>,
-        read: &mut ReadFile<'_>,
-    ) -> io::Result<TreeState> {
-        let (mut state, mut files) = TreeState::list(tree, &TreeState::default(), |_| false)?;
-        let is_wanted = |path: &[u8]| {
-            path.find_iter("/")
-                .chain([path.len()])
-                .all(|end| !left_out.contains(path[..end].as_bstr()))
-        };
-        state.objects.retain(|key, _| is_wanted(&path_of(key)));
-        files.retain(|file| is_wanted(&file.path));
-        state.fill(tree, files, true, read)?;
-        Ok(state)
-    }
-
-    /// The objects that are known without reading a file, and the other files.
-    fn list(tree: &Path, before: &TreeState, reuse: impl Fn(&TreeObject) -> bool) -> io::Result<(Self, Vec<Entry>)> {
-        let select = Select {
-            recurse: u32::MAX,
-            ignore: WORK_FILES.map(BString::from).to_vec(),
-            ..Select::default()
-        };
-        let (began, mut trouble) = (clock::now(), None);
-        // With the dot, a tree that is a link is followed.
-        let entries = fsx::scan_encoded(&tree.join("."), &select, &mut |path, error| {
-            trouble.get_or_insert_with(|| in_path(path, &error));
-        })?;
-        if let Some(error) = trouble {
-            return Err(error);
-        }
-        let (mut objects, mut unknown) = (Vec::with_capacity(entries.len()), Vec::new());
-        let members = before.objects.get(MEMBERS).filter(|object| reuse(object));
-        objects.extend(members.map(|object| (MEMBERS.into(), object.clone())));
-        for entry in entries.iter().filter(|entry| !entry.path.is_empty()) {
-            let key = key_of(entry.path);
-            let object = match entry.kind {
-                Kind::Dir => TreeObject::of(&entry, ObjectKind::Dir, began),
-                Kind::Link => TreeObject::of(&entry, ObjectKind::Link, began),
-                Kind::File => match before
-                    .objects
-                    .get(&key)
-                    .filter(|known| known.same_file(&entry) && reuse(known))
-                {
-                    Some(known) => known.clone(),
-                    None => {
-                        unknown.push(entry.to_entry());
-                        continue;
-                    }
-                },
-                _ => continue,
-            };
-            objects.push((key, object));
-        }
-        drop(entries);
-        let objects = objects.into_iter().collect();
-        Ok((TreeState { objects }, unknown))
-    }
-
-    /// Adds files, with the digest and size that `read` returns. With `strict`, a file that is being written is an error.
-    fn fill(&mut self, tree: &Path, files: Vec<Entry>, strict: bool, read: &mut ReadFile<'_>) -> io::Result<()> {
-        let top = Dir::open(tree)?;
-        let mut one = |path: &BStr| {
-            let began = clock::now();
-            let (dir, name) = top.parent_of(path)?;
-            let file = dir.read(name)?;
-            let before = file_meta(&file)?;
-            let mut object = TreeObject::of(&Entry::of(path, &before), ObjectKind::File, began);
-            (object.digest, object.size) = read(path, &file)?;
-            if strict && (Stamp::of(&file_meta(&file)?) != Stamp::of(&before) || object.size != before.size()) {
-                return Err(io::Error::other("file changed while being read"));
-            }
-            Ok(object)
-        };
-        for entry in files {
-            match one(entry.path.as_bstr()) {
-                Ok(object) => drop(self.objects.insert(key_of(&entry.path), object)),
-                // Removed since it was listed.
-                Err(error) if error.kind() == io::ErrorKind::NotFound && !strict => {}
-                Err(error) => return Err(in_path(entry.path.as_bstr(), &error)),
-            }
-        }
-        Ok(())
     }
 
     /// The tree without [`MASTER_ONLY`] and [`MEMBERS`].
@@ -474,13 +339,4 @@ impl TreeState {
         all.sort_by(|(a, _), (b, _)| a.cmp(b));
         all
     }
-}
-
-/// Reads the file at a path; returns its digest and size.
-pub(super) type ReadFile<'a> = dyn FnMut(&BStr, &File) -> io::Result<(String, u64)> + 'a;
-
-fn hash(file: &File) -> io::Result<(String, u64)> {
-    let mut hasher = blake3::Hasher::new();
-    hasher.update_reader(file)?;
-    Ok((hasher.finalize().to_hex().to_string(), hasher.count()))
 }

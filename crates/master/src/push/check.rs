@@ -18,7 +18,7 @@ impl Prepared<'_> {
         operator: &mut dyn Operator,
     ) -> Result<(TreeState, Option<ClosedByRules>), PushError> {
         let log = self.master.push_log().map_err(|error| source.failure(error))?;
-        let contents = log.contents();
+        let mark = log.contents.mark();
         let stored = source.store(&log).map_err(|error| source.failure(error))?;
         let is_in_place = stored.is_none();
         let frozen = stored.map_or_else(|| log.freeze(Retention::Revision), Ok);
@@ -40,7 +40,7 @@ impl Prepared<'_> {
         };
         let discard = || {
             if let Ok(log) = self.master.push_log() {
-                log.drop_contents_since(&contents);
+                log.contents.remove_since(mark);
             }
         };
         if !is_accepted {

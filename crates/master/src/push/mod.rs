@@ -43,7 +43,7 @@ use bstr::BString;
 
 use crate::calls::{CallResult, Connector, Run};
 use crate::checkout::{Gap, GitError};
-use crate::history::{Push, TreeState};
+use crate::history::{Mark, Push, TreeState};
 use crate::rollout::{Batches, DrainLimit, Event, Rollout, RolloutError, Stopped};
 use crate::staging::{Departures, NewHosts, Plan, Review, RollbackError, Staging, StagingError, StoppedChange};
 use crate::{Master, PushLock};
@@ -253,8 +253,8 @@ pub struct Prepared<'a> {
     plan: Option<Plan>,
     /// The number in the history.
     number: Option<u64>,
-    /// In a dry run: the contents that were stored before.
-    contents: Option<HashSet<String>>,
+    /// In a dry run: the contents that are stored after this are removed again.
+    contents: Option<Mark>,
     /// Those of the pushed tree, or for a rollback those of the newest revision.
     rules: SiteRules,
     /// If this rollback fails, the next one completes it.
@@ -267,10 +267,10 @@ pub struct Prepared<'a> {
 
 impl Drop for Prepared<'_> {
     fn drop(&mut self) {
-        if let Some(before) = &self.contents
+        if let Some(before) = self.contents
             && let Ok(log) = self.master.push_log()
         {
-            log.drop_contents_since(before);
+            log.contents.remove_since(before);
         }
     }
 }
@@ -304,7 +304,7 @@ impl<'a> Prepared<'a> {
             return Ok(push);
         };
         if request.pace == Pace::Preview {
-            push.contents = Some(master.push_log().map_err(PushError::History)?.contents());
+            push.contents = Some(master.contents().mark());
         }
         let prepared = push.prepare_staged(&mut staging, source, request, operator);
         let is_refused = !matches!(prepared, Ok(()) | Err(PushError::Staging(StagingError::Unsynced(_))));

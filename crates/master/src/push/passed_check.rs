@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::ClosedByRules;
 use crate::Master;
 use crate::history::{MEMBERS, ObjectKind, TreeState, path_of, stamp_of};
+use dsau_base::sys::threads::{FILES_PER_PART, map_parts};
 use dsau_policy::download::installed_name;
 use dsau_policy::facts::HostFacts;
 use dsau_policy::role_paths::RolePath;
@@ -46,12 +47,17 @@ fn is_plain(key: &str) -> bool {
 }
 
 fn digest_of(parts: impl FnOnce(&mut dyn FnMut(&[u8]))) -> String {
-    let mut bytes = Vec::new();
+    let (mut hasher, mut bytes) = (blake3::Hasher::new(), Vec::new());
     parts(&mut |part| {
         bytes.extend_from_slice(part);
         bytes.push(0);
+        // BLAKE3 is several times as fast on large pieces.
+        if bytes.len() >= 64 << 10 {
+            hasher.update(&bytes);
+            bytes.clear();
+        }
     });
-    blake3::hash(&bytes).to_hex().to_string()
+    hasher.update(&bytes).finalize().to_hex().to_string()
 }
 
 fn plain_contents(tree: &TreeState) -> String {
@@ -93,15 +99,29 @@ impl<'a> CheckInput<'a> {
             return None;
         }
         let contents = master.contents();
-        for (key, object) in &self.tree.objects {
-            let is_new = || newest.objects.get(key).is_none_or(|old| old.digest != object.digest);
-            if object.kind == ObjectKind::File && is_plain(key) && is_new() {
-                let (file, mut text) = (File::open(contents.path(&object.digest)).ok()?, Vec::new());
-                file.take(LINTED_BYTES).read_to_end(&mut text).ok()?;
+        let changes = newest.changes(self.tree);
+        let new_content = |path: &[u8]| {
+            let object = self
+                .tree
+                .get(path)
+                .filter(|object| object.kind == ObjectKind::File && is_plain(&key_of(path)))?;
+            Some(&object.digest).filter(|digest| newest.get(path).is_none_or(|old| old.digest != **digest))
+        };
+        let has_suspects = map_parts(changes.chunks(FILES_PER_PART), |changes| {
+            let mut text = Vec::with_capacity(LINTED_BYTES as usize);
+            for digest in changes.iter().filter_map(|(path, _)| new_content(path)) {
+                text.clear();
+                File::open(contents.path(digest))?
+                    .take(LINTED_BYTES)
+                    .read_to_end(&mut text)?;
                 if may_have_finding(&text) {
-                    return None;
+                    return Ok(true);
                 }
             }
+            Ok(false)
+        });
+        if has_suspects.ok()?.contains(&true) {
+            return None;
         }
         let closed = passed.closed_by_rules.iter();
         Some(

@@ -160,9 +160,9 @@ impl Prepared<'_> {
                 .ok_or(RollbackError::NoEarlier)?,
         };
         let mut tree = log.tree_at(to).map_err(|error| RollbackError::Lost(to, error))?;
-        let before = (request.pace == Pace::Preview).then(|| log.contents());
+        let before = (request.pace == Pace::Preview).then(|| log.contents.mark());
         let kept = log.with_site(&mut tree, None);
-        before.inspect(|before| log.drop_contents_since(before));
+        before.inspect(|before| log.contents.remove_since(*before));
         kept.map_err(|error| RollbackError::Lost(to, error))?;
         drop(log);
         self.restore(to, &tree, request, operator)?;

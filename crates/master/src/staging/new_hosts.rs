@@ -161,7 +161,7 @@ impl Staging<'_> {
         let log = self.master.push_log()?;
         let mut tree = log.tree_or_empty(base);
         tree.objects.retain(|key, _| key.split('/').next() == Some("inputs"));
-        let mut batch = log.contents.batch(0)?;
+        let batch = log.contents.batch(0)?;
         let content = batch.add(&mut EMPTY_POLICY.as_bytes())?;
         batch.commit()?;
         drop(log);

@@ -92,7 +92,7 @@ impl Staging<'_> {
                 false
             });
         }
-        let mut batch = contents.batch(0)?;
+        let batch = contents.batch(0)?;
         let content = batch.add(&mut members_file(&members).as_bytes())?;
         batch.commit()?;
         let model = tree.get(b"inputs/cfagent.conf").ok_or(StagingError::NoPolicy)?;

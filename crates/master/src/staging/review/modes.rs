@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Review, Warning, directory};
 use crate::Master;
-use crate::history::{ObjectKind, RECIPIENTS, SECRET_SUFFIX, TreeState, path_of};
+use crate::history::{ObjectKind, RECIPIENTS, SECRET_SUFFIX, TreeObject, TreeState, path_of};
 use dsau_policy::download::installed_name;
 use dsau_transfer::state::{Store, key_of};
 
@@ -54,7 +54,23 @@ impl PrivateFiles {
             new.0.values_mut().for_each(|file| file.needs_values = false);
         }
         let ruled = ruled.unwrap_or_default();
-        for (path, digest) in sources(tree) {
+        // Nearly all files of a large tree are plainly readable, and nothing is recorded of them.
+        let is_closed_directory = |object: &TreeObject| object.kind == ObjectKind::Dir && object.mode & 0o001 == 0;
+        let mut named = HashSet::<_>::from_iter(ruled.keys().chain(&review.private_by_rule).map(|path| key_of(path)));
+        named.extend(
+            tree.objects
+                .iter()
+                .filter(|(_, object)| is_closed_directory(object))
+                .map(|(key, _)| key.clone()),
+        );
+        let may_matter = |key: &str, object: &TreeObject| {
+            let mut ends = key.match_indices('/').map(|(end, _)| end).chain([key.len()]);
+            object.mode & 0o004 == 0
+                || key.ends_with(SECRET_SUFFIX)
+                || old.0.contains_key(key)
+                || !named.is_empty() && ends.any(|end| named.contains(&key[..end]))
+        };
+        for (path, digest) in sources(tree, may_matter) {
             let (key, is_readable_on_master) = (key_of(&path), !is_closed(tree, &path));
             let is_only_ruled =
                 is_readable_on_master && (!review.private_by_rule.contains(&path) || review.only_ruled.contains(&path));
@@ -94,7 +110,7 @@ impl PrivateFiles {
 }
 
 /// The files whose modes a copy may take over, with their digests.
-fn sources(tree: &TreeState) -> BTreeMap<BString, &str> {
+fn sources(tree: &TreeState, is_wanted: impl Fn(&str, &TreeObject) -> bool) -> BTreeMap<BString, &str> {
     let is_source = |key: &str| {
         key != "recipients"
             && !key.starts_with('.')
@@ -105,7 +121,7 @@ fn sources(tree: &TreeState) -> BTreeMap<BString, &str> {
     let files = tree
         .objects
         .iter()
-        .filter(|(key, object)| object.kind == ObjectKind::File && is_source(key));
+        .filter(|(key, object)| object.kind == ObjectKind::File && is_wanted(key, object) && is_source(key));
     files
         .map(|(key, object)| (path_of(key), object.digest.as_str()))
         .collect()
@@ -139,7 +155,18 @@ fn name_of(path: &BString) -> &[u8] {
 impl Review {
     /// What holds with or without staging: files whose mode has opened.
     pub fn of_modes(old: &TreeState, new: &TreeState, known: &PrivateFiles) -> Review {
-        let (before, after) = (sources(old), sources(new));
+        let changes = old.changes(new);
+        // With unchanged modes, a file that both trees have is as private as it was. A secret also depends on `recipients`.
+        let has_new_modes = changes.iter().any(|(path, _)| {
+            let objects = old.get(path).zip(new.get(path));
+            path == RECIPIENTS || objects.is_some_and(|(old, new)| old.mode != new.mode)
+        });
+        // Unless a file is added, removed or of another type, only the known ones can then have opened.
+        let has_same_files = changes
+            .iter()
+            .all(|(path, _)| old.get(path).map(|old| old.kind) == new.get(path).map(|new| new.kind));
+        let may_matter = |key: &str, _: &TreeObject| has_new_modes || !has_same_files || known.0.contains_key(key);
+        let (before, after) = (sources(old, may_matter), sources(new, may_matter));
         let is_private = |path: &BString| is_closed(old, path) || known.get(path).is_some();
         let earlier = Vec::from_iter(known.0.iter().map(|(key, file)| (path_of(key), file.digest.as_str())));
         // Git also loses the mode of a file that was renamed, copied for another class, or made a template.
@@ -168,11 +195,6 @@ impl Review {
                         && (directories.contains(directory_of(path)) || names.contains(name_of(path)))
             }
         };
-        // With unchanged modes, a file that both trees have is as private as it was. A secret also depends on `recipients`.
-        let has_new_modes = old.changes(new).iter().any(|(path, _)| {
-            let objects = old.get(path).zip(new.get(path));
-            path == RECIPIENTS || objects.is_some_and(|(old, new)| old.mode != new.mode)
-        });
         let may_have_opened = |path: &BString| has_new_modes || !before.contains_key(path) || known.has(path);
         let opened = after.iter().filter(|(path, digest)| {
             may_have_opened(path)
