@@ -10,6 +10,7 @@ mod departures;
 mod downloads;
 mod draining;
 mod io_faults;
+mod large_trees;
 pub(crate) mod namesakes;
 mod new_hosts;
 mod path_history;

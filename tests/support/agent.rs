@@ -122,3 +122,15 @@ pub fn tree(top: &Path) -> Vec<String> {
     walk(top, &mut out);
     out
 }
+
+/// Waits until no watchdog of the agent is left in this root.
+pub fn wait_for_watchdog(root: &Path) {
+    let root = format!("DSAU_ROOT={}\0", root.display());
+    let is_watchdog = |process: fs::DirEntry| {
+        let has = |file, text: &str| fs::read_to_string(process.path().join(file)).is_ok_and(|all| all.contains(text));
+        has("cmdline", "--await-confirm") && has("environ", &root)
+    };
+    crate::wait_for("the watchdog", || {
+        !fs::read_dir("/proc").unwrap().flatten().any(is_watchdog)
+    });
+}

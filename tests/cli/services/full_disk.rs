@@ -71,14 +71,7 @@ fn push_policy(client: &Client, text: &str, rules: &str) {
 /// A run that finds an unfinished revert starts a watchdog, which tries it once more. This waits for that too.
 fn run(client: &Client) -> Ran {
     let ran = super::run(client);
-    let root = format!("DSAU_ROOT={}\0", client.root().display());
-    let is_watchdog = |process: fs::DirEntry| {
-        let has = |file, text: &str| fs::read_to_string(process.path().join(file)).is_ok_and(|all| all.contains(text));
-        has("cmdline", "--await-confirm") && has("environ", &root)
-    };
-    support::wait_for("the watchdog", || {
-        !fs::read_dir("/proc").unwrap().flatten().any(is_watchdog)
-    });
+    support::agent::wait_for_watchdog(client.root());
     ran
 }
 

@@ -104,7 +104,15 @@ impl AgentRun<'_> {
     pub(super) fn plan_shortcut(&mut self) -> Result<(), EarlyExit> {
         let parts = self.parts()?;
         let options = parts.options;
-        let way = |target| trial::way(&parts.paths.state(), &options.withdraw, None, Some(target));
+        let way = |target| {
+            trial::way(
+                &parts.paths.state(),
+                &parts.state.undo(),
+                &options.withdraw,
+                None,
+                Some(target),
+            )
+        };
         if let Some(way) = options.withdraw_to.map(way).filter(|way| *way != Way::Revert)
             && let Forecast::Shortcut(shortcut) = self.forecast(way)?
         {
@@ -120,7 +128,8 @@ impl AgentRun<'_> {
         let (served, options) = (std::mem::take(&mut parts.state.trial), parts.options);
         let (paths, undo, served) = (parts.paths, parts.state.undo(), served.revision());
 
-        let way = trial::way(&paths.state(), &options.withdraw, served, options.withdraw_to);
+        undo.set_digests(parts.state.digests());
+        let way = trial::way(&paths.state(), &undo, &options.withdraw, served, options.withdraw_to);
         let mut forecast = (way != Way::Revert).then(|| self.forecast(way)).transpose()?;
         if matches!((way, &forecast), (Way::Shortcut { .. }, Some(Forecast::CannotFetch))) {
             trial::revert_update_conf(paths, &undo, &options.withdraw);

@@ -111,6 +111,7 @@ impl RunState {
             }
             Rc::new(digests)
         });
+        self.undo.set_digests(Rc::clone(digests));
         Rc::clone(digests)
     }
 

@@ -12,7 +12,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::destination::{Destination, LastSwept, PrefetchedMetadata};
 use super::options::{Compare, CopyOptions, LinkType};
-use super::source::items::{Item, join};
+use super::source::items::{Item, Items, join};
 use crate::changes::{At, Operation};
 use crate::objects::perms::DesiredPerms;
 use crate::records::ledger::Ledger;
@@ -20,6 +20,7 @@ use crate::reporting::notice::Notice;
 use crate::rules::path_text::{normalize, relative};
 use crate::run::{FileChange, Planned};
 use crate::{BytesPath, Job, Level, Outcome, Run};
+use dsau_base::sys::threads::FILES_PER_PART;
 use dsau_policy::{ClassExpr, Phase};
 use dsau_transfer::fsx::{self, Backup, Digests, Dir, EntryRef, Kind, Meta, Place, Source};
 
@@ -215,6 +216,17 @@ impl<'c> CopyContext<'c> {
             path: self.target_path(rel),
         });
         Ok(place)
+    }
+
+    /// Reads the metadata of a large tree ahead, unless that was done with its listing.
+    pub fn prefetch(&mut self, items: &Items) {
+        if let Destination::Tree(dirs, _) = &self.destination
+            && items.len() > FILES_PER_PART
+            && self.prefetched.is_empty()
+            && self.files.is_empty()
+        {
+            self.prefetched = PrefetchedMetadata::read(dirs.top(), items.len(), |number| items.at(number).rel);
+        }
     }
 
     /// The metadata of an object of the destination, from the prefetched ones where it is among them.

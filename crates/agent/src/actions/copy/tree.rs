@@ -78,6 +78,7 @@ impl Layers {
         for item in items.iter().filter(|item| item.entry.kind == Kind::Dir) {
             self.links.inspect(item.rel)?;
         }
+        self.taken.reserve(items.len());
         items.retain(|item| {
             let rel = item.rel;
             self.taken
@@ -230,6 +231,7 @@ pub(super) fn apply(
         let below_top = items.iter().skip(1);
         copy.closed_directories = below_top.filter(is_closed).map(|item| item.rel.to_owned()).collect();
     }
+    copy.prefetch(&items);
     let wanted = plan(run, &copy, &items);
     copy.prefetched = PrefetchedMetadata::default();
     if let Some(layers) = layers {

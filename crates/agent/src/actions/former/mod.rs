@@ -75,9 +75,9 @@ fn sweep(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Prom
         removal::select(&ledger, |path, entry| {
             let is_orphan =
                 || !observed.providers.contains(&entry.provider) && !outlook.may_copy(path, !entry.from.is_empty());
-            !observed.provided.contains(path)
+            (observed.unwanted.contains(path) || is_orphan())
+                && !observed.provided.contains(path)
                 && !failed.iter().any(|to| path.starts_with(to.as_path()))
-                && (observed.unwanted.contains(path) || is_orphan())
         })?
     };
     let mut earlier = ledger.progress().promised.clone();

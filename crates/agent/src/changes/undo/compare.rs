@@ -5,7 +5,7 @@ use std::io;
 use super::hex;
 use super::record::{After, FileState, ObjectChange, ObjectState, Perms, bytes};
 use crate::rules::owner;
-use dsau_transfer::fsx::{Meta, Place, digest_of};
+use dsau_transfer::fsx::{Digests, Meta, Place};
 
 /// Whether an object can be restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,8 +54,9 @@ pub fn judge_rights(change: &ObjectChange, now: Option<&Meta>) -> Verdict {
 pub const UNFINISHED: &str = "the run was interrupted while changing it";
 
 /// How an object differs from what the run left; none where it does not.
-pub fn differs(after: &After, place: &Place, meta: &Meta) -> io::Result<Option<String>> {
-    let digest = || -> io::Result<String> { Ok(hex(&digest_of(place.dir.read(place.name())?)?)) };
+pub fn differs(after: &After, place: &Place, meta: &Meta, digests: &Digests) -> io::Result<Option<String>> {
+    let digest =
+        || -> io::Result<String> { Ok(hex(&digests.of(&place.dir, place.name(), meta, &mut || Ok(()))?.digest)) };
     let content = || Some(String::from("its content was changed"));
     let (state, will) = match after {
         After::Unknown => return Ok(Some(UNFINISHED.into())),

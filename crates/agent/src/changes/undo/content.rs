@@ -9,7 +9,7 @@ use xattr::FileExt;
 
 use super::record::{FileState, Perms};
 use dsau_base::sys::at;
-use dsau_transfer::fsx::{Dir, Meta, Place, StagedFile, Wanted, place_hard_link};
+use dsau_transfer::fsx::{Digests, Dir, Meta, Place, StagedFile, Wanted, place_hard_link};
 
 /// Bytes of the largest file that is kept by a hard link. It takes this room once the file itself is gone.
 const MAX_LINKED: u64 = 64 << 20;
@@ -102,6 +102,13 @@ fn stays_as_it_is(dir: &Dir, meta: &Meta) -> io::Result<bool> {
     Ok(here.mode() & 0o022 == 0 && (here.uid() == 0 || here.uid() == meta.uid()))
 }
 
+/// The digest of saved content; `None` if it cannot be read.
+pub fn digest((run, number): (&Dir, u32), digests: &Digests) -> Option<[u8; 32]> {
+    let own = number.to_string();
+    let own = BStr::new(&own);
+    Some(digests.of(run, own, &run.meta(own).ok()?, &mut || Ok(())).ok()?.digest)
+}
+
 /// Gives saved content its old name. It is copied, so that later writes do not reach the logs; without room for that it is linked.
 pub fn restore((run, number): (&Dir, u32), was: &FileState, to: &Place) -> io::Result<()> {
     use io::ErrorKind::{QuotaExceeded, StorageFull};
@@ -137,7 +144,7 @@ fn link_back(run: &Dir, number: u32, was: &FileState, to: &Place) -> io::Result<
 }
 
 /// Stages saved content beside its old name, with owner and attributes. An error where the saved file was written to since.
-fn fresh<'d>(run: &Dir, number: u32, was: &FileState, to: &'d Dir) -> io::Result<StagedFile<'d>> {
+pub(super) fn fresh<'d>(run: &Dir, number: u32, was: &FileState, to: &'d Dir) -> io::Result<StagedFile<'d>> {
     let mut from = run.read(number.to_string().as_str().into())?;
     let meta = at::file_meta(&from)?;
     if (meta.size(), meta.mtime()) != (was.size, was.mtime()) {
@@ -157,7 +164,7 @@ fn fresh<'d>(run: &Dir, number: u32, was: &FileState, to: &'d Dir) -> io::Result
 }
 
 /// The owner is not among these: it was set before the attributes, which a new owner would clear.
-fn wanted(was: &FileState) -> Wanted {
+pub(super) fn wanted(was: &FileState) -> Wanted {
     Wanted {
         mode: was.rights.mode,
         times: Some((was.mtime(), was.mtime())),

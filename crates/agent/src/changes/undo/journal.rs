@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use super::packaged::{Adoption, PackagedFiles};
 use super::{
-    ObjectChange, ObjectState, OldContent, Restore, Restored, Scope, Undo, UndoStore, Verdict, expand, path_of,
+    ObjectChange, ObjectState, OldContent, Restore, RestoreBatch, Restored, Scope, Undo, UndoStore, Verdict, expand,
+    path_of,
 };
 use dsau_base::sys::lock;
 use dsau_transfer::fsx::Dir;
@@ -378,17 +379,25 @@ impl Journal {
         let packaged = PackagedFiles::since(&logs);
         let mut reverted = Reverted::default();
         self.0.state.borrow_mut().is_reverting = true;
-        for log in logs.iter().rev() {
-            for change in log.changes() {
-                let path = path_of(&change.path);
-                if spared.contains(&path_of(change.location())) || idle.contains(&change.path) {
+        let mut changes = Vec::from_iter(
+            logs.iter()
+                .rev()
+                .flat_map(|log| log.changes().map(move |change| (log, change))),
+        );
+        changes.retain(|(_, change)| !idle.contains(&change.path));
+        let mut rest = changes.as_slice();
+        while !rest.is_empty() {
+            let (mut batch, count) = RestoreBatch::begin(rest.iter().map(|(log, change)| log.batch_entry(change)));
+            for (log, change) in rest.split_off(..count).unwrap_or_default() {
+                if spared.contains(&path_of(change.location())) {
                     continue;
                 }
+                let path = path_of(&change.path);
                 reverted.failed.retain(|(failed, _)| *failed != path);
                 let result = match packaged.adoption(log, change) {
                     Some(Adoption::Replaced(default)) => default.restore(undo),
                     Some(Adoption::Directory | Adoption::Kept(_)) => Ok(Restored::Stays),
-                    None => log.put(change, true),
+                    None => log.put_in(&mut batch, change, true),
                 };
                 match result {
                     Ok(Restored::Back) => drop(reverted.restored.insert(path)),
@@ -396,6 +405,7 @@ impl Journal {
                     Err(error) => reverted.failed.push((path, error)),
                 }
             }
+            reverted.failed.extend(batch.finish());
         }
         self.0.state.borrow_mut().is_reverting = false;
         Ok(reverted)

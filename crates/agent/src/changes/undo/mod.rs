@@ -14,10 +14,12 @@
 //! | `retyped` | objects whose directory has become a link, or was one |
 //! | `packaged` | new objects that a package has adopted, which a revert does not remove |
 //! | `content` | saving and restoring content |
+//! | `batch` | restoring many files with few syncs: [`RestoreBatch`] |
 //! | `compare` | whether an object is as a run left it |
 //! | `describe` | the changes of a run as text and JSON |
 //! | `restore`, `command` | restoring one object: [`Restore`]; a whole run: [`undo_run`] |
 
+mod batch;
 mod command;
 mod compare;
 mod content;
@@ -41,10 +43,12 @@ use std::rc::Rc;
 
 use bstr::{BStr, BString};
 
+use dsau_transfer::fsx::Digests;
 use dsau_transfer::state::key_of;
 use log::OpenLog;
 use record::LogLine;
 
+pub use batch::RestoreBatch;
 pub use command::{Progress, Refusal, UndoError, Undone, undo_run};
 pub use compare::Verdict;
 pub use journal::{EarlyLoad, Journal, Reverted};
@@ -90,6 +94,8 @@ struct Inner {
     cause: String,
     /// The escaped paths whose content is not saved.
     secrets: BTreeSet<String>,
+    /// For comparing files with a log. Each is compared several times before it is restored.
+    digests: Rc<Digests>,
 }
 
 impl Undo {
@@ -178,6 +184,15 @@ impl Undo {
 
     pub fn set_secrets(&self, paths: BTreeSet<String>) {
         self.0.borrow_mut().secrets = paths;
+    }
+
+    /// Shares the digests of earlier runs, so that the files which they have installed need not be read.
+    pub fn set_digests(&self, digests: Rc<Digests>) {
+        self.0.borrow_mut().digests = digests;
+    }
+
+    fn digests(&self) -> Rc<Digests> {
+        Rc::clone(&self.0.borrow().digests)
     }
 
     pub fn set_limits(&self, limits: Limits) {

@@ -9,11 +9,13 @@ use std::rc::Rc;
 
 use bstr::BString;
 
+use super::batch::{BatchEntry, RestoreBatch, digest_ahead};
 use super::compare::differs;
 use super::packaged::{Adoption, PackagedFiles};
 use super::record::{After, FileState, LogLine, ObjectChange, ObjectState, OldContent, Perms, RunRecord};
 use super::{Journal, Restore, Restored, Undo, Verdict, hex, path_of};
-use dsau_transfer::fsx::{Place, digest_of};
+use dsau_base::sys::threads::{FILES_PER_PART, map_parts};
+use dsau_transfer::fsx::{Digests, Place, digest_of};
 
 const BACKUP_SUFFIX: &[u8] = b".cfsaved";
 /// The largest file that is read only because its owner has changed.
@@ -52,6 +54,21 @@ impl NetChange {
         match &self.adoption {
             Some(Adoption::Replaced(default)) => default.open().ok(),
             _ => self.log.old_content(&self.change),
+        }
+    }
+
+    /// Makes [`NetChange::old_digest`] quick for all of these.
+    pub fn digest_ahead(changes: &[NetChange], undo: &Undo) {
+        digest_ahead(
+            &Vec::from_iter(changes.iter().filter_map(NetChange::batch_entry)),
+            &undo.digests(),
+        );
+    }
+
+    pub fn old_digest(&self) -> Option<[u8; 32]> {
+        match &self.adoption {
+            Some(Adoption::Replaced(_)) => digest_of(self.old_content()?).ok(),
+            _ => self.log.old_digest(&self.change),
         }
     }
 
@@ -113,6 +130,11 @@ impl NetChange {
             && left.digest == self.digest_now()
     }
 
+    /// Whether [`NetChange::revert`] fails by itself if the verdict is against it.
+    pub fn judges_itself(&self) -> bool {
+        self.adoption.is_none() && !self.has_foreign_content
+    }
+
     pub fn verdict(&self) -> io::Result<Verdict> {
         if let Some(Adoption::Kept(package)) = &self.adoption {
             return Ok(Verdict::Changed(format!("it now belongs to package {package}")));
@@ -124,10 +146,15 @@ impl NetChange {
         })
     }
 
-    pub fn revert(&self) -> io::Result<Restored> {
+    /// `None` if it cannot be part of a batch.
+    pub fn batch_entry(&self) -> Option<BatchEntry<'_>> {
+        self.log.batch_entry(&self.change).filter(|_| self.adoption.is_none())
+    }
+
+    pub fn revert(&self, batch: &mut RestoreBatch) -> io::Result<Restored> {
         match &self.adoption {
             Some(Adoption::Replaced(default)) => default.restore(&self.undo),
-            _ => self.log.put(&self.change, self.is_own_difference()),
+            _ => self.log.put_in(batch, &self.change, self.is_own_difference()),
         }
     }
 
@@ -183,10 +210,14 @@ impl Journal {
         log.flush();
         let record = log.0.borrow().open.as_ref().map(|open| RunRecord::read(&open.dir));
         let record = record.transpose()?.unwrap_or_default();
-        for change in record.changes.iter().filter(|change| !record.is_behind_link(change)) {
-            let Ok(Some(is)) = final_state(change, ran_programs) else {
-                continue;
-            };
+        let digests = &*log.digests();
+        let missing = map_parts(record.changes.chunks(FILES_PER_PART), |changes| {
+            let changes = changes.iter().filter(|change| !record.is_behind_link(change));
+            Ok(Vec::from_iter(changes.filter_map(|change| {
+                Some((change, final_state(change, ran_programs, digests).ok()??))
+            })))
+        })?;
+        for (change, is) in missing.into_iter().flatten() {
             log.write(false, |open| {
                 let n = open.was(
                     &path_of(&change.path),
@@ -205,7 +236,7 @@ impl Journal {
 }
 
 /// The state of an object, unless the log has it already.
-fn final_state(change: &ObjectChange, may_differ: bool) -> io::Result<Option<ObjectState>> {
+fn final_state(change: &ObjectChange, may_differ: bool, digests: &Digests) -> io::Result<Option<ObjectState>> {
     let lacks_digest = matches!(&change.after, After::Is(ObjectState::File(file)) if file.digest.is_none());
     if change.rights {
         return with_digest(change);
@@ -216,7 +247,7 @@ fn final_state(change: &ObjectChange, may_differ: bool) -> io::Result<Option<Obj
     let place = Place::of(&path_of(&change.path))?;
     let meta = place.look()?;
     let is_recorded = match &meta {
-        Some(meta) => !lacks_digest && differs(&change.after, &place, meta)?.is_none(),
+        Some(meta) => !lacks_digest && differs(&change.after, &place, meta, digests)?.is_none(),
         None => change.after == After::Is(ObjectState::Nothing),
     };
     if is_recorded {

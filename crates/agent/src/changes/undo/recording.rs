@@ -4,6 +4,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use bstr::BStr;
 
@@ -294,6 +295,7 @@ impl Undo {
             .iter()
             .filter(concerns)
             .filter_map(|journal| journal.log_for(path, &inner.cause));
+        let logs = logs.inspect(|log| log.set_digests(Rc::clone(&inner.digests)));
         logs.map(|log| (log.clone(), record(&log))).collect()
     }
 

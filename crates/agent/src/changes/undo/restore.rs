@@ -9,11 +9,12 @@ use std::path::Path;
 
 use bstr::{BStr, BString, ByteSlice};
 
+use super::batch::{BatchEntry, RestoreBatch};
 use super::compare::{Verdict, differs, judge_rights};
 use super::record::{After, FileState, ObjectChange, ObjectState, OldContent, Perms, RunRecord, bytes};
 use super::{Undo, UndoStore, content, path_of};
 use dsau_base::sys::at;
-use dsau_transfer::fsx::{Dir, Meta, Place, digest_of, make_dir, place_symlink};
+use dsau_transfer::fsx::{Dir, Meta, Place, make_dir, place_symlink};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restored {
@@ -74,6 +75,14 @@ impl Restore {
         self.dir.read(number.to_string().as_str().into()).ok()
     }
 
+    /// The digest of that content.
+    pub(super) fn old_digest(&self, change: &ObjectChange) -> Option<[u8; 32]> {
+        let OldContent::Content(number) = change.keep else {
+            return None;
+        };
+        content::digest((&self.dir, number), &self.undo.digests())
+    }
+
     /// Compares only, changes nothing.
     pub fn look(&self, change: &ObjectChange) -> io::Result<Verdict> {
         match place_of(&self.record, change)? {
@@ -88,6 +97,15 @@ impl Restore {
 
     /// Restores an object. With `force` also one that somebody changed since.
     pub fn put(&self, change: &ObjectChange, force: bool) -> io::Result<Restored> {
+        self.put_in(&mut RestoreBatch::default(), change, force)
+    }
+
+    /// `None` if the change cannot be part of a batch.
+    pub(super) fn batch_entry<'a>(&'a self, change: &'a ObjectChange) -> Option<BatchEntry<'a>> {
+        BatchEntry::of(&self.dir, change).filter(|_| !self.record.is_behind_link(change))
+    }
+
+    pub(super) fn put_in(&self, batch: &mut RestoreBatch, change: &ObjectChange, force: bool) -> io::Result<Restored> {
         let Some(place) = place_of(&self.record, change)? else {
             return match change.was {
                 ObjectState::Nothing => Ok(Restored::Already),
@@ -110,14 +128,20 @@ impl Restore {
         let begun = self.undo.record_replacement(&place.dir, place.name(), &place.path);
         let done = begun
             .check()
-            .and_then(|()| self.put_object(change, &place, now.as_ref()));
+            .and_then(|()| self.put_object(batch, change, &place, now.as_ref()));
         self.undo.finish(&begun, &place.dir, place.name(), None);
         let done = done?;
-        place.dir.sync()?;
+        batch.sync(&place)?;
         Ok(done)
     }
 
-    fn put_object(&self, change: &ObjectChange, place: &Place, now: Option<&Meta>) -> io::Result<Restored> {
+    fn put_object(
+        &self,
+        batch: &mut RestoreBatch,
+        change: &ObjectChange,
+        place: &Place,
+        now: Option<&Meta>,
+    ) -> io::Result<Restored> {
         let (dir, name) = (&place.dir, place.name());
         let in_the_way = now.is_some_and(Meta::is_dir);
         let needs_name = matches!(change.was, ObjectState::File(_) | ObjectState::Link { .. })
@@ -140,7 +164,7 @@ impl Restore {
                 let OldContent::Content(number) = change.keep else {
                     return Err(io::Error::other("its content was not saved"));
                 };
-                content::restore((&self.dir, number), plain, place)?;
+                batch.restore((&self.dir, number), plain, place, &self.undo.digests())?;
             }
             ObjectState::Link { target, rights } => {
                 place_symlink(dir, name, bytes(target).as_bstr())?;
@@ -223,7 +247,7 @@ impl Restore {
         if self.is_as_before(change, place, meta)? {
             return Ok(Verdict::Already);
         }
-        if let Some(how) = differs(&change.after, place, meta)?
+        if let Some(how) = differs(&change.after, place, meta, &self.undo.digests())?
             && !self.is_half_back(change, place, meta)?
         {
             return Ok(Verdict::Changed(how));
@@ -309,7 +333,7 @@ impl Restore {
                 let alike = (now.size, now.rights) == (plain.size, plain.rights);
                 let (device, inode, mtime, _) = plain.stamp;
                 let same = (now.stamp.0, now.stamp.1, now.stamp.2) == (device, inode, mtime);
-                alike && (same || self.has_kept_content(change, place)?)
+                alike && (same || self.has_kept_content(change, place, meta)?)
             }
             // A directory that was renamed counts as restored only when there is nothing left to rename.
             ObjectState::Dir(rights) => {
@@ -327,11 +351,16 @@ impl Restore {
         })
     }
 
-    fn has_kept_content(&self, change: &ObjectChange, place: &Place) -> io::Result<bool> {
-        let Some(kept) = self.old_content(change) else {
+    fn has_kept_content(&self, change: &ObjectChange, place: &Place, meta: &Meta) -> io::Result<bool> {
+        let Some(kept) = self.old_digest(change) else {
             return Ok(false);
         };
-        Ok(digest_of(kept)? == digest_of(place.dir.read(place.name())?)?)
+        Ok(kept
+            == self
+                .undo
+                .digests()
+                .of(&place.dir, place.name(), meta, &mut || Ok(()))?
+                .digest)
     }
 }
 

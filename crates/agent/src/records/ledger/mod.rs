@@ -2,6 +2,7 @@
 
 mod progress;
 
+use std::borrow::Cow;
 use std::cell::{RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::records::leftovers::{self, Leftover};
 use dsau_transfer::fsx::{self, Dir, Meta};
-use dsau_transfer::state::{Durability, Store, key_of};
+use dsau_transfer::state::{Durability, Store, Version, key_of};
 pub use progress::{Progress, Promised};
 
 /// In the state directory. A generation saves it, and its withdrawal restores it.
@@ -101,11 +102,11 @@ fn key(path: &Path) -> String {
     key_of(path.as_os_str().as_bytes())
 }
 
-fn path_of(key: &str) -> PathBuf {
+fn path_of(key: &str) -> Cow<'_, Path> {
     if key.contains('\\') {
-        Vec::unescape_bytes(key).to_path_lossy().into()
+        Vec::unescape_bytes(key).to_path_lossy().into_owned().into()
     } else {
-        key.into()
+        Path::new(key).into()
     }
 }
 
@@ -133,6 +134,8 @@ impl Observed {
 #[derive(Default)]
 struct Loaded {
     entries: Entries,
+    /// That of the file as long as it differs from `entries` only in `changed`.
+    version: Option<Version>,
     /// Only these are written, because a method or an agent with `-K` may change others meanwhile.
     changed: BTreeSet<String>,
     /// The files of version 0.4 that were merged.
@@ -165,8 +168,11 @@ impl Ledger {
     fn loaded(&self) -> io::Result<RefMut<'_, Loaded>> {
         let mut loaded = self.loaded.borrow_mut();
         if loaded.is_none() {
+            let version = self.store.version(ENTRIES);
+            let (entries, damage) = self.store.read(ENTRIES)?;
             let mut new = Loaded {
-                entries: self.store.read(ENTRIES)?.0,
+                entries,
+                version: version.filter(|_| damage.is_none()),
                 ..Loaded::default()
             };
             let names = self.dir().read_dir().into_iter().flatten().flatten();
@@ -191,6 +197,11 @@ impl Ledger {
         Ok(self.loaded()?.entries.get(&key(path)).cloned())
     }
 
+    /// Whether a path has an entry that passes a test. Unlike [`Ledger::get`], it copies nothing.
+    pub fn has(&self, path: &Path, test: impl FnOnce(&Copied) -> bool) -> io::Result<bool> {
+        Ok(self.loaded()?.entries.get(&key(path)).is_some_and(test))
+    }
+
     /// Returns whether that is a change.
     pub fn set(&self, path: &Path, entry: Option<Copied>) -> io::Result<bool> {
         Ok(self.loaded()?.set(key(path), entry))
@@ -201,7 +212,7 @@ impl Ledger {
         let loaded = self.loaded()?;
         let all = loaded.entries.iter().rev().map(|(key, entry)| (path_of(key), entry));
         let wanted = all.filter(|(path, entry)| is_wanted(path, entry));
-        Ok(wanted.map(|(path, entry)| (path, entry.clone())).collect())
+        Ok(wanted.map(|(path, entry)| (path.into_owned(), entry.clone())).collect())
     }
 
     pub fn progress(&self) -> RefMut<'_, Progress> {
@@ -225,14 +236,19 @@ impl Ledger {
             return Ok(());
         };
         let store = Store::open(self.dir())?;
-        store.update(ENTRIES, |stored: &mut Entries| {
-            for key in &loaded.changed {
-                match loaded.entries.get(key) {
-                    Some(entry) => stored.insert(key.clone(), entry.clone()),
-                    None => stored.remove(key),
-                };
-            }
-        })?;
+        if let Some(version) = loaded.version {
+            loaded.version = store.put_over(ENTRIES, version, &loaded.entries)?;
+        }
+        if loaded.version.is_none() {
+            store.update(ENTRIES, |stored: &mut Entries| {
+                for key in &loaded.changed {
+                    match loaded.entries.get(key) {
+                        Some(entry) => stored.insert(key.clone(), entry.clone()),
+                        None => stored.remove(key),
+                    };
+                }
+            })?;
+        }
         loaded.changed.clear();
         loaded.imported.drain(..).try_for_each(|name| store.remove(&name))
     }
@@ -317,4 +333,25 @@ pub fn dismiss_leftovers(state: &Path) -> io::Result<Vec<Leftover>> {
     ledger.save()?;
     leftovers::forget_not_undone(state, &all)?;
     Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_of_another_agent_are_kept() {
+        let state = tempfile::tempdir().unwrap();
+        let add = |ledger: &Ledger, path: &str| {
+            ledger.set(Path::new(path), Some(Copied::default())).unwrap();
+            ledger.save().unwrap();
+        };
+        let ledger = Ledger::of(state.path());
+        add(&Ledger::of(state.path()), "/a");
+        add(&ledger, "/b");
+        add(&Ledger::of(state.path()), "/c");
+        add(&ledger, "/d");
+        add(&ledger, "/e");
+        assert_eq!(Ledger::of(state.path()).select(|_, _| true).unwrap().len(), 5);
+    }
 }

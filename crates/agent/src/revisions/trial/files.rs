@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 
-use crate::changes::undo::{NetChange, ObjectState, Restored, Scope, Verdict};
+use crate::changes::undo::{NetChange, ObjectState, RestoreBatch, Restored, Scope, Verdict};
 use crate::records::leftovers::Remnant;
 use crate::reporting::event::ChangeKind;
 use dsau_base::sys::Paths;
@@ -104,8 +104,14 @@ impl RevertedFiles {
         let mut pending: Vec<Pending> = changes.into_iter().map(|change| (change, None)).collect();
         loop {
             let count = pending.len();
-            for (change, _) in std::mem::take(&mut pending) {
-                pending.extend(self.revert(paths, change));
+            let mut rest = std::mem::take(&mut pending).into_iter();
+            while !rest.as_slice().is_empty() {
+                let (mut batch, length) =
+                    RestoreBatch::begin(rest.as_slice().iter().map(|(change, _)| change.batch_entry()));
+                for (change, _) in rest.by_ref().take(length) {
+                    pending.extend(self.revert(paths, change, &mut batch));
+                }
+                self.postponed.extend(batch.finish());
             }
             if pending.len() == count {
                 return pending;
@@ -113,10 +119,20 @@ impl RevertedFiles {
         }
     }
 
-    fn revert(&mut self, paths: &Paths, change: NetChange) -> Option<Pending> {
+    fn revert(&mut self, paths: &Paths, change: NetChange, batch: &mut RestoreBatch) -> Option<Pending> {
         let path = change.path();
         self.postponed.remove(&path);
-        let why = match obstacle(&change).map_or_else(|| Ok(change.revert()), Err) {
+        let result = if change.judges_itself() {
+            let result = change.revert(batch);
+            result
+                .as_ref()
+                .err()
+                .and_then(|_| obstacle(&change))
+                .map_or(Ok(result), Err)
+        } else {
+            obstacle(&change).map_or_else(|| Ok(change.revert(batch)), Err)
+        };
+        let why = match result {
             Err(why) => Some(why),
             Ok(Err(error)) if is_transient(&error) => {
                 let why = error.to_string();

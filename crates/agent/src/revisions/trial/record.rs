@@ -192,6 +192,9 @@ impl Record {
     /// Whether it adds no more to an implied record than that a run has ended without a failure. Without that, the next run counts as
     /// the first one, and a revert is the same.
     pub fn only_completes(&self, earlier: &Record, journaled: &BTreeSet<PathBuf>) -> bool {
+        if !earlier.is_implied() {
+            return false;
+        }
         let implied = &earlier.classes | &classes_of(journaled);
         let completed = Record {
             is_applied: true,
@@ -203,7 +206,7 @@ impl Record {
             classes: &self.classes & &implied,
             ..earlier.clone()
         };
-        earlier.is_implied() && *self == completed
+        *self == completed
     }
 
     /// Whether it has the same steps to take back or to list as another. Files are in the journal.

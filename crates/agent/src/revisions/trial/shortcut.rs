@@ -22,7 +22,7 @@ use crate::records::ledger::Ledger;
 use crate::records::leftovers::{self, Remnant};
 use crate::services::Watch;
 use dsau_base::sys::Paths;
-use dsau_transfer::fsx::{Revision, digest_of};
+use dsau_transfer::fsx::Revision;
 
 /// What the rules of a dry run have promised.
 #[derive(Debug, Default)]
@@ -48,7 +48,7 @@ pub enum Way {
 }
 
 /// Whether a generation has replaced a copied file that was not as the copy had left it.
-fn has_repaired_drift(generations: &Generations, generation: &Generation) -> bool {
+fn has_repaired_drift(generations: &Generations, generation: &Generation, undo: &Undo) -> bool {
     let saved = Ledger::of(&generations.dir_of(generation));
     let is_drift = |change: &NetChange| {
         let entry = saved
@@ -59,22 +59,18 @@ fn has_repaired_drift(generations: &Generations, generation: &Generation) -> boo
         entry.is_some_and(|entry| match change.was() {
             ObjectState::Nothing => true,
             ObjectState::File(_) if !change.is_of_permissions() => {
-                let digest = change.old_content().and_then(|old| digest_of(old).ok());
-                digest.is_some_and(|digest| !entry.is_newest(&digest))
+                change.old_digest().is_some_and(|digest| !entry.is_newest(&digest))
             }
             _ => false,
         })
     };
-    generations
-        .journal(generation)
-        .net_changes(&Undo::default())
-        .unwrap_or_default()
-        .iter()
-        .any(is_drift)
+    let changes = generations.journal(generation).net_changes(undo).unwrap_or_default();
+    NetChange::digest_ahead(&changes, undo);
+    changes.iter().any(is_drift)
 }
 
 /// `target` is the generation that takes the place of the withdrawn ones, if the master has named it and has not `served` it yet.
-pub fn way(state: &Path, withdrawn: &[u64], served: Option<&Revision>, target: Option<u64>) -> Way {
+pub fn way(state: &Path, undo: &Undo, withdrawn: &[u64], served: Option<&Revision>, target: Option<u64>) -> Way {
     let generations = Generations::of(state);
     let before = generations.peek();
     let count = before.clone().mark(withdrawn, served);
@@ -93,7 +89,7 @@ pub fn way(state: &Path, withdrawn: &[u64], served: Option<&Revision>, target: O
         Some(below) if next.is_none_or(|next| below.is(next)) => {
             let has_drift = marked
                 .iter()
-                .any(|generation| has_repaired_drift(&generations, generation));
+                .any(|generation| has_repaired_drift(&generations, generation, undo));
             if has_drift { Way::PreferShortcut } else { Way::Revert }
         }
         _ => Way::Shortcut {

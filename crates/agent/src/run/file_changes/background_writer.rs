@@ -1,4 +1,4 @@
-//! A thread that writes small new files while the next ones arrive. They get temporary names; the caller renames them. When the
+//! A thread that writes small files while the next ones arrive. They get temporary names; the caller renames them. When the
 //! queue of the thread is full, the caller writes files itself.
 
 use std::io;

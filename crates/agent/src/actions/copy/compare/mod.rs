@@ -109,7 +109,12 @@ fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, items: 
     };
     let (dir, name) = (&place.dir, place.name());
     let desired = copy.desired_perms(&item.entry);
-    match copy.look(item.rel, dir, name)? {
+    let found = match copy.look(item.rel, dir, name)? {
+        // Since it was prefetched, this copy may have made it by a path that leads through a link.
+        _ if !copy.followed.is_empty() => copy.files.look(dir, name, &place.path)?,
+        found => found,
+    };
+    match found {
         // The mode of a directory such as /etc must not be taken from the master.
         Some(meta) if meta.is_dir() && copy.options.class_dirs => Ok(Directory::Open),
         Some(meta) if meta.is_dir() => {

@@ -11,7 +11,8 @@ use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use dsau_transfer::fsx::{Dir, Kind, Manifest, Meta, Place};
+use dsau_base::sys::threads::{FILES_PER_PART, map_parts};
+use dsau_transfer::fsx::{Dir, Manifest, Meta, Place, split_name};
 
 /// The destination of a copy.
 pub(super) enum Destination {
@@ -121,7 +122,7 @@ pub(super) struct EarlyTop {
     pub dir: Dir,
 }
 
-/// Metadata of the destination, read while the source still checks its own tree.
+/// Metadata of the destination, read ahead of the comparison; if possible while the source still checks its own tree.
 #[derive(Default)]
 pub(super) struct PrefetchedMetadata {
     /// For each object: the length of its path (2 bytes) and of its metadata (1), the path, and the packed metadata if it exists.
@@ -141,48 +142,55 @@ impl EarlyTop {
 
     /// Reads the metadata of everything that the source had the last time.
     pub fn prefetch(&self, entries: &Manifest) -> PrefetchedMetadata {
-        let Ok(top) = self.dir.try_clone() else {
-            return PrefetchedMetadata::default();
-        };
-        let dirs = OpenDirs::new(top);
-        // Packed metadata is usually smaller than an entry, so this does not grow. Pages that are never written cost nothing.
-        let mut bytes = Vec::with_capacity(entries.as_bytes().len());
-        let mut missing: Option<&BStr> = None;
-        for entry in entries.iter() {
-            let path = entry.path;
-            let below = |top: &BStr| {
-                path.strip_prefix(top.as_bytes())
-                    .is_some_and(|rest| rest.starts_with(b"/"))
-            };
-            if path.is_empty() || missing.is_some_and(below) {
-                continue;
-            }
-            let meta = dirs.parent_of(path).and_then(|(dir, name)| dir.look(name));
-            let Ok(meta) = meta else { continue };
-            if entry.kind == Kind::Dir && !meta.is_some_and(|meta| meta.is_dir()) {
-                missing = Some(path);
-            }
-            let start = bytes.len();
-            let [low, high] = (path.len() as u16).to_le_bytes();
-            bytes.extend_from_slice(&[low, high, 0]);
-            bytes.extend_from_slice(path);
-            let packed = bytes.len();
-            meta.inspect(|meta| meta.pack(&mut bytes));
-            let Ok(size) = u8::try_from(bytes.len() - packed) else {
-                bytes.truncate(start);
-                break;
-            };
-            bytes[start + 2] = size;
-        }
-        PrefetchedMetadata {
-            bytes,
-            top: self.dir.self_meta().ok(),
-            at: Cell::new(0),
-        }
+        PrefetchedMetadata::read(&self.dir, entries.len(), |number| entries.at(number).path)
     }
 }
 
+/// A part of [`PrefetchedMetadata::bytes`]. It lacks the objects whose directories cannot be opened without following a link.
+fn read_part<'p>(top: &Dir, paths: impl Iterator<Item = &'p BStr>) -> io::Result<Vec<u8>> {
+    let (dirs, mut bytes) = (OpenDirs::new(top.try_clone()?), Vec::new());
+    let mut closed = None;
+    for path in paths.filter(|path| !path.is_empty()) {
+        let parent = Some(split_name(path).0);
+        if parent == closed {
+            continue;
+        }
+        let Ok(meta) = dirs.parent_of(path).and_then(|(dir, name)| dir.look(name)) else {
+            closed = parent;
+            continue;
+        };
+        let start = bytes.len();
+        let [low, high] = (path.len() as u16).to_le_bytes();
+        bytes.extend_from_slice(&[low, high, 0]);
+        bytes.extend_from_slice(path);
+        let packed = bytes.len();
+        meta.inspect(|meta| meta.pack(&mut bytes));
+        match u8::try_from(bytes.len() - packed) {
+            Ok(size) => bytes[start + 2] = size,
+            Err(_) => bytes.truncate(start),
+        }
+    }
+    bytes.shrink_to_fit();
+    Ok(bytes)
+}
+
 impl PrefetchedMetadata {
+    /// Reads that of `count` objects below a directory, on several threads.
+    pub fn read<'p>(top: &Dir, count: usize, path_of: impl Fn(usize) -> &'p BStr + Sync) -> Self {
+        let parts = map_parts((0..count).step_by(FILES_PER_PART), |first| {
+            read_part(top, (*first..count).take(FILES_PER_PART).map(&path_of))
+        });
+        PrefetchedMetadata {
+            bytes: parts.unwrap_or_default().concat(),
+            top: top.self_meta().ok(),
+            at: Cell::new(0),
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
+    }
+
     /// The metadata of an object. Objects must be asked for in the order of the manifest. `None`: it was not read.
     pub fn of(&self, rel: &BStr) -> Option<Option<Meta>> {
         /// The manifest may have changed meanwhile, so a few objects are skipped to find one.
@@ -206,6 +214,7 @@ impl PrefetchedMetadata {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dsau_transfer::fsx::Kind;
     use std::fs;
 
     #[test]

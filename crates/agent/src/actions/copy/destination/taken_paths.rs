@@ -1,8 +1,11 @@
 //! The paths for which a more specific directory of `classdirs=true` has already provided a file or directory.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 
 use bstr::{BStr, BString, ByteSlice};
+
+use dsau_transfer::fsx::split_name;
 
 /// By the path below the destination, without the links that are followed.
 #[derive(Debug, Default)]
@@ -10,9 +13,15 @@ pub struct TakenPaths {
     is_dir: HashMap<BString, bool>,
     /// The golden paths that lead through such a link.
     aliases: HashMap<BString, BString>,
+    /// The directory of the last path that was not covered. Most paths are in the same one.
+    uncovered: BString,
 }
 
 impl TakenPaths {
+    pub fn reserve(&mut self, paths: usize) {
+        self.is_dir.reserve(paths);
+    }
+
     /// The golden path that provides a path.
     pub fn provider<'a>(&'a self, real: &'a BStr) -> Option<&'a BStr> {
         let golden = self.aliases.get(real).map_or(real, |rel| rel.as_bstr());
@@ -21,6 +30,7 @@ impl TakenPaths {
 
     /// Keeps less specific directories away from a path, and from all below it, because its source could not be read.
     pub fn block(&mut self, real: &[u8]) {
+        self.uncovered.clear();
         self.is_dir.insert(real.into(), false);
     }
 
@@ -37,13 +47,16 @@ impl TakenPaths {
 
     /// Whether the object with the golden path `rel` is to be copied. If so, its path is taken from then on.
     pub fn take(&mut self, rel: &BStr, real: &BStr, is_dir: bool) -> bool {
-        if self.is_covered(real) || rel != real && self.is_covered(rel) {
+        let parent = split_name(real).0;
+        if parent != self.uncovered && self.is_covered(real) || rel != real && self.is_covered(rel) {
             return false;
         }
-        if let Some(taken_as_dir) = self.is_dir.get(real) {
-            return *taken_as_dir && is_dir;
-        }
-        self.is_dir.insert(real.into(), is_dir);
+        self.uncovered.clear();
+        self.uncovered.extend_from_slice(parent);
+        match self.is_dir.entry(real.into()) {
+            Entry::Occupied(taken_as_dir) => return *taken_as_dir.get() && is_dir,
+            Entry::Vacant(free) => free.insert(is_dir),
+        };
         if rel != real {
             self.aliases.insert(real.into(), rel.into());
         }

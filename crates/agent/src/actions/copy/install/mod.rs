@@ -28,7 +28,7 @@ use dsau_transfer::fsx::{
 };
 use dsau_transfer::sync::is_disconnect;
 
-/// New files up to this many bytes are written by another thread while the next ones arrive.
+/// Files up to this many bytes are written by another thread while the next ones arrive.
 const BACKGROUND_LIMIT: u64 = 64 * 1024;
 
 /// Fetches everything that is wanted, in one stream for each root, and installs it.
@@ -186,8 +186,10 @@ fn stage(
     let mode = wanted.mode;
     let is_verified = copy.is_verified && item.entry.digest.is_some() && !copy.reports_digests(run, item);
     let is_large = copy.is_verified && item.entry.size >= LARGE;
-    let in_background =
-        is_verified && wanted.fresh && wanted.attribute.is_none() && item.entry.size <= BACKGROUND_LIMIT;
+    let in_background = is_verified
+        && old.is_none_or(|old| old.is_file())
+        && wanted.attribute.is_none()
+        && item.entry.size <= BACKGROUND_LIMIT;
     let received =
         if in_background && copy.options.validate.is_none() && !copy.shows_diff(run, item) && !batch.is_policy() {
             let mut content = Vec::with_capacity(item.entry.size as usize + 1);

@@ -5,7 +5,7 @@ use std::io;
 use crate::actions::copy::context::CopyContext;
 use crate::actions::copy::source::class_paths;
 use crate::actions::copy::source::items::{Item, Items};
-use crate::records::ledger::{OF_ELEMENTS, provider_of};
+use crate::records::ledger::{Copied, OF_ELEMENTS, provider_of};
 use crate::{BytesPath, Job, Run};
 use dsau_policy::{Phase, Rule};
 use dsau_transfer::fsx::{Kind, Revision};
@@ -72,9 +72,25 @@ impl Provider {
                 && (!item.rel.is_empty() || item.entry.kind != Kind::Dir)
                 && !refused.iter().any(|top| item.rel.as_path().starts_with(top.as_path()))
         };
+        if self.revision.is_some() {
+            ledger.observed.borrow_mut().provided.reserve(items.len());
+        }
         let mut has_changed = false;
         for item in items.iter().filter(is_recorded) {
             let (path, is_new) = (copy.target_path(item.rel), created.get(item.number) == Some(&true));
+            let is_as_recorded = |old: &Copied| {
+                (&old.provider, &old.from, old.is_dir, old.is_member) == (&self.name, &from, false, item.is_member())
+                    && item.entry.digest.is_some_and(|digest| old.is_newest(&digest))
+            };
+            // Most files of a new revision are those of the one before.
+            if self.revision.is_some()
+                && item.entry.kind == Kind::File
+                && !is_new
+                && ledger.has(&path, is_as_recorded)?
+            {
+                ledger.observed.borrow_mut().provided.insert(path);
+                continue;
+            }
             let old = ledger.get(&path)?;
             let digest = match item.entry.kind {
                 Kind::File => item.entry.digest,
