@@ -22,7 +22,8 @@ for i in range(files):
     os.makedirs(d, exist_ok=True)
     with open(f"{d}/f{i:05}", "wb") as f:
         for _ in range(0, size, 1 << 20):
-            f.write(os.urandom(min(size, 1 << 20)))
+            # One of many random files would begin like a broken script, which a push refuses.
+            f.write(b"x" + os.urandom(min(size, 1 << 20) - 1))
 """
 
 # Runs a command in a host; the clock starts inside, so that entering costs nothing.
