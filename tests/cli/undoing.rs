@@ -403,3 +403,23 @@ fn what_a_script_made_of_an_edited_file_comes_back_and_one_that_changes_nothing_
     assert_eq!(lab.read("f"), "one\n");
     assert_eq!(fs::metadata(lab.w().join("f")).unwrap().mode() & 0o777, 0o640);
 }
+
+#[test]
+fn restored_file_inherits_no_access_list() {
+    testkit::needs!("setfacl");
+    let lab = filled();
+    let acl = |program: &str, args: &[&str]| {
+        let output = std::process::Command::new(program)
+            .args(args)
+            .current_dir(lab.w())
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    acl("setfacl", &["-dm", "u:34:rwx", "tree"]);
+    let before = acl("getfacl", &["tree/f"]);
+    lab.run(&["-K"]);
+    assert_eq!(lab.run(&["--undo", "1"]).status, 0);
+    assert_eq!(acl("getfacl", &["tree/f"]), before);
+}

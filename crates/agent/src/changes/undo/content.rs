@@ -159,6 +159,8 @@ pub(super) fn fresh<'d>(run: &Dir, number: u32, was: &FileState, to: &'d Dir) ->
     if root {
         at::file_chown(fresh.file(), Some(was.rights.uid), Some(was.rights.gid))?;
     }
+    // It may have inherited an access list from its directory. Most files have none to remove.
+    let _ = fresh.file().remove_xattr("system.posix_acl_access");
     copy_xattrs(&from, fresh.file())?;
     Ok(fresh)
 }
