@@ -98,6 +98,41 @@ fn drift_is_repaired_and_a_rollback_is_exact() {
 }
 
 #[test]
+fn old_files_of_the_working_tree_are_restored_with_little_room() {
+    if !power::isolate() {
+        return;
+    }
+    let site = Site::staged(1);
+    let top = site.path("master_files/all/app");
+    fs::create_dir(&top).unwrap();
+    Command::new("mount")
+        .args(["-t", "tmpfs", "-o", "size=1m,mode=755", "app"])
+        .arg(&top)
+        .assert()
+        .success();
+    let paths = ["a", "m/x", "z"].map(|name| format!("master_files/all/app/{name}"));
+    for size in [1, 200 << 10] {
+        for version in ["1", "2"] {
+            for path in &paths {
+                site.write(path, &version.repeat(size));
+                fs::File::open(site.path(path))
+                    .unwrap()
+                    .set_modified(std::time::UNIX_EPOCH)
+                    .unwrap();
+            }
+            site.cfrun(&[]).success();
+        }
+        site.cfrun(&["--rollback"]).success();
+        assert!(
+            paths
+                .iter()
+                .all(|path| fs::read_to_string(site.path(path)).unwrap() == "1".repeat(size))
+        );
+    }
+    Command::new("umount").arg(&top).assert().success();
+}
+
+#[test]
 fn revert_survives_a_power_cut() {
     if !power::isolate() {
         return;

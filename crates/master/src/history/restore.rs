@@ -116,7 +116,13 @@ pub(super) fn restore(
     while !rest.is_empty() {
         let batch;
         (batch, rest) = rest.split_at(batch_len(rest.iter().map(|(path, object)| (*path, object.size))));
-        put_files(&top, batch, contents)?;
+        match put_files(&top, batch, contents) {
+            // One by one, each file frees the room for the next.
+            Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {
+                batch.chunks(1).try_for_each(|file| put_files(&top, file, contents))?;
+            }
+            result => result?,
+        }
     }
     Ok(changes.into_iter().map(|(path, _)| path).collect())
 }

@@ -1,5 +1,6 @@
 //! Many new files that are written on several threads and synced together, before the first one replaces anything.
 
+use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -80,10 +81,14 @@ pub fn make_ready<T: Sync>(
 ) -> io::Result<Vec<ReadyFile>> {
     // By directory: two threads in the same one would wait for its lock.
     let groups = files.chunk_by(|one, next| split_name(one.0).0 == split_name(next.0).0);
-    let written = map_parts(groups, |group| {
+    let mut seen = HashSet::new();
+    let groups = groups.map(|group| (group, seen.insert(split_name(group[0].0).0)));
+    let written = map_parts(groups, |(group, is_first_visit)| {
         let dir = Arc::new(open(split_name(group[0].0).0)?);
-        // What a killed process has left is only litter.
-        let _ = sweep(&dir);
+        if *is_first_visit {
+            // What a killed process has left is only litter.
+            let _ = sweep(&dir);
+        }
         let mut ready = Vec::new();
         for (path, file) in *group {
             let (staged, wanted) = write(file, &dir)?;

@@ -111,13 +111,14 @@ pub fn sweep(dir: &Dir) -> io::Result<usize> {
             continue;
         };
         let Some(meta) = dir.look(name.as_ref())? else { continue };
-        if at::process_exists(pid) && !older(&meta, OLD) {
+        // Not by mtime: a file that waits for its batch may already have that of its source.
+        if at::process_exists(pid) && !older(meta.ctime(), OLD) {
             continue;
         }
         if !is_free(dir, &name, &meta) {
             continue;
         }
-        let Some(mark) = part.filter(|_| meta.is_file() && meta.size() >= LARGE && !older(&meta, KEEP)) else {
+        let Some(mark) = part.filter(|_| meta.is_file() && meta.size() >= LARGE && !older(meta.mtime(), KEEP)) else {
             gone(&name);
             continue;
         };
@@ -133,8 +134,8 @@ pub fn sweep(dir: &Dir) -> io::Result<usize> {
     Ok(count)
 }
 
-fn older(meta: &Meta, than: Duration) -> bool {
-    let age = clock::now() - meta.mtime();
+fn older(time: i128, than: Duration) -> bool {
+    let age = clock::now() - time;
     age > i128::try_from(than.as_nanos()).unwrap_or(i128::MAX)
 }
 
@@ -222,7 +223,10 @@ mod tests {
         // Linux has no process number above 2^22.
         let dead = format!("{PREFIX}4194305-0123456789abcdef");
         fs::write(top.path().join(&dead), "half").unwrap();
-        let (alive, _file) = create(&dir).unwrap();
+        // It is complete and closed, and has the time of its source.
+        let (alive, file) = create(&dir).unwrap();
+        file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        drop(file);
         let foreign = format!("{PREFIX}notes");
         fs::write(top.path().join(&foreign), "a user's own").unwrap();
         assert_eq!(sweep(&dir).unwrap(), 1);
