@@ -24,7 +24,7 @@ use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
 use crate::configuration::Configuration;
-use crate::engine::{Engine, EngineError, EngineState, LocalRunner};
+use crate::engine::{Engine, EngineError, EngineState, LocalRunner, RecentState};
 use crate::history::{Observation, Recorder};
 use crate::model::{DependencyLocation, PackageConfig};
 use crate::node::fetch_history;
@@ -187,6 +187,7 @@ impl<'a> Start<'a> {
         configuration: &Configuration,
         agent: impl FnOnce() -> Result<(), Refusal>,
         recorder: &Recorder<'_>,
+        state: &RecentState,
     ) -> Result<(), Refusal> {
         // A new DC repeats a start that is in progress.
         self.await_previous_worker();
@@ -195,7 +196,7 @@ impl<'a> Start<'a> {
         std::thread::scope(|scope| {
             // Without the file, a later halt could not cancel this process.
             let written = self.write(false, None);
-            let before = Observation::now(recorder);
+            let before = Observation::with(recorder, state);
             if let (Ok(()), Some(package)) = (written, package) {
                 scope.spawn(move || self.watch(configuration, package, &finished));
                 self.await_dependencies(package);

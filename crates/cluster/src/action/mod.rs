@@ -5,6 +5,7 @@ mod background;
 
 use crate::configuration::Configuration;
 use crate::control;
+use crate::engine::RecentState;
 use crate::history::{Observation, Recorder};
 use crate::package::{ClusterChecks, Parameters, Refusal};
 use background::Start;
@@ -13,8 +14,11 @@ use dsau_base::sys::Paths;
 /// Runs an OCF action; `agent` does the action itself.
 pub fn run(
     action: &str,
-    parameters: &Parameters,
-    paths: &Paths,
+    Checks {
+        parameters,
+        paths,
+        state,
+    }: &Checks<'_>,
     agent: impl FnOnce() -> Result<(), Refusal>,
 ) -> Result<(), Refusal> {
     let start = Start::new(parameters, paths);
@@ -45,7 +49,7 @@ pub fn run(
     if !background::is_worker() {
         return start.spawn_worker();
     }
-    start.work(&configuration, agent, &recorder)
+    start.work(&configuration, agent, &recorder, state)
 }
 
 fn reason(result: &Result<(), Refusal>) -> Option<&str> {
@@ -63,15 +67,16 @@ pub fn record_restart(parameters: &Parameters, paths: &Paths, why: &str) {
 pub struct Checks<'a> {
     pub parameters: &'a Parameters,
     pub paths: &'a Paths,
+    pub state: RecentState,
 }
 
 impl ClusterChecks for Checks<'_> {
     fn ensure_current(&self) -> Result<(), String> {
-        control::ensure_current(self.paths, &self.parameters.package).map_err(|error| error.to_string())
+        control::ensure_current(self.paths, &self.parameters.package, &self.state).map_err(|error| error.to_string())
     }
 
     fn ensure_accounted(&self) -> Result<(), String> {
-        control::ensure_accounted(self.paths, &self.parameters.package).map_err(|error| error.to_string())
+        control::ensure_accounted(self.paths, &self.parameters.package, &self.state).map_err(|error| error.to_string())
     }
 
     fn ensure_disks_free(&self, warn: &dyn Fn(&str)) -> Result<(), String> {

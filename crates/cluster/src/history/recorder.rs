@@ -11,7 +11,7 @@ use super::event::Cause;
 use super::membership::readiness_changes;
 use super::{Event, EventKind, History, store, trap};
 use crate::configuration::Configuration;
-use crate::engine::{Engine, EngineState, LocalRunner, escape_non_ascii, has_value};
+use crate::engine::{Engine, EngineState, LocalRunner, RecentState, escape_non_ascii, has_value};
 use crate::readiness::Readiness;
 use dsau_base::sys::{Paths, clock};
 
@@ -35,10 +35,14 @@ pub struct Observation {
 impl Observation {
     /// What is known now. It uses no ssh, which could hold up the action.
     pub fn now(recorder: &Recorder<'_>) -> Observation {
+        Observation::with(recorder, &RecentState::default())
+    }
+
+    pub(crate) fn with(recorder: &Recorder<'_>, state: &RecentState) -> Observation {
         Observation {
             time: clock::milliseconds().unsigned_abs(),
             claims: recorder.claims(),
-            state: Engine::new(&LocalRunner).state().unwrap_or_default(),
+            state: state.get().unwrap_or_default(),
         }
     }
 }

@@ -171,8 +171,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let cluster = Checks {
         parameters: &parameters,
         paths: &paths,
+        state: Default::default(),
     };
-    let result = dsau_cluster::action::run(action, &parameters, &paths, || match action {
+    let result = dsau_cluster::action::run(action, &cluster, || match action {
         "start" => agent.start(&cluster),
         "stop" => agent.stop(),
         "monitor" => agent.monitor(probe),

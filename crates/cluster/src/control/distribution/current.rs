@@ -9,7 +9,7 @@ use crate::config_files::ConfigKind;
 use crate::configuration::Configuration;
 use crate::control::error::ControlError;
 use crate::control::{distribution, probe};
-use crate::engine::{Engine, EngineError, EngineState, LocalRunner};
+use crate::engine::{Engine, EngineError, EngineState, LocalRunner, RecentState};
 use crate::local_node::this_node;
 use crate::node::protocol::NodeInfo;
 use crate::node::{ClusterNodes, connect, loaded_conf, root_ssh};
@@ -168,9 +168,9 @@ pub(crate) fn fetch_from_halted(paths: &Paths, name: &str, info: &NodeInfo) -> R
 }
 
 /// For the start or reload of a package. Without an answer from Pacemaker, nothing is known against the files.
-pub(crate) fn ensure_current(paths: &Paths, package: &str) -> Result<(), ControlError> {
+pub(crate) fn ensure_current(paths: &Paths, package: &str, recent: &RecentState) -> Result<(), ControlError> {
     let engine = Engine::new(&LocalRunner);
-    let Ok(state) = engine.state() else { return Ok(()) };
+    let Ok(state) = recent.get() else { return Ok(()) };
     let running = engine.generation();
     fetch_newer(paths, &state, running)?;
     // Corosync refuses the whole file if a link has another address.

@@ -13,7 +13,7 @@ use crate::control::error::ControlError;
 use crate::control::permit::refuse_unknown;
 use crate::control::probe::{may_start_packages, presence, probe_node};
 use crate::control::survey::{Presence, Running, Survey, unrecorded};
-use crate::engine::{Engine, EngineError, EngineNode, EngineState, LocalRunner};
+use crate::engine::{Engine, EngineError, EngineNode, EngineState, LocalRunner, RecentState};
 use crate::node::ClusterNodes;
 use crate::plan::Mode;
 use dsau_base::sys::Paths;
@@ -106,11 +106,11 @@ pub(super) fn require_accounted(
 }
 
 /// For the start of a package: fails if it may be running on a node that Pacemaker had not probed when it planned the start.
-pub(crate) fn ensure_accounted(paths: &Paths, package: &str) -> Result<(), ControlError> {
+pub(crate) fn ensure_accounted(paths: &Paths, package: &str, recent: &RecentState) -> Result<(), ControlError> {
     let (engine, end) = (Engine::new(&LocalRunner), Instant::now() + JOINING);
     let mut doubted = BTreeSet::new();
     let state = loop {
-        let state = match engine.state() {
+        let state = match recent.get() {
             // Without Pacemaker, the agent is being run by hand.
             Err(_) if doubted.is_empty() => return Ok(()),
             state => state?,
