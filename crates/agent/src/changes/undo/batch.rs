@@ -42,11 +42,20 @@ impl<'a> BatchEntry<'a> {
     }
 }
 
-/// Digests the old contents of many changes on several threads, so that comparing each finds its digest in the cache.
+/// Digests the old and new contents of many changes on several threads, so that comparing each finds them in the cache.
 pub(super) fn digest_ahead(entries: &[BatchEntry<'_>], digests: &Digests) {
     let _ = map_parts(entries.chunks(FILES_PER_PART), |entries| {
-        for (run, number, _) in entries.iter().filter_map(|entry| entry.old) {
-            content::digest((run, number), digests);
+        for entry in *entries {
+            if let Some((run, number, _)) = entry.old {
+                content::digest((run, number), digests);
+            }
+            if let Ok(place) = Place::of(entry.path.as_path())
+                && let Ok(Some(meta)) = place.look()
+                && meta.is_file()
+            {
+                // The comparison reports an error.
+                let _ = digests.of(&place.dir, place.name(), &meta, &mut || Ok(()));
+            }
         }
         Ok(())
     });

@@ -94,8 +94,11 @@ struct Inner {
     cause: String,
     /// The escaped paths whose content is not saved.
     secrets: BTreeSet<String>,
-    /// For comparing files with a log. Each is compared several times before it is restored.
+    /// Those that the agent keeps from run to run.
     digests: Rc<Digests>,
+    /// Those of the files that this run has read to restore them; each is compared several times. No file is overwritten on the word of
+    /// an earlier run, because a write through mmap(2) may leave its stamp as it was.
+    compared: Rc<Digests>,
 }
 
 impl Undo {
@@ -186,13 +189,17 @@ impl Undo {
         self.0.borrow_mut().secrets = paths;
     }
 
-    /// Shares the digests of earlier runs, so that the files which they have installed need not be read.
+    /// Shares the digests of the agent, so that neither side reads a file that the other has just written.
     pub fn set_digests(&self, digests: Rc<Digests>) {
         self.0.borrow_mut().digests = digests;
     }
 
     fn digests(&self) -> Rc<Digests> {
         Rc::clone(&self.0.borrow().digests)
+    }
+
+    fn compared(&self) -> Rc<Digests> {
+        Rc::clone(&self.0.borrow().compared)
     }
 
     pub fn set_limits(&self, limits: Limits) {

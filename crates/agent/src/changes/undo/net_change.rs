@@ -57,11 +57,11 @@ impl NetChange {
         }
     }
 
-    /// Makes [`NetChange::old_digest`] quick for all of these.
+    /// Makes [`NetChange::old_digest`] and [`NetChange::verdict`] quick for all of these.
     pub fn digest_ahead(changes: &[NetChange], undo: &Undo) {
         digest_ahead(
             &Vec::from_iter(changes.iter().filter_map(NetChange::batch_entry)),
-            &undo.digests(),
+            &undo.compared(),
         );
     }
 

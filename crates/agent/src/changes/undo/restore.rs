@@ -80,7 +80,7 @@ impl Restore {
         let OldContent::Content(number) = change.keep else {
             return None;
         };
-        content::digest((&self.dir, number), &self.undo.digests())
+        content::digest((&self.dir, number), &self.undo.compared())
     }
 
     /// Compares only, changes nothing.
@@ -247,7 +247,7 @@ impl Restore {
         if self.is_as_before(change, place, meta)? {
             return Ok(Verdict::Already);
         }
-        if let Some(how) = differs(&change.after, place, meta, &self.undo.digests())?
+        if let Some(how) = differs(&change.after, place, meta, &self.undo.compared())?
             && !self.is_half_back(change, place, meta)?
         {
             return Ok(Verdict::Changed(how));
@@ -358,7 +358,7 @@ impl Restore {
         Ok(kept
             == self
                 .undo
-                .digests()
+                .compared()
                 .of(&place.dir, place.name(), meta, &mut || Ok(()))?
                 .digest)
     }

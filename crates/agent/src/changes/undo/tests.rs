@@ -388,3 +388,24 @@ fn killed_undo_is_continued() {
     fs::set_permissions(fixture.path("gone"), fs::Permissions::from_mode(0o777)).unwrap();
     assert!(changed(fixture.verdicts(1).last().unwrap()));
 }
+
+#[test]
+fn digest_of_an_earlier_run_hides_no_change() {
+    let fixture = UndoFixture::new();
+    fixture.put("f", "old", 0o600);
+    let undo = fixture.pen();
+    fixture.replace(&undo, "f", "new");
+    undo.close();
+    fixture.put("f", "own", 0o600);
+    fs::File::open(fixture.path("f"))
+        .unwrap()
+        .set_modified(std::time::UNIX_EPOCH)
+        .unwrap();
+    // As after a write through mmap(2), the cache has the stamp of the file with its former content.
+    let back = fixture.open(1);
+    back.undo
+        .digests()
+        .learn_installed(&fixture.dir().meta("f".into()).unwrap(), blake3::hash(b"new").into());
+    assert!(back.put(back.changes().next().unwrap(), false).is_err());
+    assert_eq!(fixture.read("f").unwrap(), "own");
+}
