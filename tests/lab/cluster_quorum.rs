@@ -53,7 +53,8 @@ fn faults_show_before_the_failover() {
 
     lab.ok(
         "n1",
-        "cmrunpkg --move -n n2 web && ! pidof serve && cmrunpkg --move web",
+        "setsid -w sh -c 'trap : TERM; cmrunpkg --move -n n2 web | { trap : TERM; read -r line; kill 0; cat; }' | grep 'packages are running' &&
+        ! pidof serve && cmrunpkg --move web",
     );
     let process = lab.ok("n1", "pidof serve");
     lab.ok("n2", "rm /root/serve /root/valid");

@@ -1,8 +1,11 @@
 //! `cmrunpkg`: runs halted packages.
 
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use nix::sys::signal::{SigSet, Signal};
 
 use super::Site;
 use super::preview::{Prediction, Preview, errors, protect_caller};
@@ -171,6 +174,8 @@ fn relocate(cluster: &Packages<'_>, packages: &[&PackageConfig], node: &str, say
 /// Refuses a node that could not run the packages, and warns of what else it lacks.
 fn check_target(site: &Site, running: &Packages<'_>, packages: &[&PackageConfig], node: &str) -> Result<(), Fail> {
     let mut troubles = super::view::check_target(site, &running.engine, node)?;
+    let general = troubles.iter().filter(|trouble| trouble.package.is_none());
+    general.for_each(|trouble| super::warner(&TOOL)(&trouble.what));
     troubles.retain(|trouble| packages.iter().any(|package| trouble.is_about(node, &package.name)));
     if let Some(fatal) = troubles.iter().find(|trouble| !trouble.is_advisory) {
         return Err(Fail::new(Exit::Failed, "nothing was moved")
@@ -179,6 +184,16 @@ fn check_target(site: &Site, running: &Packages<'_>, packages: &[&PackageConfig]
     }
     troubles.iter().for_each(|trouble| super::warner(&TOOL)(&trouble.what));
     Ok(())
+}
+
+/// Half a move would leave the packages down, or without switching. The handlers protect the threads that exist, and the mask
+/// protects the programs that are started from now on, which get the signals of the terminal too.
+fn ignore_interruptions() -> io::Result<()> {
+    let signals = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP];
+    for signal in signals {
+        signal_hook::flag::register(signal as i32, Arc::default())?;
+    }
+    Ok(SigSet::from_iter(signals).thread_block()?)
 }
 
 fn move_packages(
@@ -200,11 +215,26 @@ fn move_packages(
     );
     let packages = running.halt_order(packages)?;
     let prediction = Prediction::of(site, member, |_, copy| relocate(copy, &packages, node, &|_| {}))?.succeeds()?;
+    for PackageConfig { name, .. } in &packages {
+        if let Some(last) = prediction.last_start(name).filter(|last| last != node) {
+            return Err(Fail::new(Exit::Failed, "nothing was moved")
+                .because(format!(
+                    "package {name} would move on to {last} as soon as its switching is enabled"
+                ))
+                .hint(format!(
+                    "set 'failback_policy manual' in its file, or first run 'cmmodpkg -d -n {last} {name}'"
+                )));
+        }
+    }
     check_target(site, &running, &packages, node)?;
     if options.preview.test {
         return prediction.print(&TOOL);
     }
     protect_caller(&site.paths, || Ok(prediction.into_steps()))?;
+    ignore_interruptions().map_err(|error| Fail::new(Exit::Failed, "cannot handle signals").because(error))?;
+    // An earlier connection to another node is not protected.
+    let member = &site.running_member()?;
+    let running = site.running_packages(member);
     let before = Running::of(&running.engine).map_err(ControlError::from)?;
     super::record(&TOOL, args, super::Effect::Other, &options.packages, [member]);
     let errors = relocate(&running, &packages, node, &super::print);

@@ -112,6 +112,15 @@ impl Prediction {
         )
     }
 
+    /// The node on which the package would start last.
+    pub fn last_start(&self, package: &str) -> Option<&str> {
+        let last = self
+            .steps
+            .iter()
+            .rfind(|step| step.package == package && step.kind == StepKind::Starting);
+        last.map(|step| step.node.as_str())
+    }
+
     /// The actions on packages, in order.
     pub fn into_steps(self) -> Vec<Step> {
         self.steps
