@@ -29,6 +29,8 @@ pub(super) struct Cluster {
     /// For each package that a halt of this node would affect, whether it would start again.
     would_start: BTreeMap<String, bool>,
     is_halt_allowed: bool,
+    /// The warnings of the preview, such as a standby with other files.
+    pub risks: Vec<String>,
     /// The first other message of the preview.
     refusal: Option<String>,
 }
@@ -56,6 +58,8 @@ impl Cluster {
         } else if line == "allowed" {
             self.is_halt_allowed = true;
         } else {
+            self.risks
+                .extend(line.strip_prefix("cmhaltnode: warning: ").map(String::from));
             self.refusal.get_or_insert_with(|| line.into());
         }
     }

@@ -428,6 +428,14 @@ fn needed_node_is_not_halted() {
 }
 
 #[test]
+fn warnings_of_an_allowed_halt_are_kept() {
+    let mut cluster = super::cluster::Cluster::default();
+    cluster.read_preview("cmhaltnode: warning: node n2 is not ready");
+    cluster.read_preview("allowed");
+    assert_eq!(cluster.risks, ["node n2 is not ready"]);
+}
+
+#[test]
 fn what_was_halted_on_purpose_stays_halted() {
     let always = "status package:db|state=halted\nstatus package:db|autorun=disabled";
     for is_halted in [false, true] {

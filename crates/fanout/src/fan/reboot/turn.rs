@@ -210,6 +210,9 @@ impl<M: Machine> Turn<'_, M> {
             .as_ref()
             .is_some_and(|cluster| cluster.is_node_running());
         if is_running || is_halting {
+            for risk in condition.cluster.iter().flat_map(|cluster| &cluster.risks) {
+                self.machine.say(&format!("warning: {risk}"));
+            }
             self.progress.is_halted = true;
             self.enter(self.progress.phase.max(Phase::Halting))?;
             match self.halt(is_running) {
