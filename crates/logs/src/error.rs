@@ -62,7 +62,7 @@ impl Error {
             Error::NoStore(_) => Some(
                 "run this on the log server (in a cluster: where the package clog or csync runs), or set one up with 'clog_wizard -w HOSTS'",
             ),
-            Error::NoUser(_) => Some("create it with 'systemd-sysusers dsau.conf'"),
+            Error::NoUser(_) => Some("create it with 'useradd --system --user-group --shell /usr/sbin/nologin clogd'"),
             _ => None,
         }
     }

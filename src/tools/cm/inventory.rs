@@ -4,14 +4,17 @@
 //! of files reach neither Pacemaker nor its logs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::Site;
-use dsau_agent::package_files::{Listing, Watched};
-use dsau_base::sys::Paths;
+use dsau_agent::package_files::{Cause, Listing, Side, Watched};
+use dsau_base::rcconf::{RcFile, UnknownLines};
+use dsau_base::sys::{Paths, lock};
 use dsau_cluster::engine::{EngineState, running_on};
 use dsau_cluster::local_node::this_node;
 use dsau_cluster::model::{PackageConfig, PackageType, ServiceCommand};
@@ -19,16 +22,32 @@ use dsau_cluster::node::protocol::{Reply, Request};
 use dsau_cluster::node::{ClusterNodes, Member, MemberError};
 use dsau_cluster::package;
 use dsau_cluster::troubles::Trouble;
+use dsau_master::Master;
+use dsau_transfer::state::AgentLock;
 use dsau_wizard::csync::equipment::{self, Need, Shortfall};
 
 const CSYNC: &str = "csync";
+const SETTINGS: &str = "/etc/rc.config.d/cmcluster";
+/// In seconds: how far apart the runs of one push may begin, by the clocks of their nodes.
+const SKEW: i64 = 3;
+/// In one warning.
+const MAX_NAMED: usize = 5;
+
+/// What becomes of the differences that a running push or agent has just made.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Arriving {
+    Excused,
+    Reported,
+}
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Needs {
     /// By package.
     watched: BTreeMap<String, Watched>,
-    mount_points: BTreeSet<PathBuf>,
+    /// The mount points of packages, and `READINESS_IGNORE`.
+    excluded: BTreeSet<PathBuf>,
+    busy_since: Option<i64>,
     master: Vec<Need>,
 }
 
@@ -38,6 +57,28 @@ struct Inventory {
     /// By package.
     files: BTreeMap<String, Listing>,
     master: Vec<Shortfall>,
+    busy_since: Option<i64>,
+}
+
+/// The start of the push or run that is under way on this node, in seconds since the epoch.
+fn busy_since(paths: &Paths) -> Option<i64> {
+    let push = Master::find(paths).ok().and_then(|master| {
+        let file = File::open(master.records().join("push.lock")).ok()?;
+        let meta = file.metadata().ok()?;
+        (meta.size() > 0 && lock::is_held(file).ok()?).then_some(meta.mtime())
+    });
+    let run = AgentLock::holder(&paths.state()).ok().flatten();
+    push.into_iter().chain(run.map(|run| run.since)).min()
+}
+
+fn ignored(paths: &Paths) -> Vec<PathBuf> {
+    let settings = RcFile::load(&paths.at(SETTINGS), UnknownLines::Keep).ok();
+    let value = settings.and_then(|settings| Some(settings.get("READINESS_IGNORE")?.to_string()));
+    value
+        .unwrap_or_default()
+        .split_whitespace()
+        .map(PathBuf::from)
+        .collect()
 }
 
 /// Answers `null` with the needs that this node knows, and those of all nodes with its inventory.
@@ -45,14 +86,16 @@ pub(super) fn answer(paths: &Paths, question: &str) -> serde_json::Result<String
     let Some(needs): Option<Needs> = serde_json::from_str(question)? else {
         return serde_json::to_string(&Needs {
             watched: Watched::here(paths),
-            mount_points: package::mount_points(paths),
+            excluded: package::mount_points(paths).into_iter().chain(ignored(paths)).collect(),
+            busy_since: busy_since(paths),
             master: equipment::needs(paths),
         });
     };
-    let list = |(package, watched): (String, Watched)| (package, watched.list(paths, &needs.mount_points));
+    let list = |(package, watched): (String, Watched)| (package, watched.list(paths, &needs.excluded));
     serde_json::to_string(&Inventory {
         files: needs.watched.into_iter().map(list).collect(),
         master: equipment::shortfalls(paths, &this_node(), &needs.master),
+        busy_since: busy_since(paths),
     })
 }
 
@@ -86,7 +129,7 @@ fn ask<T: DeserializeOwned + Send>(
     answers
 }
 
-pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState) -> Vec<Trouble> {
+pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState, arriving: Arriving) -> Vec<Trouble> {
     let has_needs = |package: &&PackageConfig| {
         let has_unit = package
             .services
@@ -101,7 +144,8 @@ pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState) -
         for (package, watched) in own.watched {
             needs.watched.entry(package).or_default().merge(watched);
         }
-        needs.mount_points.extend(own.mount_points);
+        needs.excluded.extend(own.excluded);
+        needs.busy_since = needs.busy_since.into_iter().chain(own.busy_since).min();
         needs.master.extend(own.master);
         answered.insert(node);
     }
@@ -109,6 +153,15 @@ pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState) -
         return troubles;
     }
     let inventories = ask::<Inventory>(nodes, |node| answered.contains(node), Some(&needs), &mut troubles);
+    // A push may begin or end while the files are read, so both answers count.
+    let starts = inventories
+        .values()
+        .filter_map(|own| own.busy_since)
+        .chain(needs.busy_since);
+    let since = starts
+        .min()
+        .filter(|_| arriving == Arriving::Excused)
+        .map(|start| start - SKEW);
     for package in packages {
         let name = package.name.as_str();
         let Some(owner) = running_on(state, name).pop() else {
@@ -116,15 +169,20 @@ pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState) -
         };
         let files = |node: &str| inventories.get(node)?.files.get(name);
         for node in package.nodes_in(&site.cluster) {
-            let stale = files(node)
-                .zip(files(&owner))
-                .and_then(|(own, theirs)| stale_files(&own.differences(&owner, theirs)));
+            if let Some((own, theirs)) = files(node).zip(files(&owner)).filter(|_| *node != *owner) {
+                for trouble in stale_files(name, (node, own), (&owner, theirs), since) {
+                    troubles.push(Trouble {
+                        is_advisory: true,
+                        ..trouble
+                    });
+                }
+            }
             let master = inventories
                 .get(node)
                 .filter(|_| name == CSYNC)
                 .into_iter()
                 .flat_map(|own| &own.master);
-            troubles.extend(master.chain(&stale).map(|shortfall| Trouble {
+            troubles.extend(master.map(|shortfall| Trouble {
                 is_advisory: !shortfall.is_fatal,
                 ..Trouble::not_ready(node, name, &shortfall.what, &shortfall.hint)
             }));
@@ -133,14 +191,76 @@ pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState) -
     troubles
 }
 
-fn stale_files(differences: &[String]) -> Option<Shortfall> {
-    Some(Shortfall {
-        what: match differences {
-            [] => return None,
-            [only] => only.clone(),
-            [first, ..] => format!("{first}; {} watched files differ", differences.len()),
-        },
-        hint: "push to both nodes; if that does not help, see 'cfshow --fleet', and READINESS in cmviewcl(8)".into(),
-        is_fatal: false,
-    })
+/// One warning for each cause.
+fn stale_files(
+    package: &str,
+    standby: (&str, &Listing),
+    owner: (&str, &Listing),
+    busy_since: Option<i64>,
+) -> Vec<Trouble> {
+    let ignore = format!("READINESS_IGNORE in {SETTINGS}");
+    let Some(differences) = standby.1.differences(owner.1, busy_since) else {
+        let why = "the watched files are too many or too large to be compared";
+        return vec![Trouble::not_ready(
+            standby.0,
+            package,
+            why,
+            &format!("add directories with data to {ignore}"),
+        )];
+    };
+    let trouble = |((side, cause), paths): ((Side, Cause), Vec<String>)| {
+        let ((node, own), (other, theirs)) = if side == Side::Owner {
+            (owner, standby)
+        } else {
+            (standby, owner)
+        };
+        let mut clauses =
+            Vec::from_iter(
+                paths
+                    .iter()
+                    .take(MAX_NAMED)
+                    .map(|path| match (own.has(path), theirs.has(path)) {
+                        (false, _) => format!("it lacks {path}, which {other} has"),
+                        (_, false) => format!("it has {path}, which {other} lacks"),
+                        _ => format!("{path} differs from that on {other}"),
+                    }),
+            );
+        if paths.len() > MAX_NAMED {
+            clauses.push(format!("{} files in all", paths.len()));
+        }
+        let (cause_text, hint) = match cause {
+            Cause::Paused => (
+                "is paused",
+                format!("run 'cfagent --resume' on {node}, then 'cfrun' on the master"),
+            ),
+            Cause::Behind => (
+                "has missed a change",
+                format!("run 'cfrun' on the master; if this remains, see 'cfshow --fleet {node}'"),
+            ),
+            Cause::OutsideGroup => (
+                "lacks the files of a group",
+                format!("check that {node} is in the groups of {other}, then run 'cfrun' on the master"),
+            ),
+            Cause::Edited => (
+                "has a local edit",
+                format!(
+                    "'cfrun' on the master restores golden files; make other edits on all nodes, or add the paths to {ignore}"
+                ),
+            ),
+            Cause::Unmanaged => (
+                "differs in files that no rule provides",
+                format!("copy or remove the files by hand, or add their paths to {ignore}"),
+            ),
+        };
+        let why = format!("{cause_text}: {}", clauses.join("; "));
+        if side == Side::Standby {
+            return Trouble::not_ready(node, package, &format!("it {why}"), &hint);
+        }
+        // A move to the standby would lose an edit, but cures the other causes.
+        let at_risk = if cause == Cause::Edited { other } else { node };
+        Trouble::new(format!("package {package} runs on {node}, which {why}"), hint)
+            .of_node(at_risk)
+            .of_package(package)
+    };
+    differences.into_iter().map(trouble).collect()
 }

@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Site, inventory};
+use super::Site;
+use super::inventory::{self, Arriving};
 use dsau_base::diag::Fail;
 use dsau_cluster::control::{self, ControlError, Outcome, Running, probe};
-use dsau_cluster::engine::{Engine, EngineNode, EngineState, Votes};
+use dsau_cluster::engine::{Engine, EngineNode, EngineState, Resource, Votes};
+use dsau_cluster::history::History;
 use dsau_cluster::model::PackageConfig;
 use dsau_cluster::node::protocol::{Reply, Request};
 use dsau_cluster::node::{ClusterNodes, Member};
@@ -92,6 +94,7 @@ impl View {
         let mut published = Reports::new();
         if state.quorate {
             view.troubles.extend(stranded(site, member, &running));
+            view.troubles.extend(lost(site, state, &view.status));
             published = readiness::published(&engine);
         }
         if detailed {
@@ -120,7 +123,8 @@ impl View {
         // A query of a fence device could be in the way of the fencing.
         if state.quorate && state.nodes.iter().all(|node| !node.unclean) {
             self.troubles.extend(check_now(site, &nodes, state, published));
-            self.troubles.extend(inventory::troubles(site, &nodes, state));
+            self.troubles
+                .extend(inventory::troubles(site, &nodes, state, Arriving::Excused));
         }
         let readiness = site.readiness(state, published);
         let counted = |votes: Votes| {
@@ -189,6 +193,24 @@ fn stranded(site: &Site, member: &Member, running: &Running) -> Vec<Trouble> {
     site.packages.iter().filter_map(trouble).collect()
 }
 
+/// The packages with `auto_run no` that are down, though nobody has halted them.
+fn lost(site: &Site, state: &EngineState, status: &ClusterStatus) -> Vec<Trouble> {
+    let events = std::cell::LazyCell::new(|| History::new(&site.paths).read().unwrap_or_default());
+    let is_down = |name: &&str| {
+        status
+            .packages
+            .iter()
+            .any(|package| package.name == *name && package.state == "halted" && !package.auto_run)
+            && !state.instances(name).any(Resource::is_halted)
+    };
+    let manual = site.packages.iter().filter(|package| !package.auto_run);
+    manual
+        .map(|package| package.name.as_str())
+        .filter(is_down)
+        .filter_map(|name| status::lost(name, &events))
+        .collect()
+}
+
 fn check_request(site: &Site) -> Request {
     Request::Readiness {
         packages: None,
@@ -212,7 +234,7 @@ pub(super) fn check_target(site: &Site, engine: &Engine<'_>, target: &str) -> Re
     }
     Ok([
         site.readiness(&state, &reports).troubles(),
-        inventory::troubles(site, &nodes, &state),
+        inventory::troubles(site, &nodes, &state, Arriving::Reported),
     ]
     .concat())
 }

@@ -134,6 +134,12 @@ pub fn note_run(paths: &Paths, revision: Option<&Revision>, watches: &Watches) {
     }
 }
 
+/// The number of the revision of the last complete run since the boot.
+pub(super) fn last_revision(paths: &Paths) -> Option<u64> {
+    let last = Store::peek::<LastRun>(&History::dir(paths).join(LAST_RUN)).ok()??;
+    Some(last.revision?.0)
+}
+
 /// Asks the node that runs the package of `permit`.
 pub fn consult(
     paths: &Paths,

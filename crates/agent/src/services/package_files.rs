@@ -7,16 +7,21 @@ use std::path::{Path, PathBuf};
 use nix::unistd::{Group, User};
 use serde::{Deserialize, Serialize};
 
-use super::cluster::package_of;
+use super::cluster::{last_revision, package_of};
 use super::decisions::spec::Spec;
 use super::managers::manager_of;
 use super::state::all_states::state_dirs;
 use super::state::checks::AcceptedChecks;
-use super::state::provisions::{Provision, Provisions, common_trees, digest_of, files_in};
+use super::state::provisions::{MAX_FILES, Origin, Provision, Provisions, common_trees, digest_of, files_in};
 use super::state::rejection::key_of_path;
 use super::state::watch::DIR;
+use crate::changes::undo::expand;
 use dsau_base::digest::hex;
-use dsau_base::sys::Paths;
+use dsau_base::sys::{Paths, clock};
+use dsau_transfer::state::Pause;
+
+/// How much is read for one package.
+const MAX_BYTES: u64 = 512 << 20;
 
 /// What the services of one package watch.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -53,8 +58,18 @@ impl Watched {
         self.trees.extend(other.trees);
     }
 
-    /// `mount_points`: those of packages, whose files only their owners have.
-    pub fn list(&self, paths: &Paths, mount_points: &BTreeSet<PathBuf>) -> Listing {
+    /// `excluded` are paths, which may have wildcards.
+    pub fn list(&self, paths: &Paths, excluded: &BTreeSet<PathBuf>) -> Listing {
+        let files = files_in(&self.trees, &excluded.iter().flat_map(|path| expand(path)).collect());
+        let sizes = files
+            .iter()
+            .filter_map(|path| Some(path.symlink_metadata().ok()?.size()));
+        if files.len() > MAX_FILES || sizes.sum::<u64>() > MAX_BYTES {
+            return Listing {
+                is_too_large: true,
+                ..Listing::default()
+            };
+        }
         let provisions = Vec::from_iter(
             self.services
                 .iter()
@@ -70,14 +85,21 @@ impl Watched {
                 digest: hex(&digest_of(path).ok()?),
                 access: format!("{:o} {owner}", meta.mode()),
                 provision: provisions.iter().find_map(|known| known.get(path)),
+                is_managed: provisions.iter().any(|known| known.knows(path)),
             })
         };
-        let files = files_in(&self.trees, mount_points).into_iter();
-        Listing(
-            files
-                .filter_map(|path| Some((key_of_path(&path), version(&path)?)))
+        let with_parents = BTreeSet::from_iter(files.iter().chain(&self.trees).flat_map(|path| path.ancestors()));
+        let change = |path: &Path| Some((key_of_path(path), path.symlink_metadata().ok()?.ctime()));
+        Listing {
+            files: files
+                .iter()
+                .filter_map(|path| Some((key_of_path(path), version(path)?)))
                 .collect(),
-        )
+            changes: with_parents.into_iter().filter_map(change).collect(),
+            revision: last_revision(paths),
+            is_paused: Pause::current(&paths.state(), clock::seconds()).is_some(),
+            is_too_large: false,
+        }
     }
 }
 
@@ -99,44 +121,131 @@ struct Version {
     digest: String,
     access: String,
     provision: Option<Provision>,
+    /// A run has provided this version or another.
+    is_managed: bool,
 }
 
 /// The watched files of a node. It has digests of secrets, so only root may see it.
-#[derive(Serialize, Deserialize)]
-pub struct Listing(BTreeMap<String, Version>);
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Listing {
+    files: BTreeMap<String, Version>,
+    /// The last change of each file and of the directories above it, in seconds since the epoch.
+    changes: BTreeMap<String, i64>,
+    revision: Option<u64>,
+    is_paused: bool,
+    is_too_large: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Side {
+    Standby,
+    Owner,
+}
+
+/// Why a node has another version of a file, or none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Cause {
+    Paused,
+    Behind,
+    /// The policy gives the file only to the other node.
+    OutsideGroup,
+    Edited,
+    /// No rule provides the file.
+    Unmanaged,
+}
 
 impl Listing {
-    /// A clause for each file that is not as on `node`, unless the policy wants the difference.
-    pub fn differences(&self, node: &str, theirs: &Listing) -> Vec<String> {
-        let is_intended = |own: &Version, other: &Version| {
-            own.provision
-                .as_ref()
-                .zip(other.provision.as_ref())
-                .is_some_and(|(own, other)| own.matches(other))
-        };
-        let difference = |path: &String| match (self.0.get(path), theirs.0.get(path)) {
-            (None, _) => Some(format!("it lacks {path}, which {node} has")),
-            (_, None) => Some(format!("it has {path}, which {node} lacks")),
-            (Some(own), Some(other)) if own.digest != other.digest && !is_intended(own, other) => {
-                Some(format!("{path} differs from that on {node}"))
+    /// The files in which this standby differs from the owner, by the node that deviates; `None` if there is too much to compare.
+    /// Left out is what the policy wants, and what has changed since `busy_since`, the start of a push or run that is under way.
+    pub fn differences(
+        &self,
+        owner: &Listing,
+        busy_since: Option<i64>,
+    ) -> Option<BTreeMap<(Side, Cause), Vec<String>>> {
+        if self.is_too_large || owner.is_too_large {
+            return None;
+        }
+        let mut found = BTreeMap::<_, Vec<String>>::new();
+        for path in BTreeSet::from_iter(self.files.keys().chain(owner.files.keys())) {
+            if self.agrees(owner, path) {
+                continue;
             }
-            (Some(own), Some(other)) => {
-                (own.access != other.access).then(|| format!("{path} has another owner or mode than on {node}"))
+            let is_arriving = busy_since.is_some_and(|since| self.changed(path).max(owner.changed(path)) >= since);
+            if !is_arriving || self.is_paused || owner.is_paused {
+                found.entry(self.deviation(owner, path)).or_default().push(path.clone());
             }
+        }
+        Some(found)
+    }
+
+    pub fn has(&self, path: &str) -> bool {
+        self.files.contains_key(path)
+    }
+
+    /// The removal of a file has changed its directory.
+    fn changed(&self, path: &str) -> i64 {
+        let nearest = Path::new(path)
+            .ancestors()
+            .find_map(|path| self.changes.get(path.to_str()?));
+        nearest.copied().unwrap_or_default()
+    }
+
+    fn origin(&self, path: &str) -> Option<Origin> {
+        Some(self.files.get(path)?.provision.as_ref()?.origin)
+    }
+
+    fn is_behind(&self, other: &Listing) -> bool {
+        self.revision.is_some() && self.revision < other.revision
+    }
+
+    fn agrees(&self, other: &Listing, path: &str) -> bool {
+        match (self.files.get(path), other.files.get(path)) {
+            (Some(own), Some(theirs)) => {
+                let provisions = own.provision.as_ref().zip(theirs.provision.as_ref());
+                own.access == theirs.access
+                    && (own.digest == theirs.digest || provisions.is_some_and(|(own, theirs)| own.matches(theirs)))
+            }
+            // A node that is behind may have missed a file of its own.
+            (Some(_), None) => self.origin(path) == Some(Origin::Host) && !other.is_behind(self),
+            (None, _) => other.origin(path) == Some(Origin::Host) && !self.is_behind(other),
+        }
+    }
+
+    /// The first explanation that fits one of the nodes.
+    fn deviation(&self, owner: &Listing, path: &str) -> (Side, Cause) {
+        let find = |cause: Cause, fits: &dyn Fn(&Listing, &Listing) -> bool| {
+            let standby = fits(self, owner).then_some((Side::Standby, cause));
+            standby.or_else(|| fits(owner, self).then_some((Side::Owner, cause)))
         };
-        BTreeSet::from_iter(self.0.keys().chain(theirs.0.keys()))
-            .into_iter()
-            .filter_map(difference)
-            .collect()
+        let is_managed = |node: &Listing| node.files.get(path).is_some_and(|file| file.is_managed);
+        find(Cause::Unmanaged, &|own, other| !is_managed(own) && !is_managed(other))
+            .or_else(|| {
+                find(Cause::Paused, &|own, other| {
+                    own.is_paused && !other.is_behind(own) && (other.origin(path).is_some() || !other.has(path))
+                })
+            })
+            .or_else(|| find(Cause::Edited, &|own, _| is_managed(own) && own.origin(path).is_none()))
+            .or_else(|| find(Cause::Behind, &Listing::is_behind))
+            .or_else(|| {
+                find(Cause::OutsideGroup, &|own, other| {
+                    other.origin(path) == Some(Origin::Group) && matches!(own.origin(path), None | Some(Origin::All))
+                })
+            })
+            .or_else(|| find(Cause::Behind, &|own, _| !is_managed(own)))
+            .or_else(|| find(Cause::Behind, &|own, other| own.changed(path) < other.changed(path)))
+            .unwrap_or((Side::Standby, Cause::Behind))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::fs;
+    use std::os::unix::fs::symlink;
+    use std::time::{Duration, SystemTime};
 
     use super::*;
-    use crate::services::state::provisions::Origin::{self, All, Group, Other};
+    use crate::services::state::provisions::Origin::{All, Group, Host};
 
     /// The content of a file, and the run that has then provided it.
     type Step<'a> = (&'a str, Option<(Origin, u64)>);
@@ -173,7 +282,7 @@ mod tests {
         let cases: [(&str, &[Step<'_>], usize); 10] = [
             ("equal", &[("n1", None)], 0),
             ("template", &[("n2", Some((All, 3)))], 0),
-            ("file of the host", &[("n2", Some((Other, 3)))], 0),
+            ("file of the host", &[("n2", Some((Host, 3)))], 0),
             ("missed another change", &[("n2", Some((All, 2))), ("n2", None)], 0),
             (
                 "reverted",
@@ -190,14 +299,87 @@ mod tests {
             let owner = listing(top.path(), &owner, is_staged);
             for (case, steps, count) in cases {
                 assert_eq!(
-                    listing(top.path(), steps, is_staged).differences("n1", &owner).len(),
+                    listing(top.path(), steps, is_staged)
+                        .differences(&owner, None)
+                        .unwrap()
+                        .len(),
                     count,
                     "{case}"
                 );
             }
-            let empty = Listing(BTreeMap::new());
-            assert!(empty.differences("n1", &owner)[0].starts_with("it lacks"));
-            assert!(owner.differences("n2", &empty)[0].starts_with("it has"));
         }
+    }
+
+    fn causes(standby: &Listing, owner: &Listing, busy_since: Option<i64>) -> Vec<(Side, Cause)> {
+        standby.differences(owner, busy_since).unwrap().into_keys().collect()
+    }
+
+    #[test]
+    fn deviating_node_is_named_once_the_push_has_ended() {
+        let top = tempfile::tempdir().unwrap();
+        let node = |steps: &[Step<'_>], revision, is_paused| Listing {
+            revision: Some(revision),
+            is_paused,
+            ..listing(top.path(), steps, true)
+        };
+        let (old, new) = (("old", Some((Group, 1))), ("new", Some((Group, 2))));
+        let (good, now) = (node(&[new], 2, false), clock::seconds());
+        for (bad, cause) in [
+            (node(&[old], 1, true), Cause::Paused),
+            (node(&[old], 1, false), Cause::Behind),
+            (node(&[new, ("x", None)], 2, false), Cause::Edited),
+            (Listing::default(), Cause::OutsideGroup),
+        ] {
+            assert_eq!(causes(&bad, &good, None), [(Side::Standby, cause)]);
+            assert_eq!(causes(&good, &bad, Some(now + 600)), [(Side::Owner, cause)]);
+            assert_eq!(causes(&bad, &good, Some(now - 600)).is_empty(), cause != Cause::Paused);
+        }
+        assert_eq!(
+            causes(&Listing::default(), &node(&[("x", Some((Host, 2)))], 2, false), None),
+            []
+        );
+    }
+
+    #[test]
+    fn links_are_followed_within_the_limits() {
+        let top = tempfile::tempdir().unwrap();
+        let at = |name: &str| top.path().join(name);
+        fs::create_dir(at("release")).unwrap();
+        symlink("release", at("current")).unwrap();
+        symlink("../key", at("release/link")).unwrap();
+        let watched = Watched {
+            trees: [at("current")].into(),
+            ..Watched::default()
+        };
+        let list = |excluded: &str| watched.list(&Paths::under(top.path()), &[at(excluded)].into());
+        let dangling = list("none");
+        let key = fs::File::create(at("key")).unwrap();
+        assert_eq!(
+            causes(&dangling, &list("none"), None),
+            [(Side::Standby, Cause::Unmanaged)]
+        );
+        key.set_len(MAX_BYTES + 1).unwrap();
+        assert_eq!(dangling.differences(&list("none"), None), None);
+        assert_eq!(causes(&dangling, &list("k*"), None), []);
+    }
+
+    #[test]
+    fn change_between_runs_is_an_edit() {
+        let top = tempfile::tempdir().unwrap();
+        let (file, dir, before) = (top.path().join("conf"), top.path().join("state"), SystemTime::now());
+        let later = before + Duration::from_secs(600);
+        fs::write(&file, "a").unwrap();
+        let provision = |_: &Path| {
+            Some(Provision {
+                origin: All,
+                revisions: Vec::new(),
+                period: None,
+            })
+        };
+        Provisions::record(&dir, std::slice::from_ref(&file), provision).unwrap();
+        let known = Provisions::read(&dir);
+        assert!(!known.is_edited(&file, later));
+        fs::write(&file, "b").unwrap();
+        assert!(known.is_edited(&file, later) && !known.is_edited(&file, before));
     }
 }

@@ -14,7 +14,7 @@ pub use export::{events_json, json, metrics};
 pub use health::{Health, HealthError, Reason, health};
 pub use lines::lines;
 pub use scan::scan;
-pub use summary::{Degradation, DegradationKind, Summary};
+pub use summary::{Degradation, DegradationKind, Summary, lost};
 pub use table::{Selection, table};
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,6 +2,7 @@
 //! a reason.
 
 use super::{ClusterStatus, Details, NodeStatus, PackageStatus};
+use crate::history::{Event, EventKind};
 use crate::troubles::Trouble;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -144,12 +145,37 @@ fn of_node(node: &NodeStatus, details: &Details) -> Vec<Degradation> {
     reasons
 }
 
+/// The warning about a package with `auto_run no` that is down, unless it has never run or an administrator has halted it.
+pub fn lost(package: &str, events: &[Event]) -> Option<Trouble> {
+    let mut own = events
+        .iter()
+        .rev()
+        .filter(|event| event.package.as_deref() == Some(package));
+    let is_lost = own.find_map(|event| match event.kind {
+        EventKind::Halted => Some(event.user.is_none()),
+        EventKind::Started | EventKind::Moved | EventKind::Lost => Some(true),
+        _ => None,
+    })?;
+    let what = format!("package {package} is down, though no administrator has halted it");
+    let hint = format!("run 'cmrunpkg {package}', and then 'cmhaltpkg {package}' if it should stay down");
+    is_lost.then(|| Trouble {
+        is_advisory: true,
+        ..Trouble::new(what, hint).of_package(package)
+    })
+}
+
 /// A package should run, and be allowed to move to each node of its list.
 fn of_package(package: &PackageStatus, details: &Details, troubles: &[Trouble]) -> Vec<Degradation> {
     let (name, detail) = (&package.name, details.packages.get(&package.name));
     let reason = |what: String, hint: String| Degradation::of_state(Trouble::new(what, hint).of_package(name));
     let is_halted = package.state == "halted" && !package.auto_run;
     if is_halted && detail.is_some_and(|detail| !detail.starts_with_cluster) {
+        if troubles
+            .iter()
+            .any(|known| known.package.as_ref() == Some(name) && known.node.is_none())
+        {
+            return Vec::new();
+        }
         return vec![Degradation {
             kind: DegradationKind::Configured,
             ..reason(

@@ -415,3 +415,17 @@ fn degraded_has_a_reason() {
         assert_eq!(health.ok, health.reasons.is_empty());
     }
 }
+
+#[test]
+fn only_an_administrator_parks_a_package() {
+    use crate::history::{Event, EventKind};
+    let event = |kind, user: Option<&str>| Event {
+        kind,
+        package: Some("B".into()),
+        user: user.map(String::from),
+        ..Event::default()
+    };
+    let is_lost = |kind, user| lost("B", &[event(EventKind::Started, Some("ann")), event(kind, user)]).is_some();
+    assert!(is_lost(EventKind::Lost, None) && is_lost(EventKind::Halted, None) && is_lost(EventKind::Command, None));
+    assert!(!is_lost(EventKind::Halted, Some("ann")) && lost("B", &[]).is_none());
+}

@@ -29,6 +29,7 @@ const CRONTABS: [&str; 3] = [
     "/var/spool/cron/root",
 ];
 const SCRIPT: &str = "/etc/cmcluster/csync/csync";
+const COLLECTOR: &str = "clogd";
 const VIEWERS: &str = "dsau-viewers";
 const VIEWER_RULE: &str = "/etc/sudoers.d/dsau-viewers";
 
@@ -46,6 +47,7 @@ enum Item {
     Viewer(String),
     ViewerRule,
     LogDirectory,
+    LogAccount,
 }
 
 /// Something that the site uses.
@@ -105,6 +107,7 @@ pub fn needs(paths: &Paths) -> Vec<Need> {
         Item::ViewerRule,
         Item::LogDirectory,
     ]);
+    items.extend(Item::LogDirectory.value(paths).map(|_| Item::LogAccount));
     items.extend(programs.chain(alert_programs(paths)).map(Item::Program));
     items.extend(users.into_iter().map(Item::Account));
     items.extend(viewers.into_iter().map(Item::Viewer));
@@ -181,6 +184,7 @@ impl Item {
                 };
                 return setting(paths, "clog", "CLOG_DIR").filter(is_on_package);
             }
+            Item::LogAccount => User::from_name(COLLECTOR).is_ok_and(|user| user.is_some()),
             Item::Server => {
                 // A link to /dev/null is empty, too.
                 let is_masked = |top: &&str| {
@@ -223,7 +227,12 @@ impl Item {
         let dispatch = format!("run 'csync_dispatcher MEMBER_ADDED: {node}' on the node that runs the package");
         let run = |command: &str| format!("run '{command}' on {node}");
         let (what, hint) = match self {
-            Item::Key => ("it does not have the master's key".into(), dispatch),
+            Item::Key => (
+                "it does not have the master's key".into(),
+                format!(
+                    "remove /var/opt/dsau/cfengine/ppkeys/localhost.* on {node} if it is a standby, and {dispatch}"
+                ),
+            ),
             Item::Script => (format!("{SCRIPT} differs from the master's"), dispatch),
             Item::Server => (
                 "cfservd is masked, or not configured to start".into(),
@@ -240,7 +249,9 @@ impl Item {
             ),
             Item::Account(name) => (
                 format!("the user {name}, who has pushed, does not exist"),
-                format!("create that account on {node}, with its keys and its rule for sudo"),
+                format!(
+                    "create that account on {node}, with its keys and its rule for sudo, or remove it from all nodes"
+                ),
             ),
             Item::Viewer(name) => (
                 format!("the user {name} is not in the group {VIEWERS}"),
@@ -249,6 +260,10 @@ impl Item {
             Item::ViewerRule => (
                 format!("the group {VIEWERS} or {VIEWER_RULE} is missing"),
                 format!("push the example 'viewers' to {node}"),
+            ),
+            Item::LogAccount => (
+                format!("the user {COLLECTOR}, who collects the logs, does not exist"),
+                dispatch,
             ),
             Item::LogDirectory => (
                 "CLOG_DIR in /etc/rc.config.d/clog differs from the master's".into(),

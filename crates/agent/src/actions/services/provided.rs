@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
+use std::time::SystemTime;
 
 use bstr::ByteSlice;
 
@@ -39,7 +40,7 @@ pub fn record(run: &Run<'_>) -> io::Result<()> {
         }
     }
     let revision = run.effects.state.trial.revision();
-    let origin = |path: &Path| {
+    let origin = |path: &Path, earlier: &Provisions, begun: SystemTime| {
         let own = Vec::from_iter(writers.iter().filter(|(top, ..)| path.starts_with(top.as_path())));
         if own.is_empty()
             || own
@@ -48,6 +49,8 @@ pub fn record(run: &Run<'_>) -> io::Result<()> {
         {
             None
         } else if revision.is_some() && own.iter().all(|(.., section)| *section == Section::Copy) {
+            origin_of_copy(run, path)
+        } else if earlier.is_edited(path, begun) {
             origin_of_copy(run, path)
         } else {
             // Nothing records which files below its destination such a rule provides.
@@ -62,10 +65,11 @@ pub fn record(run: &Run<'_>) -> io::Result<()> {
             clock::seconds().unsigned_abs(),
             monotonic_now().saturating_sub(watch.since),
         );
+        let (begun, earlier) = (SystemTime::now() - took, Provisions::read(watch.journal.dir()));
         let files = files_in(&common_trees(paths, &spec, &watch.journal.scope()), &BTreeSet::new());
         Provisions::record(watch.journal.dir(), &files, |path| {
             Some(Provision {
-                origin: origin(path).filter(|_| watch.record.rejection.is_none())?,
+                origin: origin(path, &earlier, begun).filter(|_| watch.record.rejection.is_none())?,
                 revisions: Vec::from_iter(revision.map(|revision| revision.id.clone())),
                 period: revision
                     .is_none()
@@ -83,7 +87,8 @@ fn origin_of_copy(run: &Run<'_>, path: &Path) -> Option<Origin> {
     let label = |name: &str| canonify(HostName::new(name).short());
     Some(match copied.from.as_str() {
         "all" => Origin::All,
-        class if class.is_empty() || label(class) == label(&kernel_host_name()) => Origin::Other,
+        "" => Origin::Other,
+        class if label(class) == label(&kernel_host_name()) => Origin::Host,
         _ => Origin::Group,
     })
 }

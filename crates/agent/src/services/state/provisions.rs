@@ -2,10 +2,12 @@
 //! that rightly differs between the nodes from a file that is out of date, or was edited.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::Metadata;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 
@@ -19,12 +21,14 @@ use dsau_transfer::state::Store;
 /// In the directory of the service.
 const FILE: &str = "provisions";
 /// Of one service.
-const MAX_FILES: usize = 10_000;
-/// In bytes. A larger file is not read.
+pub const MAX_FILES: usize = 10_000;
+/// In bytes. A larger file is not recorded.
 const MAX_SIZE: u64 = 4 << 20;
 /// Of one file. A revert brings an earlier one back.
 const MAX_VERSIONS: usize = 4;
 const MAX_REVISIONS: usize = 8;
+/// The times of files lag behind the clock by less than this.
+const CLOCK_TICK: Duration = Duration::from_millis(20);
 /// Backups, and what a running service leaves among its files.
 const IGNORED: &[&str] = &[
     "*.cfsaved",
@@ -43,12 +47,16 @@ const IGNORED: &[&str] = &[
     "__pycache__",
 ];
 
+/// Links to these are not followed: they hold the files of software packages, or those of a running system.
+const NOT_FOLLOWED: [&str; 7] = ["/lib", "/usr/lib", "/usr/share", "/proc", "/run", "/sys", "/var/log"];
+
 /// The class directory that a file comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Origin {
     All,
     Group,
-    /// That of the host, or none.
+    Host,
+    /// None.
     Other,
 }
 
@@ -101,6 +109,21 @@ impl Provisions {
             .map(|(_, provision)| provision.clone())
     }
 
+    /// Whether a run has provided any version of the file.
+    pub fn knows(&self, path: &Path) -> bool {
+        self.0.contains_key(&key_of_path(path))
+    }
+
+    /// Whether something else than a run has changed the file, before the run that has `begun`.
+    pub fn is_edited(&self, path: &Path, begun: SystemTime) -> bool {
+        let is_older = |meta: Metadata| {
+            let changed = Duration::from_secs(meta.ctime().unsigned_abs())
+                + Duration::from_nanos(meta.ctime_nsec().unsigned_abs());
+            SystemTime::UNIX_EPOCH + changed + CLOCK_TICK < begun
+        };
+        self.knows(path) && path.symlink_metadata().is_ok_and(is_older) && self.get(path).is_none()
+    }
+
     /// `provided` says whether this run has left a file as its rules want it.
     pub fn record(dir: &Path, files: &[PathBuf], provided: impl Fn(&Path) -> Option<Provision>) -> io::Result<()> {
         let old = Provisions::read(dir);
@@ -137,18 +160,20 @@ pub fn common_trees(paths: &Paths, spec: &Spec, scope: &Scope) -> BTreeSet<PathB
     trees.chain(spec.watch.iter().cloned()).collect()
 }
 
-/// The files and links in these trees, outside of `excluded`.
+/// The files and links in these trees, and the files that the links lead to, outside of `excluded`. A link to a directory is followed
+/// only at the top of a tree. A list with more than [`MAX_FILES`] is incomplete.
 pub fn files_in(trees: &BTreeSet<PathBuf>, excluded: &BTreeSet<PathBuf>) -> Vec<PathBuf> {
     let is_ignored =
         |name: &[u8]| fsx::is_work_file(name) || IGNORED.iter().any(|pattern| fsx::matches(pattern.as_bytes(), name));
-    let (mut queue, mut files) = (
-        BTreeSet::from_iter(trees.iter().flat_map(|tree| expand(tree))),
-        Vec::new(),
-    );
-    while let Some(path) = queue.pop_first().filter(|_| files.len() < MAX_FILES) {
+    let tops = BTreeSet::from_iter(trees.iter().flat_map(|tree| expand(tree)));
+    let (mut queue, mut files) = (tops.clone(), BTreeSet::new());
+    while let Some(path) = queue.pop_first().filter(|_| files.len() <= MAX_FILES) {
         let resolved = resolve_parent(&path).unwrap_or_default();
         if is_ignored(path.file_name().unwrap_or_default().as_bytes()) && !trees.contains(&path)
-            || resolved.ancestors().any(|dir| excluded.contains(dir))
+            || resolved
+                .ancestors()
+                .chain(path.ancestors())
+                .any(|dir| excluded.contains(dir))
         {
             continue;
         }
@@ -160,20 +185,26 @@ pub fn files_in(trees: &BTreeSet<PathBuf>, excluded: &BTreeSet<PathBuf>) -> Vec<
                     .flatten()
                     .map(|entry| entry.path()),
             ),
-            Ok(meta) if meta.is_file() || meta.is_symlink() => files.push(path),
+            Ok(meta) if (meta.is_file() || meta.is_symlink()) && !files.contains(&path) => {
+                let target = path.canonicalize().ok().filter(|target| {
+                    meta.is_symlink()
+                        && (target.is_file() || tops.contains(&path))
+                        && !NOT_FOLLOWED.iter().any(|top| target.starts_with(top))
+                });
+                queue.extend(target);
+                files.insert(path);
+            }
             _ => {}
         }
     }
-    files
+    Vec::from_iter(files)
 }
 
-/// Of the content of a file, of the size of a large one, or of the target of a link.
+/// Of the content of a file, or of the target of a link.
 pub fn digest_of(path: &Path) -> io::Result<[u8; 32]> {
     let meta = path.symlink_metadata()?;
     if meta.is_symlink() {
         Ok(blake3::hash(path.read_link()?.as_os_str().as_bytes()).into())
-    } else if meta.size() > MAX_SIZE {
-        Ok(blake3::hash(&meta.size().to_le_bytes()).into())
     } else {
         dsau_base::sys::at::open_plain(path).and_then(fsx::digest_of)
     }
