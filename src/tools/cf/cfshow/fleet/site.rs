@@ -26,8 +26,8 @@ use dsau_transfer::sync;
 
 /// Pushes that the page lists.
 const MAX_PUSHES: usize = 8;
-/// A dead node costs the time-out of a connection.
-const CLUSTER_TIMEOUT: Duration = Duration::from_secs(20);
+/// The steps of cmviewcl have limits of their own, and give better reasons. This covers a slow fence device and the comparison of files.
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(300);
 
 fn cannot_read(path: &Path) -> impl Fn(io::Error) -> Fail {
     move |error| Fail::new(Exit::Failed, format!("cannot read the records in {}", path.display())).because(error)
@@ -131,7 +131,11 @@ fn cluster_health(master: &Master) -> Option<ClusterHealth> {
         Ok(None) | Err(HealthError::NotRoot) => None,
         Ok(Some(health)) => Some(ClusterHealth {
             name: health.name,
-            reasons: health.reasons.into_iter().map(|reason| reason.message).collect(),
+            reasons: health
+                .reasons
+                .into_iter()
+                .map(|reason| format!("{} (hint: {})", reason.message, reason.hint))
+                .collect(),
         }),
         Err(error) => {
             let cluster = dsau_cluster::here(master.paths()).ok();
