@@ -429,7 +429,7 @@ fn needed_node_is_not_halted() {
 
 #[test]
 fn warnings_of_an_allowed_halt_are_kept() {
-    let mut cluster = super::cluster::Cluster::default();
+    let mut cluster = cluster::Cluster::default();
     cluster.read_preview("cmhaltnode: warning: node n2 is not ready");
     cluster.read_preview("allowed");
     assert_eq!(cluster.risks, ["node n2 is not ready"]);
