@@ -63,6 +63,15 @@ fn recorded_login_replaces_a_refused_one() {
         assert_eq!(lab.sh("master", line).code, 142, "{line}");
     }
 
+    for (tag, user) in [("", "root\n"), ("NOPASSWD:", "admin\n")] {
+        lab.ok(
+            "client2",
+            &format!("echo 'admin ALL=(ALL) {tag} ALL' >/etc/sudoers.d/admin"),
+        );
+        assert_eq!(ok("setsid -w cexec -N --sudo -w client2 'echo $SUDO_USER'"), user);
+        ok("setsid -w ccp --sudo -w client2 /etc/hostname /root/copy");
+    }
+
     lab.ok("client2", "mv ~admin/.ssh{,.away}");
     assert_eq!(
         ok("setsid -w cexec --no-mux -N --sudo -w client2 'echo $SUDO_USER'"),

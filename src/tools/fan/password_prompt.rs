@@ -47,10 +47,14 @@ impl Drop for NoEcho {
     }
 }
 
+pub fn terminal() -> io::Result<File> {
+    OpenOptions::new().read(true).write(true).open("/dev/tty")
+}
+
 /// Asks on the controlling terminal, not on standard input. `None` without a terminal; an error of kind `Interrupted`
 /// after Control-C or Control-D.
 pub fn ask(question: &str) -> io::Result<Option<Vec<u8>>> {
-    let Ok(tty) = OpenOptions::new().read(true).write(true).open("/dev/tty") else {
+    let Ok(tty) = terminal() else {
         return Ok(None);
     };
     // Echo goes off before the question is written: a program such as expect answers at once.

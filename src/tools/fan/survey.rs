@@ -9,6 +9,7 @@ use super::cannot_run;
 use super::exit_status::{StatusRule, exit_status};
 use super::targets::Targets;
 use dsau_base::diag::{Exit, Fail, harmless, relay_line, stderr_line};
+use dsau_fanout::fan::logins::SudoUse;
 use dsau_fanout::fan::{self, HostOutput, Input, State, StopSignals};
 use dsau_fanout::ssh;
 
@@ -68,7 +69,7 @@ impl Survey {
         command: impl Fn(usize) -> Option<Arc<[OsString]>>,
     ) -> Result<Survey, Fail> {
         let stop = StopSignals::catch().map_err(cannot_run)?;
-        targets.choose_logins(&[], &stop, false)?;
+        targets.choose_logins(&[], &stop, SudoUse::No)?;
         let (mut jobs, mut labels) = (Vec::new(), Vec::new());
         for (at, (host, label)) in targets.hosts.iter().zip(targets.labels()).enumerate() {
             if let Some(command) = command(at) {

@@ -15,7 +15,7 @@ use dsau_base::hosts::{self, Host, HostFilter, HostName, HostSet, ListError, Lis
 use dsau_base::sys::Paths;
 use dsau_base::text;
 use dsau_fanout::fan::history::RunReport;
-use dsau_fanout::fan::logins::{Login, Prober};
+use dsau_fanout::fan::logins::{Login, Prober, SudoUse};
 use dsau_fanout::fan::{self, Input, Job, Options, StopSignals};
 use dsau_fanout::ssh::{self, EndMarker, Ssh};
 
@@ -198,7 +198,7 @@ impl Targets {
     }
 
     /// Decides which hosts get the login that csync_wizard has recorded. It must precede [`Targets::job`], and may contact hosts.
-    pub fn choose_logins(&self, gateways: &[Host], stop: &StopSignals, uses_sudo: bool) -> Result<(), Fail> {
+    pub fn choose_logins(&self, gateways: &[Host], stop: &StopSignals, sudo: SudoUse) -> Result<(), Fail> {
         if self.local {
             return Ok(());
         }
@@ -207,7 +207,7 @@ impl Targets {
             gateways,
             options: &self.options,
             stop,
-            uses_sudo,
+            sudo,
         };
         let paths = Paths::from_env();
         let chosen = prober.choose(&self.hosts, &dsau_wizard::remembered_logins(&paths), &paths);

@@ -23,6 +23,8 @@ use dsau_base::sys::Paths;
 
 /// What a probe gets beyond the connect time-out. The refusal of a cloud image takes ten seconds.
 const PROBE_TIME: Duration = Duration::from_secs(15);
+const LOGIN_PROBE: &str = "true";
+const SUDO_PROBE: &str = "sudo -n -- /bin/sh -c true";
 
 /// One way to log in to a host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,6 +78,8 @@ struct Search<'a> {
     first: Host,
     fallback: Host,
     login: Login,
+    /// A probe with this login has succeeded.
+    is_proven: bool,
 }
 
 enum Progress {
@@ -85,13 +89,25 @@ enum Progress {
     Failed,
 }
 
-impl Search<'_> {
+impl<'a> Search<'a> {
+    fn new(host: &'a Host, first: Host, fallback: Host, cache: &Cache) -> Self {
+        let login = cache.get(&first, &fallback).unwrap_or_else(|| Login::of(&first));
+        Search {
+            host,
+            first,
+            fallback,
+            login,
+            is_proven: false,
+        }
+    }
+
     fn is_fallback(&self) -> bool {
         self.login.destination(self.host) == self.fallback
     }
 
     /// Moves on to the login that the result of a probe suggests.
     fn advance(&mut self, state: &State) -> Progress {
+        self.is_proven = matches!(state, State::Exited(0));
         let cause = match state {
             State::Exited(0) => return Progress::Found,
             State::Exited(1..=254) => Cause::Auth,
@@ -121,65 +137,96 @@ impl Search<'_> {
     }
 }
 
+/// Whether the command runs under sudo. A recorded user then comes before root.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SudoUse {
+    No,
+    WithPassword,
+    WithoutPassword,
+}
+
+impl SudoUse {
+    pub fn of(password: Option<&[u8]>) -> SudoUse {
+        match password {
+            None => SudoUse::No,
+            Some([]) => SudoUse::WithoutPassword,
+            Some(_) => SudoUse::WithPassword,
+        }
+    }
+}
+
 /// How hosts are probed: in the way that the command will take.
 pub struct Prober<'a> {
     pub ssh: &'a Arc<Ssh>,
     pub gateways: &'a [Host],
     pub options: &'a Options,
     pub stop: &'a StopSignals,
-    /// The command runs under sudo, so a recorded user comes before root.
-    pub uses_sudo: bool,
+    pub sudo: SudoUse,
 }
 
 impl Prober<'_> {
     /// The logins of those hosts that have a user or port in `clients`. No other host is contacted.
     pub fn choose(&self, hosts: &[Host], clients: &[Host], paths: &Paths) -> io::Result<HashMap<Host, Login>> {
-        let (mut chosen, mut pending) = (HashMap::new(), Vec::new());
+        let mut chosen = HashMap::new();
         let candidates = recorded::candidates(hosts, clients, self.ssh);
         if candidates.is_empty() {
             return Ok(chosen);
         }
         let mut cache = Cache::read(paths, self.ssh, self.gateways);
-        let avoids_root = self.uses_sudo && self.ssh.login_name().is_some_and(|name| name == "root");
-        for (host, recorded) in candidates {
-            let (first, fallback) = if avoids_root && recorded.user != host.user {
-                (recorded.clone(), Host { user: None, ..recorded })
+        if self.sudo != SudoUse::No && self.ssh.login_name().is_some_and(|name| name == "root") {
+            let with_user = candidates.iter().filter(|(host, recorded)| recorded.user != host.user);
+            let searches = Vec::from_iter(with_user.map(|(host, recorded)| {
+                let root = Host {
+                    user: None,
+                    ..recorded.clone()
+                };
+                Search::new(host, recorded.clone(), root, &cache)
+            }));
+            let command = if self.sudo == SudoUse::WithPassword {
+                LOGIN_PROBE
             } else {
-                (host.clone(), recorded)
+                SUDO_PROBE
             };
-            let login = cache.get(&first, &fallback).unwrap_or_else(|| Login::of(&first));
-            let search = Search {
-                host,
-                first,
-                fallback,
-                login,
-            };
-            if search.is_fallback() {
-                chosen.insert(host.clone(), search.login);
-            } else {
-                pending.push(search);
-            }
+            let proven = self
+                .finish(searches, command, &mut cache)?
+                .into_iter()
+                .filter(|search| search.is_proven);
+            chosen.extend(proven.map(|search| (search.host.clone(), search.login)));
         }
-        while !pending.is_empty() {
-            let reports = self.probe(&pending)?;
-            for (mut search, report) in std::mem::take(&mut pending).into_iter().zip(reports) {
-                match search.advance(&report.state) {
-                    Progress::ProbeAgain => {
-                        pending.push(search);
-                        continue;
-                    }
-                    Progress::Found => cache.insert(&search.first, &search.fallback, &search.login),
-                    Progress::Failed => {}
-                }
-                chosen.insert(search.host.clone(), search.login);
-            }
+        let others = candidates.into_iter().filter(|(host, _)| !chosen.contains_key(*host));
+        let searches = Vec::from_iter(others.map(|(host, recorded)| Search::new(host, host.clone(), recorded, &cache)));
+        for search in self.finish(searches, LOGIN_PROBE, &mut cache)? {
+            chosen.insert(search.host.clone(), search.login);
         }
         cache.write();
         Ok(chosen)
     }
 
-    fn probe(&self, searches: &[Search<'_>]) -> io::Result<Vec<Report>> {
-        let command = ["true".into()].into();
+    fn finish<'h>(&self, searches: Vec<Search<'h>>, command: &str, cache: &mut Cache) -> io::Result<Vec<Search<'h>>> {
+        let (mut finished, mut pending): (Vec<_>, Vec<_>) = searches.into_iter().partition(Search::is_fallback);
+        while !pending.is_empty() {
+            let reports = self.probe(&pending, command)?;
+            for (mut search, report) in std::mem::take(&mut pending).into_iter().zip(reports) {
+                // A refusal by sudo is not remembered: the next command may have a password.
+                let has_sudo_refused = command == SUDO_PROBE && matches!(report.state, State::Exited(1));
+                match search.advance(&report.state) {
+                    Progress::ProbeAgain => {
+                        pending.push(search);
+                        continue;
+                    }
+                    Progress::Found if !has_sudo_refused => {
+                        cache.insert(&search.first, &search.fallback, &search.login)
+                    }
+                    Progress::Found | Progress::Failed => {}
+                }
+                finished.push(search);
+            }
+        }
+        Ok(finished)
+    }
+
+    fn probe(&self, searches: &[Search<'_>], command: &str) -> io::Result<Vec<Report>> {
+        let command = [command.into()].into();
         let job = |search: &Search<'_>| search.login.job(self.ssh, search.host, &command, Input::Nothing);
         let jobs: Vec<Job> = searches.iter().map(job).collect();
         let options = Options {

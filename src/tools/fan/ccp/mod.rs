@@ -25,6 +25,7 @@ use super::{password_prompt, reports, split_list};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::{self, Host};
+use dsau_fanout::fan::logins::SudoUse;
 use dsau_fanout::fan::upload::{FileList, Upload, UploadOptions, UploadStats};
 use dsau_fanout::fan::{self, Input, Job, Report, State, StopSignals, Sudo};
 use record::CopyReport;
@@ -233,7 +234,14 @@ pub(super) fn run(args: &[OsString], groups: &GroupsOf) -> Result<Exit, Fail> {
         Arc::make_mut(&mut targets.ssh).prefer_fast_cipher();
     }
     let stop = StopSignals::catch().map_err(cannot_run)?;
-    targets.choose_logins(&[], &stop, options.sudo || options.sudo_user.is_some())?;
+    let sudo_use = if !options.sudo && options.sudo_user.is_none() {
+        SudoUse::No
+    } else if password_prompt::terminal().is_ok() {
+        SudoUse::WithPassword
+    } else {
+        SudoUse::WithoutPassword
+    };
+    targets.choose_logins(&[], &stop, sudo_use)?;
     let mut record = CopyReport::begin(&options, &targets, &paths);
     let status = if options.rcopy {
         rcopy::run(&options, &targets, &paths, &stop, &mut record)

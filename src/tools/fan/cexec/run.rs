@@ -14,6 +14,7 @@ use crate::tools::fan::{cannot_run, cannot_write, reports};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::{BatchSizes, Host};
 use dsau_base::sys::wait;
+use dsau_fanout::fan::logins::SudoUse;
 use dsau_fanout::fan::{self, CommandWrapper, Job, Report, Sink, State, StopSignals, history, relay};
 
 /// What all commands of one `cexec` have in common; with `--interactive` there are many.
@@ -56,7 +57,7 @@ pub struct RunResult {
 impl Invocation<'_> {
     /// Runs a command on all hosts, shows the output and writes a report.
     pub fn run(&self, targets: &Targets, words: &[OsString], format: OutputFormat) -> Result<RunResult, Fail> {
-        targets.choose_logins(&self.gateways, &self.stop, self.wrap.sudo.is_some())?;
+        targets.choose_logins(&self.gateways, &self.stop, SudoUse::of(self.wrap.sudo.as_deref()))?;
         let jobs = remote_command::jobs(&self.options.command, targets, words, &self.wrap, self.subst)?;
         let started = jiff::Timestamp::now().to_string();
         let mut sink = self.output_sink(targets, format);

@@ -19,6 +19,7 @@ use crate::fan::{
 use crate::ssh::{self, Cause, Ssh, SshFailure};
 use dsau_base::hosts::Host;
 use dsau_base::log::clean;
+use dsau_base::sys::accounts::caller;
 use dsau_base::sys::wait;
 
 /// Bytes of each output of a step.
@@ -305,6 +306,7 @@ impl Machine for Remote<'_> {
             Action::Undrain => outcome("the undrain", &self.call(&[b"undrain"], None)?),
             Action::Command => self.run_command(progress),
             Action::Reboot => {
+                dsau_base::log::notice(c"dsau", &format!("cexec by {}: reboot {}", caller(), self.entry.host));
                 let output = self.call(&[b"reboot_from", progress.boot_id.as_bytes()], Some(self.short_step()))?;
                 match output.report.state {
                     // The shutdown may end the step with a signal, or cut it off.

@@ -23,6 +23,7 @@ use crate::tools::fan::{cannot_run, reports};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::{BatchSizes, Host, HostName};
 use dsau_fanout::fan::history::{HostFilter, OpenReport, RunReport};
+use dsau_fanout::fan::logins::SudoUse;
 use dsau_fanout::fan::reboot::{Access, Controller, Entry, Phase, Plan, upgrade_script, wait_until_idle};
 use dsau_fanout::fan::{Audit, Report, State};
 use dsau_master::names::this_machine;
@@ -109,7 +110,7 @@ pub fn run(
 
     // A shared connection does not notice at once that its host has rebooted.
     Arc::make_mut(&mut targets.ssh).multiplex = None;
-    targets.choose_logins(&[], stop, invocation.wrap.sudo.is_some())?;
+    targets.choose_logins(&[], stop, SudoUse::of(invocation.wrap.sudo.as_deref()))?;
     let mut ssh = Arc::clone(&targets.ssh);
     Arc::make_mut(&mut ssh).options.push("ControlPath=none".into());
     let fan_options = targets.options.clone();
