@@ -11,6 +11,7 @@ changes() {
     rejects 'sshd.ports = [5308]' ssh
     accepts 'sshd = { ports = [2222], allow_groups = ["root"], extra = "Match User root\nSetEnv ROLE=sshd" }'
     must master 'ssh -p 2222 -o HostKeyAlias=server server printenv ROLE && ! ssh server true'
+    must server 'sshd -T | grep -x "allowgroups clog"'
     accepts 'sshd.permit_root_login = "no"'
     must master '! ssh server true'
     in_tree 'cfrun --rollback --exit-status server'
