@@ -224,6 +224,39 @@ fn client_that_cannot_be_cleaned_is_still_removed() {
 }
 
 #[test]
+fn address_means_its_client_or_is_refused() {
+    let site = Site::new(&["m", "c1", "c2"]);
+    site.menu("\n1\ny\nc1\nc2\n\n\n\n9\n");
+    let add = |name: &str| {
+        let (exit, screen) = site.replay(&Answers {
+            action: Action::Add,
+            clients: vec![name.into()],
+            ..Answers::default()
+        });
+        assert_eq!(exit.unwrap(), Exit::Failed);
+        words(&screen)
+    };
+    // The machine that answers has another host name.
+    assert!(add("10.0.0.2").contains("may be the client c1.example.com"));
+
+    let remove = |name: &str| site.silent(|wizard| wizard.remove_clients(&[name.into()])).0;
+    let locations = site.paths().state().join("addresses");
+    fs::create_dir_all(&locations).unwrap();
+    fs::write(locations.join("c1.example.com"), "10.0.0.3 10.0.0.2 1 0").unwrap();
+    for address in ["10.0.0.2", "10.0.0.3"] {
+        assert!(remove(address).unwrap_err().to_string().contains("may be the client"));
+    }
+    fs::remove_dir_all(locations).unwrap();
+    let rename = |old, new| site.silent(|wizard| wizard.rename(old, new)).0;
+    assert!(matches!(rename("c1", "10.0.0.3"), Err(WizardError::NameInUse(_))));
+    assert_eq!(remove("10.0.0.3").unwrap(), Exit::Done);
+    assert!(site.runs("c1") && !site.runs("c2"));
+
+    rename("10.0.0.2", "10.0.0.3").unwrap();
+    assert!(add("c2").contains("--rename 10.0.0.3 c2.example.com"));
+}
+
+#[test]
 fn two_systems_cannot_have_one_address() {
     let site = Site::new(&["m", "c1"]);
     // 'twin' is another name with the address of c1, 'mirror' with that of the master.

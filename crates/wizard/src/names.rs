@@ -76,6 +76,14 @@ pub enum NameError {
     /// A client has the short name of the master, and one of the two has no domain.
     #[error("{client} has the same short name as the master server {master}, so both need fully qualified names")]
     LikeMaster { client: String, master: String },
+    /// A listed client has this address or had it last, but another machine may have it now.
+    #[error("{address} may be the client {}: use that name, or remove that client first if this is another machine", .clients.join(" or "))]
+    MaybeClient { address: String, clients: Vec<String> },
+    /// A new name has the address under which a client is listed.
+    #[error(
+        "{name} has the address of the client {client}: run 'csync_wizard --rename {client} {name}', or remove that client first if this is another machine"
+    )]
+    ListedByAddress { name: String, client: String },
     /// This system has no host name.
     #[error("this system has no host name")]
     Nameless,

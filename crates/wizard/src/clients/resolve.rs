@@ -3,14 +3,16 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 
+use dsau_base::hosts::{Host, HostName};
 use dsau_setup::dialog::Dialog;
+use dsau_transfer::keys::Location;
 
 use crate::cluster::lookup;
 use crate::context::Environment;
 use crate::error::WizardError;
 use crate::names::{self, NameError, ResolvedHost};
 use crate::remote::fleet::Member;
-use crate::remote::logins;
+use crate::remote::{client, logins};
 use crate::site::current_config::CurrentConfig;
 use crate::site::package_settings::package_of;
 use crate::site::trust;
@@ -75,6 +77,74 @@ pub(super) fn resolve_client(env: Environment<'_>, name: &str) -> Result<Resolve
     found
 }
 
+/// The listed client that `name` is the address of, or else `name`. The name service and the client's last connection must agree,
+/// because addresses are reused. A user or port that was typed with the address passes to the client.
+pub(crate) fn listed_name(env: Environment<'_>, clients: &[String], name: &str) -> Result<String, NameError> {
+    let Ok(address) = name.parse::<IpAddr>().map(|address| address.to_canonical()) else {
+        return Ok(name.to_string());
+    };
+    if let Some(client) = clients.iter().find(|client| client.parse() == Ok(address)) {
+        return Ok(client.clone());
+    }
+    let (mut found, mut is_certain) = (Vec::new(), true);
+    for client in clients {
+        let host = resolve_client(env, client).ok().filter(|_| names::is_name(client));
+        let addresses = host.map(|host| host.addresses).unwrap_or_default();
+        let last = Location::read(env.paths, client).map(|location| location.address);
+        if addresses.contains(&address) || last == Some(address) {
+            is_certain &= last.is_none_or(|last| addresses.contains(&last));
+            found.push(client.clone());
+        }
+    }
+    match &found[..] {
+        [] => Ok(name.to_string()),
+        [client] if is_certain => {
+            let login = Host {
+                name: client.clone(),
+                ..env.remote.login(name)
+            };
+            Ok(logins::take_login(env.names, env.remote, &login.to_string()))
+        }
+        _ => Err(NameError::MaybeClient {
+            address: name.to_string(),
+            clients: found,
+        }),
+    }
+}
+
+/// As [`client_host`], but no machine is listed both by a name and by an address.
+fn host_to_add(
+    env: Environment<'_>,
+    name: &str,
+    master: &ResolvedHost,
+    known: &[String],
+) -> Result<ResolvedHost, WizardError> {
+    let listed = listed_name(env, known, name)?;
+    let host = client_host(env, &listed, master)?;
+    // A new machine at the address of a scrapped client must not get that client's files and secrets.
+    if listed != name && names::is_name(&listed) {
+        let own = client::host_name(&host.name).run(env.remote);
+        if !own.is_ok_and(|own| HostName::new(&own).is_alike(&host.name)) {
+            let (address, clients) = (name.to_string(), vec![listed]);
+            return Err(NameError::MaybeClient { address, clients }.into());
+        }
+    }
+    let is_there = |client: &&String| {
+        client.parse().is_ok_and(|address| host.addresses.contains(&address))
+            && logins::moved_to(env.paths, client).is_none()
+    };
+    if !known.contains(&host.name)
+        && let Some(client) = known.iter().find(is_there).cloned()
+    {
+        return Err(NameError::ListedByAddress {
+            name: host.name,
+            client,
+        }
+        .into());
+    }
+    Ok(host)
+}
+
 /// The names that are worth recording.
 pub(crate) fn without_refused(env: Environment<'_>, names: &[String], lost: &[String]) -> Vec<String> {
     let kept = names
@@ -120,7 +190,7 @@ pub(crate) fn resolve_all(
     let mut lost = Vec::new();
     let mut taken = AddressOwners::of(master);
     for name in wanted {
-        let found = client_host(env, name, master).and_then(|host| {
+        let found = host_to_add(env, name, master, known).and_then(|host| {
             let twice = members.iter().any(|member| member.host.name == host.name);
             if !twice {
                 taken.take(&host)?;

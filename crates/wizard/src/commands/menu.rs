@@ -5,7 +5,7 @@ use dsau_setup::dialog::{Dialog, DialogError};
 
 use super::ask_clients::ask_clients;
 use super::ask_package::ask_package;
-use crate::clients::retry_list;
+use crate::clients::{resolve, retry_list};
 use crate::cluster::lookup::{self, own_cluster};
 use crate::cluster::requirements::{refuse_over_subnets, require_owner};
 use crate::context::{Environment, Wizard};
@@ -171,7 +171,7 @@ fn ask_remove(wizard: &mut Wizard<'_>) -> Result<Exit, WizardError> {
             wizard.dialog.say(&format!("{error}."))?;
             continue;
         }
-        match managed_name(&site, &answer) {
+        match managed_name(&site, &resolve::listed_name(wizard.env(), &site.clients, &answer)?) {
             Some(name) => return remove::remove(wizard, &[name], IfUnreachable::Ask),
             None if retry_list::drop_retries(wizard.env(), wizard.dialog, std::slice::from_ref(&answer))? => {
                 wizard.dialog.say(&text::not_retried(&answer))?;

@@ -3,7 +3,7 @@
 use dsau_base::diag::Exit;
 use dsau_logs::setup::Visit;
 
-use crate::clients::{departure, logs, retry_list};
+use crate::clients::{departure, logs, resolve, retry_list};
 use crate::context::Wizard;
 use crate::dialog::text;
 use crate::error::{WizardError, worst_exit};
@@ -28,7 +28,14 @@ impl Wizard<'_> {
         let names: Vec<String> = names
             .iter()
             .map(|name| logins::take_login(self.names, self.remote, name))
-            .collect();
+            .map(|name| {
+                if uncleaned.contains(&name) || waiting.contains(&name) {
+                    Ok(name)
+                } else {
+                    resolve::listed_name(self.env(), &site.clients, &name)
+                }
+            })
+            .collect::<Result<_, _>>()?;
         for name in &names {
             refuse_ambiguous(name, site.hosts().chain(&uncleaned).chain(&waiting))?;
         }

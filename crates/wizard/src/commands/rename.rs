@@ -27,7 +27,12 @@ impl Wizard<'_> {
         let (site, master) = role::managed(self.env())?;
         let mut trust = Trust::read(self.paths);
         refuse_ambiguous(old, site.hosts())?;
-        let listed = managed_name(&site, old);
+        // After an interrupted run, an address that was a name still has its key.
+        let listed = if trust.has_name(old) {
+            managed_name(&site, old)
+        } else {
+            managed_name(&site, &resolve::listed_name(self.env(), &site.clients, old)?)
+        };
         let old = listed
             .clone()
             .or_else(|| trust.name_like(old).filter(|name| !site.clients.contains(name)))
@@ -50,9 +55,11 @@ impl Wizard<'_> {
             _ if is_name(new) => new.to_ascii_lowercase(),
             _ => return Err(NameError::Form(new.into()).into()),
         };
-        let taken = site.clients.iter().find(|client| **client == new);
+        let others = Vec::from_iter(site.clients.iter().filter(|client| **client != old).cloned());
+        let meant = resolve::listed_name(self.env(), &others, &new)?;
+        let taken = site.clients.iter().find(|client| **client == meant);
         match (&listed, taken) {
-            (Some(_), Some(_)) => return Err(WizardError::NameInUse(new)),
+            (Some(_), Some(_)) => return Err(WizardError::NameInUse(meant)),
             (None, None) => return Err(WizardError::NotClient(old)),
             _ => {}
         }

@@ -214,7 +214,7 @@ impl WizardError {
             WizardError::Renamed { .. } => {
                 "menu option 1 makes this system the master of its clients again, under its own name".to_string()
             }
-            WizardError::NotClient(_) => "menu option 5 lists the managed clients".to_string(),
+            WizardError::NotClient(_) => "'csync_wizard --check' lists the managed clients".to_string(),
             WizardError::Member(name) => {
                 let short = HostName::new(name).short();
                 format!(

@@ -30,6 +30,7 @@ use crate::site::answers::{Action, Answers};
 use crate::site::package_settings::package_of;
 use crate::site::trust::Trust;
 use crate::site::{local, staging};
+use crate::transaction::commit::log_change;
 use crate::transaction::journal::{Interrupted, Journal};
 use crate::transaction::journal_copy;
 
@@ -73,6 +74,7 @@ pub(crate) fn new_keys(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<
         drop_next_keys(env.paths, env.remote, &journal.touched)?;
         return Err(error);
     }
+    log_change(&journal);
     dialog.note(text::KEYS_SENT);
     let run = Interrupted {
         journal,

@@ -88,6 +88,12 @@ pub fn probe(host: &str) -> ClientStep<()> {
     }
 }
 
+/// The name that a host gives itself.
+pub(crate) fn host_name(host: &str) -> ClientStep<String> {
+    let call = call(host, "uname -n", Vec::new(), b"");
+    simple_step("checking the system", call, |output| Ok(last_output(&output)))
+}
+
 /// What an installation depends on.
 pub(crate) fn inspect(host: &str) -> ClientStep<System> {
     ClientStep {

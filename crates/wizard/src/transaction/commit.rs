@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use dsau_base::sys::accounts::caller;
 use dsau_setup::backup::Backups;
 use dsau_setup::dialog::Dialog;
 
@@ -75,6 +76,7 @@ pub(crate) fn transact<R>(
     };
     match stopped.and_then(|()| change(dialog)) {
         Ok(value) => {
+            log_change(&journal);
             policy_place::remove_keys_on_members(env.remote, &run);
             journal_copy::end_run(env, &run)?;
             Ok(value)
@@ -92,4 +94,17 @@ pub(crate) fn transact<R>(
             })
         }
     }
+}
+
+/// The command line does not show what was chosen in the menu or in an answer file.
+pub(crate) fn log_change(journal: &Journal) {
+    let change = match journal.answers.as_ref().map(|answers| answers.action) {
+        Some(Action::Master) => "set up the master",
+        Some(Action::Add) => "add clients",
+        Some(Action::Remove) => "remove clients",
+        Some(Action::Keys) => "replace the keys",
+        None => "restore a backup",
+    };
+    let hosts = journal.touched.join(", ");
+    dsau_base::log::notice(c"dsau", &format!("csync_wizard by {}: {change} ({hosts})", caller()));
 }

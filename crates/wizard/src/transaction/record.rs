@@ -31,7 +31,8 @@ pub(super) fn answers_of_run(env: Environment<'_>, run: &Run<'_>) -> Answers {
     }
     let mut clients: Vec<String> = run.site.clients.clone();
     for name in &answers.clients {
-        let full = resolve::client_host(env, name, master).map_or(name.clone(), |host| host.name);
+        let name = resolve::listed_name(env, &run.site.clients, name).unwrap_or_else(|_| name.clone());
+        let full = resolve::client_host(env, &name, master).map_or(name, |host| host.name);
         if !clients.contains(&full) {
             clients.push(full);
         }
