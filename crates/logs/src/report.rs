@@ -13,6 +13,9 @@ pub struct Report {
     pub text_logs: Vec<String>,
     /// Why something that is configured does not arrive.
     pub problems: Vec<String>,
+    /// The host reads drop-in files, and sends the fields of containers, user units and crashes. Up to version 0.5.0 it does neither.
+    #[serde(default)]
+    pub has_drop_ins_and_labels: bool,
 }
 
 impl Report {
@@ -25,6 +28,7 @@ impl Report {
             problems.push(format!("{more} more problems"));
         }
         Report {
+            has_drop_ins_and_labels: true,
             text_logs: text_logs
                 .into_iter()
                 .take(MAX_TEXT_LOGS)
@@ -37,7 +41,10 @@ impl Report {
     /// Any input is accepted; an invalid one is a problem.
     pub fn parse(json: &[u8]) -> Self {
         match serde_json::from_slice::<Report>(json) {
-            Ok(report) => Report::new(report.text_logs, report.problems),
+            Ok(report) => Report {
+                has_drop_ins_and_labels: report.has_drop_ins_and_labels,
+                ..Report::new(report.text_logs, report.problems)
+            },
             Err(_) => Report::new(Vec::new(), vec!["invalid status report".to_string()]),
         }
     }
@@ -45,6 +52,13 @@ impl Report {
     pub fn to_json(&self) -> Vec<u8> {
         serde_json::to_vec(self).unwrap_or_default()
     }
+}
+
+/// Whether a reported problem stops the main journal, and not just a part of the logs. Released versions send only these words.
+pub(crate) fn stops_journal(problem: &str) -> bool {
+    problem.starts_with("journald does not listen")
+        || problem.starts_with("the journal stores nothing")
+        || (problem.starts_with("cannot read ") && problem.contains("/system.journal: "))
 }
 
 /// A short line without control characters.

@@ -14,7 +14,7 @@ use crate::error::optional;
 
 pub const RC_FILE: &str = "/etc/rc.config.d/clog";
 /// Its files `*.conf` name further text logs.
-const DROP_INS: &str = "/etc/dsau/clog.d";
+pub const DROP_INS: &str = "/etc/dsau/clog.d";
 const LOG_DIRS: &str = "CLOG_ADDITIONAL_LOG_DIRS";
 const LOG_START: &str = "CLOG_ADDITIONAL_LOG_START";
 const KEYS: [&str; 11] = [
@@ -78,24 +78,31 @@ impl Settings {
         Settings::default().overridden_by(&paths.at(RC_FILE))
     }
 
-    /// As [`Settings::load`], with the text logs of the drop-in files. Only clog_tail reads those, so a mistake in one stops no server.
-    pub fn load_with_drop_ins(paths: &Paths) -> Result<Self, Error> {
+    /// As [`Settings::load`], with the text logs of the drop-in files. An invalid one is skipped, and its error is returned too.
+    pub fn load_with_drop_ins(paths: &Paths) -> Result<(Self, Vec<Error>), Error> {
         let (mut settings, dir) = (Settings::load(paths)?, paths.at(DROP_INS));
         let names = std::fs::read_dir(&dir).and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
         let mut names: Vec<OsString> = optional(names).map_err(Error::io("read", &dir))?.unwrap_or_default();
         names.retain(|name| name.as_encoded_bytes().ends_with(b".conf") && !name.as_encoded_bytes().starts_with(b"."));
         names.sort();
+        let mut invalid = Vec::new();
         for name in names {
-            let file = RcFile::load(&dir.join(name), UnknownLines::Refuse)?;
-            settings = settings.with(&file)?;
-            if let Some(other) = file
-                .settings()
-                .find(|setting| !setting.key.starts_with("CLOG_ADDITIONAL_LOG_"))
-            {
-                return Err(file
-                    .error(other.line, format!("{} can be set only in {RC_FILE}", other.key))
-                    .into());
+            match settings.clone().with_drop_in(&dir.join(name)) {
+                Ok(extended) => settings = extended,
+                Err(error) => invalid.push(error.into()),
             }
+        }
+        Ok((settings, invalid))
+    }
+
+    fn with_drop_in(self, path: &Path) -> Result<Self, RcError> {
+        let file = RcFile::load(path, UnknownLines::Refuse)?;
+        let settings = self.with(&file)?;
+        if let Some(other) = file
+            .settings()
+            .find(|setting| !setting.key.starts_with("CLOG_ADDITIONAL_LOG_"))
+        {
+            return Err(file.error(other.line, format!("{} can be set only in {RC_FILE}", other.key)));
         }
         Ok(settings)
     }
@@ -227,11 +234,14 @@ mod tests {
         );
         write("b.conf", "CLOG_ADDITIONAL_LOG_DIRS[0]=/b\n");
         write("b.conf.cfsaved", "CLOG_ADDITIONAL_LOG_DIRS[0]=/old\n");
-        let logs = Settings::load_with_drop_ins(&paths).unwrap().text_logs;
+        let logs = Settings::load_with_drop_ins(&paths).unwrap().0.text_logs;
         let logs = Vec::from_iter(logs.iter().map(|log| (log.path.to_str().unwrap(), log.from_end)));
         assert_eq!(logs, [("/a", true), ("/b", false)]);
         write("c.conf", "CLOG_KEEP_DAYS=1\n");
-        let error = Settings::load_with_drop_ins(&paths).unwrap_err().to_string();
+        write("d.conf", "CLOG_ADDITIONAL_LOG_DIRS[0]=/d\n");
+        let (settings, invalid) = Settings::load_with_drop_ins(&paths).unwrap();
+        assert_eq!((settings.text_logs.len(), settings.keep_days), (3, Some(90)));
+        let error = invalid[0].to_string();
         assert!(error.contains("c.conf:1: CLOG_KEEP_DAYS can be set only in"), "{error}");
     }
 

@@ -212,6 +212,8 @@ fn call_hosts(
     let refusal = source.as_ref().and_then(Source::refusal).cloned();
     let ended = call.run(source, options, classes);
     if locked.is_some() && pace != dsau_master::push::Pace::Preview {
+        // The refresh may log in to hosts, and must not hold up a rollback.
+        drop(lock);
         crate::tools::logs::site::refresh(TOOL.name, &Paths::from_env());
     }
     ended.map_err(|fail| refusal.map_or(fail, |refusal| source::failed(refusal.into())))

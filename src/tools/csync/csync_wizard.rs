@@ -9,7 +9,7 @@ use clap::{Args, ValueHint};
 use crate::tools::cf::policy_check;
 use crate::tools::fan::password_prompt;
 use crate::tools::fan::targets::SystemSources;
-use crate::tools::logs::site;
+use crate::tools::logs::{audit, site};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, Out};
 use dsau_base::hosts;
@@ -123,6 +123,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let prefix = paths.at("/") != Path::new("/");
     if !prefix && !nix::unistd::geteuid().is_root() {
         return Err(Fail::new(Exit::Failed, "only root can configure cfengine"));
+    }
+    if !(options.check || options.backups || options.examples) {
+        audit::log_call(TOOL.name, args);
     }
     // If connections cannot be kept open, each step opens its own.
     let keep = MultiplexOptions::prepare(&paths, KEEP, false).ok();

@@ -106,10 +106,18 @@ fn run_daemon(paths: &Paths) -> Result<(), Fail> {
     result.map_err(failed)
 }
 
+fn load_settings(paths: &Paths, tailer: &Tailer) -> Result<(Settings, Vec<Error>), Error> {
+    let (mut settings, invalid) = Settings::load_with_drop_ins(paths)?;
+    if !invalid.is_empty() {
+        tailer.keep_logs(&mut settings);
+    }
+    Ok((settings, invalid))
+}
+
 /// The first poll is part of the start: it fixes where new logs begin.
 fn start(paths: &Paths, status: &mut StatusFile) -> Result<(Tailer, Settings), Error> {
-    let settings = Settings::load_with_drop_ins(paths)?;
     let mut tailer = Tailer::new(paths)?;
+    let (settings, _) = load_settings(paths, &tailer)?;
     tailer.poll(&settings)?;
     status.write(tailer.report.clone())?;
     Ok((tailer, settings))
@@ -126,15 +134,14 @@ fn follow(
         // One more poll after the signal takes the last lines before a shutdown.
         let (is_last, start) = (stop.load(Ordering::Relaxed), Instant::now());
         // Invalid settings leave the last valid ones in force.
-        let invalid = Settings::load_with_drop_ins(paths)
-            .map(|loaded| settings = loaded)
-            .err();
+        let invalid;
+        (settings, invalid) = load_settings(paths, &tailer).unwrap_or_else(|error| (settings, vec![error]));
         let has_more = tailer.poll(&settings)?;
         if is_last {
             return tailer.commit();
         }
         let mut report = tailer.report.clone();
-        report.problems.extend(invalid.map(|error| error.to_string()));
+        report.problems.extend(invalid.iter().map(ToString::to_string));
         status.write(report)?;
         if !has_more {
             // Large directories are scanned less often.

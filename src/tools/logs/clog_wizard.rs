@@ -98,6 +98,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             Fail::usage("the collector follows the hosts of csync").hint("run 'csync_wizard --disable clog' first")
         );
     }
+    if !options.add_members {
+        super::audit::log_call(TOOL.name, args);
+    }
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
     let (mut input, mut out) = (io::BufReader::new(io::stdin()), Out::stdout());
     let mut wizard = Wizard {

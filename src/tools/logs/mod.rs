@@ -1,5 +1,6 @@
 //! Consolidated logging: arguments and glue around [`dsau_logs`].
 
+pub(super) mod audit;
 mod check;
 pub mod clog;
 pub mod clog_tail;

@@ -1,17 +1,21 @@
 //! Tells the collector on this machine about the hosts and groups of csync, after anything that can change them.
 
-use std::io;
+use std::collections::BTreeSet;
+use std::{fs, io};
 
 use super::logins::Logins;
 use crate::tools::fan::targets::{SystemSources, policy_groups};
 use dsau_base::diag::stderr_line;
-use dsau_base::hosts;
+use dsau_base::hosts::{self, HostName};
 use dsau_base::sys::Paths;
+use dsau_logs::query::check::{Problem, host_status};
+use dsau_logs::settings::DROP_INS;
 use dsau_logs::setup::{SetupError, Wizard};
-use dsau_logs::store::Store;
+use dsau_logs::store::{Site, Store};
+use dsau_master::Master;
 use dsau_setup::dialog::ReplayDialog;
 use dsau_setup::remote::{ScriptRunner, SshRemote};
-use dsau_wizard::{log_site, log_store, package_log_dir};
+use dsau_wizard::{log_coverage, log_site, log_store, package_log_dir};
 
 /// As [`refresh_with`], for a tool that has no ssh logins of its own.
 pub(in crate::tools) fn refresh(program: &str, paths: &Paths) {
@@ -47,6 +51,15 @@ pub(in crate::tools) fn refresh_with(program: &str, paths: &Paths, remote: &dyn 
     for error in wizard.failures.into_iter().chain(result.err()) {
         stderr_line(&format!("{program}: warning: {error}"));
     }
+    for name in store.site().with_drop_ins {
+        let problems = host_status(&store, &name, true, jiff::Timestamp::now()).problems;
+        if let Some(problem) = problems
+            .iter()
+            .find(|problem| matches!(problem, Problem::DropInsIgnored))
+        {
+            stderr_line(&format!("{program}: warning: {name}: {problem}"));
+        }
+    }
 }
 
 /// Stores the copy of the hosts and groups.
@@ -57,5 +70,32 @@ pub(super) fn publish(paths: &Paths, store: &Store) -> Result<(), dsau_logs::Err
         site => site.unwrap_or_default(),
     };
     site.groups = policy_groups(paths);
+    site.with_drop_ins = hosts_with_drop_ins(paths, &site).unwrap_or_default();
     store.save_site(&site)
+}
+
+/// A host that ignores drop-in files does not say so. Its name and its groups tell whether it gets one.
+fn hosts_with_drop_ins(paths: &Paths, site: &Site) -> Option<BTreeSet<String>> {
+    let master = Master::find(paths).ok()?;
+    let has_drop_in = |dir: &fs::DirEntry| {
+        let files = fs::read_dir(dir.path().join(DROP_INS.trim_start_matches('/')));
+        files.is_ok_and(|mut files| files.next().is_some())
+    };
+    let dirs = fs::read_dir(master.tree().join("master_files")).ok()?.flatten();
+    let class_of = |name: &str| name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+    let classes = Vec::from_iter(
+        dirs.filter(has_drop_in)
+            .map(|dir| class_of(&dir.file_name().to_string_lossy())),
+    );
+    if classes.is_empty() {
+        return None;
+    }
+    let groups = classes.iter().filter_map(|class| site.groups.get(class)?.as_ref().ok());
+    let members = BTreeSet::from_iter(groups.flatten());
+    let mut hosts = log_coverage(paths).listed;
+    hosts.retain(|client, _| {
+        let own = ["all", client.as_str(), HostName::new(client).short()];
+        members.contains(client) || own.iter().any(|name| classes.contains(&class_of(name)))
+    });
+    Some(hosts.into_values().collect())
 }

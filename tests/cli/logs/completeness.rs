@@ -89,3 +89,92 @@ fn overview_names_stopped_and_missing_hosts() {
     let page = fs::read_to_string(server.path("page")).unwrap();
     assert!(page.contains("are not being collected") && !page.contains("secret"));
 }
+
+/// A script for a host of version 0.5.0 that reports these problems for as long as the file `up` exists.
+fn old_host(problems: &str) -> String {
+    format!(
+        r#"printf 'CLOG_CLOCK=%s\nCLOG_REPORT=1\nMESSAGE=%s\n\n' "$(date +%s)" '{{"text_logs":[],"problems":[{problems}]}}'
+        while [ -e "$DSAU_ROOT/up" ]; do sleep 0.1; done"#
+    )
+}
+
+#[test]
+fn each_kind_of_problem_alerts_once() {
+    let server = LogServer::new(&["127.0.0.2"]);
+    server.write("etc/rc.config.d/clog", "CLOG_CONFIGURED=1\nCLOG_SERVER=1\n");
+    let policy = format!(
+        "control: FleetAlertCommand = ( \"cat >{}\" )\n",
+        server.path("alert").display()
+    );
+    server.write("var/opt/dsau/cfengine/inputs/cfagent.conf", &policy);
+    server.write("var/opt/dsau/cfengine_master/inputs/cfagent.conf", &policy);
+    server.write(
+        "var/opt/dsau/cfengine_master/inputs/cfrun.hosts",
+        "127.0.0.2\n127.0.0.3\n",
+    );
+    let alert = |cause: &str| {
+        wait_for(cause, || server.run("clog --check").1.contains(cause));
+        server.write("alert", "");
+        let (status, _, errors) = server.run("cfshow --fleet --alert");
+        assert_eq!(status, 0, "{errors}");
+        fs::read_to_string(server.path("alert")).unwrap()
+    };
+    server.write("up", "");
+    server.write("journal/127.0.0.2.command", &old_host(r#""/shop is empty""#));
+    let _clogd = server.start();
+    let text = alert("is empty");
+    assert!(
+        text.contains("logs incomplete: 127.0.0.2") && !text.contains("not collected"),
+        "{text}"
+    );
+    assert!(
+        server
+            .run("cfshow --fleet --metrics -")
+            .1
+            .contains("collected{host=\"127.0.0.2\"} 1")
+    );
+    for (message, cause, is_news) in [
+        ("down", "ended: down", true),
+        ("still down", "ended: still down", false),
+        ("clog@host: Permission denied (publickey).", "AllowGroups", true),
+    ] {
+        server.write("next", &format!("echo '{message}' >&2; exit 255"));
+        fs::rename(server.path("next"), server.path("journal/127.0.0.2.command")).unwrap();
+        let _ = fs::remove_file(server.path("up"));
+        assert_eq!(
+            alert(cause).contains("logs not collected: 127.0.0.2"),
+            is_news,
+            "{cause}"
+        );
+    }
+}
+
+#[test]
+fn old_host_is_named_for_what_it_lacks() {
+    let server = LogServer::new(&["old"]);
+    server.write("up", "");
+    server.write("journal/old.command", &old_host(""));
+    let _clogd = server.start();
+    wait_for("the check to pass", || server.run("clog --check").0 == 0);
+    assert_eq!(server.run("clog -t shop").2, "");
+    assert!(server.run("clog CONTAINER_NAME=shop").2.contains("too old to mark"));
+    server.write("clog/.clog/site", r#"{"with_drop_ins":["old"]}"#);
+    assert!(server.run("clog -t shop").2.contains("too old for the text logs"));
+    assert_eq!(server.run("clog --check").0, 1);
+}
+
+#[test]
+fn later_outage_does_not_bear_on_a_search() {
+    let server = LogServer::new(&["web"]);
+    server.write("clog/web/state", r#"{"newest":1600000000000000}"#);
+    assert_eq!(server.run("clog -U 2020-01-01").2, "");
+    assert!(server.run("clog -U 2021-01-01").2.contains("not running"));
+}
+
+#[test]
+fn pipe_in_the_store_blocks_no_reader() {
+    let server = LogServer::new(&["web"]);
+    fs::create_dir(server.path("clog/web")).unwrap();
+    nix::unistd::mkfifo(&server.path("clog/web/state"), nix::sys::stat::Mode::S_IRWXU).unwrap();
+    assert!(server.run("clog --check").1.contains("not a plain file"));
+}

@@ -33,3 +33,19 @@ fn missing_client_fails_the_check_only_with_the_switch() {
     assert!(status == 0 && errors.contains("left out on purpose"), "{errors}");
     assert!(!server.run("cfshow --fleet 127.0.0.3").1.contains("  logs:"));
 }
+
+#[test]
+fn scrapped_client_can_be_forgotten() {
+    let server = LogServer::new(&["127.0.0.2"]);
+    server.write("etc/rc.config.d/clog", "CLOG_CONFIGURED=1\nCLOG_SERVER=1\n");
+    server.write(
+        "clog/.clog/machines",
+        r#"{"machines":{"127.0.0.3":{"client":"127.0.0.3"}}}"#,
+    );
+    assert_eq!(server.run("clog_wizard --remove 127.0.0.3").0, 0);
+    assert!(
+        fs::read_to_string(server.path("clog/.clog/machines"))
+            .unwrap()
+            .contains(r#""client": null"#)
+    );
+}

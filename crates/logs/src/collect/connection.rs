@@ -13,7 +13,7 @@ use nix::poll::{PollFd, PollFlags, poll};
 use super::ingest::Ingest;
 use super::{Shared, sleep};
 use crate::export::Parser;
-use crate::store::{HostEntry, State, Writer};
+use crate::store::{HostEntry, REFUSAL_HINT, State, Writer};
 use crate::{Error, cursor};
 use dsau_base::diag::plain;
 use dsau_base::log::clean;
@@ -43,6 +43,8 @@ const MAX_MESSAGES: usize = 4096;
 enum Interruption {
     #[error("{0}")]
     Ssh(SshFailure),
+    #[error("{0}; {REFUSAL_HINT}")]
+    Refused(SshFailure),
     #[error("the connection ended: {0}")]
     Ended(String),
     #[error("no response after login")]
@@ -298,6 +300,7 @@ fn explain(messages: &[u8]) -> Interruption {
     let last = messages.lines().map(<[u8]>::trim).rfind(|line| !line.is_empty());
     match (ssh::explain(messages), last) {
         (_, None) => Interruption::Ssh(SshFailure::silent(ssh::Cause::Lost)),
+        (Some(failure), _) if failure.cause == ssh::Cause::Auth => Interruption::Refused(failure),
         (Some(failure), _) if failure.cause != ssh::Cause::Setup => Interruption::Ssh(failure),
         (_, Some(line)) => Interruption::Ended(line.chars().take(300).collect()),
     }

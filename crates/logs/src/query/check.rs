@@ -8,7 +8,8 @@ use jiff::civil::Date;
 use serde::{Deserialize, Serialize};
 
 use super::Filter;
-use crate::store::{DAY_SECONDS, Gap, State, Store, day_of, expiry};
+use crate::report::stops_journal;
+use crate::store::{DAY_SECONDS, Gap, REFUSAL_HINT, State, Store, day_of, expiry};
 use crate::{Error, record};
 use dsau_base::diag::plain;
 use dsau_base::sys::wait;
@@ -61,13 +62,35 @@ pub enum Problem {
     Expired(Date),
     #[error("no longer collected")]
     Unlisted,
+    #[error("its dsau is too old for the text logs in /etc/dsau/clog.d; upgrade it")]
+    DropInsIgnored,
+    #[error("its dsau is too old to mark core dumps, user units and containers")]
+    NoLabels,
 }
 
 impl Problem {
-    /// Whether it keeps new entries from arriving.
+    /// Whether it keeps all new entries from arriving.
     fn is_outage(&self) -> bool {
-        use Problem::{Clock, Expired, Missing, Suppressed, TextLost};
-        !matches!(self, Clock(_) | Expired(_) | Missing(_) | Suppressed(_) | TextLost(_))
+        match self {
+            Problem::Reported(text) => stops_journal(text),
+            Problem::DropInsIgnored => false,
+            _ => self.fault().is_some(),
+        }
+    }
+
+    /// The kind of a problem that lasts until it is repaired. A host that is down fails in several ways in turn, which are one kind.
+    fn fault(&self) -> Option<&str> {
+        use Problem::{Clock, Expired, Missing, NoLabels, Suppressed, TextLost};
+        Some(match self {
+            Problem::Server(ServerProblem::NotRunning) | Problem::Stalled => "collector",
+            Problem::Server(_) | Problem::Unreadable(_) => "store",
+            Problem::Interrupted(text) if text.ends_with(REFUSAL_HINT) => "login",
+            Problem::Interrupted(_) | Problem::NotConnected | Problem::Unlisted => "connection",
+            Problem::Behind(_) => "delay",
+            Problem::DropInsIgnored => "version",
+            Problem::Reported(text) => text,
+            Clock(_) | Expired(_) | Missing(_) | NoLabels | Suppressed(_) | TextLost(_) => return None,
+        })
     }
 }
 
@@ -103,6 +126,9 @@ pub struct HostSummary {
     pub newest: Option<String>,
     pub delay: i64,
     pub problems: Vec<String>,
+    /// The kinds of those problems that need a repair.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub faults: Vec<String>,
     pub text_logs: Option<Vec<String>>,
 }
 
@@ -116,6 +142,12 @@ impl HostStatus {
             newest: self.newest.map(|time| time.to_string()),
             delay: self.delay,
             problems: Vec::from_iter(self.problems.iter().map(|problem| plain(&problem.to_string()))),
+            faults: self
+                .problems
+                .iter()
+                .filter_map(Problem::fault)
+                .map(String::from)
+                .collect(),
             text_logs: self.text_logs.clone(),
         }
     }
@@ -176,8 +208,20 @@ pub fn incomplete(store: &Store, scope: &Scope<'_>, now: Timestamp) -> Result<Ve
         };
         let mut host = status_since(store, name, is_collecting, start, now);
         if !listed.contains(name) {
-            host.problems.retain(|problem| !problem.is_outage());
+            host.problems.retain(|problem| problem.fault().is_none());
             host.problems.extend(scope.names_hosts.then_some(Problem::Unlisted));
+        }
+        if until.zip(host.newest).is_some_and(|(until, newest)| until < newest) {
+            host.problems.retain(|problem| !problem.is_outage());
+        }
+        if scope.filter.needs_labels()
+            && listed.contains(name)
+            && State::load(&store.host_dir(name))
+                .ok()
+                .flatten()
+                .is_some_and(|state| is_old(&state))
+        {
+            host.problems.push(Problem::NoLabels);
         }
         if let Some(earliest) = since.or(until) {
             let expired = expired.filter(|day| day_of(earliest) <= *day);
@@ -190,6 +234,13 @@ pub fn incomplete(store: &Store, scope: &Scope<'_>, now: Timestamp) -> Result<Ve
         }
     }
     Ok(hosts)
+}
+
+fn is_old(state: &State) -> bool {
+    state
+        .report
+        .as_ref()
+        .is_some_and(|report| !report.has_drop_ins_and_labels)
 }
 
 /// `is_collecting`: clogd runs; otherwise the state of the connection is stale.
@@ -220,6 +271,9 @@ fn status_since(store: &Store, name: &str, is_collecting: bool, since: i64, now:
     }
     if state.clock_offset.saturating_abs() > TOLERANCE {
         problems.push(Problem::Clock(state.clock_offset));
+    }
+    if is_old(&state) && store.site().with_drop_ins.contains(name) {
+        problems.push(Problem::DropInsIgnored);
     }
     let recent = |gap: Option<Gap>| Some(gap.filter(|gap| gap.noticed >= since)?.entries);
     problems.extend(recent(state.missing).map(Problem::Missing));

@@ -46,6 +46,20 @@ impl Candidate {
         names.retain(|name| *name == self.name || !others.clone().any(|other| HostName::new(other).is_same_host(name)));
         Ok(names)
     }
+
+    /// For a new client: another one that is collected from the same place, if one of the two is named by its address.
+    fn same_address_as<'r>(&self, roster: &'r Roster, addition: &Addition) -> Option<&'r HostEntry> {
+        let site = addition.site.as_ref().filter(|_| roster.entry(&self.name).is_none())?;
+        roster.hosts.iter().find(|entry| {
+            [&self.name, &entry.name]
+                .iter()
+                .any(|name| name.parse::<IpAddr>().is_ok())
+                && roster.leads_to(&self.address, self.port, entry)
+                && site
+                    .iter()
+                    .any(|other| *other != self.host.name && HostName::new(other).is_same_host(&entry.name))
+        })
+    }
 }
 
 impl Wizard<'_> {
@@ -72,7 +86,13 @@ impl Wizard<'_> {
             });
         }
         let mut roster = store.roster()?;
-        let candidates = self.candidates(hosts, addition);
+        let mut candidates = Vec::new();
+        for candidate in self.candidates(hosts, addition) {
+            match candidate.same_address_as(&roster, addition) {
+                Some(other) => self.fail(&candidate.host.name, HostError::SameAddress(other.name.clone())),
+                None => candidates.push(candidate),
+            }
+        }
         if candidates.is_empty() {
             return Ok(Vec::new());
         }

@@ -65,6 +65,10 @@ pub enum HostError {
     KeyType(String),
     #[error("invalid ssh key in the response")]
     InvalidKey,
+    #[error(
+        "it has the address of the client {0}, which is collected; if they are one machine, remove one with 'csync_wizard --remove'"
+    )]
+    SameAddress(String),
 }
 
 impl HostError {

@@ -152,7 +152,8 @@ impl Wizard<'_> {
             match failed.iter().find(|(other, _)| other == host) {
                 None | Some((_, HostError::NotInstalled)) => roster.machine(name).client = None,
                 Some((_, error)) => self.say(&format!(
-                    "The collector's login on {} could not be ended: {error}. 'csync_wizard --retry' tries that again.",
+                    "The collector's login on {} could not be ended: {error}. 'csync_wizard --retry' tries that again, \
+                     and 'clog_wizard --remove {name}' gives up.",
                     host.name
                 ))?,
             }

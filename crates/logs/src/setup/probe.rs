@@ -43,6 +43,8 @@ impl Probe {
                 keys: output.lines().filter_map(PublicKey::parse).collect(),
                 machine_id: id("machine "),
                 boot_id: id("boot "),
+                logged_boots: values("logged ").map(String::from).collect(),
+                name: values("name ").next().map(String::from),
             },
             journals: values("journal ").map(String::from).collect(),
             is_unread: values("unread").any(str::is_empty),

@@ -6,6 +6,8 @@ sshd -T 2>/dev/null | sed -n 's/^hostkey //Ip' | while read -r file; do ssh-keyg
 cat /etc/ssh/ssh_host_*_key.pub
 echo "machine $(cat /etc/machine-id)"
 echo "boot $(tr -d - </proc/sys/kernel/random/boot_id)"
+echo "name $(uname -n)"
+journalctl --quiet --merge --field=_BOOT_ID | sed 's/^/logged /'
 for journal in /var/log/journal/*; do echo "journal ${journal##*/}"; done
 echo "begins $(journalctl --quiet --merge --output=short-unix | sed 's/\..*//; q')"
 [ -e /var/opt/dsau/clog/spool/sent ] || echo unread

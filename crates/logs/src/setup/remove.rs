@@ -1,6 +1,6 @@
 //! Stops collecting from hosts, and ends the collector's login there. Their logs stay until they expire.
 
-use dsau_base::hosts::{self, Host};
+use dsau_base::hosts::{self, Host, HostName};
 use dsau_fanout::ssh::Cause;
 use dsau_setup::remote::RemoteError;
 
@@ -39,6 +39,7 @@ impl Wizard<'_> {
                 Err(SetupError::UnknownHost(name)) if clients.iter().any(|client| client.is_called(&name)) => {
                     names.push(name)
                 }
+                Err(SetupError::UnknownHost(name)) => self.forget_login(&mut roster, name)?,
                 Err(error) => return Err(error),
             }
         }
@@ -71,6 +72,20 @@ impl Wizard<'_> {
         roster.save()?;
         let hosts = self.without_listed(&roster, going)?;
         self.revoke(&store, &hosts)
+    }
+
+    /// Gives up on a former client on which the collector's login could not be ended.
+    fn forget_login(&mut self, roster: &mut Roster, name: String) -> Result<(), SetupError> {
+        let mut machines = roster.records.machines.iter_mut();
+        let Some((known, machine)) =
+            machines.find(|(known, machine)| machine.client.is_some() && HostName::new(known).is_alike(&name))
+        else {
+            return Err(SetupError::UnknownHost(name));
+        };
+        machine.client = None;
+        self.say(&format!(
+            "{known} will not be tried again. If it returns, run 'clog_wizard --disable' on it."
+        ))
     }
 
     /// Those of the removed hosts that are not still collected under another name.

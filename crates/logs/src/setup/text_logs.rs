@@ -77,12 +77,13 @@ impl Wizard<'_> {
     }
 
     /// Gives the text logs of groups to their new members, as far as these are connected. `expand` reads a host list.
+    /// While a wizard runs, this is left to it.
     pub fn extend_group_logs(
         &mut self,
         store: &Store,
         expand: &dyn Fn(&str) -> Result<Vec<Host>, ListError>,
     ) -> Result<(), SetupError> {
-        if store.roster()?.records.group_logs.is_empty() {
+        if store.roster()?.records.group_logs.is_empty() || self.is_busy() {
             return Ok(());
         }
         let _lock = self.begin()?;

@@ -17,6 +17,12 @@ impl Wizard<'_> {
         Backups::at(self.paths.at(WORK_DIR).join("backups"))
     }
 
+    /// Whether another run is under way. It may be waiting for a password.
+    pub(super) fn is_busy(&self) -> bool {
+        let file = File::open(self.paths.at(WORK_DIR).join("wizard.lock"));
+        file.and_then(lock::is_held).unwrap_or(false)
+    }
+
     /// Waits for other runs and rolls back an interrupted one. The lock lasts as long as the file is open.
     pub(super) fn begin(&mut self) -> Result<File, SetupError> {
         use std::os::unix::fs::OpenOptionsExt;

@@ -90,8 +90,8 @@ fn remove(path: &Path) -> Result<(), Error> {
 
 /// The last day of a host or its devices that a limit has removed.
 pub(crate) fn last_expired(store: &Store, host: &str) -> Option<Date> {
-    let text = fs::read_to_string(store.host_dir(host).join(EXPIRED)).ok()?;
-    text.trim().parse().ok()
+    let bytes = super::state::read_record(&store.host_dir(host).join(EXPIRED)).ok()?;
+    String::from_utf8_lossy(&bytes).trim().parse().ok()
 }
 
 fn remove_day(store: &Store, host: &str, day: Date, path: &Path, reason: &str) -> Result<(), Error> {

@@ -39,6 +39,7 @@ pub use roster::Roster;
 pub(crate) use roster::{Identity, Machine};
 pub use site::{Site, SiteHost};
 pub(crate) use state::DAY_SECONDS;
+pub(crate) use state::REFUSAL_HINT;
 pub use state::{Gap, OWN_LOG, Position, State};
 pub use writer::Writer;
 

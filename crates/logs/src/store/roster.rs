@@ -65,6 +65,9 @@ pub(crate) struct Identity {
     pub machine_id: Option<String>,
     /// Without hyphens, as in a cursor.
     pub boot_id: Option<String>,
+    /// The boots that its journal has entries of.
+    pub logged_boots: BTreeSet<String>,
+    pub name: Option<String>,
 }
 
 /// The hosts of a store. Changes count once they are saved.
@@ -218,7 +221,12 @@ impl Roster {
             let has_label = HostName::new(name).short() == HostName::new(&other).short();
             let has_address = entry.is_some_and(|entry| self.leads_to(address, port, entry));
             let is_machine = self.has_key(&other, host) && (has_label || has_address || self.has_system(&other, host));
-            if is_machine || has_name || has_address {
+            // A machine that has the new name as its own has only inherited the address.
+            let is_successor = !has_label
+                && other.parse::<IpAddr>().is_err()
+                && host.name.as_ref().is_some_and(|own| HostName::new(own).is_alike(name))
+                && !self.aliases(&other).any(|alias| HostName::new(alias).is_alike(name));
+            if is_machine || has_name || (has_address && !is_successor) {
                 found.push(((is_machine, entry.is_some(), other == name, has_name), other));
             }
         }
@@ -245,12 +253,16 @@ impl Roster {
     }
 
     /// Members of a cluster can share a host key, and clones the machine ID too. So while a host is listed, only its boot proves it.
+    /// Afterwards, its journal must have the boot that was collected last.
     fn has_system(&self, name: &str, host: &Identity) -> bool {
         let cursor = self.state(name).cursor.unwrap_or_default();
         let boot = cursor.split(';').find_map(|part| part.strip_prefix("b="));
         let id = self.records.machines.get(name).and_then(|machine| machine.id.as_ref());
         (boot.is_some() && boot == host.boot_id.as_deref())
-            || (id.is_some() && id == host.machine_id.as_ref() && self.is_gone(name))
+            || (id.is_some()
+                && id == host.machine_id.as_ref()
+                && self.is_gone(name)
+                && boot.is_none_or(|boot| host.logged_boots.contains(boot)))
     }
 
     /// A listed host that may be this machine, and then needs the collector's login there.
@@ -341,6 +353,8 @@ mod tests {
             ("behind the same router", "c", 1, 2222, ['x', 'x', 'x'], ""),
             ("namesake", "a.dc2", 9, 22, ['x', 'x', 'x'], ""),
             ("clone", "c", 9, 22, ['a', 'a', 'x'], ""),
+            ("clone of a removed host", "c", 9, 22, ['b', 'b', 'y'], ""),
+            ("successor at an address", "new", 1, 22, ['x', 'x', 'x'], ""),
             ("shared host key", "c", 9, 22, ['b', 'x', 'x'], ""),
             ("address of a removed host", "c", 2, 22, ['x', 'x', 'x'], ""),
         ] {
@@ -348,6 +362,8 @@ mod tests {
                 keys: vec![key(host_key)],
                 machine_id: Some(id.into()),
                 boot_id: Some(boot.into()),
+                logged_boots: [if case.starts_with("clone") { boot } else { id }.into()].into(),
+                name: Some("new".into()),
             };
             let found = roster.identify(name, &format!("192.0.2.{address}"), port, &host);
             assert_eq!(found.unwrap().join(" "), expected, "{case}");

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::Write;
+use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::SystemTime;
 
+use dsau_base::sys::at::open_plain;
+use dsau_base::text::read_to_limit;
 use jiff::civil::Date;
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +20,9 @@ pub const DAY_SECONDS: i64 = 86_400;
 
 /// The key of a host's own log in [`State::logs`]; other keys are devices.
 pub const OWN_LOG: &str = "";
+
+/// Ends [`State::error`] if the host has refused the login.
+pub(crate) const REFUSAL_HINT: &str = "AllowUsers and AllowGroups of its sshd must admit clog";
 
 /// A copy of [`State::namespaces`], which a server of version 0.3.0 drops from the state.
 const NAMESPACES: &str = ".namespaces";
@@ -77,11 +82,11 @@ impl State {
     /// `dir`: the host's directory.
     pub fn load(dir: &Path) -> Result<Option<State>, Error> {
         let path = dir.join("state");
-        let bytes = optional(fs::read(&path)).map_err(Error::io("read", &path))?;
+        let bytes = optional(read_record(&path)).map_err(Error::io("read", &path))?;
         let state = bytes.map(|bytes| serde_json::from_slice(&bytes)).transpose();
         let mut state: Option<State> = state.map_err(|source| Error::State { path, source })?;
         if let Some(state) = state.as_mut().filter(|state| state.namespaces.is_empty()) {
-            let copy = fs::read(dir.join(NAMESPACES)).unwrap_or_default();
+            let copy = read_record(&dir.join(NAMESPACES)).unwrap_or_default();
             state.namespaces = serde_json::from_slice(&copy).unwrap_or_default();
         }
         Ok(state)
@@ -126,6 +131,11 @@ impl State {
         };
         save().map_err(Error::io("write", &path))
     }
+}
+
+/// Reads a small file of clogd. The reader may be root, and must not hang on a pipe or a device in its place.
+pub(super) fn read_record(path: &Path) -> io::Result<Vec<u8>> {
+    read_to_limit(open_plain(path)?, 16 << 20)
 }
 
 mod date {

@@ -19,7 +19,7 @@ use dsau_base::sys::Paths;
 
 use crate::Error;
 use crate::report::Report;
-use crate::settings::Settings;
+use crate::settings::{Settings, TextLogSetting};
 use crate::spool;
 use disks::Disks;
 use file::{Followed, Stamp};
@@ -94,6 +94,18 @@ impl Tailer {
             turn: 0,
             report: Report::default(),
         })
+    }
+
+    /// Adds the text logs of the last poll, also from before a restart, so that a mistake in a drop-in file does not end them.
+    pub fn keep_logs(&self, settings: &mut Settings) {
+        for path in self.settings.keys().filter(|path| path.as_os_str() != logs::PACKAGES) {
+            if settings.text_logs.iter().all(|log| log.path != *path) {
+                settings.text_logs.push(TextLogSetting {
+                    path: path.clone(),
+                    from_end: false,
+                });
+            }
+        }
     }
 
     /// Copies some of the new lines of each log. Returns whether there is more to do at once. After an error the tailer must be

@@ -585,3 +585,15 @@ fn lines_are_whole_and_links_are_reported() {
     assert_eq!(host.lines, ["one", "two", &long, "äb"]);
     assert!(host.problems().contains("link.log is a symbolic link") && !host.problems().contains("current"));
 }
+
+#[test]
+fn log_of_an_invalid_drop_in_is_kept_across_a_restart() {
+    let mut host = Host::new("logs");
+    host.append("a.log", "one\n");
+    host.collect();
+    host.tailer = None;
+    let mut settings = Settings::default();
+    let tailer = Tailer::new(&Paths::under(host.root.path())).unwrap();
+    tailer.keep_logs(&mut settings);
+    assert_eq!(settings.text_logs, host.settings.text_logs);
+}

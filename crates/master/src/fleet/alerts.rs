@@ -402,7 +402,9 @@ mod tests {
             (true, vec![], true, ""),
         ] {
             let mut overview = Overview::default();
-            overview.logs.hosts.entry("a".into()).or_default().collected = collected;
+            let logs = overview.logs.hosts.entry("a".into()).or_default();
+            logs.collected = collected;
+            logs.faults.extend((!collected).then(|| "connection".into()));
             overview.cluster.get_or_insert_default().reasons = reasons.into_iter().map(String::from).collect();
             let mut subject = String::new();
             let deliver = |alert: &Alert| {

@@ -6,9 +6,12 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostLogs {
-    /// New entries arrive. Earlier losses and a wrong clock are problems that leave this true.
+    /// New entries arrive. A missing text log, earlier losses and a wrong clock are problems that leave this true.
     pub collected: bool,
     pub problems: Vec<String>,
+    /// The kinds of those problems that cause an alert.
+    #[serde(skip)]
+    pub faults: Vec<String>,
 }
 
 /// It has no hosts if the master is not a log server.

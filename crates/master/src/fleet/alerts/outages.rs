@@ -12,8 +12,10 @@ use dsau_base::text::counted;
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Outages {
-    /// The hosts whose logs did not arrive. Another cause is no news: a host that is down fails in several ways in turn.
+    /// The hosts whose logs did not arrive.
     logs: BTreeSet<String>,
+    /// Each host with each kind of its problems.
+    faults: BTreeSet<(String, String)>,
     /// From [`identity`].
     cluster: BTreeSet<String>,
 }
@@ -28,8 +30,16 @@ impl Outages {
     pub const FILE: &str = "alerted-outages";
 
     pub fn of(overview: &Overview) -> Outages {
+        let (mut stopped, mut faults) = (BTreeSet::new(), BTreeSet::new());
+        for (name, logs) in &overview.logs.hosts {
+            faults.extend(logs.faults.iter().map(|fault| (name.clone(), identity(fault))));
+            if !logs.collected && !logs.faults.is_empty() {
+                stopped.insert(name.clone());
+            }
+        }
         Outages {
-            logs: overview.logs.stopped().into_iter().map(String::from).collect(),
+            logs: stopped,
+            faults,
             cluster: overview.cluster_notes().iter().map(|note| identity(note)).collect(),
         }
     }
@@ -37,19 +47,23 @@ impl Outages {
     /// What has changed since this check: parts of the subject, each with its paragraphs.
     pub fn news(&self, overview: &Overview, fold: Fold) -> Vec<(String, Vec<String>)> {
         let (now, mut news) = (Outages::of(overview), Vec::new());
-        let mut stopped = overview.logs.clone();
-        stopped
-            .hosts
-            .retain(|name, logs| !logs.collected && !self.logs.contains(name));
-        if !stopped.hosts.is_empty() {
-            let causes = stopped.problems().into_iter();
-            let causes =
-                causes.map(|(cause, hosts)| format!("logs not collected: {}\n    {}", fold(&hosts), clean(cause)));
-            let hosts = counted(stopped.hosts.len(), "host");
-            news.push((format!("logs of {hosts} not collected"), causes.collect()));
+        let worse = BTreeSet::from_iter(now.faults.difference(&self.faults).map(|(name, _)| name));
+        for (collected, what) in [(false, "not collected"), (true, "incomplete")] {
+            let mut affected = overview.logs.clone();
+            affected
+                .hosts
+                .retain(|name, logs| logs.collected == collected && worse.contains(name));
+            if !affected.hosts.is_empty() {
+                let causes = affected.problems().into_iter();
+                let causes =
+                    causes.map(|(cause, hosts)| format!("logs {what}: {}\n    {}", fold(&hosts), clean(cause)));
+                let hosts = counted(affected.hosts.len(), "host");
+                news.push((format!("logs of {hosts} {what}"), causes.collect()));
+            }
         }
         let resumed = self.logs.difference(&now.logs).map(String::as_str);
-        let resumed = Vec::from_iter(resumed.filter(|name| overview.logs.hosts.contains_key(*name)));
+        let resumed =
+            Vec::from_iter(resumed.filter(|name| overview.logs.hosts.get(*name).is_some_and(|logs| logs.collected)));
         if !resumed.is_empty() {
             let subject = format!("logs of {} collected again", counted(resumed.len(), "host"));
             news.push((subject, vec![format!("logs collected again: {}", fold(&resumed))]));

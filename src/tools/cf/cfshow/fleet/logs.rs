@@ -66,6 +66,12 @@ impl Collector {
 
     /// Every listed host of the site should be collected, unless it was left out on purpose.
     pub fn collection(self, site: &[HostView]) -> Collection {
+        // Without the switch, nobody has asked for the clients that a working collector lacks.
+        let fault = if self.answer.is_err() {
+            Some("collector")
+        } else {
+            self.is_required.then_some("unlisted")
+        };
         let (answer, cause) = match self.answer {
             Ok(answer) => (answer, "not in the host list of clogd; see 'clog_wizard --add'".into()),
             Err(cause) => (Answer::default(), cause),
@@ -73,6 +79,7 @@ impl Collector {
         let missing = HostLogs {
             collected: false,
             problems: vec![cause],
+            faults: Vec::from_iter(fault.map(String::from)),
         };
         let namesakes = Namesakes::among(site.iter().map(|host| &host.name));
         let (mut hosts, mut taken) = (BTreeMap::new(), HashSet::new());
@@ -88,7 +95,13 @@ impl Collector {
             } else if let Some(absent) = absent {
                 let problems = vec![absent.reason.clone()];
                 if !absent.is_excluded {
-                    hosts.insert(host.name.clone(), HostLogs { problems, ..missing });
+                    hosts.insert(
+                        host.name.clone(),
+                        HostLogs {
+                            problems,
+                            ..missing.clone()
+                        },
+                    );
                 }
             } else if host.role != HostRole::Unlisted {
                 hosts.insert(host.name.clone(), missing.clone());
@@ -103,8 +116,14 @@ impl Collector {
 }
 
 fn logs_of(summary: &HostSummary) -> HostLogs {
+    let (collected, mut faults) = (summary.collected.unwrap_or(summary.connected), summary.faults.clone());
+    // A member with version 0.5.0 names no kinds.
+    if !collected && faults.is_empty() {
+        faults.push("connection".into());
+    }
     HostLogs {
-        collected: summary.collected.unwrap_or(summary.connected),
+        collected,
+        faults,
         problems: summary.problems.clone(),
     }
 }
