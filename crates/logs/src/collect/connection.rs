@@ -35,6 +35,8 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(15);
 /// this long.
 const BACKLOG_BYTES: usize = 256 << 10;
 const BACKLOG_SETTLE_TIME: Duration = Duration::from_secs(10);
+/// An upgrade of a host does not replace the program at its end of the connection; only a new login does.
+const OLD_HOST_RENEWAL: Duration = Duration::from_secs(900);
 /// Bytes of ssh's standard error that are kept.
 const MAX_MESSAGES: usize = 4096;
 
@@ -43,7 +45,7 @@ const MAX_MESSAGES: usize = 4096;
 enum Interruption {
     #[error("{0}")]
     Ssh(SshFailure),
-    #[error("{0}; {REFUSAL_HINT}")]
+    #[error("{0} ({REFUSAL_HINT})")]
     Refused(SshFailure),
     #[error("the connection ended: {0}")]
     Ended(String),
@@ -175,7 +177,8 @@ impl<'a> Connection<'a> {
             if !ingest.writer.state.connected && start.elapsed() > LOGIN_TIMEOUT {
                 return Err(Interruption::Silent);
             }
-            if backlog >= BACKLOG_BYTES && last_backlog.elapsed() > BACKLOG_SETTLE_TIME {
+            let may_be_upgraded = ingest.writer.state.is_old_host() && start.elapsed() > OLD_HOST_RENEWAL;
+            if may_be_upgraded || (backlog >= BACKLOG_BYTES && last_backlog.elapsed() > BACKLOG_SETTLE_TIME) {
                 ingest.summarize_gaps()?;
                 return Ok(ingest.writer.commit()?);
             }

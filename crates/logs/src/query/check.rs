@@ -84,7 +84,7 @@ impl Problem {
         Some(match self {
             Problem::Server(ServerProblem::NotRunning) | Problem::Stalled => "collector",
             Problem::Server(_) | Problem::Unreadable(_) => "store",
-            Problem::Interrupted(text) if text.ends_with(REFUSAL_HINT) => "login",
+            Problem::Interrupted(text) if text.contains(REFUSAL_HINT) => "login",
             Problem::Interrupted(_) | Problem::NotConnected | Problem::Unlisted => "connection",
             Problem::Behind(_) => "delay",
             Problem::DropInsIgnored => "version",
@@ -219,7 +219,7 @@ pub fn incomplete(store: &Store, scope: &Scope<'_>, now: Timestamp) -> Result<Ve
             && State::load(&store.host_dir(name))
                 .ok()
                 .flatten()
-                .is_some_and(|state| is_old(&state))
+                .is_some_and(|state| state.is_old_host())
         {
             host.problems.push(Problem::NoLabels);
         }
@@ -234,13 +234,6 @@ pub fn incomplete(store: &Store, scope: &Scope<'_>, now: Timestamp) -> Result<Ve
         }
     }
     Ok(hosts)
-}
-
-fn is_old(state: &State) -> bool {
-    state
-        .report
-        .as_ref()
-        .is_some_and(|report| !report.has_drop_ins_and_labels)
 }
 
 /// `is_collecting`: clogd runs; otherwise the state of the connection is stale.
@@ -272,7 +265,7 @@ fn status_since(store: &Store, name: &str, is_collecting: bool, since: i64, now:
     if state.clock_offset.saturating_abs() > TOLERANCE {
         problems.push(Problem::Clock(state.clock_offset));
     }
-    if is_old(&state) && store.site().with_drop_ins.contains(name) {
+    if state.is_old_host() && store.site().with_drop_ins.contains(name) {
         problems.push(Problem::DropInsIgnored);
     }
     let recent = |gap: Option<Gap>| Some(gap.filter(|gap| gap.noticed >= since)?.entries);

@@ -21,7 +21,7 @@ pub const DAY_SECONDS: i64 = 86_400;
 /// The key of a host's own log in [`State::logs`]; other keys are devices.
 pub const OWN_LOG: &str = "";
 
-/// Ends [`State::error`] if the host has refused the login.
+/// Part of [`State::error`] if the host has refused the login.
 pub(crate) const REFUSAL_HINT: &str = "AllowUsers and AllowGroups of its sshd must admit clog";
 
 /// A copy of [`State::namespaces`], which a server of version 0.3.0 drops from the state.
@@ -90,6 +90,13 @@ impl State {
             state.namespaces = serde_json::from_slice(&copy).unwrap_or_default();
         }
         Ok(state)
+    }
+
+    /// Whether the host has reported as versions 0.4 and 0.5 do.
+    pub(crate) fn is_old_host(&self) -> bool {
+        self.report
+            .as_ref()
+            .is_some_and(|report| !report.has_drop_ins_and_labels)
     }
 
     /// Confirms that the saved state still holds. A collector that hangs, or cannot write, shows by the lack of this.
