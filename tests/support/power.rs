@@ -125,5 +125,7 @@ pub fn cut_at_renames(dir: &Path, command: &Command, step: usize, mut judge: imp
             assert!(number > 1, "no cut has hit the command");
             return;
         }
+        // A watchdog of the agent may still use the disk, and the next round would then begin with its content.
+        crate::agent::wait_for_watchdog(dir);
     }
 }
