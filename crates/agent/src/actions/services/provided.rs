@@ -48,9 +48,9 @@ pub fn record(run: &Run<'_>) -> io::Result<()> {
                 .any(|(_, number, _)| services.unchecked_rules.contains(number))
         {
             None
-        } else if revision.is_some() && own.iter().all(|(.., section)| *section == Section::Copy) {
-            origin_of_copy(run, path)
-        } else if earlier.is_edited(path, begun) {
+        } else if revision.is_some() && own.iter().all(|(.., section)| *section == Section::Copy)
+            || earlier.is_edited(path, begun)
+        {
             origin_of_copy(run, path)
         } else {
             // Nothing records which files below its destination such a rule provides.
