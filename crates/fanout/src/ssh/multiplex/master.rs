@@ -8,7 +8,8 @@ use std::os::linux::net::TcpStreamExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child as Process, ExitStatus};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::thread::{Builder, JoinHandle};
+use std::sync::mpsc::{self, Receiver, TryRecvError};
+use std::thread::Builder;
 use std::time::Instant;
 
 use nix::fcntl::{AT_FDCWD, OFlag, RenameFlags, renameat2};
@@ -23,7 +24,7 @@ const STACK: usize = 256 * 1024;
 
 /// A connection that is being made, in a thread: getaddrinfo(3) blocks.
 pub struct PendingConnection {
-    thread: Option<JoinHandle<io::Result<TcpStream>>>,
+    outcome: Receiver<io::Result<TcpStream>>,
     /// The read end of a pipe that the thread closes when it is done.
     done: OwnedFd,
     deadline: Instant,
@@ -33,12 +34,14 @@ impl PendingConnection {
     pub fn start(setup: &MasterSetup) -> io::Result<Self> {
         let (done, end) = pipe2(OFlag::O_CLOEXEC)?;
         let (name, port, deadline) = (setup.name.clone(), setup.port, Instant::now() + setup.timeout);
-        let work = move || {
-            let _end = end;
-            connect(&name, port, deadline)
-        };
+        let (sender, outcome) = mpsc::channel();
+        Builder::new().stack_size(STACK).spawn(move || {
+            // The outcome must be there before the pipe wakes the caller, which would otherwise poll in a busy loop.
+            let _ = sender.send(connect(&name, port, deadline));
+            drop(end);
+        })?;
         Ok(PendingConnection {
-            thread: Some(Builder::new().stack_size(STACK).spawn(work)?),
+            outcome,
             done,
             deadline,
         })
@@ -55,12 +58,11 @@ impl PendingConnection {
 
     /// None: not finished yet. `Some(None)`: it failed or took too long; the thread is left to itself then.
     pub fn result(&mut self, now: Instant) -> Option<Option<TcpStream>> {
-        let finished = self.thread.as_ref().is_none_or(JoinHandle::is_finished);
-        if !finished && now < self.deadline {
-            return None;
+        match self.outcome.try_recv() {
+            Ok(connection) => Some(connection.ok()),
+            Err(TryRecvError::Empty) if now < self.deadline => None,
+            Err(_) => Some(None),
         }
-        let thread = self.thread.take().filter(|_| finished);
-        Some(thread.and_then(|thread| thread.join().ok()?.ok()))
     }
 }
 
