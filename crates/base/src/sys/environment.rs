@@ -6,7 +6,7 @@ use std::path::Path;
 use nix::unistd::{Uid, User, geteuid};
 
 /// Where programs are on any system.
-const PATH: [&str; 6] = [
+pub const PATH: [&str; 6] = [
     "/usr/local/sbin",
     "/usr/local/bin",
     "/usr/sbin",

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use dsau_base::digest::{hex, sha256};
 use dsau_base::rcconf::{RcFile, UnknownLines};
-use dsau_base::sys::Paths;
+use dsau_base::sys::{Paths, environment};
 use dsau_master::{Master, secrets};
 use dsau_transfer::keys::KeyStore;
 use nix::unistd::{Group, User};
@@ -15,14 +15,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::site::local;
 
-const SEARCH_PATH: [&str; 6] = [
-    "/usr/local/sbin",
-    "/usr/local/bin",
-    "/usr/sbin",
-    "/usr/bin",
-    "/sbin",
-    "/bin",
-];
 const CRONTABS: [&str; 3] = [
     "/var/spool/cron/crontabs/root",
     "/var/spool/cron/tabs/root",
@@ -209,7 +201,7 @@ impl Item {
                         .any(|line| line.contains("cfexecd"))
             }
             Item::Program(name) => {
-                let mut found = SEARCH_PATH
+                let mut found = environment::PATH
                     .iter()
                     .filter_map(|dir| paths.at(dir).join(name).metadata().ok());
                 found.any(|file| file.is_file() && file.permissions().mode() & 0o100 != 0)
