@@ -444,7 +444,7 @@ fn control_c_at_password_prompt_restores_terminal() {
     // At the question about the host key, at the one for the password, and while a host is slow.
     lab.ok(
         "client2",
-        "echo 'until [ -e /tmp/go ]; do sleep 0.2; done' >/root/.bashrc",
+        "echo 'echo $$ >/tmp/shell; until [ -e /tmp/go ]; do sleep 0.2; done' >/root/.bashrc",
     );
     let question = "password of root on client1: ";
     for (options, host, wait, key, typed) in [
@@ -481,7 +481,11 @@ fn control_c_at_password_prompt_restores_terminal() {
         };
         assert_eq!(settings(&first), settings(&rest), "{rest}");
         lab.wait("master", "! pgrep -x ssh && ! pgrep -x csshsetup");
-        lab.wait(host, "! pgrep -f 'sleep 0[.]2'");
+        if key == 2 {
+            // sshd does not signal a command without a terminal, so the slow login shell outlives its connection.
+            lab.ok(host, "touch /tmp/go");
+            lab.wait(host, "! ps -o stat= -p $(cat /tmp/shell) | grep -v Z");
+        }
         for (host, before) in all.iter().zip(&before) {
             let now = homes(&lab, &[host]).concat();
             // A new local key and a pinned host key may remain; an authorized key may not.
@@ -492,7 +496,6 @@ fn control_c_at_password_prompt_restores_terminal() {
         }
     }
     // The next run continues.
-    lab.ok("client2", "touch /tmp/go");
     lab.ok("master", &format!("{ASK} csshsetup --yes-host-keys 'client[1-2]'"));
     assert_eq!(lab.ok("master", "ssh -o BatchMode=yes client2 hostname"), "client2\n");
 }
