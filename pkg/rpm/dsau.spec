@@ -183,6 +183,9 @@ exit 0
 %defattr(-,root,root,-)
 
 %changelog
+* Sat Jan 02 2027 The dsau developers - 0.6.0-1
+- Roles, downloads, draining. Read /usr/share/doc/dsau/CHANGELOG.md.
+
 * Thu Dec 31 2026 The dsau developers - 0.5.0-1
 - Strict sites, git deployment, patch day. Read /usr/share/doc/dsau/CHANGELOG.md.
 
