@@ -19,7 +19,7 @@
 # GLIBC=2.28      fail if the sysroot cannot be had
 # CROSS=aarch64   for another processor, into target/aarch64-unknown-linux-gnu
 #
-# Only 'make install' defines where files go; deb, rpm and depot are made from it.
+# deb, rpm and depot are made from 'make install'. The program contains init, man and share: after a change there, build it again.
 
 PROFILE ?= dist
 DESTDIR ?=
@@ -40,10 +40,6 @@ VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 INITD ?= /usr/sbin/init.d
 UNITDIR ?= /usr/lib/systemd/system
 ZSHDIR ?= /usr/share/zsh/vendor-completions
-# Names of other tools: links in a directory that is in no PATH by itself, see spellings(7).
-SPELLINGS := pdsh pdcp rpdcp dshbak clush clubak nodeset cluset
-OPT := $(DESTDIR)/opt/dsau
-VAR := $(DESTDIR)/var/opt/dsau
 
 .PHONY: dist debug check test test-all test-long test-release lint demo demo-ha lab lab-root bench install check-glibc deb rpm depot
 .PHONY: check-tools doc audit lint-workflow
@@ -143,66 +139,9 @@ bench:
 $(OUT)/%/dsau $(OUT)/%/cfservd:
 	@[ -e $@ ] || { echo "make: $@ is not there: run 'make $*' first" >&2; exit 1; }
 
-# Each tool names its directory, bin or sbin, in the source. cfrun is in both, because any user runs 'cfrun --check'.
 install: $(BUILT)/dsau $(BUILT)/cfservd
-	install -d $(OPT)/bin $(OPT)/sbin $(OPT)/libexec $(OPT)/doc $(DESTDIR)/usr/bin $(DESTDIR)/usr/sbin
-	$(INSTALL_PROGRAM) -m 755 $(BUILT)/dsau $(OPT)/bin/dsau
-	$(INSTALL_PROGRAM) -m 755 $(BUILT)/cfservd $(OPT)/sbin/cfservd
-	@sed -n -e 's/^ *name: "\(.*\)",/\1/p' -e 's/^ *place: InstallDir::\(.*\),/\1/p' $$(grep -lr '^pub static TOOL' src/tools) \
-	| while read -r name && read -r place; do \
-		case $$place in Bin) dir=bin target=dsau ;; *) dir=sbin target=../bin/dsau ;; esac; \
-		[ -e $(OPT)/$$dir/$$name ] || ln -sfn $$target $(OPT)/$$dir/$$name; \
-		ln -sfn ../../opt/dsau/$$dir/$$name $(DESTDIR)/usr/$$dir/$$name; \
-	done
-	ln -sfn ../../opt/dsau/sbin/cfrun $(DESTDIR)/usr/bin/cfrun
-	install -d $(OPT)/lib/spellings
-	for name in $(SPELLINGS); do ln -sfn ../../bin/dsau $(OPT)/lib/spellings/$$name || exit 1; done
-	@set -e; put() { [ ! -d "$$2" ] || (cd "$$2" && find -L . -type f ! -name '.*') | while read -r file; do \
-		[ -n "$${keep-}" ] && [ -e "$$3/$$file" ] || install -D -m "$$1" "$$2/$$file" "$$3/$$file"; done; }; \
-	put 644 share/templates/cfengine $(OPT)/share/cfengine/templates; \
-	put 644 share/templates/serviceguard $(OPT)/share/serviceguard/templates; \
-	put 644 share/examples $(OPT)/share/cfengine/examples; \
-	put 644 share/site $(OPT)/share/cfengine/site; \
-	put 644 share/roles $(OPT)/share/roles; \
-	put 644 share/doc $(OPT)/share/doc; \
-	put 644 share/mibs $(DESTDIR)/usr/share/snmp/mibs; \
-	put 755 init/init.d $(DESTDIR)$(INITD); \
-	put 755 init/resource.d $(DESTDIR)/usr/lib/ocf/resource.d/dsau; \
-	put 755 init/libexec $(OPT)/libexec; \
-	put 644 init/systemd $(DESTDIR)$(UNITDIR); \
-	put 644 init/system-preset $(DESTDIR)/usr/lib/systemd/system-preset; \
-	put 644 init/tmpfiles.d $(DESTDIR)/usr/lib/tmpfiles.d; \
-	put 644 init/sysusers.d $(DESTDIR)/usr/lib/sysusers.d; \
-	keep=yes; put 644 init/rc.config.d $(DESTDIR)/etc/rc.config.d; \
-	put 644 init/logrotate.d $(DESTDIR)/etc/logrotate.d; \
-	put 644 init/bash_completion.d $(DESTDIR)/etc/bash_completion.d
-	@find $(OPT)/share -type f \( -path '*/share/roles/*' -o -path '*/share/cfengine/site/*' \) | while read -r file; do \
-		[ "$$(head -c 2 "$$file")" != '#!' ] || chmod 755 "$$file"; done
-	[ ! -d $(DESTDIR)/sbin ] || [ -e $(DESTDIR)/sbin/init.d ] || ln -sfn ..$(INITD) $(DESTDIR)/sbin/init.d
-	[ -e $(DESTDIR)/etc/cmcluster.conf ] || install -m 644 init/cmcluster.conf $(DESTDIR)/etc/cmcluster.conf
-	install -d $(DESTDIR)/etc/cmcluster/scripts/mscripts
-	ln -sfn ../../../../opt/dsau/libexec/package_utils.sh $(DESTDIR)/etc/cmcluster/scripts/mscripts/utils.sh
-	mandoc -T markdown man/cfagent.conf.5 >$(OPT)/share/doc/cfengine/reference.md
-	chmod 644 $(OPT)/share/doc/cfengine/reference.md
-	ln -sfn ../share/doc/cfengine $(OPT)/doc/cfengine
-	for page in man/*.[1-9]; do \
-		install -D -m 644 $$page $(DESTDIR)/usr/share/man/man$${page##*.}/$${page##*/} || exit 1; \
-	done
-	install -d $(DESTDIR)/usr/share/bash-completion/completions $(DESTDIR)$(ZSHDIR) $(DESTDIR)/usr/share/fish/vendor_completions.d \
-		$(OPT)/share/bash-completion
-	@set -e; for tool in dsau $$($(EMULATOR) $(BUILT)/dsau --list); do \
-		[ -e $(OPT)/bin/$$tool ] || [ -e $(OPT)/sbin/$$tool ] || { echo "make: no link was made for $$tool" >&2; exit 1; }; \
-		say() { $(EMULATOR) $(BUILT)/dsau --completion $$1 $$tool; }; \
-		case $$tool in \
-		cfagent | cfrun) say bash >$(OPT)/share/bash-completion/$$tool ;; \
-		*) say bash >$(DESTDIR)/usr/share/bash-completion/completions/$$tool ;; \
-		esac; \
-		say zsh >$(DESTDIR)$(ZSHDIR)/_$$tool; \
-		say fish >$(DESTDIR)/usr/share/fish/vendor_completions.d/$$tool.fish; \
-	done
-	install -d $(VAR)/cfengine $(VAR)/cfengine/inputs $(VAR)/cfengine/bin
-	install -d -m 700 $(VAR)/cfengine/ppkeys $(VAR)/cfengine/outputs $(VAR)/cfengine/state
-	for name in cfagent cfexecd cfkey cfrun cfservd cfshow; do ln -sfn /opt/dsau/sbin/$$name $(VAR)/cfengine/bin/$$name; done
+	DESTDIR=$(DESTDIR) INITD=$(INITD) UNITDIR=$(UNITDIR) ZSHDIR=$(ZSHDIR) EMULATOR='$(EMULATOR)' INSTALL_PROGRAM='$(INSTALL_PROGRAM)' \
+		pkg/install $(BUILT)
 
 # For all formats at once, so that 'make deb rpm' does not stop after the first.
 check-tools:

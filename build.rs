@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
-/// The directories of `make install`.
+/// The directories whose files are installed.
 const DIRECTORIES: &[&str] = &["init", "man", "share"];
 
 fn main() -> io::Result<()> {

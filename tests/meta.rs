@@ -414,9 +414,9 @@ fn every_tool_is_in_dsau_7() {
 #[test]
 fn spellings_are_installed_and_documented() {
     let names: BTreeSet<&str> = dsau::tools::fan::spellings::ALL.iter().map(|s| s.name).collect();
-    let makefile = fs::read_to_string(root().join("Makefile")).unwrap();
-    let listed = makefile.lines().find_map(|line| line.strip_prefix("SPELLINGS := "));
-    assert_eq!(listed.unwrap().split_whitespace().collect::<BTreeSet<_>>(), names);
+    let links = fs::read_to_string(root().join("pkg/debian/dsau-spellings.links")).unwrap();
+    let linked = links.lines().filter_map(|line| line.split("usr/bin/").nth(1));
+    assert_eq!(linked.collect::<BTreeSet<_>>(), names);
     let page = fs::read_to_string(root().join("man/spellings.7")).unwrap();
     for name in names {
         let stands = |line: &str| line.starts_with(".It ") && line.split([' ', ',']).any(|word| word == name);

@@ -224,10 +224,4 @@ fn package_files_match_the_project() {
     let text = |path: &str| std::fs::read_to_string(project().join(path)).unwrap();
     assert!(text("pkg/debian/changelog").starts_with(&format!("dsau ({VERSION}-1) ")));
     assert!(text("pkg/rpm/dsau.spec").contains(&format!("The dsau developers - {VERSION}-1\n")));
-    let makefile = text("Makefile");
-    let (_, names) = makefile.split_once("SPELLINGS := ").unwrap();
-    let names: Vec<&str> = names.lines().next().unwrap().split(' ').collect();
-    let links = text("pkg/debian/dsau-spellings.links");
-    let linked: Vec<&str> = links.lines().filter_map(|line| line.split("usr/bin/").nth(1)).collect();
-    assert_eq!(linked, names);
 }

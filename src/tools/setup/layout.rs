@@ -1,4 +1,4 @@
-//! Where each file goes. A test compares this with `make install`.
+//! Where each file goes, also for `make install` and the packages; see `pkg/install`.
 
 use std::io;
 use std::path::PathBuf;
