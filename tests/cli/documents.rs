@@ -335,6 +335,9 @@ fn every_option_that_a_document_gives_one_of_our_tools_exists() {
     let mut seen = 0;
     for name in [
         "quickstart.md",
+        "first-roles.md",
+        "ansible.md",
+        "../../README.md",
         "cookbook.md",
         "concepts.md",
         "without-wizard.md",
