@@ -34,10 +34,10 @@ jobs:
       matrix:
         target: [doc, audit, lint-workflow]
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - run: .github/debian12 'make ${{ matrix.target }}'
 
   # As a newcomer runs it: without root, and with nothing installed.
@@ -47,7 +47,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: make test
@@ -58,10 +58,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - run: .github/debian12 .ci/run
 
   # Each lane of tests/scenarios/list is a job of its own, to stay well below the limit of six hours. Only a tag runs 'release'.
@@ -72,7 +72,7 @@ jobs:
     outputs:
       matrix: ${{ steps.list.outputs.matrix }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - id: list
@@ -91,12 +91,12 @@ jobs:
       matrix:
         include: ${{ fromJSON(needs.lanes.outputs.matrix) }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           # Tests of upgrades build earlier releases from the history.
           fetch-depth: 0
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - run: |
           echo "make test-long SEED=$SEED ONLY='$ONLY'"
           .github/debian12 'make test-long'
@@ -106,7 +106,7 @@ jobs:
           ONLY: ${{ matrix.only }}
           # A scenario also uses the seeds that follow its first.
           SEED: ${{ inputs.seed || format('{0}000', github.run_number) }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: scenarios-${{ matrix.lane }}
@@ -120,14 +120,14 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: Compare the tag with the version
         run: grep -xF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - run: .github/debian12 'tests/setup packages; make GLIBC=2.28; make deb rpm depot GLIBC=2.28'
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: packages
           if-no-files-found: error
