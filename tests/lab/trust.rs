@@ -481,11 +481,6 @@ fn control_c_at_password_prompt_restores_terminal() {
         };
         assert_eq!(settings(&first), settings(&rest), "{rest}");
         lab.wait("master", "! pgrep -x ssh && ! pgrep -x csshsetup");
-        if key == 2 {
-            // sshd does not signal a command without a terminal, so the slow login shell outlives its connection.
-            lab.ok(host, "touch /tmp/go");
-            lab.wait(host, "! ps -o stat= -p $(cat /tmp/shell) | grep -v Z");
-        }
         for (host, before) in all.iter().zip(&before) {
             let now = homes(&lab, &[host]).concat();
             // A new local key and a pinned host key may remain; an authorized key may not.
@@ -495,6 +490,12 @@ fn control_c_at_password_prompt_restores_terminal() {
             }
         }
     }
+    // sshd does not signal a command without a terminal, so the slow host carries out what it was sent. That can be undone.
+    lab.ok("client2", "touch /tmp/go");
+    lab.wait("client2", "! ps -o stat= -p $(cat /tmp/shell) | grep -v Z");
+    lab.ok("master", &format!("{ASK} csshsetup --yes-host-keys client2"));
+    lab.ok("master", "csshsetup --undo client2");
+    assert_eq!(homes(&lab, &["client2"]).concat(), before[2]);
     // The next run continues.
     lab.ok("master", &format!("{ASK} csshsetup --yes-host-keys 'client[1-2]'"));
     assert_eq!(lab.ok("master", "ssh -o BatchMode=yes client2 hostname"), "client2\n");
