@@ -41,11 +41,7 @@ impl Finding {
     pub fn is_advisory(&self) -> bool {
         match self.severity {
             Severity::Error => false,
-            // Policies of cfengine 2 rely on the default action, which only reports, and deploy by commands.
-            Severity::Warning => matches!(
-                self.check,
-                "missing-action" | "watch-of-command" | "link-before-command"
-            ),
+            Severity::Warning => ADVISORY.contains(&self.check),
             Severity::Note => true,
         }
     }
@@ -67,6 +63,14 @@ impl From<Mistake> for Finding {
         Finding::new(check, Severity::Warning, what)
     }
 }
+
+/// Checks whose findings a working site may have. Policies of cfengine 2, for example, rely on the default action and deploy by commands.
+const ADVISORY: &[&str] = &[
+    "missing-action",
+    "watch-of-command",
+    "link-before-command",
+    "hidden-role-file",
+];
 
 /// The name of a check, which never changes, and the suggestion for findings that have none of their own.
 pub type Check = (&'static str, &'static str);
@@ -105,6 +109,7 @@ pub static CHECKS: &[Check] = &[
         "link-before-command",
         "install the target as a download, see cfdownload(5), or give the command define= and put the link under that class",
     ),
+    ("hidden-role-file", "rename or remove the file of the site"),
     ("group-is-host", "rename the group"),
     ("split-url", "escape the colons"),
     ("unfilled-token", "replace the token by its value"),

@@ -89,6 +89,29 @@ fn file_of_the_site_wins_and_settles_a_tie() {
 }
 
 #[test]
+fn template_or_download_that_no_host_gets_is_a_warning() {
+    const FILE: (&str, &str) = ("master_files/web/etc/port", "1");
+    const PINNED: &str = "git = '/srv/app'\ncommit = '0123456789012345678901234567890123456789'";
+    Site::with(&[FILE])
+        .check(&[])
+        .success()
+        .stderr(contains("replaces roles/app/files/etc/port.cftemplate"));
+    Site::with(&[
+        ("roles/app/files/opt/a.cfdownload", PINNED),
+        ("master_files/all/opt/a.cfdownload", PINNED),
+    ])
+    .check(&[])
+    .success()
+    .stderr(contains("replaces roles/app/files/opt/a.cfdownload"));
+    Site::with(&[
+        FILE,
+        (MAIN, "# dsau: allow hidden-role-file in master_files/web/etc/port"),
+    ])
+    .gives(&[("web1/etc/port", "1")]);
+    Site::with(&[("master_files/web1/etc/port", "1")]).gives(&[("web1/etc/port", "1"), ("web2/etc/port", "80")]);
+}
+
+#[test]
 fn variant_wins_over_its_role_but_not_over_the_site() {
     Site::with(&[
         ("roles/app/defaults.linux.toml", "port = 82"),

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, ByteSlice};
 
-use super::{Host, Prepared, Source, selection};
+use super::{Host, Prepared, Source, Verdict, selection};
 use crate::tree::{ENCRYPTED, Tree};
 use dsau_agent::BytesPath;
 use dsau_policy::data::{Rank, TEMPLATE_SUFFIX};
@@ -99,6 +99,34 @@ impl Host<'_> {
             }
         }
         errors
+    }
+
+    /// Finds the templates and downloads of roles that the site replaces. If no host gets one, its values or its pin only seem to apply.
+    pub(super) fn find_hidden_role_files(&self, prepared: &Prepared, verdict: &mut Verdict) {
+        const CHECK: &str = "hidden-role-file";
+        let tree = &self.site.tree;
+        if tree.roles.is_empty() {
+            return;
+        }
+        let mut sources = self.sources(prepared);
+        sources.retain(|source| source.membership == Membership::Yes);
+        let is_checked = |one: &&Candidate<'_>| {
+            one.rank == Rank::Role && (one.is_download() || one.entry.path.ends_with(TEMPLATE_SUFFIX))
+        };
+        for candidates in self.candidates_by_path(&sources, prepared).values() {
+            let Some(winner) = candidates.last() else { continue };
+            for of_role in candidates.iter().filter(is_checked) {
+                let (path, hidden) = (&winner.entry.path, &of_role.entry.path);
+                let finding = (winner.rank > Rank::Role).then(|| {
+                    let message = format!("this file replaces {hidden}, which no host gets");
+                    let hint =
+                        format!("rename or remove it, or add '# dsau: allow {CHECK} in {path}' to inputs/cf.main");
+                    Finding::warning(CHECK, &tree.pos(path, 1), message, Some(hint))
+                });
+                // A doubt is dropped if another host gets the file.
+                verdict.add((tree.pos(hidden, 1), CHECK), Membership::Unknown, finding);
+            }
+        }
     }
 
     /// The copies in roles whose destination comes from a value, and is a golden file too. The lint finds the fixed destinations.

@@ -82,6 +82,7 @@ impl Host<'_> {
         };
         verdict.findings.extend(self.ties(&prepared).into_iter().map(tie));
         verdict.findings.extend(self.copies_over_golden_files(&prepared));
+        self.find_hidden_role_files(&prepared, &mut verdict);
         verdict.findings.extend(prepared.errors.iter().cloned().map(site_error));
         verdict.findings.extend(prepared.context.values().ignored_tables());
         // An error is none if the values of one class that the host may have remove it.
