@@ -70,6 +70,7 @@ const ADVISORY: &[&str] = &[
     "watch-of-command",
     "link-before-command",
     "hidden-role-file",
+    "members-too-late",
 ];
 
 /// The name of a check, which never changes, and the suggestion for findings that have none of their own.
@@ -82,6 +83,10 @@ pub static CHECKS: &[Check] = &[
         "define it in classes:, list the host in cfrun.hosts, or name a class of -D in AddInstallable",
     ),
     ("class-too-late", "define the class earlier"),
+    (
+        "members-too-late",
+        "add the members to the first definition of the group",
+    ),
     ("unused-class", "remove the class, or use it"),
     ("no-turn", "add the action to actionsequence"),
     ("unset-variable", "set it in values/ or in control:"),

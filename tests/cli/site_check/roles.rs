@@ -112,6 +112,16 @@ fn template_or_download_that_no_host_gets_is_a_warning() {
 }
 
 #[test]
+fn member_that_comes_too_late_for_a_role_is_a_warning() {
+    Site::with(&[(MAIN, "classes: web = ( db )")])
+        .check(&[])
+        .success()
+        .stderr(contains("members of 'web' do not count for 'app'"));
+    Site::with(&[(MAIN, "classes: web = ( db ) app = ( web )")]).gives(&[("db/etc/port", "80")]);
+    Site::with(&[(MAIN, "classes: app = ( db )")]).gives(&[("db/etc/port", "80")]);
+}
+
+#[test]
 fn variant_wins_over_its_role_but_not_over_the_site() {
     Site::with(&[
         ("roles/app/defaults.linux.toml", "port = 82"),

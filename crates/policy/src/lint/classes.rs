@@ -24,6 +24,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
     never_runs(lint, &asked);
     unknown(lint, &asked);
     too_late(lint);
+    members_too_late(lint);
     unused(lint, &asked);
 }
 
@@ -226,6 +227,37 @@ fn too_late(lint: &mut Lint<'_>) {
     let hint = "control:, groups: and import: are evaluated once, from top to bottom, before any rule runs";
     for (pos, message) in found {
         lint.warn("class-too-late", &pos, message, hint);
+    }
+}
+
+/// Finds groups that get further members after another group was derived from them.
+fn members_too_late(lint: &mut Lint<'_>) {
+    let program = lint.program;
+    // For each group that is defined so far, the groups that have been derived from it.
+    let mut derived: BTreeMap<BString, BTreeMap<&BString, &Pos>> = BTreeMap::new();
+    let mut outdated = BTreeMap::new();
+    for one in program
+        .text
+        .iter()
+        .flat_map(|text| &text.assignments)
+        .filter(|one| one.groups)
+    {
+        for class in one.values.iter().filter_map(uses::member).chain([one.class.clone()]) {
+            for name in class.names().into_iter().filter(|name| one.name != **name) {
+                if let Some(groups) = derived.get_mut(name) {
+                    groups.insert(&one.name, &one.pos);
+                    outdated.remove(&(BString::from(name), &one.name));
+                }
+            }
+        }
+        for (group, pos) in derived.entry(one.name.clone()).or_default().iter() {
+            outdated.insert((one.name.clone(), *group), (&one.pos, *pos));
+        }
+    }
+    for ((name, group), (pos, used_at)) in outdated {
+        let message =
+            format!("these members of '{name}' do not count for '{group}', which is defined earlier, at {used_at}");
+        lint.say("members-too-late", Severity::Warning, pos, message, None);
     }
 }
 
