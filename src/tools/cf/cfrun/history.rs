@@ -165,10 +165,12 @@ fn as_text(push: &Push, is_certain: Option<bool>) -> String {
     for step in push.moves.iter().flatten() {
         hosts.entry(step.to).or_default().push(&step.hosts);
     }
+    // The moves are recorded before any host is called.
+    let relation = if push.stopped { "meant for" } else { "on" };
     let hosts = String::from_iter(
         hosts
             .iter()
-            .map(|(to, hosts)| format!("; revision {to} on {}", union(hosts))),
+            .map(|(to, hosts)| format!("; revision {to} {relation} {}", union(hosts))),
     );
     let outcome = match format!(" {}", push.outcome).replace(" 1 hosts:", " 1 host:") {
         _ if push.outcome == Outcome::Unfinished => " interrupted".into(),
@@ -189,6 +191,17 @@ fn union(lists: &[&str]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn stopped_rollout_is_not_said_to_be_on_its_hosts() {
+        let mut push = Push {
+            moves: Some(vec![Default::default()]),
+            ..Push::default()
+        };
+        assert!(as_text(&push, None).contains("; revision 0 on"));
+        push.stopped = true;
+        assert!(as_text(&push, None).contains("; revision 0 meant for"));
+    }
 
     #[test]
     fn hosts_of_a_revision_are_one_list() {
