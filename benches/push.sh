@@ -9,6 +9,18 @@ fi
 # shellcheck source=tests/scenarios/lib.sh
 . tests/scenarios/lib.sh
 
+# Hosts of the lab see /usr of this machine.
+ANSIBLE=/usr/lib/dsau-bench-ansible/bin
+# shellcheck disable=SC2034 # the benchmarks use it
+PLAY="LC_ALL=C.UTF-8 $ANSIBLE/ansible-playbook </dev/null"
+
+# An untimed run compiles the modules that are used.
+install_ansible() {
+    [ ! -x $ANSIBLE/ansible-community ] || return 0
+    /usr/bin/python3 -m venv "${ANSIBLE%/*}"
+    $ANSIBLE/pip install --quiet --no-compile ansible
+}
+
 configure_ansible() { # configure_ansible HOST...
     printf '%s\n' "$@" | on master 'cat >/root/inventory'
     on master 'cat >/root/.ansible.cfg' <<'CONFIG'
