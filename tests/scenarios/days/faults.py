@@ -63,22 +63,16 @@ def power_cut_on_trial(day: Day) -> bool:
 def run_while_cut_off(day: Day) -> bool:
     """A scheduled run starts on a host that its new firewall has cut off."""
     day.edit(day.rng.choice(["incoming", "outgoing"]))
-    cfrun = day.site.begin_cfrun("--batch 1 --confirm-timeout 10")
-    cut_off: list[str] = []
-
-    def is_cut_off() -> bool:
-        cut_off.extend(name for name, tables in day.site.on_each(day.on(), "nft list tables").items() if tables)
-        return bool(cut_off) or cfrun.has_ended()
-
-    wait_for("the firewall", is_cut_off)
-    if not cut_off:
-        day.site.expect(cfrun, None)
-        raise Broken("the rollout ended before a host loaded its firewall")
-    for name in cut_off:
-        # A scheduled run gives way to the pushed one.
-        line = "! cfshow --active | grep -q cfagent"
-        wait_for(f"the agent on {name}", lambda: day.site.succeeds(name, line))
-        day.site.run_agents([name])
+    name = day.on(CLIENTS)[0]
+    day.site.arm_gate(name, "files", day.tree)
+    cfrun = day.site.begin_cfrun("--batch 1 --confirm-timeout 20")
+    day.site.await_gate(name, cfrun)
+    # Otherwise cfrun could withdraw the revision before the scheduled run has started.
+    day.site.must(day.site.master, "kill -STOP $(cat /run/cfrun.pid)")
+    day.site.open_gate(name)
+    day.site.must(name, "nft list tables | grep site")
+    day.site.run_agents([name])
+    day.site.must(day.site.master, "kill -CONT $(cat /run/cfrun.pid)")
     day.site.expect(cfrun, 1)
     day.after_stop()
     return True
