@@ -22,7 +22,7 @@ fn main() -> io::Result<()> {
     fs::write(out.join("installed_files.rs"), table)
 }
 
-/// Adds `("PATH", include_bytes!("ABSOLUTE PATH")),` for each file below a directory.
+/// Adds `("PATH", include_bytes!("ABSOLUTE PATH"), TARGET),` for each file below a directory. A link has a target.
 fn add(root: &Path, directory: &Path, table: &mut String) -> io::Result<()> {
     let mut names: Vec<PathBuf> = fs::read_dir(root.join(directory))?
         .map(|entry| Ok(directory.join(entry?.file_name())))
@@ -38,7 +38,8 @@ fn add(root: &Path, directory: &Path, table: &mut String) -> io::Result<()> {
             .as_encoded_bytes()
             .starts_with(b".")
         {
-            writeln!(table, "(\"{}\", include_bytes!({:?})),", name.display(), path).map_err(io::Error::other)?;
+            let target = fs::read_link(&path).ok();
+            writeln!(table, "({name:?}, include_bytes!({path:?}), {target:?}),").map_err(io::Error::other)?;
         }
     }
     Ok(())

@@ -9,8 +9,8 @@ use crate::tools::all;
 use crate::tools::fan::spellings;
 use dsau_base::sys::Paths;
 
-/// The files of the source tree, with their paths there.
-static FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/installed_files.rs"));
+/// The files of the source tree: the path there, the content, and the target of a link.
+static FILES: &[(&str, &[u8], Option<&str>)] = include!(concat!(env!("OUT_DIR"), "/installed_files.rs"));
 
 /// Source directory, target directory, mode.
 const DIRECTORIES: &[(&str, &str, u32)] = &[
@@ -101,7 +101,7 @@ pub(super) fn entries(paths: &Paths) -> io::Result<Vec<Entry>> {
     for (path, mode) in EMPTY {
         entries.push(Entry::new(*path, *mode, Content::Directory));
     }
-    for (source, content) in FILES {
+    for (source, content, target) in FILES {
         if let Some(page) = source.strip_prefix("man/") {
             let section = page.rsplit('.').next().unwrap_or_default();
             entries.push(Entry::file(
@@ -110,15 +110,12 @@ pub(super) fn entries(paths: &Paths) -> io::Result<Vec<Entry>> {
                 content,
             ));
         } else if let Some((from, to, mode)) = DIRECTORIES.iter().find(|(from, ..)| source.starts_with(from)) {
-            entries.push(Entry::file(
-                format!("{to}{}", &source[from.len()..]),
-                if WITH_SCRIPTS.contains(from) && content.starts_with(b"#!") {
-                    0o755
-                } else {
-                    *mode
-                },
-                content,
-            ));
+            let path = format!("{to}{}", &source[from.len()..]);
+            entries.push(match target {
+                Some(target) => Entry::link(path, target),
+                None if WITH_SCRIPTS.contains(from) && content.starts_with(b"#!") => Entry::file(path, 0o755, content),
+                None => Entry::file(path, *mode, content),
+            });
         }
     }
     if paths.at("/sbin").is_dir() && !paths.at("/sbin").is_symlink() {
