@@ -1,7 +1,7 @@
 """Events in which a host, a program or the master fails."""
 
 from .day import Day, Event
-from .lab import Broken, Command, wait_for
+from .lab import Broken, Command
 from .model import CLIENTS, STAMP
 
 
