@@ -256,7 +256,7 @@ fn members_too_late(lint: &mut Lint<'_>) {
     }
     for ((name, group), (pos, used_at)) in outdated {
         let message =
-            format!("these members of '{name}' do not count for '{group}', which is defined earlier, at {used_at}");
+            format!("this further line for '{name}' does not count for '{group}', which is defined at {used_at}");
         lint.say("members-too-late", Severity::Warning, pos, message, None);
     }
 }
