@@ -1,5 +1,7 @@
 """Events in which a host, a program or the master fails."""
 
+import signal
+
 from .day import Day, Event
 from .lab import Broken, Command
 from .model import CLIENTS, STAMP
@@ -72,7 +74,8 @@ def run_while_cut_off(day: Day) -> bool:
     day.site.open_gate(name)
     day.site.must(name, "nft list tables | grep site")
     day.site.run_agents([name])
-    day.site.must(day.site.master, "kill -CONT $(cat /run/cfrun.pid)")
+    # nsenter has stopped with its child, and continues it.
+    cfrun.process.send_signal(signal.SIGCONT)
     day.site.expect(cfrun, 1)
     day.after_stop()
     return True
