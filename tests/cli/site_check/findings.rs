@@ -19,7 +19,7 @@ type Files = &'static [(&'static str, &'static str)];
 const MISTAKES: &[(&str, Files)] = &[
     ("unknown-class", &[(RULES, "directories: mirror:: /srv/x")]),
     ("unknown-class", &[(MAIN, "classes: any:: canary = ( web1,wbe2 )")]),
-    ("unknown-class", &[(MAIN, "classes: any:: canary = ( web-3 )")]),
+    ("unknown-class", &[(MAIN, "classes: any:: shop = ( web-3 )")]),
     ("golden-directory", &[("master_files/miror/etc/x", "")]),
     ("values-class", &[("values/miror.toml", "port = 1")]),
     ("no-turn", &[(MAIN, "control: db:: actionsequence = ( required ) required: web:: /srv")]),
@@ -88,7 +88,7 @@ const MISTAKES: &[(&str, Files)] = &[
 
 #[rustfmt::skip]
 const INTENDED: &[Files] = &[
-    &[(MAIN, "classes: any:: canary = ( WEB1 web2.example.com, lb.debian master -master )"), (MAIN, "classes: canary = ( -lb )")],
+    &[(MAIN, "classes: any:: servers = ( WEB1 web2.example.com, lb.debian master -master )"), (MAIN, "classes: servers = ( -lb )")],
     &[(RULES, "control: AddInstallable = ( upgrade ) directories: upgrade|postgresql_runs:: /srv/x")],
     &[(RULES, "control: dir = ( /a ) web1:: dir = ( /b ) directories: any:: $(dir)")],
     &[(RULES, "shellcommands: \"/bin/echo $(dollar)(hostname) $(date +%F) $HOME ${PATH} $(ipv4[eth0])\"")],
