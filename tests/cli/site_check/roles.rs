@@ -116,7 +116,8 @@ fn member_that_comes_too_late_for_a_role_is_a_warning() {
     Site::with(&[(MAIN, "classes: web = ( db )")])
         .check(&[])
         .success()
-        .stderr(contains("line for 'web' does not count for 'app'"));
+        .stderr(contains("line for 'web' does not count for 'app'"))
+        .stderr(contains("[members-too-late]"));
     Site::with(&[(MAIN, "classes: web = ( db ) app = ( web )")]).gives(&[("db/etc/port", "80")]);
     Site::with(&[(MAIN, "classes: app = ( db )")]).gives(&[("db/etc/port", "80")]);
 }
