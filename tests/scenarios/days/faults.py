@@ -65,7 +65,8 @@ def power_cut_on_trial(day: Day) -> bool:
 def run_while_cut_off(day: Day) -> bool:
     """A scheduled run starts on a host that its new firewall has cut off."""
     day.edit(day.rng.choice(["incoming", "outgoing"]))
-    name = day.on(CLIENTS)[0]
+    # The rollout stops at its first host, which in a cluster is a standby.
+    name = next(name for name in day.on([*day.site.members, *CLIENTS]) if name != day.site.master)
     day.site.arm_gate(name, "files", day.tree)
     cfrun = day.site.begin_cfrun("--batch 1 --confirm-timeout 20")
     day.site.await_gate(name, cfrun)
