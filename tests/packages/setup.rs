@@ -46,6 +46,22 @@ fn setup_installs_what_make_install_does() {
     let checked = dsau(&["--check"]);
     assert!(checked.status.success() && checked.stdout.is_empty());
 
+    // What users copy has only the files of this version, and no other file is lost.
+    let share = set_up.path().join("opt/dsau/share");
+    std::fs::create_dir(share.join("roles/own")).unwrap();
+    for (added, kept) in [
+        ("cfengine/site/inputs/cf.web", "cfengine/site.old1/inputs/cf.web"),
+        ("cfengine/site/notes", "cfengine/site.old2/notes"),
+        ("roles/nginx/files/old", "roles/nginx.old1/files/old"),
+        ("roles/own/role.cf", "roles/own/role.cf"),
+    ] {
+        std::fs::write(share.join(added), "").unwrap();
+        assert!(dsau(&[]).status.success());
+        assert!(share.join(kept).exists(), "{kept}");
+        assert_eq!(share.join(added).exists(), added == kept, "{added}");
+    }
+    assert!(dsau(&["--check"]).status.success());
+
     let key = set_up.path().join("var/opt/dsau/cfengine/ppkeys/localhost.priv");
     std::fs::write(&key, "key").unwrap();
     assert!(dsau(&["--undo"]).status.success());

@@ -12,6 +12,9 @@ use dsau_base::sys::Paths;
 /// The files of the source tree: the path there, the content, and the target of a link.
 static FILES: &[(&str, &[u8], Option<&str>)] = include!(concat!(env!("OUT_DIR"), "/installed_files.rs"));
 
+pub(super) const EXAMPLE_SITE: &str = "/opt/dsau/share/cfengine/site/";
+pub(super) const ROLE_LIBRARY: &str = "/opt/dsau/share/roles/";
+
 /// Source directory, target directory, mode.
 const DIRECTORIES: &[(&str, &str, u32)] = &[
     (
@@ -25,8 +28,8 @@ const DIRECTORIES: &[(&str, &str, u32)] = &[
         0o644,
     ),
     ("share/examples/", "/opt/dsau/share/cfengine/examples/", 0o644),
-    ("share/site/", "/opt/dsau/share/cfengine/site/", 0o644),
-    ("share/roles/", "/opt/dsau/share/roles/", 0o644),
+    ("share/site/", EXAMPLE_SITE, 0o644),
+    ("share/roles/", ROLE_LIBRARY, 0o644),
     ("share/doc/", "/opt/dsau/share/doc/", 0o644),
     ("share/mibs/", "/usr/share/snmp/mibs/", 0o644),
     ("init/init.d/", "/usr/sbin/init.d/", 0o755),

@@ -1,6 +1,7 @@
 //! `dsau setup`: after `cargo install`, installs the other files of the suite as `make install` does.
 
 mod layout;
+mod obsolete;
 
 use std::ffi::OsString;
 use std::fs;
@@ -77,6 +78,14 @@ pub(super) fn main(args: &[OsString]) -> Result<Exit, Fail> {
         refuse_foreign_program(&paths, entry)?;
     }
     umask(Mode::from_bits_truncate(0o022));
+    for path in obsolete::directories(&paths, &entries) {
+        let saved = obsolete::move_aside(&path).map_err(failed("rename", &path))?;
+        let _ = Out::stdout().line(format!(
+            "Moved {} to {}, because it has files that are not part of this version.",
+            path.display(),
+            saved.display()
+        ));
+    }
     let mut changed = 0;
     let mark = Entry::file(MARK, 0o644, b"");
     for entry in std::iter::once(&mark).chain(&entries) {
