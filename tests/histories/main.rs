@@ -1,0 +1,87 @@
+//! A search of short histories for one that breaks a law of share/doc/guarantees.md, with real `cfrun`, `cfservd` and `cfagent`.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `step` | what can happen to a site |
+//! | `tree` | the model of a revision, and of what a fresh host gets from it |
+//! | `site`, `host/` | the machines and their programs; the services and commands of a host |
+//! | `namespace` | their network |
+//! | `world` | taking a step, and observing the hosts |
+//! | `laws` | judging the step |
+//! | `search` | many histories side by side; shrinking |
+//!
+//! A failure prints a history. `DSAU_HISTORY='push:bad-download rollback' cargo test --test histories -- known` runs it alone.
+
+mod laws;
+mod namespace;
+mod search;
+mod site;
+mod step;
+mod tree;
+mod world;
+
+use proptest::prelude::RngExt;
+use proptest::test_runner::{RngAlgorithm, TestRng};
+
+use search::Search;
+use step::Step;
+
+/// Each of these has broken a law.
+const KNOWN: &[&str] = &["push:bad-download push:download rollback"];
+
+/// One step of each kind that leaves a different state behind.
+const REPRESENTATIVE: &str = "push:download push:bad-download rollout:bad-download rollout:secret push:bad-rule rollout:build \
+                              push:bad-disabled rollback drift:web1 absence:web2 return";
+
+fn with_search(run: impl FnOnce(&Search)) {
+    namespace::run(|| {
+        let search = Search::default();
+        run(&search);
+        search.conclude();
+    });
+}
+
+/// Half of the steps are changes, and a fifth are rollbacks.
+fn random_histories(seed: u64, count: usize, length: usize) -> Vec<Vec<Step>> {
+    let mut random = TestRng::from_seed(RngAlgorithm::ChaCha, blake3::hash(&seed.to_le_bytes()).as_bytes());
+    let (changes, others): (Vec<_>, Vec<_>) = Step::all().into_iter().partition(|step| step.pace().is_some());
+    let mut next = || match random.random_range(0..10) {
+        0..5 => changes[random.random_range(0..changes.len())],
+        5..7 => Step::Rollback,
+        7 => Step::Return,
+        _ => others[random.random_range(0..others.len())],
+    };
+    (0..count).map(|_| (0..length).map(|_| next()).collect()).collect()
+}
+
+#[test]
+fn known_histories_keep_the_laws() {
+    let histories = match std::env::var("DSAU_HISTORY") {
+        Ok(histories) => Vec::from_iter(histories.split(',').map(step::parse)),
+        Err(_) => KNOWN.iter().copied().map(step::parse).collect(),
+    };
+    with_search(|search| search.each(&histories));
+}
+
+#[test]
+fn random_histories_keep_the_laws() {
+    with_search(|search| search.each(&random_histories(testkit::seed(1), 6, 6)));
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn every_pair_keeps_the_laws() {
+    with_search(|search| search.every(&Step::all(), 2));
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn representative_triples_keep_the_laws() {
+    with_search(|search| search.every(&step::parse(REPRESENTATIVE), 3));
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn long_histories_keep_the_laws() {
+    with_search(|search| search.each(&random_histories(testkit::seed(1), 60, 12)));
+}

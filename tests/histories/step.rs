@@ -1,0 +1,147 @@
+//! The steps of a history, and their names.
+
+use std::fmt;
+
+/// What a change does to the site.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Content,
+    NewFile,
+    RemovedFile,
+    MovedFile,
+    Value,
+    Secret,
+    /// A release of `shop`, which has a build that goes by times.
+    Download,
+    /// The rule of `web` watches another directory, and its file moves there.
+    Rule,
+    /// A release of `blog`, whose build rewrites a delivered file. A bad one fails in the build.
+    Build,
+    /// A change of `wall`, which is stopped and disabled until it gets its first rule.
+    Disabled,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pace {
+    Push,
+    Rollout,
+}
+
+/// What happens to a host behind the back of the master.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disturbance {
+    /// A watched file is edited.
+    Drift,
+    /// `shop` is stopped.
+    Stop,
+    Drain,
+    Pause,
+    Absence,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// A good change also takes the bad ones before it back.
+    Change {
+        pace: Pace,
+        kind: Kind,
+        is_bad: bool,
+    },
+    /// A change of a file that no service watches. Bad changes stay in the working tree.
+    Unrelated(Pace),
+    Rollback,
+    /// A scheduled run on each host that is there.
+    Run,
+    Disturb(Disturbance, usize),
+    /// Absent hosts come back, and the others are resumed and undrained.
+    Return,
+}
+
+const KINDS: [(Kind, &str); 10] = [
+    (Kind::Content, "content"),
+    (Kind::NewFile, "new-file"),
+    (Kind::RemovedFile, "removed-file"),
+    (Kind::MovedFile, "moved-file"),
+    (Kind::Value, "value"),
+    (Kind::Secret, "secret"),
+    (Kind::Download, "download"),
+    (Kind::Rule, "rule"),
+    (Kind::Build, "build"),
+    (Kind::Disabled, "disabled"),
+];
+
+const DISTURBANCES: [(Disturbance, &str); 5] = [
+    (Disturbance::Drift, "drift"),
+    (Disturbance::Stop, "stop"),
+    (Disturbance::Drain, "drain"),
+    (Disturbance::Pause, "pause"),
+    (Disturbance::Absence, "absence"),
+];
+
+fn name_in<T: PartialEq>(table: &[(T, &'static str)], value: T) -> &'static str {
+    table.iter().find(|(known, _)| *known == value).unwrap().1
+}
+
+impl Step {
+    pub fn all() -> Vec<Step> {
+        let mut steps = vec![Step::Rollback, Step::Run, Step::Return];
+        for pace in [Pace::Push, Pace::Rollout] {
+            steps.push(Step::Unrelated(pace));
+            for (kind, _) in KINDS {
+                steps.extend([false, true].map(|is_bad| Step::Change { pace, kind, is_bad }));
+            }
+        }
+        for (disturbance, _) in DISTURBANCES {
+            steps.extend([0, 1].map(|host| Step::Disturb(disturbance, host)));
+        }
+        steps
+    }
+
+    pub fn pace(self) -> Option<Pace> {
+        match self {
+            Step::Change { pace, .. } | Step::Unrelated(pace) => Some(pace),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Pace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Pace::Push => "push",
+            Pace::Rollout => "rollout",
+        })
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Step::Change { pace, kind, is_bad } => {
+                let prefix = if is_bad { "bad-" } else { "" };
+                write!(f, "{pace}:{prefix}{}", name_in(&KINDS, kind))
+            }
+            Step::Unrelated(pace) => write!(f, "{pace}:unrelated"),
+            Step::Rollback => f.write_str("rollback"),
+            Step::Run => f.write_str("run"),
+            Step::Disturb(disturbance, host) => write!(f, "{}:web{}", name_in(&DISTURBANCES, disturbance), host + 1),
+            Step::Return => f.write_str("return"),
+        }
+    }
+}
+
+/// Reads a history as [`format`] prints it.
+pub fn parse(history: &str) -> Vec<Step> {
+    let steps = Step::all();
+    history
+        .split_whitespace()
+        .map(|name| match steps.iter().find(|step| step.to_string() == name) {
+            Some(step) => *step,
+            None => panic!("unknown step '{name}'; the steps are: {}", format(&steps)),
+        })
+        .collect()
+}
+
+pub fn format(history: &[Step]) -> String {
+    Vec::from_iter(history.iter().map(Step::to_string)).join(" ")
+}

@@ -1,0 +1,196 @@
+//! The model of the site: what the administrator writes on the master, and what a fresh host gets from it.
+
+use std::collections::BTreeMap;
+
+use crate::step::Kind;
+
+/// The one line of each file, by its path on a host.
+pub type Files = BTreeMap<String, String>;
+
+pub const SERVICES: [&str; 4] = ["shop", "web", "blog", "wall"];
+/// The file of `wall` before dsau has touched it.
+pub const VENDOR_FILE: (&str, &str) = ("/srv/wall/conf", "vendor");
+/// The file that the build of `blog` rewrites.
+pub const LOCK_FILE: &str = "/srv/blog/lock";
+/// `shop` is unhealthy without it.
+const REQUIRED_FILE: &str = "/srv/shop/required";
+
+/// The part of some files that a service reads.
+pub fn files_of(service: &str, files: &Files) -> Files {
+    let tops = [format!("/opt/{service}"), format!("/srv/{service}")];
+    let mut own = files.clone();
+    own.retain(|path, _| tops.iter().any(|top| path.starts_with(top)));
+    own
+}
+
+/// One version of the site. A text that begins with `bad` makes its service fail.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Tree {
+    /// The golden files that are installed as they are.
+    golden: Files,
+    pub value: String,
+    pub secret: String,
+    pub release: String,
+    /// The directory that the rule of `web` watches.
+    web_directory: &'static str,
+}
+
+impl Tree {
+    pub fn initial() -> Tree {
+        let paths = [
+            REQUIRED_FILE,
+            "/srv/shop/conf",
+            "/srv/shop/here/moving",
+            "/srv/shop/optional/1",
+            "/srv/shop/optional/2",
+            "/srv/shop/optional/3",
+            "/srv/web-a/conf",
+            "/srv/blog/version",
+            LOCK_FILE,
+            "/srv/motd",
+        ];
+        Tree {
+            golden: paths.map(|path| (path.into(), "v0".into())).into(),
+            value: "v0".into(),
+            secret: "v0".into(),
+            release: "v0".into(),
+            web_directory: "/srv/web-a",
+        }
+    }
+
+    /// `serial` makes the new content differ from all earlier ones.
+    pub fn change(&mut self, kind: Kind, is_bad: bool, serial: usize) {
+        let text = format!("{}{serial}", if is_bad { "bad" } else { "v" });
+        match kind {
+            Kind::Content => self.set("/srv/shop/conf", text),
+            Kind::NewFile => self.set(&format!("/srv/shop/new{serial}/conf"), text),
+            Kind::RemovedFile if is_bad => _ = self.golden.remove(REQUIRED_FILE),
+            Kind::RemovedFile => {
+                let optional = self.golden.keys().find(|path| path.contains("/optional/")).cloned();
+                self.golden.retain(|path, _| Some(path) != optional.as_ref());
+            }
+            Kind::MovedFile => {
+                let name = if is_bad { "/required" } else { "/moving" };
+                let old = self.golden.keys().find(|path| path.ends_with(name)).cloned();
+                let content = old.and_then(|path| self.golden.remove(&path));
+                self.set(&format!("/srv/shop/there{serial}{name}"), content.unwrap_or(text));
+            }
+            Kind::Value => self.value = text,
+            Kind::Secret => self.secret = text,
+            Kind::Download => self.release = text,
+            Kind::Rule => {
+                self.golden.remove(&format!("{}/conf", self.web_directory));
+                self.web_directory = match self.web_directory {
+                    "/srv/web-a" => "/srv/web-b",
+                    _ => "/srv/web-a",
+                };
+                self.set(&format!("{}/conf", self.web_directory), text);
+            }
+            Kind::Build => self.set("/srv/blog/version", text),
+            Kind::Disabled => self.set(VENDOR_FILE.0, text),
+        }
+    }
+
+    pub fn change_unrelated(&mut self, serial: usize) {
+        self.set("/srv/motd", format!("v{serial}"));
+    }
+
+    fn set(&mut self, path: &str, text: String) {
+        self.golden.insert(path.into(), text);
+    }
+
+    pub fn has_wall(&self) -> bool {
+        self.golden.contains_key(VENDOR_FILE.0)
+    }
+
+    /// Whether a service accepts its files.
+    pub fn is_good_for(&self, service: &str) -> bool {
+        let files = files_of(service, &self.on_host());
+        let is_complete = service != "shop" || files.contains_key(REQUIRED_FILE);
+        is_complete && !files.values().any(|text| text.starts_with("bad"))
+    }
+
+    pub fn is_good(&self) -> bool {
+        SERVICES.iter().all(|service| self.is_good_for(service))
+    }
+
+    /// The members of the download, by their paths in it.
+    pub fn members(&self) -> Files {
+        let release = &self.release;
+        [
+            ("version".into(), release.clone()),
+            ("readme".into(), "v0".into()),
+            (format!("lib/shop-{release}.jar"), "code".into()),
+            (format!("static/app-{release}.js"), "code".into()),
+        ]
+        .into()
+    }
+
+    /// What a fresh host has after its first run.
+    pub fn on_host(&self) -> Files {
+        let mut files = Files::from([(VENDOR_FILE.0.into(), VENDOR_FILE.1.into())]);
+        files.extend(self.golden.clone());
+        files.insert("/srv/shop/value".into(), self.value.clone());
+        files.insert("/srv/shop/secret".into(), self.secret.clone());
+
+        for (path, text) in self.members() {
+            if let Some(name) = path.strip_prefix("static/") {
+                files.insert(format!("/srv/www/{name}"), text.clone());
+            }
+            files.insert(format!("/opt/shop/{path}"), text);
+        }
+
+        files.insert("/opt/shop/built".into(), self.release.clone());
+        files.insert(
+            LOCK_FILE.into(),
+            format!("lock for {}", self.golden["/srv/blog/version"]),
+        );
+        files
+    }
+
+    /// The files of the working tree, except for the secret and the download, which need programs.
+    pub fn on_master(&self) -> Files {
+        let mut files = Files::from([
+            ("inputs/cf.main".into(), self.rules()),
+            ("values/all.toml".into(), format!("setting = '{}'", self.value)),
+            (
+                "master_files/all/srv/shop/value.cftemplate".into(),
+                "{{setting}}".into(),
+            ),
+            (
+                "master_files/all/srv/shop/secret.cftemplate".into(),
+                "{{password}}".into(),
+            ),
+        ]);
+        for (path, text) in &self.golden {
+            files.insert(format!("master_files/all{path}"), text.clone());
+        }
+        files
+    }
+
+    fn rules(&self) -> String {
+        let checks = |service: &str| format!("health=\"/srv/bin/step health {service}\" healthtimeout=1 settle=0");
+        let drained = |service: &str| {
+            format!(
+                "onchange=restart {} drain=\"/srv/bin/step drain {service}\" undrain=\"/srv/bin/step undrain {service}\"",
+                checks(service)
+            )
+        };
+
+        let mut rules = vec![
+            "copy: any:: /opt/shop/static dest=/srv/www recurse=inf purge=true type=checksum backup=false".to_string(),
+            "shellcommands:".into(),
+            "  opt_shop_changed:: \"/srv/bin/step build shop\" umask=022".into(),
+            "  web1.opt_shop_changed:: \"/srv/bin/step migrate shop\"".into(),
+            "  srv_blog_changed:: \"/srv/bin/step build blog\" umask=022".into(),
+            "services: any::".into(),
+            format!("  shop watch=/opt/shop watch=/srv/shop {}", drained("shop")),
+            format!("  blog watch=/srv/blog {}", drained("blog")),
+            format!("  web watch={} {}", self.web_directory, checks("web")),
+        ];
+        if self.has_wall() {
+            rules.push(format!("  wall watch=/srv/wall {}", checks("wall")));
+        }
+        rules.join("\n")
+    }
+}
