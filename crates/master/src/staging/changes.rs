@@ -44,6 +44,13 @@ pub(crate) struct Change {
     groups: String,
 }
 
+impl Change {
+    /// Whether any rule or template may use it, as they may a value, a secret, a variable or the members of a group.
+    pub fn is_indirect(&self) -> bool {
+        !self.groups.is_empty()
+    }
+}
+
 /// One of two revisions.
 struct Side {
     outline: Arc<Outline>,
@@ -157,6 +164,16 @@ pub(crate) fn covering<'a>(named: &'a [(BString, u64)], path: &'a [u8]) -> impl 
         .map(|(_, digest)| *digest)
 }
 
+/// The classes in a policy that the members of the download at this place may define.
+fn classes_of_members(outline: &Outline, place: &[u8]) -> Vec<BString> {
+    let prefix = canonify([place.strip_prefix(b"/").unwrap_or(place), b"/"].concat());
+    outline
+        .asked_classes()
+        .filter(|class| class.starts_with(&prefix) && class.ends_with(b"_changed"))
+        .cloned()
+        .collect()
+}
+
 fn place_of_rule(rule: &Rule) -> String {
     format!("{}:{}", short_policy_name(&rule.pos.file), rule.pos.line)
 }
@@ -226,6 +243,9 @@ impl Difference {
                         .iter()
                         .filter(|(named, _)| matches!(named.strip_prefix(place), Some([b'/', ..])));
                     changes.watchers.extend(within.map(|(_, digest)| *digest));
+                    if served_path(&path).is_some() {
+                        changes.triggers.extend(classes_of_members(&new.outline, place));
+                    }
                 }
                 changes.paths.push(path.clone());
                 public_classes

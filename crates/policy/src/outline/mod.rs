@@ -160,6 +160,11 @@ impl Outline {
         self.asked.contains(class)
     }
 
+    /// The classes that predicates name.
+    pub fn asked_classes(&self) -> impl Iterator<Item = &BString> {
+        self.asked.iter()
+    }
+
     /// Whether a predicate names an address or a network.
     pub fn asks_for_addresses(&self) -> bool {
         let is_address = |class: &BString| class.starts_with(b"ipv") || class.first().is_some_and(u8::is_ascii_digit);
@@ -249,8 +254,8 @@ impl Outline {
 
     /// Whether a name is that of a class which each host finds out by itself, such as `debian` or `Hr02`.
     pub fn is_hard_class(name: &BStr) -> bool {
-        // Hard classes only begin with `opt_`.
-        name != "opt" && shape(name) == Shape::Possible
+        // Hard classes only begin with `opt_`. So do those that a changed golden file below `/opt` defines.
+        name != "opt" && !name.ends_with(b"_changed") && shape(name) == Shape::Possible
     }
 }
 
