@@ -83,6 +83,8 @@ pub enum Lacks {
 pub struct CallResult {
     /// The output of the agent.
     pub lines: Vec<BString>,
+    /// Its end is omitted.
+    pub is_truncated: bool,
     pub failure: Option<(FailureKind, String)>,
     /// The counts of the run, from a cfservd that sends them.
     pub ran: Option<RunCounts>,
@@ -454,6 +456,7 @@ fn collect(
             dropped += 1
         }
     });
+    result.is_truncated = dropped > 0;
     if dropped > 0 {
         lines.push(format!("... {dropped} more lines omitted").into());
     }

@@ -114,7 +114,7 @@ struct Options {
     /// With staging: push the working tree or a revision even if it lacks what hosts have got with --from
     #[arg(long)]
     allow_stale: bool,
-    /// With staging: push a change that was rolled back, or without --batch that of a stopped rollout
+    /// With staging: push a change that was rolled back or stopped; with --batch also drain the last host in service
     #[arg(long)]
     allow_stopped: bool,
     /// With staging: push even if a private file becomes readable by every user

@@ -61,11 +61,18 @@ fn drained_host_goes_first() {
 fn rollout_spares_the_last_host_in_service() {
     let site = site(2);
     (0..2).for_each(|client| report(&site, client, Some(false)));
-    site.hook(0, "echo 'in service: shop'; echo 'stopped and drained: blog'");
+    let healthy = "echo 'in service: shop'; echo 'stopped and drained: blog'";
+    site.hook(0, healthy);
     site.hook(1, "echo 'drained until --undrain: shop'");
     site.write("master_files/all/etc/issue", "two");
     site.cfrun(&["--batch", "1"]).success();
     site.write(MOTD, "two");
+    site.hook(0, &format!("{healthy}; case $* in *--dry-run*) exit 1 ;; esac"));
+    site.cfrun(&["--batch", "1"])
+        .code(1)
+        .stderr(contains("cannot say whether it would be drained"));
+    let drain = r#"{"event":"change","kind":"drained","object":"shop"}"#;
+    site.hook(0, &format!("{healthy}; case $* in *--dry-run*) echo '{drain}' ;; esac"));
     site.cfrun(&["--batch", "1"])
         .code(1)
         .stderr(contains("it would drain 127.0.0.2"));
@@ -74,6 +81,11 @@ fn rollout_spares_the_last_host_in_service() {
     site.cfrun(&["--batch", "1"])
         .success()
         .stderr(contains("batch 1 of 2: 127.0.0.3"));
+
+    site.hook(1, "echo 'drained until --undrain: shop'");
+    site.write(MOTD, "three");
+    site.cfrun(&["--batch", "1", "--allow-stopped"]).success();
+    assert_eq!(site.motds(), ["three"; 2]);
 }
 
 #[test]

@@ -1,6 +1,12 @@
-//! Asks a host whether its services with `drain=` take requests, by the lines of `cfagent --health`.
+//! Asks a host whether its services with `drain=` take requests, and whether a revision would drain them.
+
+use std::collections::BTreeSet;
+
+use bstr::BString;
 
 use super::Run;
+use super::events::AgentEvent;
+use dsau_transfer::fsx::Revision;
 
 /// The worst comes last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -12,26 +18,74 @@ pub(crate) enum Availability {
     Absent,
 }
 
+/// The services with `drain=` of one host.
+pub(crate) struct Health {
+    pub worst: Availability,
+    /// Those that take requests.
+    pub serving: BTreeSet<String>,
+}
+
 impl Run<'_> {
-    /// `None` if the host names no such service.
-    pub(crate) fn availability(&self, host: usize) -> Option<Availability> {
+    /// Goes by the lines of `cfagent --health`. `None` if the host names no such service.
+    pub(crate) fn health(&self, host: usize) -> Option<Health> {
         let mut lines = Vec::new();
         let asked = self
             .connect(host)
             .and_then(|mut remote| remote.exec(&["--health".into()], &[], &mut |line| lines.push(line.to_string())));
         if asked.is_err() {
-            return Some(Availability::Absent);
+            return Some(Health {
+                worst: Availability::Absent,
+                serving: BTreeSet::new(),
+            });
         }
+
         let pairs = || lines.iter().filter_map(|line| line.split_once(": "));
         let is_unhealthy = |service: &str| {
             pairs().any(|(subject, _)| subject.trim_end_matches(".service").strip_prefix("service ") == Some(service))
         };
-        let states = pairs().filter_map(|(state, service)| match state {
-            "in service" if !is_unhealthy(service) => Some(Availability::InService),
-            "in service" | "drained" => Some(Availability::Out),
-            "drained until --undrain" => Some(Availability::Absent),
-            _ => None,
-        });
-        states.max()
+        let mut worst = None;
+        let mut serving = BTreeSet::new();
+        for (state, service) in pairs() {
+            let availability = match state {
+                "in service" if !is_unhealthy(service) => Availability::InService,
+                "in service" | "drained" => Availability::Out,
+                "drained until --undrain" => Availability::Absent,
+                _ => continue,
+            };
+            worst = worst.max(Some(availability));
+            if availability == Availability::InService {
+                serving.insert(service.into());
+            }
+        }
+        Some(Health { worst: worst?, serving })
+    }
+
+    /// The services that a run of this revision would drain, by a dry run. The revision must be on offer. The error says why the
+    /// host has not answered in full.
+    pub(crate) fn would_drain(&self, host: usize, revision: &Revision) -> Result<BTreeSet<String>, String> {
+        let mut options = self.options.clone();
+        options.retain(|option| option != "--json" && option != "--diff");
+        options.extend(["--dry-run", "--diff", "--json", "--candidate", &revision.id].map(BString::from));
+        let result = self.call_with(host, Some(revision), &options, false);
+
+        // A rollout skips a paused host.
+        if result.report.as_ref().is_some_and(|report| report.pause.is_some()) {
+            return Ok(BTreeSet::new());
+        }
+
+        let mut drained = BTreeSet::new();
+        for event in result.lines.iter().filter_map(|line| AgentEvent::parse(line)) {
+            if let AgentEvent::Change(change) = event
+                && change.kind == "drained"
+            {
+                drained.insert(change.object.trim_end_matches(".service").into());
+            }
+        }
+        match result.failure {
+            _ if !drained.is_empty() => Ok(drained),
+            Some((_, why)) => Err(why),
+            None if result.is_truncated => Err("the output of its dry run is too long".into()),
+            None => Ok(drained),
+        }
     }
 }

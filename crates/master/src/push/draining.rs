@@ -1,37 +1,29 @@
-//! The hosts that a push is likely to drain. Only a host knows for certain which of its files change.
+//! The hosts that a push without batches is likely to drain, for a warning. Only a host knows for certain which of its files change, so a
+//! rollout asks it instead.
 
 use std::collections::{BTreeSet, HashMap};
 
-use bstr::ByteSlice;
+use bstr::{BString, ByteSlice};
 
-use super::{Pace, Request};
 use crate::fleet::NewestReports;
 use crate::history::{TreeState, place_of};
 use crate::staging::changes::{Change, Changes, Evidence, covering, name_of_rule};
 use crate::staging::{Plan, Staging};
 use dsau_policy::data::TEMPLATE_SUFFIX;
-use dsau_policy::{Outline, Rule, Section};
+use dsau_policy::{Outline, Rule, Section, may_be_within};
 
-pub(super) fn hosts<'r>(staging: &Staging<'_>, plan: &Plan, frozen: &TreeState, request: &Request<'r>) -> Vec<&'r str> {
+pub(super) fn hosts<'r>(staging: &Staging<'_>, plan: &Plan, frozen: &TreeState, called: &[&'r str]) -> Vec<&'r str> {
     let outline = staging.outline(frozen);
-    // A service that is being retired is drained by its earlier rule.
-    let earlier = BTreeSet::from_iter(request.hosts.iter().map(|host| plan.revision_before(host).number));
-    let had_rule = |number| {
-        staging
-            .tree_of(number)
-            .is_ok_and(|tree| staging.outline(&tree).has_attribute("drain"))
-    };
-    let may_drain =
-        outline.has_attribute("drain") || request.pace == Pace::Batches && earlier.into_iter().any(had_rule);
-    if !may_drain {
+    if !outline.has_attribute("drain") {
         return Vec::new();
     }
+
     let reports = NewestReports::read(staging.master()).unwrap_or_default();
     let mut changes = Changes::new(staging.master(), plan, usize::MAX);
-    let (mut hosts, mut causes, mut known) = (Vec::new(), HashMap::new(), HashMap::new());
-    for host in request.hosts {
-        let mut services = reports.of(host).unwrap_or_default().drains.into_keys();
-        let may_drain = services.any(|service| {
+    let mut causes = HashMap::new();
+    let mut known = HashMap::new();
+    let mut may_drain = |host: &&str| {
+        reports.of(host).unwrap_or_default().drains.into_keys().any(|service| {
             let causes = causes
                 .entry(service.clone())
                 .or_insert_with(|| Causes::of(&service, &outline, frozen));
@@ -42,40 +34,68 @@ pub(super) fn hosts<'r>(staging: &Staging<'_>, plan: &Plan, frozen: &TreeState, 
                     .any(|number| causes.has(&changes.all[*number]))
             };
             *known.entry((kind, service)).or_insert_with(has_cause)
-        });
-        hosts.extend(may_drain.then_some(*host));
-    }
-    hosts
+        })
+    };
+    called.iter().copied().filter(&mut may_drain).collect()
 }
 
 /// What may restart or stop one service.
 struct Causes {
     service: String,
-    /// The names of its rules. One counts as a change if it is new, or if it watches a changed file.
+    /// The names of its rules, and of those that write its files. One counts as a change if it is new, or if it uses a changed file.
     rules: BTreeSet<String>,
-    /// One of its files is a template, which may use any value.
-    has_template: bool,
+    /// A template or a rule writes one of its files, and may use any value.
+    has_derived_file: bool,
+    /// Only the hosts know one of its watched paths.
+    has_unknown_path: bool,
 }
 
 impl Causes {
     fn of(service: &str, outline: &Outline, tree: &TreeState) -> Causes {
         let rules = Vec::from_iter(outline.all_rules().filter(|rule| may_interrupt(rule, service)));
-        let watched = rules.iter().flat_map(|rule| rule.attrs.all("watch"));
-        let watched = Vec::from_iter(watched.map(|attr| (outline.expand(attr.value.as_bstr()), 0)));
+        let watched: Vec<(BString, u64)> = rules
+            .iter()
+            .flat_map(|rule| rule.attrs.all("watch"))
+            .map(|attr| (outline.expand(attr.value.as_bstr()), 0))
+            .collect();
         let is_own = |place: &[u8]| covering(&watched, place).next().is_some() || is_unit_file(place, service);
-        let mut paths = TreeState::default().changes(tree).into_iter();
+
+        let has_template = TreeState::default()
+            .changes(tree)
+            .into_iter()
+            .any(|(path, _)| path.ends_with(TEMPLATE_SUFFIX) && place_of(&path).is_some_and(is_own));
+        let writes_own = |rule: &&Rule| {
+            let Some(written) = written_path(rule) else {
+                return false;
+            };
+            let written = outline.expand(written.as_bstr());
+            is_own(&written) || watched.iter().any(|(path, _)| may_be_within(path, &written))
+        };
+        let writers = Vec::from_iter(outline.all_rules().filter(writes_own));
+
         Causes {
             service: service.into(),
-            rules: rules.into_iter().map(name_of_rule).collect(),
-            has_template: paths.any(|(path, _)| path.ends_with(TEMPLATE_SUFFIX) && place_of(&path).is_some_and(is_own)),
+            has_derived_file: has_template || !writers.is_empty(),
+            has_unknown_path: watched.iter().any(|(path, _)| path.starts_with(b"$")),
+            rules: rules.into_iter().chain(writers).map(name_of_rule).collect(),
         }
     }
 
     fn has(&self, change: &Change) -> bool {
         match &change.evidence {
-            Evidence::Object(path) => is_unit_file(path, &self.service),
-            _ => self.rules.contains(&change.name) || self.has_template && change.name.contains(".toml"),
+            Evidence::Object(path) => self.has_unknown_path || is_unit_file(path, &self.service),
+            _ if change.is_indirect() => self.has_derived_file || self.has_unknown_path,
+            _ => self.rules.contains(&change.name),
         }
+    }
+}
+
+/// The path to which a rule writes. The files of class directories count one by one.
+fn written_path(rule: &Rule) -> Option<&BString> {
+    match rule.section {
+        Section::Copy if rule.attrs.get("classdirs").is_none() => Some(&rule.attrs.get("destination")?.value),
+        Section::EditFiles | Section::Links => Some(&rule.promiser),
+        _ => None,
     }
 }
 

@@ -19,7 +19,7 @@
 //! | `live` | the same without staging, where hosts read the working tree |
 //! | `rollback` | restoring the working tree, and preparing a rollback |
 //! | `old_agents` | the hosts that are too old for their roles, or for `drain=` |
-//! | `draining` | the hosts that a push is likely to drain |
+//! | `draining` | the hosts that a push without batches is likely to drain |
 //! | `standbys` | the second call of cluster nodes that wait for the owner of a package |
 
 mod check;
@@ -35,7 +35,7 @@ mod source;
 mod staged;
 mod standbys;
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::io;
 use std::path::Path;
 
@@ -261,8 +261,6 @@ pub struct Prepared<'a> {
     is_repeatable: bool,
     /// This is a rollback that changes hosts.
     limits_drains: bool,
-    /// The hosts that a push is likely to drain.
-    draining: BTreeSet<String>,
 }
 
 impl Drop for Prepared<'_> {
@@ -293,7 +291,6 @@ impl<'a> Prepared<'a> {
             contents: None,
             rules: SiteRules::default(),
             is_repeatable: false,
-            draining: BTreeSet::new(),
             limits_drains: matches!(request.kind, Kind::Rollback(_)) && request.pace != Pace::Preview,
         };
         if request.kind == Kind::Push && *source.origin() == Origin::WorkingTree && !source.gaps().is_empty() {
@@ -394,7 +391,7 @@ impl<'a> Prepared<'a> {
                 plan,
                 batches,
                 rules,
-                draining: &self.draining,
+                spares_last: !self.limits_drains && !batches.accepts_outage,
             }
             .run(staging, &mut |event| {
                 if let Event::Unproved {

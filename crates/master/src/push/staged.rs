@@ -141,13 +141,14 @@ impl Prepared<'_> {
         }
         if !request.is_partial {
             staging.forgive(&mut plan, &frozen)?;
+        } else if request.pace == Pace::Batches {
+            staging.forgive_completed(&mut plan, &frozen, request.hosts)?;
         }
-        if request.pace != Pace::Preview {
-            let hosts = super::draining::hosts(staging, &plan, &frozen, request);
-            if request.pace == Pace::AtOnce && !hosts.is_empty() {
+        if request.pace == Pace::AtOnce {
+            let hosts = super::draining::hosts(staging, &plan, &frozen, request.hosts);
+            if !hosts.is_empty() {
                 operator.tell(Notice::Drains(&hosts));
             }
-            self.draining = hosts.into_iter().map(String::from).collect();
         }
         plan.candidate = Some(frozen).filter(|_| revision.number == 0);
         self.start(staging, plan, request)?;

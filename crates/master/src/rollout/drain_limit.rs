@@ -53,6 +53,8 @@ pub(crate) struct DrainLimit {
     out: BTreeSet<usize>,
     /// Those of them that no call will bring back.
     absent: BTreeSet<usize>,
+    /// The services for which each host takes requests. A host that is out may still be the last one of another service.
+    serving: BTreeMap<usize, BTreeSet<String>>,
 }
 
 impl DrainLimit {
@@ -76,8 +78,12 @@ impl DrainLimit {
         let reports = NewestReports::read(staging.master()).unwrap_or_default();
         for (host, name) in names.iter().enumerate() {
             for (service, is_drained) in reports.of(name).unwrap_or_default().drains {
-                limit.of_services.entry(service).or_default().insert(host);
-                limit.out.extend(is_drained.then_some(host));
+                limit.of_services.entry(service.clone()).or_default().insert(host);
+                if is_drained {
+                    limit.out.insert(host);
+                } else {
+                    limit.serving.entry(host).or_default().insert(service);
+                }
             }
         }
         limit.survey(&run.of_others(&hosts), run.hosts.len());
@@ -91,15 +97,20 @@ impl DrainLimit {
             .values()
             .filter(|pool| pool.first().is_some_and(|host| *host < called));
         let hosts = Vec::from_iter(BTreeSet::from_iter(pools.flatten().copied()));
-        run.each(&hosts, &|host| run.availability(host), &mut |progress| match progress {
-            Progress::Ended(host, Some(Availability::InService)) => drop(self.out.remove(&host)),
-            Progress::Ended(host, Some(availability)) => {
-                self.out.insert(host);
-                if availability == Availability::Absent || host >= called {
-                    self.absent.insert(host);
-                }
+        run.each(&hosts, &|host| run.health(host), &mut |progress| {
+            let Progress::Ended(host, Some(health)) = progress else {
+                return;
+            };
+            self.serving.insert(host, health.serving);
+            if health.worst == Availability::InService {
+                self.out.remove(&host);
+                return;
             }
-            _ => {}
+
+            self.out.insert(host);
+            if health.worst == Availability::Absent || host >= called {
+                self.absent.insert(host);
+            }
         });
     }
 
@@ -125,10 +136,16 @@ impl DrainLimit {
         } else {
             self.out.remove(&host);
         }
+        if let Some(report) = &result.report {
+            let undrained = report.drains.iter().filter(|(_, is_drained)| !**is_drained);
+            self.serving
+                .insert(host, undrained.map(|(service, _)| service.clone()).collect());
+        }
     }
 
     /// The host may not take requests.
     pub fn set_out(&mut self, host: usize) {
+        self.serving.remove(&host);
         if self.pools_of(host).next().is_some() {
             self.out.insert(host);
         }
@@ -159,7 +176,20 @@ impl DrainLimit {
         self.is_last_without(host, &self.out)
     }
 
-    /// Whether that holds even after all other hosts have been called.
+    /// Whether a drain of this service on a host leaves a service of several hosts without any. It may take the whole host out.
+    pub fn is_needed_for(&self, host: usize, service: &str) -> bool {
+        let serves = |host: &&usize| self.serving.get(host).is_some_and(|own| own.contains(service));
+        let is_last_of = |pool: &BTreeSet<usize>| pool.len() > 1 && pool.iter().filter(serves).eq([&host]);
+        self.is_last(host) || self.of_services.get(service).is_some_and(is_last_of)
+    }
+
+    /// Whether that holds for any service.
+    pub fn is_needed(&self, host: usize) -> bool {
+        let mut own = self.serving.get(&host).into_iter().flatten();
+        self.is_last(host) || own.any(|service| self.is_needed_for(host, service))
+    }
+
+    /// Whether a host is the last one even after all others have been called.
     pub fn stays_last(&self, host: usize) -> bool {
         !self.out.contains(&host) && self.is_last_without(host, &self.absent)
     }
@@ -221,7 +251,7 @@ impl DrainLimit {
     }
 
     pub fn warn_of_last(&self, run: &Run<'_>, batch: &[usize]) {
-        for host in batch.iter().copied().filter(|host| self.is_last(*host)) {
+        for host in batch.iter().copied().filter(|host| self.is_needed(*host)) {
             (run.note)(
                 run.hosts[host],
                 "warning: it may be drained now, and the other hosts of its service are drained or do not answer",
@@ -275,6 +305,20 @@ mod tests {
             .set_drains([("shop".into(), false)]);
         limit.note(0, &result);
         assert!(!limit.admits(2, &[1]));
+    }
+
+    #[test]
+    fn host_that_is_out_is_needed_for_its_other_service() {
+        let mut limit = DrainLimit::default();
+        for (host, is_blog_drained) in [(0, false), (1, true)] {
+            let mut result = CallResult::default();
+            let drains = [("shop".into(), true), ("blog".into(), is_blog_drained)];
+            result.report.get_or_insert_default().set_drains(drains);
+            limit.note(host, &result);
+        }
+        assert!(limit.is_needed_for(0, "blog"));
+        assert!(!limit.is_needed_for(0, "shop"));
+        assert!(!limit.is_needed(1));
     }
 
     #[test]

@@ -72,6 +72,8 @@ pub struct Batches<'a> {
     pub confirm_timeout: Duration,
     /// The time between a batch and the check of all hosts so far.
     pub wait: Duration,
+    /// The last host of a service may be drained.
+    pub accepts_outage: bool,
     /// The master, which goes last and alone.
     pub master: Option<usize>,
     /// All clients, also those that the rollout does not name. The master must go on serving them.
@@ -84,8 +86,8 @@ pub(crate) struct Rollout<'a> {
     pub batches: &'a Batches<'a>,
     /// Those of the revision.
     pub rules: SiteRules,
-    /// The hosts that this push is likely to drain.
-    pub draining: &'a BTreeSet<String>,
+    /// It stops before it drains the last host of a service. Otherwise it only warns.
+    pub spares_last: bool,
 }
 
 /// Why a rollout could not go on.
@@ -95,6 +97,8 @@ pub enum RolloutError {
     NoHost,
     #[error("it would drain {0}, and the other hosts of that service are drained, unhealthy or do not answer")]
     LastInService(String),
+    #[error("{0} is the last host of a service, and cannot say whether it would be drained: {1}")]
+    UnknownDrain(String, String),
     #[error(transparent)]
     Staging(#[from] StagingError),
 }
@@ -110,7 +114,13 @@ impl Rollout<'_> {
         let (mut rest, mut master) = self.probe(&mut drains, observe)?;
         let (own, sizes, clients) = (staging.master().clone(), &self.batches.sizes, rest.len());
         let all = Vec::from_iter(0..self.run.hosts.len());
-        self.spare_last(&all, |host| drains.stays_last(host))?;
+        let last = Vec::from_iter(
+            rest.iter()
+                .chain(&master)
+                .copied()
+                .filter(|host| drains.stays_last(*host)),
+        );
+        self.spare_last(staging, &last, &drains)?;
         let limit = if self.rules.single_canary {
             1
         } else {
@@ -142,7 +152,7 @@ impl Rollout<'_> {
                 canaries.next_batch(&mut rest, batch_size(sizes, index, clients, touched.len()), &drains)
             };
             let count = count.max(index + 1 + drains.batch_count(&rest) + master.iter().len());
-            self.spare_last(&batch, |host| drains.is_last(host))?;
+            self.spare_last(staging, &batch, &drains)?;
             staging.try_out(self.plan, &self.names(&batch), self.batches.confirm_timeout)?;
             observe(Event::Batch(index + 1, count, &batch));
             drains.warn_of_last(self.run, &batch);
@@ -208,11 +218,25 @@ impl Rollout<'_> {
     }
 
     /// Ends the rollout before it drains the last host of a service. The hosts of completed batches keep the revision.
-    fn spare_last(&self, hosts: &[usize], is_last: impl Fn(usize) -> bool) -> Result<(), RolloutError> {
-        let last = hosts
-            .iter()
-            .find(|host| self.draining.contains(self.name(**host)) && is_last(**host));
-        last.map_or(Ok(()), |host| Err(RolloutError::LastInService(self.name(*host).into())))
+    ///
+    /// Only a host knows which of its files change, so the last one is asked by a dry run of the revision.
+    fn spare_last(&self, staging: &mut Staging<'_>, hosts: &[usize], drains: &DrainLimit) -> Result<(), RolloutError> {
+        if !self.spares_last {
+            return Ok(());
+        }
+
+        for &host in hosts.iter().filter(|host| drains.is_needed(**host)) {
+            let name = self.name(host);
+            staging.offer(self.plan)?;
+            let drained = self
+                .run
+                .would_drain(host, &self.plan.revision_of(name))
+                .map_err(|why| RolloutError::UnknownDrain(name.into(), why))?;
+            if drained.iter().any(|service| drains.is_needed_for(host, service)) {
+                return Err(RolloutError::LastInService(name.into()));
+            }
+        }
+        Ok(())
     }
 
     /// The clients that answer, and the master if it does.

@@ -10,6 +10,7 @@ use bstr::{BString, ByteSlice};
 use super::targets::{StopCause, Stopped};
 use super::{Plan, Staging, StagingError};
 use crate::history::{Contents, MASTER_ONLY, MEMBERS, ObjectKind, PushLog, TreeObject, TreeState};
+use dsau_base::text::normalized_host_name;
 
 /// The largest file that is compared line by line.
 const MAX_TEXT: u64 = 4 << 20;
@@ -49,6 +50,7 @@ impl Plan {
                 revision,
                 base,
                 cause: StopCause::Rollback,
+                hosts: BTreeSet::new(),
             });
         }
     }
@@ -81,7 +83,7 @@ fn has_change([old, new, now]: [Option<&TreeObject>; 3], contents: &Contents) ->
 
 impl Stopped {
     /// `None` if the tree has nothing of it, or the revisions are no longer kept.
-    fn found_in(self, tree: &TreeState, log: &PushLog) -> Option<StoppedChange> {
+    fn found_in(&self, tree: &TreeState, log: &PushLog) -> Option<StoppedChange> {
         let (base, stopped) = (log.tree(self.base).ok()??, log.tree(self.revision).ok()??);
         let mut paths: Vec<BString> = base.changes(&stopped).into_iter().map(|(path, _)| path).collect();
         paths.retain(|path| MASTER_ONLY.iter().chain([&MEMBERS]).all(|own| path != own));
@@ -166,13 +168,32 @@ impl Staging<'_> {
         Ok(None)
     }
 
-    /// For a push to all hosts or a rollout, which an administrator wants although it has stopped changes: they are no longer
-    /// marked once the plan is committed.
+    /// For a push to all hosts, which an administrator wants although it has stopped changes: they are no longer marked once the plan
+    /// is committed.
     pub fn forgive(&self, plan: &mut Plan, tree: &TreeState) -> Result<(), StagingError> {
+        self.unmark(plan, tree, |_| true)
+    }
+
+    /// The same for a rollout to some hosts, and the changes whose rollouts it completes.
+    pub fn forgive_completed(&self, plan: &mut Plan, tree: &TreeState, hosts: &[&str]) -> Result<(), StagingError> {
+        let hosts = BTreeSet::from_iter(hosts.iter().map(|host| normalized_host_name(host).into_owned()));
+        self.unmark(plan, tree, |stopped| {
+            !stopped.hosts.is_empty() && stopped.hosts.is_subset(&hosts)
+        })
+    }
+
+    fn unmark(
+        &self,
+        plan: &mut Plan,
+        tree: &TreeState,
+        is_settled: impl Fn(&Stopped) -> bool,
+    ) -> Result<(), StagingError> {
         if !plan.wanted.stopped.is_empty() {
             let log = self.master.push_log()?;
-            let is_absent = |stopped: &Stopped| stopped.found_in(tree, &log).is_none_or(|found| !found.is_whole);
-            plan.wanted.stopped.retain(is_absent);
+            let is_in_tree = |stopped: &Stopped| stopped.found_in(tree, &log).is_some_and(|found| found.is_whole);
+            plan.wanted
+                .stopped
+                .retain(|stopped| !(is_settled(stopped) && is_in_tree(stopped)));
         }
         Ok(())
     }

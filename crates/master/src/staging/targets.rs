@@ -69,12 +69,16 @@ pub enum StopCause {
 }
 
 /// The change from `base` to `revision` was taken back.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Stopped {
     pub revision: u64,
     pub base: u64,
     #[serde(default)]
     pub cause: StopCause,
+    /// A rollout to these hosts completes the change: those that have failed, or those of an interrupted rollout. If it is empty, only
+    /// one to all hosts does.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub hosts: BTreeSet<String>,
 }
 
 /// The revisions of all hosts. Names are those of `cfrun.hosts`, in lower case.
@@ -212,7 +216,7 @@ impl Targets {
                 state,
             });
             if state == RolloutState::Stopped {
-                self.mark_stopped(last.tree, [], StopCause::Failure);
+                self.mark_stopped(last.tree, [], StopCause::Failure, BTreeSet::new());
             }
         }
     }
@@ -266,12 +270,23 @@ impl Targets {
     }
 
     /// Marks the change from the newest revision before, and from those that the failed hosts had.
-    pub(super) fn mark_stopped(&mut self, revision: u64, bases: impl IntoIterator<Item = u64>, cause: StopCause) {
+    pub(super) fn mark_stopped(
+        &mut self,
+        revision: u64,
+        bases: impl IntoIterator<Item = u64>,
+        cause: StopCause,
+        hosts: BTreeSet<String>,
+    ) {
         let newest = self.newest(|entry| entry.origin != revision && !self.rolled_back.contains(&entry.origin));
         let newest = newest.filter(|entry| !entry.is_placeholder).map(|entry| entry.revision);
         self.stopped.retain(|stopped| stopped.revision != revision);
         for base in BTreeSet::from_iter(bases.into_iter().chain(newest)) {
-            self.add_stopped(Stopped { revision, base, cause });
+            self.add_stopped(Stopped {
+                revision,
+                base,
+                cause,
+                hosts: hosts.clone(),
+            });
         }
     }
 
@@ -289,7 +304,8 @@ impl Targets {
             .filter(|rollout| rollout.state == RolloutState::Interrupted);
         let is_marked = |revision| self.stopped.iter().any(|stopped| stopped.revision == revision);
         if let Some(rollout) = rollout.filter(|rollout| !is_marked(rollout.revision)) {
-            self.mark_stopped(rollout.revision, [], StopCause::Interruption);
+            let hosts = self.unfinished_hosts.clone().unwrap_or_default();
+            self.mark_stopped(rollout.revision, [], StopCause::Interruption, hosts);
         }
     }
 

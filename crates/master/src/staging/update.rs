@@ -238,8 +238,9 @@ impl<'a> Staging<'a> {
             let revision = rollout.revision;
             let bases = failed.iter().map(|host| plan.before.target_of(host));
             let bases = bases.filter(|base| base.origin() != revision && !base.is_waiting());
+            let failed = normalized(Some(failed)).unwrap_or_default();
             self.targets
-                .mark_stopped(revision, bases.map(|base| base.revision), StopCause::Failure);
+                .mark_stopped(revision, bases.map(|base| base.revision), StopCause::Failure, failed);
         }
         // Even if the targets cannot be written, the trials end here.
         let saved = self.save();

@@ -281,6 +281,7 @@ impl<'a> Call<'a> {
             sizes,
             confirm_timeout: Duration::from_secs(given.confirm_timeout),
             wait: Duration::from_secs(given.batch_wait.unwrap_or_default()),
+            accepts_outage: given.allow_stopped,
             master: own_host::position(run.hosts),
             clients: &clients,
         });
@@ -315,6 +316,7 @@ impl<'a> Call<'a> {
             results.is_repeatable = push.is_repeatable();
         }
         results.has_closing_line &= ended.is_ok();
+        results.has_skipped &= ended.is_ok();
         let mut exit = results.conclude(given, ended.as_ref().ok().and_then(Option::as_ref));
         if given.exit_status && self.is_unrecorded.get() && self.pace != Pace::Preview {
             exit = Exit::Failed;
@@ -322,11 +324,11 @@ impl<'a> Call<'a> {
         ended.map(|_| exit).map_err(|error| {
             let fail = Fail::new(Exit::Failed, "rollout stopped").because(&error);
             match error {
-                RolloutError::LastInService(_) => fail
+                RolloutError::LastInService(_) | RolloutError::UnknownDrain(..) => fail
                     .hint(
                         "'cfagent --health' shows the state of a host; bring another one back, and repeat the command",
                     )
-                    .hint("to accept the outage, push without --batch, and with --allow-stopped"),
+                    .hint("to accept the outage, add --allow-stopped"),
                 _ => fail,
             }
         })

@@ -35,7 +35,8 @@ pub struct Results<'a> {
     push: u64,
     unsaved: Attempts,
     skipped: Vec<usize>,
-    has_skipped: bool,
+    /// A rollout has skipped hosts, and gives them its revision all the same.
+    pub has_skipped: bool,
     /// With staging, except in a dry run.
     pub revisions: Option<Revisions<'a>>,
     pub has_closing_line: bool,
