@@ -27,7 +27,19 @@ use search::Search;
 use step::Step;
 
 /// Each of these has broken a law.
-const KNOWN: &[&str] = &["push:bad-download push:download rollback"];
+const KNOWN: &[&str] = &[
+    "push:bad-download push:download rollback",
+    "rollout:bad-download",
+    "push:download rollback",
+    "push:bad-rule",
+    "push:bad-disabled",
+    "push:bad-build",
+    "push:secret",
+    "drain:web2 rollout:secret",
+    "pause:web1 rollout:download",
+    "stop:web1 drain:web2 rollout:build",
+    "absence:web2 push:bad-download push:download return run rollback",
+];
 
 /// One step of each kind that leaves a different state behind.
 const REPRESENTATIVE: &str = "push:download push:bad-download rollout:bad-download rollout:secret push:bad-rule rollout:build \

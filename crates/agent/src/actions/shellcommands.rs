@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bstr::{BStr, BString, ByteSlice};
 
+use crate::changes::undo::Renewal;
 use crate::commands::launch::{label, number, surround};
 use crate::commands::owed;
 use crate::quiet_command::{self, Exit, Failed, why_not_started};
@@ -98,6 +99,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
     let preview = run.query.flag(job, "preview", false);
     let line = job.object.to_string();
     let program = program_of(&line);
+    let triggers = owed::triggers_of(run, &job.rule);
     if run.effects.dry {
         run.effects
             .report
@@ -110,19 +112,13 @@ fn work(run: &mut Run<'_>, job: &Job) {
             return;
         }
     } else if owed::is_triggered(run, &job.rule) {
-        if run
-            .effects
-            .state
-            .trial
-            .has_repeated(&job.object, &run.effects.state.undo())
-        {
+        if run.effects.state.trial.has_repeated(&job.object) && !owed::may_be_triggered_anew(run, &triggers) {
             owed::conclude(run, job, None);
             run.effects.mark(job, Outcome::Kept);
             note_triggers(run, job);
             return run.define_all(job, "define");
         }
         owed::announce(run, std::slice::from_ref(job));
-        let triggers = owed::triggers_of(run, &job.rule);
         // After a withdrawal, the restored rule runs with its own test and secrets.
         let saved = Some(&command).filter(|_| !owed::needs_policy(&job.rule));
         if let Err(error) = run.effects.state.trial.note_command(&job.object, saved, &triggers) {
@@ -139,6 +135,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
         id(command.gid),
     ));
     let mark = label(&job.object);
+    let before = run.before_step(|_| true);
     let report = &mut run.effects.report;
     let mut output = Vec::new();
     let result = run_until(&command, &mut |line| {
@@ -158,6 +155,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
     if run.effects.dry {
         return;
     }
+    run.note_command_rewrites(&before, job, &triggers);
     let limit = command.timeout.map_or(0, |limit| limit.as_secs());
     let exit = match result {
         Ok(outcome) => {
@@ -226,10 +224,32 @@ pub(super) fn repeat_triggered(run: &mut Run<'_>, restored: &BTreeSet<PathBuf>, 
     for number in 0..run.query.all_rules().len() {
         for job in triggered_jobs(run, number, &classes, is_resumed) {
             if repeat(run, &job) {
+                run.effects.state.trial.note_repeated(&job.object);
                 classes.extend(run.query.class_list(&job, "define"));
             }
         }
     }
+}
+
+/// For a service that is about to revert these paths: those for which [`repeat_triggered`] will repeat a command get a new time.
+pub(super) fn renewal(run: &Run<'_>, reverted: &BTreeSet<PathBuf>, is_resumed: bool) -> Renewal {
+    let classes = reverted
+        .iter()
+        .flat_map(|path| run.query.changed_classes(path))
+        .collect();
+    let mut triggers = HashSet::<&BStr>::new();
+    for (number, rule) in run.query.all_rules().iter().enumerate() {
+        if !triggered_jobs(run, number, &classes, is_resumed).is_empty() {
+            triggers.extend(rule.class.names());
+        }
+    }
+
+    let is_trigger = |path: &&PathBuf| {
+        let classes = run.query.changed_classes(path);
+        classes.iter().any(|class| triggers.contains(class.as_bstr()))
+    };
+    let sources = reverted.iter().filter(is_trigger).cloned().collect();
+    Renewal::after(run.effects.state.triggers.last_end, sources)
 }
 
 /// The program of a command that these classes have triggered, and that has not succeeded.
@@ -275,7 +295,11 @@ fn repeat(run: &mut Run<'_>, job: &Job) -> bool {
     run.effects
         .report
         .inform(format_args!("Executing script {line} with the previous files"));
-    let Err(mut failed) = quiet_command::run(&command) else {
+    let before = run.before_step(|_| true);
+    let result = quiet_command::run(&command);
+    run.follow_rewrites(&before);
+
+    let Err(mut failed) = result else {
         run.effects.changed(program_of(&line), ChangeKind::Executed, "");
         owed::conclude(run, job, None);
         return true;

@@ -10,6 +10,7 @@ use crate::reporting::event::program_of;
 use crate::reporting::outcome::Outcome;
 use crate::rules::promise::Job;
 use crate::run::{Query, Run};
+use dsau_base::sys::clock;
 use dsau_policy::{Phase, Rule, Section};
 use dsau_transfer::state::key_of;
 
@@ -83,6 +84,13 @@ pub fn triggers_of(run: &Run<'_>, rule: &Rule) -> Vec<BString> {
     names.map(BString::from).collect()
 }
 
+/// Whether a change of this run may have defined one of these classes. Otherwise they come from a withdrawal before it.
+pub fn may_be_triggered_anew(run: &Run<'_>, classes: &[BString]) -> bool {
+    let state = &run.effects.state;
+    let may_be_defined = |class: &BString| state.triggers.of_files.contains(class) || run.query.is_class_of_rule(class);
+    state.trial.has_changed_files(&state.undo()) && classes.iter().any(may_be_defined)
+}
+
 /// Whether a command cannot be saved for a withdrawal, because it has a test or secrets.
 pub fn needs_policy(rule: &Rule) -> bool {
     rule.attrs.get("unless").is_some() || rule.origin.as_ref().is_some_and(|origin| !origin.secrets.is_empty())
@@ -147,6 +155,7 @@ pub fn conclude(run: &mut Run<'_>, job: &Job, failed: Option<Failed>) {
     let triggers = &mut run.effects.state.triggers;
     triggers.announced.remove(&id);
     triggers.started.insert(id.clone());
+    triggers.last_end = clock::now();
     if failed.is_some() && (was_owed || is_owed(run, job)) {
         let entry = owed(run, job, failed);
         update(run, |all| drop(all.insert(id, entry)));

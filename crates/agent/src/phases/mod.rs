@@ -34,6 +34,7 @@ use crate::action::ActionTable;
 use crate::method_call::Called;
 use crate::options::RunOptions;
 use crate::records::ledger;
+use crate::records::rewrites::Rewrites;
 use crate::reporting::downloads::Downloads;
 use crate::reporting::report::{Levels, Report, Sink};
 use crate::revisions::trial::{self, Promised, Trial};
@@ -90,8 +91,12 @@ pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> (Ending, V
     if !options.keep_text {
         whole.conclude(status, began);
     }
-    let kept = whole.parts.map(|parts| (parts.state.trial, parts.state.leftovers));
-    let (mut trial, leftovers) = kept.unwrap_or_default();
+    let kept = whole
+        .parts
+        .map(|parts| (parts.state.trial, parts.state.leftovers, parts.state.rewrites.new));
+    let (mut trial, remains, rewritten) = kept.unwrap_or_default();
+    let mut leftovers = remains.unwrap_or_else(|| ledger::read_remains(&paths.state()));
+    leftovers.extend(Rewrites::read(&paths.state()).leftovers(&rewritten));
     let ending = Ending {
         status,
         counts: whole.results.counts,
@@ -101,7 +106,7 @@ pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> (Ending, V
         outcome: (!options.dry_run)
             .then(|| trial.outcome(&paths.state(), &options.withdraw, options.pushed))
             .flatten(),
-        leftovers: leftovers.unwrap_or_else(|| ledger::read_leftovers(&paths.state())),
+        leftovers,
         site_rules: whole.results.site_rules,
         pause: whole.results.pause,
         unhealthy: whole.results.unhealthy,

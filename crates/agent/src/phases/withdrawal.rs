@@ -104,15 +104,7 @@ impl AgentRun<'_> {
     pub(super) fn plan_shortcut(&mut self) -> Result<(), EarlyExit> {
         let parts = self.parts()?;
         let options = parts.options;
-        let way = |target| {
-            trial::way(
-                &parts.paths.state(),
-                &parts.state.undo(),
-                &options.withdraw,
-                None,
-                Some(target),
-            )
-        };
+        let way = |target| trial::way(parts.paths, &parts.state.undo(), &options.withdraw, None, Some(target));
         if let Some(way) = options.withdraw_to.map(way).filter(|way| *way != Way::Revert)
             && let Forecast::Shortcut(shortcut) = self.forecast(way)?
         {
@@ -129,7 +121,7 @@ impl AgentRun<'_> {
         let (paths, undo, served) = (parts.paths, parts.state.undo(), served.revision());
 
         undo.set_digests(parts.state.digests());
-        let way = trial::way(&paths.state(), &undo, &options.withdraw, served, options.withdraw_to);
+        let way = trial::way(paths, &undo, &options.withdraw, served, options.withdraw_to);
         let mut forecast = (way != Way::Revert).then(|| self.forecast(way)).transpose()?;
         if matches!((way, &forecast), (Way::Shortcut { .. }, Some(Forecast::CannotFetch))) {
             trial::revert_update_conf(paths, &undo, &options.withdraw);
@@ -202,6 +194,7 @@ impl AgentRun<'_> {
         }
         parts.state.drains.results.extend(withdrawal.drains.results);
         parts.state.drains.is_way_back = true;
+        parts.state.begun_services = withdrawal.begun_services;
         self.results.counts.repaired += u64::from(!withdrawal.changes.is_empty());
         let Some(error) = withdrawal.unfinished else {
             return Ok(());

@@ -45,7 +45,7 @@ impl Subject {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leftover {
     pub subject: Subject,
-    /// One line, which begins with `left behind` or `not undone`.
+    /// One line, which begins with `left behind`, `not undone` or `rewritten`.
     pub text: String,
     /// It is a file that a rollback could not revert.
     pub is_unreverted: bool,
@@ -74,6 +74,17 @@ impl Leftover {
             detail,
             is_unreverted: false,
             is_new: false,
+        }
+    }
+
+    /// A line of another record, which also decides when it goes.
+    pub fn other(text: String, is_new: bool) -> Leftover {
+        Leftover {
+            subject: Subject::Other,
+            text,
+            detail: String::new(),
+            is_unreverted: false,
+            is_new,
         }
     }
 

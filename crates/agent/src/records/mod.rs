@@ -4,8 +4,10 @@
 //! |---|---|
 //! | `ledger` | what copies have put on this host |
 //! | `leftovers` | what no longer applies and cannot be removed |
+//! | `rewrites` | copied files that a command or a service has changed |
 //! | `triggers` | commands that a change triggered, and that have not succeeded |
 
 pub(crate) mod ledger;
 pub mod leftovers;
+pub(crate) mod rewrites;
 pub(crate) mod triggers;

@@ -35,12 +35,16 @@ pub struct Owed {
 pub struct Triggers {
     /// The classes that changes of this run have defined.
     pub classes: HashSet<BString>,
+    /// The classes of the golden files that this run has changed, and of their directories.
+    pub of_files: HashSet<BString>,
     /// The classes of the directories above the golden files that this run has changed.
     pub of_directories: HashSet<BString>,
     /// Recorded by this run when their class was defined, and not started yet.
     pub announced: BTreeSet<CommandId>,
     /// Started by this run.
     pub started: BTreeSet<CommandId>,
+    /// When the last command of this run has ended, in nanoseconds since the epoch.
+    pub last_end: i128,
 }
 
 pub type OwedCommands = BTreeMap<CommandId, Owed>;

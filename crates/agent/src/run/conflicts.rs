@@ -62,6 +62,17 @@ impl Conflicts {
         }
     }
 
+    /// The files whose last content in this run is that of a source.
+    pub fn copied_files(&self) -> impl Iterator<Item = &Path> {
+        let copied = self.contents.iter().filter(|(_, rule)| rule.restores);
+        copied.map(|(path, _)| path.as_path())
+    }
+
+    /// Whether another kind of rule has given a file its last content in this run.
+    pub fn is_edited(&self, path: &Path) -> bool {
+        self.contents.get(path).is_some_and(|rule| !rule.restores)
+    }
+
     /// Records that the current rule changed the permissions of a file. Reports a conflict if this restores what they were
     /// before another rule changed them.
     pub fn gave_permissions(&mut self, report: &mut Report<'_>, path: &Path, before: Perms, after: Perms) {

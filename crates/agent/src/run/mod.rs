@@ -9,6 +9,7 @@ mod listings;
 mod measurements;
 mod query;
 pub(crate) mod resources;
+pub(crate) mod rewrites;
 mod services;
 pub mod settings;
 pub(crate) mod state;
@@ -284,6 +285,7 @@ impl Run<'_> {
             self.define(class.as_bstr());
         }
         let triggers = &mut self.effects.state.triggers;
+        triggers.of_files.extend(classes.iter().cloned());
         triggers.of_directories.extend(classes.into_iter().skip(1));
     }
 

@@ -83,6 +83,15 @@ impl Query<'_> {
 
     /// The classes that the change of a golden file defines. A name that rules define is theirs, and not that of a directory.
     pub(crate) fn changed_classes(&self, path: &Path) -> Vec<BString> {
+        let mut classes = crate::records::triggers::changed_classes(path);
+        let own = classes.next();
+        own.into_iter()
+            .chain(classes.filter(|class| !self.is_class_of_rule(class)))
+            .collect()
+    }
+
+    /// Whether a rule defines this class when it has acted, or when it has not.
+    pub(crate) fn is_class_of_rule(&self, class: &BString) -> bool {
         let of_rules = self.classes_of_rules.get_or_init(|| {
             let mut lists = Vec::new();
             for rule in &self.rules {
@@ -97,11 +106,7 @@ impl Query<'_> {
             let lists = lists.into_iter().map(|list| self.expand(list.as_bstr()));
             lists.flat_map(|list| dsau_policy::class_list(&list)).collect()
         });
-        let mut classes = crate::records::triggers::changed_classes(path);
-        let own = classes.next();
-        own.into_iter()
-            .chain(classes.filter(|class| !of_rules.contains(class)))
-            .collect()
+        of_rules.contains(class)
     }
 
     /// The classes that hold.

@@ -6,13 +6,14 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use super::measurements::RunRecord;
+use super::rewrites::RewriteState;
 use crate::changes::undo::Undo;
 use crate::records::triggers::Triggers;
 use crate::reporting::report::Report;
 use crate::revisions::trial::{Shortcut, Trial};
 use crate::rules::promise::Job;
-use crate::services::Watches;
 use crate::services::drain::{Drainer, Drains};
+use crate::services::{Watch, Watches};
 use dsau_policy::Phase;
 use dsau_transfer::fsx::Digests;
 use dsau_transfer::state::{DamagedFile, Digests as FileDigests, Durability, Promises, Store, key_of};
@@ -47,10 +48,13 @@ pub struct RunState {
     pub history: RunRecord,
     /// The services that this phase watches.
     pub(crate) services: Watches,
+    /// By their keys: the services for which a shortcut has changed files. The run goes on with their journals.
+    pub(crate) begun_services: BTreeMap<String, Watch>,
     /// The services that this phase drains before it interrupts them.
     pub(crate) drainers: Rc<[Drainer]>,
     pub(crate) drains: Drains,
     pub(crate) triggers: Triggers,
+    pub(crate) rewrites: RewriteState,
     pub(crate) trial: Trial,
     /// The policy of the main phase is the one that this run has fetched.
     pub(crate) has_current_policy: bool,
@@ -86,9 +90,11 @@ impl RunState {
             watched: WatchedDigests::default(),
             history: RunRecord::default(),
             services: Watches::default(),
+            begun_services: BTreeMap::new(),
             drainers: Rc::default(),
             drains: Drains::default(),
             triggers: Triggers::default(),
+            rewrites: RewriteState::default(),
             trial: Trial::default(),
             has_current_policy: false,
             is_resumed: false,

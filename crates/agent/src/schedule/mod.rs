@@ -98,6 +98,7 @@ impl Schedule {
         acl::note_foreign(run);
         if run.query.phase == Phase::Main {
             run.follow_withdrawal();
+            run.read_rewrites();
         }
         (self.actions.watch)(run);
         let is_complete = run.write_arguments() && self.passes(run, passes);
@@ -117,6 +118,7 @@ impl Schedule {
         self.end_unfinished(run);
         owed::report(run);
         (self.actions.unwatch)(run);
+        run.prune_rewrites();
         run.effects.save_ledger();
         run.effects.state.save_digests();
         run.effects.state.save(&mut run.effects.report);

@@ -37,6 +37,7 @@
 //! | `type_change` | replacing an object by one of another type |
 //! | `install` | fetching and validating files |
 //! | `preview` | diffs and digests of what changes |
+//! | `rewritten` | files that a command or a service has changed after their copy |
 //! | `purge` | removing what the source does not have |
 //! | `ledger` | what a copy provides, and what it no longer does |
 
@@ -52,6 +53,7 @@ mod options;
 mod permissions;
 mod preview;
 mod purge;
+mod rewritten;
 mod source;
 mod tree;
 mod type_change;
@@ -298,6 +300,7 @@ fn copy_from(run: &mut Run<'_>, job: &Job, options: &CopyOptions, source: &mut d
     let mut delays = RETRIES.iter();
     let mut disconnected = false;
     loop {
+        let before = run.effects.activity;
         let copied = if options.class_dirs {
             class_dirs::copy(run, job, options, source, (from, to))
         } else if options.is_template {
@@ -306,6 +309,11 @@ fn copy_from(run: &mut Run<'_>, job: &Job, options: &CopyOptions, source: &mut d
         } else {
             tree::copy(run, job, options, source, (from, to))
         };
+        let now = run.effects.activity;
+        if copied.is_ok() && now.failures == before.failures && rewritten::release(run, job, now != before) {
+            continue;
+        }
+
         let copied = copied.and_then(|()| values::fetch(run, job, source, from, to));
         let Err(error) = copied else { return };
         disconnected |= source.was_disconnected();

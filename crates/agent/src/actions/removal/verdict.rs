@@ -20,7 +20,7 @@ pub enum Verdict {
     Remove { is_dir: bool },
     /// It does not exist, is a directory that has other uses, or now belongs to another action.
     Gone,
-    /// It is a directory with a file whose removal is held.
+    /// It is a directory with a file whose removal is held, or is gone by a change that a service may still revert.
     Pending,
     /// It stays until an instance that has lost its rule is stopped and disabled.
     Needed,
@@ -40,7 +40,8 @@ pub fn decide(
 ) -> io::Result<Verdict> {
     let At { dir, name, path } = at;
     let Some(meta) = run.effects.files.look(dir, name, path)? else {
-        return Ok(Verdict::Gone);
+        let may_return = run.effects.state.services.may_revert(path);
+        return Ok(if may_return { Verdict::Pending } else { Verdict::Gone });
     };
     if meta.is_dir() {
         let files = &run.effects.files;
@@ -59,6 +60,8 @@ pub fn decide(
         return Ok(Verdict::Gone);
     } else if is_managed(run, path) {
         return Ok(Verdict::Managed);
+    } else if is_named(run, Section::Copy, path) {
+        return Ok(Verdict::Kept("a local copy reads it".into()));
     } else if let Some(why) = reason_to_keep(packages, run, at, &meta, entry)?.or(obstacle.map(String::from)) {
         return Ok(Verdict::Kept(why));
     }
@@ -101,20 +104,24 @@ pub fn is_destination(run: &Run<'_>, path: &Path, counts: impl Fn(&Rule) -> bool
     query.rules(Section::Copy).iter().any(provides)
 }
 
-/// Whether a rule copies to a file, reads it or edits it.
+/// Whether a rule copies to a file or edits it.
 fn is_managed(run: &Run<'_>, path: &Path) -> bool {
+    is_named(run, Section::EditFiles, path) || is_destination(run, path, |_| true)
+}
+
+/// Whether an edit or a local copy would miss a file. A rule for a directory above it takes whatever is there.
+fn is_named(run: &Run<'_>, section: Section, path: &Path) -> bool {
     let query = &run.query;
-    let reads = |rule: &Rc<Rule>| {
+    let names = |rule: &Rc<Rule>| {
         let is_file = rule.section == Section::EditFiles || rule.attrs.get("destination").is_some();
         let is_local = is_file && rule.attrs.get("server").is_none() && query.could_hold(&rule.class);
         is_local
             && query
                 .iterate(rule.promiser.as_bstr())
                 .iter()
-                .any(|top| path.starts_with(top.as_path()))
+                .any(|named| named.as_path() == path)
     };
-    let rules = [Section::Copy, Section::EditFiles].map(|section| query.rules(section));
-    rules.iter().flatten().any(reads) || is_destination(run, path, |_| true)
+    query.rules(section).iter().any(names)
 }
 
 /// Whether a rule makes a link of the path, or keeps the ssh keys of an account in it.

@@ -32,7 +32,8 @@ pub(super) fn check(run: &Run<'_>, spec: Spec) -> Result<Spec, BadAttr> {
 }
 
 pub(super) fn watch(run: &mut Run<'_>) {
-    let (paths, mut specs) = (run.query.paths, rules::applying(run));
+    let paths = run.query.paths;
+    let mut specs = rules::with_earlier_paths(&run.query, rules::applying(run));
     // An error is reported at the end of the phase.
     for (key, last) in Record::read(&paths.state()).unwrap_or_default().rules {
         let own = specs.get(&key);

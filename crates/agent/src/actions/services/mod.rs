@@ -47,6 +47,11 @@ pub fn watch(run: &mut Run<'_>) {
     let (paths, mut specs) = (run.query.paths, Vec::new());
     for (key, spec) in rules::candidates(&run.query) {
         let watch = run.effects.state.services.by_key.remove(&key);
+        let watch = watch.or_else(|| {
+            let begun = run.effects.state.begun_services.remove(&key)?;
+            run.effects.state.undo().attach(&begun.journal);
+            Some(begun)
+        });
         let watch = watch.inspect(|watch| watch.journal.widen_scope(spec.scope(paths)));
         let mut watch = watch.unwrap_or_else(|| {
             let resumed = if run.effects.dry {
@@ -80,11 +85,18 @@ pub fn watch(run: &mut Run<'_>) {
             watch.hold_rejected(&spec, || digest_of_causes(run, &spec, &others));
         }
         watch.warn_methods();
+        if watch.record.rejection.is_some() {
+            run.effects.state.trial.note_earlier_rejection(&spec);
+        }
         run.effects.state.services.by_key.insert(key, watch);
         specs.push(spec);
     }
     if let Err(error) = run.effects.state.trial.watch_services(specs) {
         run.effects.report.error(error);
+    }
+    if run.query.phase == Phase::Main {
+        // Their journals stay on the disk, and their locks are released.
+        run.effects.state.begun_services.clear();
     }
     run.effects.state.services.retiring = queue::retiring(run);
     draining::watch(run);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bstr::{BString, ByteSlice};
 
-use crate::services::{HEALTH_TIMEOUT, PathRules, Spec, TIMEOUT, key_of_name};
+use crate::services::{AcceptedChecks, HEALTH_TIMEOUT, PathRules, Spec, TIMEOUT, key_of_name};
 use crate::{BadAttr, BytesPath, Job, Query, Run};
 use dsau_policy::{Body, Rule, Section};
 
@@ -126,7 +126,20 @@ pub fn all_jobs(query: &Query<'_>) -> Vec<Job> {
 
 /// The services that this run may have to reload, by their keys. A class may still be defined after the files have changed.
 pub fn candidates(query: &Query<'_>) -> BTreeMap<String, Spec> {
-    merged(query, |job| query.could_hold(&job.rule.class))
+    with_earlier_paths(query, merged(query, |job| query.could_hold(&job.rule.class)))
+}
+
+/// Adds the paths that only the last accepted rule of each service has watched. It still runs with these files, so a rejection must
+/// restore them.
+pub fn with_earlier_paths(query: &Query<'_>, mut specs: BTreeMap<String, Spec>) -> BTreeMap<String, Spec> {
+    for (key, spec) in specs.iter_mut().filter(|(_, spec)| spec.running) {
+        let mut earlier = AcceptedChecks::of_service(&query.paths.state(), key)
+            .unwrap_or_default()
+            .watch;
+        earlier.retain(|path| !spec.watch.contains(path));
+        spec.watch.append(&mut earlier);
+    }
+    specs
 }
 
 /// The services whose rules apply now, by their keys.

@@ -1,5 +1,6 @@
 //! Carries out the actions of `services::machine` for the promise of one service. It decides nothing itself.
 
+mod first_start;
 mod inspect;
 mod revert;
 
@@ -59,6 +60,7 @@ pub(super) fn drive(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut 
         changed: BTreeSet::new(),
         to_load: BTreeSet::new(),
         activated: None,
+        progress: Progress::Loading,
         outcome: None,
         error: None,
     };
@@ -81,6 +83,16 @@ pub(super) fn drive(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut 
     }
 }
 
+/// How far a turn has gone back.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Progress {
+    Loading,
+    /// The previous files are in place, because a change stays rejected.
+    Reverted,
+    /// The same for a change that has failed in this turn.
+    Rejected,
+}
+
 struct Promise<'p, 'r> {
     run: &'p mut Run<'r>,
     spec: &'p Spec,
@@ -92,6 +104,7 @@ struct Promise<'p, 'r> {
     to_load: BTreeSet<PathBuf>,
     /// The spec of the last activation.
     activated: Option<Spec>,
+    progress: Progress,
     outcome: Option<Outcome>,
     /// The first failure to read or write the state.
     error: Option<io::Error>,
@@ -138,7 +151,10 @@ impl Promise<'_, '_> {
             Write::Owe(load) | Write::Reset(load) => self.watch.update(|record| {
                 record.owed = load.change;
                 record.is_reload_enough = load.change.is_some() && self.spec.restart && !load.restart;
-                record.rejection.take_if(|_| matches!(write, Write::Reset(_)));
+                if matches!(write, Write::Reset(_)) {
+                    record.rejection = None;
+                    record.was_off = false;
+                }
             }),
             Write::ClearJournal => {
                 cluster::unmark(self.watch);
@@ -175,12 +191,17 @@ impl Promise<'_, '_> {
             spec = AcceptedChecks::read(self.watch.journal.dir())
                 .unwrap_or_default()
                 .apply_to(&spec);
+            self.keep_off(&mut spec);
         }
         // The files of a service that is stopped may be removed.
         if !spec.running && spec.has_removals() {
             spec.validate.clear();
         }
         self.watch.observed = None;
+        if files == Files::New {
+            let noted = self.note_first_start();
+            self.attempt(noted);
+        }
         if files == Files::New
             && spec.running
             && let Some(failure) = self.unfinished_release()
@@ -198,7 +219,13 @@ impl Promise<'_, '_> {
             .early_stops
             .remove(spec.key())
             .unwrap_or_default();
+        let scope = self.watch.journal.scope();
+        let before = self.run.before_step(|path| scope.contains(path));
         let mut result = self.run.effects.activate(&spec, self.run.query.paths, change, files);
+        self.run.follow_rewrites(&before);
+        if files != Files::Previous && result.steps.iter().any(|step| step.loads()) {
+            self.run.note_service_rewrites(&before, &spec, &scope);
+        }
         if spec.drains() && result.failure.is_none() && result.steps.contains(&Step::Start) {
             let owed = self.run.effects.owe_undrain_after_start(&spec, self.run.query.paths);
             self.attempt(owed);

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use bstr::{BStr, ByteSlice};
 
-use super::content;
 use super::record::{After, FileState, ObjectChange, ObjectState, OldContent};
+use super::{Undo, content};
 use crate::BytesPath;
 use dsau_base::sys::threads::{FILES_PER_PART, map_parts};
 use dsau_transfer::fsx::{Digests, Dir, Place, ReadyFile, batch_len, make_ready};
@@ -23,10 +23,12 @@ pub struct BatchEntry<'a> {
     path: &'a BStr,
     /// The directory of its log, the number of its content there, and its state; `None` for a file that is removed.
     old: Option<(&'a Dir, u32, &'a FileState)>,
+    /// The time that it gets.
+    time: i128,
 }
 
 impl<'a> BatchEntry<'a> {
-    pub(super) fn of(run: &'a Dir, change: &'a ObjectChange) -> Option<Self> {
+    pub(super) fn of(run: &'a Dir, change: &'a ObjectChange, undo: &Undo) -> Option<Self> {
         if change.rights || matches!(change.after, After::Is(ObjectState::Dir(_) | ObjectState::Link { .. })) {
             return None;
         }
@@ -38,6 +40,7 @@ impl<'a> BatchEntry<'a> {
         Some(BatchEntry {
             path: change.location().as_bstr(),
             old,
+            time: old.map_or(0, |(.., was)| undo.restored_time(change.path.as_path(), was.mtime())),
         })
     }
 }
@@ -81,16 +84,22 @@ impl RestoreBatch {
         if count < MIN_FILES {
             return (RestoreBatch::default(), count.max(1));
         }
-        let files = Vec::from_iter(entries.take(count).filter_map(|entry| Some((entry.path, entry.old?))));
+        let files = Vec::from_iter(
+            entries
+                .take(count)
+                .filter_map(|entry| Some((entry.path, (entry.old?, entry.time)))),
+        );
         let ready = make_ready(
             &files,
             |dir| Dir::open(dir.as_path()),
-            |(run, number, was), dir| Ok((content::fresh(run, *number, was, dir)?, content::wanted(was))),
+            |((run, number, was), time), dir| {
+                Ok((content::fresh(run, *number, was, dir)?, content::wanted(was, *time)))
+            },
         );
         // After an error, such as a full disk, each file is tried by itself.
         let keys = files
             .iter()
-            .map(|(_, (run, number, _))| (run.as_fd().as_raw_fd(), *number));
+            .map(|(_, ((run, number, _), _))| (run.as_fd().as_raw_fd(), *number));
         let batch = RestoreBatch {
             ready: keys.zip(ready.unwrap_or_default()).collect(),
             unsynced: Some(BTreeMap::new()),
@@ -103,13 +112,14 @@ impl RestoreBatch {
         &mut self,
         (run, number): (&Dir, u32),
         was: &FileState,
+        time: i128,
         to: &Place,
         digests: &Digests,
     ) -> io::Result<()> {
         let ready = self.ready.remove(&(run.as_fd().as_raw_fd(), number));
         let digest = ready.as_ref().and_then(|file| file.digest);
         if ready.is_none_or(|file| file.install(&to.dir).is_err()) {
-            return content::restore((run, number), was, to);
+            return content::restore((run, number), was, time, to);
         }
         if let (Some(digest), Ok(Some(meta))) = (digest, to.look()) {
             digests.learn_installed(&meta, digest);

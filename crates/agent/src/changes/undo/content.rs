@@ -109,10 +109,10 @@ pub fn digest((run, number): (&Dir, u32), digests: &Digests) -> Option<[u8; 32]>
     Some(digests.of(run, own, &run.meta(own).ok()?, &mut || Ok(())).ok()?.digest)
 }
 
-/// Gives saved content its old name. It is copied, so that later writes do not reach the logs; without room for that it is linked.
-pub fn restore((run, number): (&Dir, u32), was: &FileState, to: &Place) -> io::Result<()> {
+/// Gives saved content its old name, and this time. It is copied, so that later writes do not reach the logs; without room for that it is linked.
+pub fn restore((run, number): (&Dir, u32), was: &FileState, time: i128, to: &Place) -> io::Result<()> {
     use io::ErrorKind::{QuotaExceeded, StorageFull};
-    match fresh(run, number, was, &to.dir).and_then(|fresh| fresh.commit(to.name(), &wanted(was), None)) {
+    match fresh(run, number, was, &to.dir).and_then(|fresh| fresh.commit(to.name(), &wanted(was, time), None)) {
         Ok(_) => Ok(()),
         Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded) => {
             if link_back(run, number, was, to).unwrap_or(false) {
@@ -166,10 +166,10 @@ pub(super) fn fresh<'d>(run: &Dir, number: u32, was: &FileState, to: &'d Dir) ->
 }
 
 /// The owner is not among these: it was set before the attributes, which a new owner would clear.
-pub(super) fn wanted(was: &FileState) -> Wanted {
+pub(super) fn wanted(was: &FileState, time: i128) -> Wanted {
     Wanted {
         mode: was.rights.mode,
-        times: Some((was.mtime(), was.mtime())),
+        times: Some((time, time)),
         size: Some(was.size),
         carry: false,
         ..Wanted::default()

@@ -204,6 +204,10 @@ impl Journal {
         self.0.state.borrow().touched.iter().any(|path| test(path))
     }
 
+    pub fn has_touched_path(&self, path: &Path) -> bool {
+        self.0.state.borrow().touched.contains(path)
+    }
+
     pub(super) fn is_same(&self, other: &Journal) -> bool {
         Rc::ptr_eq(&self.0, &other.0)
     }

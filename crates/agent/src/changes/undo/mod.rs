@@ -14,6 +14,7 @@
 //! | `retyped` | objects whose directory has become a link, or was one |
 //! | `packaged` | new objects that a package has adopted, which a revert does not remove |
 //! | `content` | saving and restoring content |
+//! | `renewal` | the restored files that get a new time: [`Renewal`] |
 //! | `batch` | restoring many files with few syncs: [`RestoreBatch`] |
 //! | `compare` | whether an object is as a run left it |
 //! | `describe` | the changes of a run as text and JSON |
@@ -30,6 +31,7 @@ mod net_change;
 mod packaged;
 mod record;
 mod recording;
+mod renewal;
 mod restore;
 mod retyped;
 mod scope;
@@ -56,6 +58,7 @@ pub use net_change::NetChange;
 pub use packaged::PackageOwners;
 pub use record::{After, ExpectedFile, FileState, ObjectChange, ObjectState, OldContent, Perms, RunHeader, RunRecord};
 pub use recording::{MissingJournal, PendingChange};
+pub use renewal::Renewal;
 pub use restore::{Restore, Restored};
 pub use scope::{Pattern, Scope, expand, is_wildcard, resolve_parent};
 pub use store::{Limits, UndoStore};
@@ -94,6 +97,7 @@ struct Inner {
     cause: String,
     /// The escaped paths whose content is not saved.
     secrets: BTreeSet<String>,
+    renewal: Renewal,
     /// Those that the agent keeps from run to run.
     digests: Rc<Digests>,
     /// Those of the files that this run has read to restore them; each is compared several times. No file is overwritten on the word of

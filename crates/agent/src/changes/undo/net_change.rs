@@ -72,6 +72,22 @@ impl NetChange {
         }
     }
 
+    /// Whether the journal ends with the state in which it began. Unlike [`Verdict::Already`], this does not depend on the disk, and so
+    /// is not true of what an interrupted revert has restored.
+    pub fn is_void(&self) -> bool {
+        let After::Is(left) = &self.change.after else {
+            return false;
+        };
+        match (self.was(), left) {
+            (ObjectState::File(was), ObjectState::File(left)) if was.rights != left.rights => false,
+            (ObjectState::File(_), ObjectState::File(_)) if self.change.rights => true,
+            (ObjectState::File(was), ObjectState::File(left)) => {
+                was.size == left.size && self.old_digest().is_some_and(|old| left.digest == Some(hex(&old)))
+            }
+            (was, left) => was == left,
+        }
+    }
+
     /// Whether the object is a backup that the agent has made, such as `motd.cfsaved`.
     pub fn is_backup(&self) -> bool {
         self.has_backup_name() && self.change.after == After::Unknown

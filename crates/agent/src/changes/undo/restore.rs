@@ -102,7 +102,7 @@ impl Restore {
 
     /// `None` if the change cannot be part of a batch.
     pub(super) fn batch_entry<'a>(&'a self, change: &'a ObjectChange) -> Option<BatchEntry<'a>> {
-        BatchEntry::of(&self.dir, change).filter(|_| !self.record.is_behind_link(change))
+        BatchEntry::of(&self.dir, change, &self.undo).filter(|_| !self.record.is_behind_link(change))
     }
 
     pub(super) fn put_in(&self, batch: &mut RestoreBatch, change: &ObjectChange, force: bool) -> io::Result<Restored> {
@@ -164,7 +164,8 @@ impl Restore {
                 let OldContent::Content(number) = change.keep else {
                     return Err(io::Error::other("its content was not saved"));
                 };
-                batch.restore((&self.dir, number), plain, place, &self.undo.digests())?;
+                let time = self.undo.restored_time(&path_of(&change.path), plain.mtime());
+                batch.restore((&self.dir, number), plain, time, place, &self.undo.digests())?;
             }
             ObjectState::Link { target, rights } => {
                 place_symlink(dir, name, bytes(target).as_bstr())?;

@@ -13,6 +13,7 @@ use bstr::{BStr, ByteSlice, ByteVec};
 use serde::{Deserialize, Serialize};
 
 use crate::records::leftovers::{self, Leftover};
+use crate::records::rewrites::{self, Rewrites};
 use dsau_transfer::fsx::{self, Dir, Meta};
 use dsau_transfer::state::{Durability, Store, Version, key_of};
 pub use progress::{Progress, Promised};
@@ -52,7 +53,7 @@ impl Copied {
 
     pub fn note(&mut self, is_new: bool, digest: Option<[u8; 32]>) {
         self.created |= is_new;
-        if let Some(digest) = digest.as_ref().map(short) {
+        if let Some(digest) = digest.as_ref().map(short_digest) {
             self.digests.retain(|known| *known != digest);
             self.digests.insert(0, digest);
             self.digests.truncate(MAX_DIGESTS);
@@ -68,13 +69,18 @@ impl Copied {
         }
     }
 
-    /// Whether this is the content that a copy has provided last.
+    /// The digest of the content that a copy has provided last.
+    pub fn newest(&self) -> Option<&str> {
+        self.digests.first().map(String::as_str)
+    }
+
+    /// Whether this is that content.
     pub fn is_newest(&self, digest: &[u8; 32]) -> bool {
-        self.digests.first() == Some(&short(digest))
+        self.digests.first() == Some(&short_digest(digest))
     }
 
     pub fn has_target(&self, target: &[u8]) -> bool {
-        self.digests.contains(&short(blake3::hash(target).as_bytes()))
+        self.digests.contains(&short_digest(blake3::hash(target).as_bytes()))
     }
 
     /// Whether a file or link is still as a copy has left it.
@@ -82,17 +88,18 @@ impl Copied {
         if meta.is_link() {
             return Ok(self.has_target(&dir.read_link(name)?));
         }
-        Ok(meta.is_file() && self.digests.contains(&short(&fsx::digest_of(dir.read(name)?)?)))
+        Ok(meta.is_file() && self.digests.contains(&short_digest(&fsx::digest_of(dir.read(name)?)?)))
     }
 }
 
-fn short(digest: &[u8; 32]) -> String {
+/// The form in which an entry has a digest.
+pub fn short_digest(digest: &[u8; 32]) -> String {
     blake3::Hash::from_bytes(*digest).to_hex()[..32].to_string()
 }
 
 /// The name of a copy, from the texts that identify it.
 pub fn provider_of(parts: &[&[u8]]) -> String {
-    short(blake3::hash(&bstr::join([0], parts)).as_bytes())
+    short_digest(blake3::hash(&bstr::join([0], parts)).as_bytes())
 }
 
 /// By the escaped absolute path.
@@ -309,8 +316,13 @@ impl Loaded {
     }
 }
 
-/// All that this host lists as left behind or not undone.
+/// All that this host lists as left behind, not undone or rewritten.
 pub fn read_leftovers(state: &Path) -> Vec<Leftover> {
+    [read_remains(state), Rewrites::read(state).leftovers(&BTreeSet::new())].concat()
+}
+
+/// The same without the rewritten files.
+pub(crate) fn read_remains(state: &Path) -> Vec<Leftover> {
     let former = Store::peek::<Progress>(&state.join(DIR).join(Progress::FILE));
     [
         former.ok().flatten().unwrap_or_default().leftovers,
@@ -332,6 +344,7 @@ pub fn dismiss_leftovers(state: &Path) -> io::Result<Vec<Leftover>> {
     }
     ledger.save()?;
     leftovers::forget_not_undone(state, &all)?;
+    rewrites::dismiss(state)?;
     Ok(all)
 }
 

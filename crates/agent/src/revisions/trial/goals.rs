@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use super::record::{Record, Service};
-use crate::changes::undo::{NetChange, Verdict};
-use crate::services::{self, Change, Neighbours, Spec};
+use crate::services::{self, Neighbours, Spec};
 use dsau_base::sys::Paths;
 
 pub(super) struct Goal {
@@ -102,28 +101,4 @@ impl Goal {
         spec.restart &= spec.changed.is_empty() || rules.any(|rule| rule.restarts_for(&spec.changed));
         spec
     }
-}
-
-/// What reverting a journal changes for each service. One that was reloaded may have any version of the files; any other has
-/// reverted by itself what it rejected.
-pub(super) fn changes_for(
-    paths: &Paths,
-    goals: &BTreeMap<String, Goal>,
-    changes: &[NetChange],
-) -> BTreeMap<String, Change> {
-    let all: BTreeSet<PathBuf> = changes.iter().map(NetChange::path).collect();
-    let change_for = |Goal { service, .. }: &Goal| {
-        if service.spec.has_unit_file(paths, &all) {
-            return Some(Change::Unit);
-        }
-        let scope = service.spec.scope(paths);
-        let may_be_loaded =
-            |change: &NetChange| service.before.is_some() || !matches!(change.verdict(), Ok(Verdict::Already));
-        let mut watched = changes.iter().filter(|change| scope.contains(&change.path()));
-        watched.any(may_be_loaded).then_some(Change::Files)
-    };
-    goals
-        .iter()
-        .filter_map(|(key, goal)| Some((key.clone(), change_for(goal)?)))
-        .collect()
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use super::goals::{Goal, goals, neighbours};
+use super::loads::Loads;
 use super::record::{Record, Reverted, SavedCommand};
 use super::stack::{Generation, Generations, Stack};
 use super::state::State;
@@ -53,14 +54,14 @@ impl Marked {
         records.filter_map(|record| Some((record, record.reverted.as_ref()?)))
     }
 
-    /// The commands that a restored file triggers, each once.
+    /// The commands that a restored file triggers, each once. Those that a service has repeated already are left out.
     pub fn commands(&self) -> Vec<&SavedCommand> {
         let mut commands = Vec::<&SavedCommand>::new();
         for (record, reverted) in self.reverted() {
             for command in record
                 .commands
                 .iter()
-                .filter(|command| command.is_triggered(&reverted.classes))
+                .filter(|command| command.is_triggered(&reverted.classes) && !reverted.repeated.contains(&command.line))
             {
                 if commands.iter().all(|known| known.line != command.line) {
                     commands.push(command);
@@ -75,9 +76,15 @@ impl Marked {
         if !self.generations.iter().any(|(_, record)| record.needs_earlier_commands) {
             return BTreeMap::new();
         }
-        let services = self.services().filter(|(goal, _)| goal.has_earlier_rule());
-        services
-            .filter_map(|(goal, change)| Some((goal.service.spec.key().into(), change?)))
+        let change_of = |key: &String| {
+            self.reverted()
+                .filter_map(|(_, reverted)| reverted.services.get(key).or(reverted.recovered.get(key)))
+                .max()
+        };
+        self.goals
+            .iter()
+            .filter(|(_, goal)| goal.has_earlier_rule())
+            .filter_map(|(key, _)| Some((key.clone(), *change_of(key)?)))
             .collect()
     }
 
@@ -118,9 +125,17 @@ impl Reverted {
                 .chain(programs.into_iter().map(Remnant::from_stored))
                 .chain(remains)
                 .collect(),
-            services: BTreeMap::new(),
-            watched: BTreeSet::new(),
             classes,
+            ..Reverted::default()
+        }
+    }
+
+    pub(super) fn with(self, loads: Loads) -> Reverted {
+        Reverted {
+            services: loads.services,
+            recovered: loads.recovered,
+            repeated: loads.repeated,
+            ..self
         }
     }
 }

@@ -20,12 +20,14 @@
 //! | `shortcut` | leaving them without the state in between |
 //! | `marked`, `withdrawal`, `preview` | for both: the generations to leave; the result; the dry run |
 //! | `files`, `goals`, `restorer` | their files; the earlier state of their services; the steps to it |
+//! | `loads` | what their services have to load, and what these have taken back by themselves |
 //! | `confirm` | the proofs of a trial, and the watchdog that ends it without them |
 
 mod confirm;
 mod files;
 mod goals;
 mod import;
+mod loads;
 mod marked;
 mod open;
 mod preview;

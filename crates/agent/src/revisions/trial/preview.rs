@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::files::{is_shown, obstacle};
-use super::goals::changes_for;
+use super::loads::Loads;
 use super::marked::Marked;
 use super::record::{Reverted, SavedCommand};
 use super::shortcut::Shortcut;
@@ -36,7 +36,7 @@ pub fn preview(
             .net_changes(&Undo::default())
             .unwrap_or_default();
         shortcut.inspect(|shortcut| shortcut.spare(paths, &mut changes));
-        let services = changes_for(paths, &marked.goals, &changes);
+        let loads = Loads::of(paths, &marked.goals, record, &changes);
         let (mut staying, mut remains) = (BTreeSet::new(), Vec::new());
         for change in changes.into_iter().filter(|change| is_shown(paths, change)) {
             // What a later generation has changed too is as that one found it by the time it is reverted.
@@ -56,7 +56,7 @@ pub fn preview(
         };
         withdrawal.revisions.push(generation.number);
         withdrawal.remains.extend(reverted.remains.iter().cloned());
-        record.reverted = Some(Reverted { services, ..reverted });
+        record.reverted = Some(reverted.with(loads));
     }
     let commands = marked.commands().into_iter();
     let commands = commands.filter(|saved| shortcut.is_none_or(|shortcut| shortcut.must_repeat(&marked, saved)));

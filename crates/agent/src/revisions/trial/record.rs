@@ -32,6 +32,12 @@ pub(super) struct Record {
     pub neighbours: Neighbours,
     /// Commands that changed files triggered. They load the old files after a revert.
     pub commands: Vec<SavedCommand>,
+    /// The lines of those that the revert of a service has repeated since they last ran.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub repeated: BTreeSet<Vec<u8>>,
+    /// The escaped classes that have triggered a command, also one that is not saved.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub triggers: BTreeSet<String>,
     /// The classes that its changes defined, escaped. The run after a revert has them too.
     pub classes: BTreeSet<String>,
     /// For some of these classes: the files whose changes defined them.
@@ -77,6 +83,12 @@ pub(super) struct Reverted {
     pub remains: Vec<Remnant>,
     /// What has changed for each service.
     pub services: BTreeMap<String, Change>,
+    /// The same for the services that have reverted and loaded their files by themselves.
+    #[serde(default)]
+    pub recovered: BTreeMap<String, Change>,
+    /// The lines of the commands that these have repeated.
+    #[serde(default)]
+    pub repeated: BTreeSet<Vec<u8>>,
     /// The reverted paths that services watch, as far as JSON can hold them.
     #[serde(default)]
     pub watched: BTreeSet<PathBuf>,
@@ -97,6 +109,9 @@ pub(super) struct Service {
     /// The effects of its steps are in [`Record::neighbours`]. False in the records of version 0.3.0 and of killed runs.
     #[serde(default)]
     pub has_neighbours: bool,
+    /// It had rejected a change when the generation began, so its files were not those of the ledger.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub had_rejection: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -189,6 +204,17 @@ impl Record {
         self.classes.iter().filter(is_restored).cloned().collect()
     }
 
+    /// The paths among these whose classes have triggered a command.
+    pub fn sources_of_commands(&self, mut paths: BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
+        // Version 0.6 has recorded only those of the saved commands.
+        let saved = self.commands.iter().flat_map(|command| &command.triggers);
+        let triggers = BTreeSet::from_iter(self.triggers.iter().chain(saved));
+        paths.retain(|path| {
+            !triggers.is_empty() && changed_classes(path).any(|class| triggers.contains(&key_of(&class)))
+        });
+        paths
+    }
+
     /// Whether it adds no more to an implied record than that a run has ended without a failure. Without that, the next run counts as
     /// the first one, and a revert is the same.
     pub fn only_completes(&self, earlier: &Record, journaled: &BTreeSet<PathBuf>) -> bool {
@@ -259,6 +285,7 @@ impl Service {
             before: None,
             was_on_demand: false,
             has_neighbours: false,
+            had_rejection: false,
         }
     }
 

@@ -10,7 +10,7 @@ use bstr::{BString, ByteVec};
 use super::open::Open;
 use super::record::{SavedCommand, Service};
 use super::shortcut::Promised;
-use super::stack::{FollowUp, Generations, Leftovers};
+use super::stack::{Generations, Leftovers};
 use crate::changes::undo::{MissingJournal, Undo};
 use crate::options::RunOptions;
 use crate::quiet_command::Failed;
@@ -219,15 +219,20 @@ impl Trial {
         self.open.as_ref().is_some_and(is_due)
     }
 
-    /// Whether a revert has run a triggered command, and no file has changed since.
-    pub fn has_repeated(&self, line: &[u8], undo: &Undo) -> bool {
-        self.open.as_ref().is_some_and(|open| {
-            let is_repeated = |follow_up: &FollowUp| follow_up.commands.contains(line);
-            open.changes_before == undo.changes() && open.follow_up.as_ref().is_some_and(is_repeated)
-        })
+    /// Whether a triggered command has run with the files that the withdrawal before this run has left.
+    pub fn has_repeated(&self, line: &[u8]) -> bool {
+        let follow_up = self.open.as_ref().and_then(|open| open.follow_up.as_ref());
+        follow_up.is_some_and(|follow_up| follow_up.commands.contains(line))
     }
 
-    /// Takes [`FollowUp::reloads`], if this phase watches services.
+    /// Whether the main phase has changed a file.
+    pub fn has_changed_files(&self, undo: &Undo) -> bool {
+        self.open
+            .as_ref()
+            .is_none_or(|open| open.changes_before != undo.changes())
+    }
+
+    /// Takes [`super::stack::FollowUp::reloads`], if this phase watches services.
     pub fn take_reloads(&mut self) -> BTreeMap<String, Change> {
         let open = self.open.as_mut().filter(|_| !self.watched.is_empty());
         let follow_up = open.and_then(|open| open.follow_up.as_mut());
@@ -260,6 +265,13 @@ impl Trial {
         }
         if let Some(open) = &mut self.open {
             open.watch(spec.clone()).applies = true;
+        }
+    }
+
+    /// A service has a rejection from an earlier run.
+    pub fn note_earlier_rejection(&mut self, spec: &Spec) {
+        if let Some(open) = self.open.as_mut().filter(|open| !open.record.is_applied) {
+            open.watch(spec.clone()).had_rejection = true;
         }
     }
 
@@ -338,9 +350,25 @@ impl Trial {
         let saved = command
             .map(|command| SavedCommand::of(line, command, triggers.iter().map(|class| key_of(class)).collect()));
         open.record.classes.extend(triggers.iter().map(|class| key_of(class)));
+        open.record.triggers.extend(triggers.iter().map(|class| key_of(class)));
+        open.record.repeated.remove(line);
         let saved = saved.filter(|saved| !open.record.commands.contains(saved));
         open.record.commands.extend(saved);
         open.save()
+    }
+
+    /// After the revert of a service has repeated such a command with success.
+    pub fn note_repeated(&mut self, line: &[u8]) {
+        if let Some(open) = &mut self.open {
+            open.record.repeated.insert(line.to_vec());
+        }
+    }
+
+    /// A command or a service has rewritten a copy. That is a part of the revision's change, which a revert may overwrite.
+    pub fn note_rewrite(&mut self) {
+        if let Some(open) = &mut self.open {
+            open.ran_programs = true;
+        }
     }
 
     /// The promises that have failed in this run, and the policy files that it has covered.

@@ -2,25 +2,27 @@
 //! none, if the host has never had the next one, or drift that the generations have repaired.
 //!
 //! A dry run shows the result of the revert and the next revision together. Only what would then differ from now is reverted, and the
-//! run of that revision loads it with its own changes. If it is new to the host, it takes over the journals.
+//! run of that revision loads it with its own changes. The journals of the services have both, so that a rejection restores all. If it is new to the host, it takes over the journals.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
 use super::files::{RevertedFiles, is_shown};
-use super::goals::{Goal, changes_for};
+use super::goals::Goal;
+use super::loads::Loads;
 use super::marked::{Marked, net_changes};
 use super::record::{INTERRUPTED, Record, Reverted, SavedCommand, classes_of};
 use super::restorer::Restorer;
 use super::stack::{Generation, Generations, Stack, generation_of};
 use super::state::State;
-use super::withdrawal::Withdrawal;
+use super::withdrawal::{Withdrawal, revert_changes};
 use crate::changes::planned::{Node, Planned};
 use crate::changes::undo::{NetChange, ObjectState, Undo};
 use crate::records::ledger::Ledger;
 use crate::records::leftovers::{self, Remnant};
-use crate::services::Watch;
+use crate::records::rewrites::{self, Rewrites};
+use crate::services::{Watch, commit};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::Revision;
 
@@ -47,9 +49,20 @@ pub enum Way {
     Shortcut { number: u64, is_on_trial: bool },
 }
 
-/// Whether a generation has replaced a copied file that was not as the copy had left it.
-fn has_repaired_drift(generations: &Generations, generation: &Generation, undo: &Undo) -> bool {
+/// Whether a generation has replaced a copied file that was not as the copy had left it. What a service had restored, or the policy had
+/// rewritten, is no drift.
+fn has_repaired_drift(paths: &Paths, generations: &Generations, generation: &Generation, undo: &Undo) -> bool {
     let saved = Ledger::of(&generations.dir_of(generation));
+    let rewrites = Rewrites::read(&paths.state());
+    let rejected: Vec<_> = generations
+        .record(generation)
+        .services
+        .values()
+        .filter(|service| service.had_rejection)
+        .map(|service| service.spec.scope(paths))
+        .collect();
+    let is_explained = |path: &Path| rewrites.get(path).is_some() || rejected.iter().any(|scope| scope.contains(path));
+
     let is_drift = |change: &NetChange| {
         let entry = saved
             .get(&change.path())
@@ -66,12 +79,14 @@ fn has_repaired_drift(generations: &Generations, generation: &Generation, undo: 
     };
     let changes = generations.journal(generation).net_changes(undo).unwrap_or_default();
     NetChange::digest_ahead(&changes, undo);
-    changes.iter().any(is_drift)
+    changes
+        .iter()
+        .any(|change| is_drift(change) && !is_explained(&change.path()))
 }
 
 /// `target` is the generation that takes the place of the withdrawn ones, if the master has named it and has not `served` it yet.
-pub fn way(state: &Path, undo: &Undo, withdrawn: &[u64], served: Option<&Revision>, target: Option<u64>) -> Way {
-    let generations = Generations::of(state);
+pub fn way(paths: &Paths, undo: &Undo, withdrawn: &[u64], served: Option<&Revision>, target: Option<u64>) -> Way {
+    let generations = Generations::of(&paths.state());
     let before = generations.peek();
     let count = before.clone().mark(withdrawn, served);
     let (below, marked) = before.generations.split_at(before.generations.len() - count);
@@ -89,7 +104,7 @@ pub fn way(state: &Path, undo: &Undo, withdrawn: &[u64], served: Option<&Revisio
         Some(below) if next.is_none_or(|next| below.is(next)) => {
             let has_drift = marked
                 .iter()
-                .any(|generation| has_repaired_drift(&generations, generation, undo));
+                .any(|generation| has_repaired_drift(paths, &generations, generation, undo));
             if has_drift { Way::PreferShortcut } else { Way::Revert }
         }
         _ => Way::Shortcut {
@@ -132,6 +147,19 @@ pub struct Shortcut {
     pub ledger: Ledger,
     /// The host has had the revision: it is the generation below the withdrawn ones.
     pub is_known: bool,
+}
+
+/// Opens the journals of services, by their keys.
+fn watch_all(paths: &Paths, goals: &BTreeMap<String, Goal>) -> io::Result<BTreeMap<String, Watch>> {
+    let mut watches = BTreeMap::new();
+    for (key, goal) in goals {
+        commit::resume(&paths.state(), key)?;
+        watches.insert(
+            key.clone(),
+            Watch::open(&paths.state(), key, goal.service.spec.scope(paths)),
+        );
+    }
+    Ok(watches)
 }
 
 fn has_same_content(one: &Node, other: &Node) -> bool {
@@ -230,6 +258,7 @@ impl Shortcut {
         };
         let (top, first) = (top.clone(), generations.dir_of(first));
         let own = self.take_services(&mut marked);
+        let watches = watch_all(paths, &own)?;
         let mut restorer = Restorer::new(paths, marked.neighbours(), marked.goals.values());
         restorer.stop_first(marked.goals.values(), &mut withdrawal);
         // With the revert in it, the journal still leads from the first state to the last.
@@ -238,20 +267,30 @@ impl Shortcut {
         if !self.is_known {
             undo.attach(&journal);
         }
+        watches.values().for_each(|watch| undo.attach(&watch.journal));
         let restored = self.revert_files(paths, undo, &generations, (&mut marked, &own), &mut withdrawal);
         undo.flush();
+        watches.values().for_each(|watch| undo.detach(&watch.journal));
         undo.detach(&journal);
         if journal.finish(false).is_err() {
             generations.set_incomplete(Some(&top));
         }
         let (restored, saved) = (restored?, Ledger::of(&first));
         for path in &restored {
-            self.ledger.set(path, saved.get(path)?)?;
+            // A service may bring a removed file back, and a later run must then know whose it is.
+            let is_watched = watches.values().any(|watch| watch.journal.has_touched_path(path));
+            if !is_watched || path.symlink_metadata().is_ok() {
+                self.ledger.set(path, saved.get(path)?)?;
+            }
         }
         self.ledger.progress().clone_from(&saved.progress());
         self.ledger.save()?;
-        withdrawal.repeat_commands(&marked, &mut stack, |command| self.must_repeat(&marked, command));
-        restorer.restore_all(marked.services(), &restored, &mut withdrawal)?;
+        rewrites::following(&paths.state(), || {
+            withdrawal.repeat_commands(&marked, &mut stack, |command| self.must_repeat(&marked, command));
+            restorer.restore_all(marked.services(), &restored, &mut withdrawal)
+        })?;
+        withdrawal.begun_services = watches;
+        withdrawal.begun_services.retain(|_, watch| watch.journal.is_touched());
         if self.is_known {
             withdrawal.conclude(&generations, marked, stack)?;
         } else {
@@ -262,7 +301,7 @@ impl Shortcut {
         Ok(withdrawal)
     }
 
-    /// Returns the restored paths. The services in `own` owe a reload for them.
+    /// Returns the restored paths. The services in `own` are only drained for them.
     fn revert_files(
         &self,
         paths: &Paths,
@@ -275,24 +314,16 @@ impl Shortcut {
         for (generation, record) in &mut marked.generations {
             let mut changes = net_changes(generations, generation, undo);
             self.spare(paths, &mut changes);
-            withdrawal.drain_before(paths, own, &changes);
-            withdrawal.drain_before(paths, &marked.goals, &changes);
-            for (key, change) in changes_for(paths, own, &changes) {
-                Watch::open(&paths.state(), &key, own[&key].service.spec.scope(paths)).add_owed(Some(change))?;
-            }
-            let services = changes_for(paths, &marked.goals, &changes);
+            withdrawal.drain_before(paths, own, &Loads::of(paths, own, record, &changes), &changes);
+            let loads = Loads::of(paths, &marked.goals, record, &changes);
+            withdrawal.drain_before(paths, &marked.goals, &loads, &changes);
             let mut restored = BTreeSet::from_iter(changes.iter().map(NetChange::path));
-            undo.set_secrets(record.secrets.clone());
-            let files = RevertedFiles::of(paths, changes);
-            undo.set_secrets(BTreeSet::new());
+            let files = revert_changes(paths, undo, generations, (generation, record), changes);
             files.check()?;
             restored.retain(|path| !files.staying.contains(path));
             withdrawal.changes.extend(files.changes);
             let incomplete = generations.is_incomplete(generation).then_some(generation.number);
-            record.reverted = Some(Reverted {
-                services,
-                ..self.reverted(record, incomplete, &restored, files.remains)
-            });
+            record.reverted = Some(self.reverted(record, incomplete, &restored, files.remains).with(loads));
             all.extend(restored);
         }
         Ok(all)
@@ -311,6 +342,7 @@ impl Shortcut {
                     .filter(|_| marked.spares_neighbours)
                     .unwrap_or_default(),
                 commands: old.commands,
+                triggers: old.triggers,
                 needs_earlier_commands: old.needs_earlier_commands,
                 classes: old.classes,
                 sources: old.sources,

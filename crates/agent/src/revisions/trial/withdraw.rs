@@ -11,7 +11,7 @@ use super::stack::{Generations, Stack};
 use super::state::State;
 use super::withdrawal::Withdrawal;
 use crate::changes::undo::{Scope, Undo};
-use crate::records::leftovers;
+use crate::records::{leftovers, rewrites};
 use crate::services::{Change, Watch, key_of_name};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::Revision;
@@ -76,7 +76,9 @@ fn revert(
     }
     // While the stack cannot be saved, each run comes here. It must not restart the services each time.
     let is_loaded = withdrawal.changes.is_empty() && generations.is_restored(&oldest);
-    withdrawal.repeat_commands(&marked, &mut stack, |_| !is_loaded);
+    rewrites::following(&paths.state(), || {
+        withdrawal.repeat_commands(&marked, &mut stack, |_| !is_loaded)
+    });
     if !is_loaded {
         let mut reloads = marked.awaiting_commands();
         withdrawal.needs_run |= !reloads.is_empty();
@@ -85,7 +87,7 @@ fn revert(
         let services = marked
             .services()
             .filter(|(goal, _)| !deferred.contains(goal.service.spec.key()));
-        restorer.restore_all(services, &watched, withdrawal)?;
+        rewrites::following(&paths.state(), || restorer.restore_all(services, &watched, withdrawal))?;
         // The run that follows tries these again, and reports the result.
         withdrawal
             .failures

@@ -3,21 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use super::files::RevertedFiles;
-use super::goals::{Goal, changes_for};
+use super::goals::Goal;
+use super::loads::Loads;
 use super::marked::{Marked, net_changes};
-use super::record::{Reverted, SavedCommand};
-use super::stack::{Generations, Leftovers, Stack};
+use super::record::{Record, Reverted, SavedCommand};
+use super::stack::{Generation, Generations, Leftovers, Stack};
 use super::state::State;
-use crate::changes::undo::{NetChange, Undo};
+use crate::changes::undo::{NetChange, Renewal, Undo};
 use crate::quiet_command;
 use crate::records::ledger::DIR as LEDGERS;
 use crate::records::leftovers::Remnant;
 use crate::reporting::event::ChangeKind;
 use crate::services::drain::{Drains, needs_drain};
-use crate::services::{Change, Spec, Step};
+use crate::services::{Change, Spec, Step, Watch};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Dir, remove_tree};
 
@@ -41,6 +43,8 @@ pub struct Withdrawal {
     /// Drain commands that have failed.
     pub warnings: Vec<String>,
     pub(crate) drains: Drains,
+    /// By their keys: the services whose journals have the changes of a shortcut. They accept or reject these in the run.
+    pub(crate) begun_services: BTreeMap<String, Watch>,
     /// A run of the earlier policy must follow: for its `processes` rules or its commands, or to undrain.
     pub needs_run: bool,
     /// Why the generations are still on the stack. The next run continues.
@@ -82,6 +86,29 @@ fn limit(leftovers: &mut Vec<Leftovers>) {
     }
 }
 
+/// Reverts changes of a generation.
+pub(super) fn revert_changes(
+    paths: &Paths,
+    undo: &Undo,
+    generations: &Generations,
+    (generation, record): (&Generation, &Record),
+    changes: Vec<NetChange>,
+) -> RevertedFiles {
+    // Its record is written after its last command.
+    let written = generations.dir_of(generation).metadata();
+    let built = written.map_or(0, |meta| i128::from(meta.mtime()) * 1_000_000_000);
+    let restored = changes.iter().filter(|change| !change.is_void()).map(NetChange::path);
+    if !record.triggers.is_empty() || !record.commands.is_empty() {
+        undo.set_renewal(Renewal::after(built, record.sources_of_commands(restored.collect())));
+    }
+    undo.set_secrets(record.secrets.clone());
+
+    let files = RevertedFiles::of(paths, changes);
+    undo.set_secrets(BTreeSet::new());
+    undo.set_renewal(Renewal::default());
+    files
+}
+
 impl Withdrawal {
     pub(super) fn add_steps(&mut self, steps: impl IntoIterator<Item = (String, Step)>) {
         let steps = steps.into_iter();
@@ -90,14 +117,20 @@ impl Withdrawal {
     }
 
     /// Drains the services that the revert of these changes will restart.
-    pub(super) fn drain_before(&mut self, paths: &Paths, goals: &BTreeMap<String, Goal>, changes: &[NetChange]) {
+    pub(super) fn drain_before(
+        &mut self,
+        paths: &Paths,
+        goals: &BTreeMap<String, Goal>,
+        loads: &Loads,
+        changes: &[NetChange],
+    ) {
         if !goals.values().any(Goal::drains) {
             return;
         }
         let reverted = changes.iter().map(NetChange::path).collect();
-        for (key, change) in changes_for(paths, goals, changes) {
-            if goals[&key].drains() {
-                self.drain(&goals[&key].spec_after(paths, &reverted), paths, Some(change), false);
+        for (key, change) in &loads.services {
+            if goals[key].drains() {
+                self.drain(&goals[key].spec_after(paths, &reverted), paths, Some(*change), false);
             }
         }
     }
@@ -133,16 +166,14 @@ impl Withdrawal {
             .iter_mut()
             .filter(|(_, record)| record.reverted.is_none())
         {
-            undo.set_secrets(record.secrets.clone());
             let changes = net_changes(generations, generation, undo);
-            self.drain_before(paths, &marked.goals, &changes);
-            let services = changes_for(paths, &marked.goals, &changes);
+            let loads = Loads::of(paths, &marked.goals, record, &changes);
+            self.drain_before(paths, &marked.goals, &loads, &changes);
             let scopes = Vec::from_iter(marked.goals.values().map(|goal| goal.service.spec.scope(paths)));
             let watched = changes.iter().map(NetChange::path);
             let watched = watched.filter(|path| scopes.iter().any(|scope| scope.contains(path)));
             let watched = watched.filter(|path| path.to_str().is_some()).collect();
-            let mut files = RevertedFiles::of(paths, changes);
-            undo.set_secrets(BTreeSet::new());
+            let mut files = revert_changes(paths, undo, generations, (generation, record), changes);
             self.changes.append(&mut files.changes);
             has_policy &= !files.lacks_policy && !generations.is_incomplete(generation);
             if !files.postponed.is_empty() {
@@ -150,9 +181,8 @@ impl Withdrawal {
                 if Some(generation.slot) == oldest {
                     self.has_earlier_policy = has_policy;
                     record.reverted = Some(Reverted {
-                        services,
                         watched,
-                        ..Reverted::default()
+                        ..Reverted::default().with(loads)
                     });
                 } else {
                     files.restored.clear();
@@ -163,9 +193,8 @@ impl Withdrawal {
             let incomplete = generations.is_incomplete(generation).then_some(generation.number);
             let reverted = Reverted::of(record, incomplete, &files.staying, files.remains);
             record.reverted = Some(Reverted {
-                services,
                 watched,
-                ..reverted
+                ..reverted.with(loads)
             });
             // Without room for this, the services are still restored.
             let _ = generations.save_record(generation, record);
@@ -220,13 +249,19 @@ impl Withdrawal {
         is_repeated: impl Fn(&SavedCommand) -> bool,
     ) {
         let follow_up = stack.follow_up.get_or_insert_default();
-        follow_up.commands.clear();
+        let due = marked.commands();
+        follow_up.commands = marked
+            .reverted()
+            .flat_map(|(_, reverted)| &reverted.repeated)
+            .filter(|line| due.iter().all(|saved| saved.line != **line))
+            .cloned()
+            .collect();
         follow_up.classes.extend(
             marked
                 .reverted()
                 .flat_map(|(_, reverted)| reverted.classes.iter().cloned()),
         );
-        for saved in marked.commands().into_iter().filter(|saved| is_repeated(saved)) {
+        for saved in due.into_iter().filter(|saved| is_repeated(saved)) {
             match quiet_command::run(&saved.command()) {
                 Ok(_) => {
                     follow_up.commands.insert(saved.line.clone());

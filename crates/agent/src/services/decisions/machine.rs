@@ -164,7 +164,7 @@ pub enum Action {
     Reject(Failure),
     /// Adds to the rejection what the rules intended, so that the next run holds these changes. An error is ignored.
     NoteIntents,
-    /// Stops the service if the revert removes its unit file, and with it the stop command.
+    /// Stops the service if it has not run before these files, or if the revert removes its unit file, and with it the stop command.
     StopIfNew,
     /// Has the service observed again after later actions of the run.
     Observe,

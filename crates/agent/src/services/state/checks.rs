@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::watch::DIR;
 use crate::services::decisions::outcome::Passed;
 use crate::services::decisions::spec::Spec;
 use dsau_transfer::state::Store;
@@ -16,9 +17,12 @@ const FILE: &str = "checks";
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct AcceptedChecks {
-    /// For `cfagent --undo`, which reads no policy.
+    /// The paths of the files that it runs with. A new rule may name others, and `cfagent --undo` reads no policy.
     #[serde(default)]
     pub watch: Vec<PathBuf>,
+    /// The rule has kept it stopped.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stopped: bool,
     validate: Vec<String>,
     health: Vec<String>,
     timeout: Duration,
@@ -30,6 +34,11 @@ impl AcceptedChecks {
     /// `None` if they are unknown: the file is missing or damaged.
     pub fn read(dir: &Path) -> Option<AcceptedChecks> {
         Store::peek(&dir.join(FILE)).ok().flatten()
+    }
+
+    /// Those of the service with this key.
+    pub fn of_service(state: &Path, key: &str) -> Option<AcceptedChecks> {
+        AcceptedChecks::read(&state.join(DIR).join(key))
     }
 
     /// The spec for the old files: with these checks, and the longer of each time limit.
@@ -50,6 +59,7 @@ impl AcceptedChecks {
         let old = AcceptedChecks::read(dir);
         let mut new = AcceptedChecks {
             watch: spec.watch.clone(),
+            is_stopped: !spec.running,
             validate: spec.validate.clone(),
             health: spec.health.clone(),
             timeout: spec.timeout,

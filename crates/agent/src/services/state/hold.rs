@@ -112,6 +112,11 @@ impl Watches {
         is_held
     }
 
+    /// Announces a change that no run asks for while the other changes are held.
+    pub fn note_consequence(&mut self, path: &Path) {
+        self.stated.entry(key_of_path(path)).or_default().is_consequence = true;
+    }
+
     /// Announces a change below a new directory. If it is not among the rejected ones, the directory is not held, so that the
     /// change is made at its place in the action sequence.
     pub fn announce_below(&mut self, dir: &Path, path: &Path, intent: Intent<'_>) {

@@ -70,6 +70,8 @@ impl Intent<'_> {
 pub struct Stated {
     pub intents: BTreeSet<String>,
     pub promises: BTreeSet<PromiseId>,
+    /// It changes only because another path has.
+    pub is_consequence: bool,
 }
 
 /// Changes that were reverted.
@@ -122,7 +124,7 @@ impl Rejection {
                 Some(own) => {
                     let intents = self.intents.entry(path.clone()).or_default();
                     intents.extend(own.intents.iter().cloned());
-                    own.promises.iter().all(|promise| is_triggered(*promise))
+                    own.is_consequence || own.promises.iter().all(|promise| is_triggered(*promise))
                 }
                 // A new parent directory, or the content of a removed one.
                 None => {

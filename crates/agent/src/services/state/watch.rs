@@ -38,6 +38,9 @@ pub struct Record {
     #[serde(default)]
     pub is_reload_enough: bool,
     pub rejection: Option<Rejection>,
+    /// It was stopped and disabled when a rule first tried to run it. Its previous files were never meant to be loaded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_off: bool,
 }
 
 /// Who accepts or reverts the changes.
@@ -81,6 +84,8 @@ pub struct Watch {
     pub aborted_by: Option<String>,
     /// When the watching began, on the monotonic clock.
     pub since: Duration,
+    /// This run has tried to load new files.
+    pub has_tried: bool,
     pub(super) hold: Hold,
 }
 
@@ -156,6 +161,7 @@ impl Watch {
             observed: None,
             aborted_by: None,
             since: monotonic_now(),
+            has_tried: false,
             hold: Hold::default(),
         };
         watch.read();
@@ -222,9 +228,10 @@ impl Watch {
                 write(self.journal.dir(), &|record| record.clone_from(new))
             };
         }
-        if (new.owed, new.is_reload_enough) != (before.owed, before.is_reload_enough) {
+        let shared = |record: &Record| (record.owed, record.is_reload_enough, record.was_off);
+        if shared(new) != shared(&before) {
             write(self.journal.dir(), &|record| {
-                (record.owed, record.is_reload_enough) = (new.owed, new.is_reload_enough)
+                (record.owed, record.is_reload_enough, record.was_off) = shared(new)
             })?;
         }
         if let Owner::Method(dir) = &self.owner
@@ -353,6 +360,14 @@ impl Watch {
 impl Watches {
     pub fn note_action(&mut self) {
         self.last_action = monotonic_now();
+    }
+
+    /// Whether a service has yet to accept a change of this path.
+    pub fn may_revert(&self, path: &Path) -> bool {
+        self.by_key.values().any(|watch| {
+            let is_inherited = watch.inherited == Inherited::Journal && watch.journal.scope().contains(path);
+            is_inherited || watch.journal.has_touched_path(path)
+        })
     }
 
     /// Ends the watching, and releases the locks.

@@ -11,6 +11,7 @@ use crate::actions::copy::context::{CopyContext, is_as_released, missing};
 use crate::actions::copy::held;
 use crate::actions::copy::options::Compare;
 use crate::actions::copy::preview;
+use crate::actions::copy::rewritten;
 use crate::actions::copy::source::items::Item;
 use crate::actions::copy::type_change;
 use crate::changes::At;
@@ -94,12 +95,7 @@ pub fn decide(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> io:
         {
             Ok(None)
         }
-        Some(meta)
-            if !meta.is_file()
-                || copy.options.differs(compare, &item.entry, &meta, || {
-                    old_digest(copy, rel, (&dir, name), &meta)
-                })? =>
-        {
+        Some(meta) if !meta.is_file() || is_outdated(run, copy, item, compare, (&dir, name), &meta)? => {
             fetch(run, copy, item, Some(meta))
         }
         Some(meta) => {
@@ -126,6 +122,19 @@ pub fn decide(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> io:
             Ok(None)
         }
     }
+}
+
+/// Whether a plain file of the destination has to be replaced.
+fn is_outdated(
+    run: &mut Run<'_>,
+    copy: &CopyContext<'_>,
+    item: &Item<'_>,
+    compare: Compare,
+    place: (&Dir, &BStr),
+    meta: &Meta,
+) -> io::Result<bool> {
+    let digest = || old_digest(copy, item.rel, place, meta);
+    Ok(copy.options.differs(compare, &item.entry, meta, digest)? && !rewritten::is_spared(run, copy, item, digest)?)
 }
 
 /// The digest of a file of the destination; none for one that a dry run has planned without reading it.
@@ -163,7 +172,11 @@ fn fetch(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, old: Option
     if !is_update {
         copy.note_created(item);
     }
-    if let Some(old) = old.filter(|_| item.is_member() && !is_as_released(run, &path)) {
+    if let Some(old) = old
+        && item.is_member()
+        && !is_as_released(run, &path)
+        && run.effects.state.rewrites.known.get(&path).is_none()
+    {
         run.effects
             .report
             .downloads

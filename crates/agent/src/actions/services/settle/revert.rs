@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::Promise;
+use super::{Progress, Promise};
 use crate::actions::services::{report, sharing};
 use crate::actions::{shellcommands, users};
-use crate::changes::undo::ObjectState;
+use crate::changes::undo::{ObjectState, Renewal};
 use crate::commands::owed;
 use crate::reporting::event::ChangeKind;
 use crate::services::machine::{Assessment, Reverted};
@@ -58,6 +58,7 @@ impl Promise<'_, '_> {
     }
 
     pub(super) fn reject(&mut self, failure: Failure) {
+        self.progress = Progress::Rejected;
         let spared = users::managed_files(self.run, &self.watch.journal);
         let _ = self
             .watch
@@ -69,12 +70,11 @@ impl Promise<'_, '_> {
         let is_stoppable = manager
             .status()
             .is_ok_and(|status| !status.stopped && !status.is_clustered);
-        let Some(file) = manager
-            .unit_file()
-            .filter(|file| is_stoppable && self.changed.contains(file))
-        else {
+        let changed_unit = manager.unit_file().filter(|file| self.changed.contains(file));
+        if !is_stoppable || changed_unit.is_none() && !self.watch.record.was_off {
             return;
-        };
+        }
+
         let changes = self.watch.journal.net_changes(&Default::default()).unwrap_or_default();
         let is_new = |file: &Path| {
             let mut changes = changes.iter();
@@ -82,7 +82,7 @@ impl Promise<'_, '_> {
                 && !self.spec.has_other_unit_file(self.run.query.paths, file)
         };
         // After a failure, the step that follows the revert tries again.
-        if is_new(&file)
+        if (self.watch.record.was_off || changed_unit.as_deref().is_some_and(is_new))
             && manager
                 .perform(Step::Stop)
                 .and(manager.stop_companions(&is_new))
@@ -146,12 +146,16 @@ impl Promise<'_, '_> {
     }
 
     pub(super) fn revert(&mut self, level: Level) -> io::Result<Reverted> {
+        self.progress = self.progress.max(Progress::Reverted);
         let name = &self.spec.name;
+        let is_resumed = self.watch.inherited == Inherited::Journal;
         let spared = users::managed_files(self.run, &self.watch.journal);
         self.run.effects.drain_before_revert(&self.changed);
         let undo = self.run.effects.undo();
         undo.set_secrets(self.run.effects.report.redaction.files().clone());
+        undo.set_renewal(shellcommands::renewal(self.run, &self.changed, is_resumed));
         let reverted = self.watch.journal.revert(&undo, &spared);
+        undo.set_renewal(Renewal::default());
         undo.set_secrets(BTreeSet::new());
         let reverted = reverted?;
         let effects = &mut self.run.effects;
@@ -175,7 +179,7 @@ impl Promise<'_, '_> {
         let owed = sharing::owe_reverted(self.run, self.watch, &reverted.restored);
         let recorded = self.watch.spare_directories(&self.changed, &spared);
         self.attempt(owed.and(recorded));
-        shellcommands::repeat_triggered(self.run, &reverted.restored, self.watch.inherited == Inherited::Journal);
+        shellcommands::repeat_triggered(self.run, &reverted.restored, is_resumed);
         self.to_load = reverted.restored;
         Ok(Reverted {
             is_complete: reverted.failed.is_empty(),

@@ -1,0 +1,69 @@
+//! Leaves a file alone that a command or a service of the policy has rewritten, as long as its source is the same.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use super::context::CopyContext;
+use super::source::items::Item;
+use crate::records::ledger::short_digest;
+use crate::records::rewrites::Version;
+use crate::{Job, Run};
+use dsau_transfer::state::key_of;
+
+/// For a file that differs from its source. `own_digest` gives the digest of that file.
+pub(super) fn is_spared(
+    run: &mut Run<'_>,
+    copy: &CopyContext<'_>,
+    item: &Item<'_>,
+    own_digest: impl FnOnce() -> io::Result<Option<[u8; 32]>>,
+) -> io::Result<bool> {
+    let rewrites = &run.effects.state.rewrites;
+    if rewrites.known.is_empty() {
+        return Ok(false);
+    }
+
+    let path = copy.target_path(item.rel);
+    let Some(rewrite) = rewrites.known.get(&path) else {
+        return Ok(false);
+    };
+    if !rewrite.is_expected || rewrites.due.contains(&path) || !run.has_writer(&rewrite.writer) {
+        return Ok(false);
+    }
+
+    let Some((delivered, rewritten)) = item.entry.digest.zip(own_digest()?) else {
+        return Ok(false);
+    };
+    let is_spared = rewrite.has(&Version {
+        delivered: short_digest(&delivered),
+        rewritten: short_digest(&rewritten),
+    });
+    if is_spared {
+        run.effects.state.rewrites.spared.push(path);
+    }
+    Ok(is_spared)
+}
+
+/// After a copy: finds the spared files whose command its changes trigger. That must get them as they are on a fresh host, so the
+/// copy has to be repeated if there are any.
+pub(super) fn release(run: &mut Run<'_>, job: &Job, has_repaired: bool) -> bool {
+    let spared = std::mem::take(&mut run.effects.state.rewrites.spared);
+    if spared.is_empty() {
+        return false;
+    }
+
+    let mut classes = BTreeSet::from_iter(run.effects.state.triggers.of_files.iter().map(|class| key_of(class)));
+    if has_repaired {
+        classes.extend(run.query.class_list(job, "define").iter().map(|class| key_of(class)));
+    }
+
+    let state = &mut run.effects.state;
+    let mut has_due = false;
+    for path in spared {
+        let rewrite = state.rewrites.known.get(&path);
+        if rewrite.is_some_and(|rewrite| !rewrite.triggers.is_disjoint(&classes)) {
+            state.services.note_consequence(&path);
+            has_due |= state.rewrites.due.insert(path);
+        }
+    }
+    has_due
+}

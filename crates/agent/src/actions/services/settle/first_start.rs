@@ -1,0 +1,42 @@
+//! A service that no rule has run yet stays off if it rejects its first files. Those that it had before are often the defaults of its
+//! package, which nobody has meant to load: Debian's `nftables.conf` flushes the tables of all other programs.
+
+use std::io;
+
+use super::{Progress, Promise};
+use crate::services::{self, AcceptedChecks, Inherited, Spec, Status};
+
+impl Promise<'_, '_> {
+    fn status(&self) -> Option<Status> {
+        services::manager_of(self.spec, self.run.query.paths).status().ok()
+    }
+
+    /// Before new files are tried. After a first attempt, or an interrupted run, its state may be the result of that.
+    pub(super) fn note_first_start(&mut self) -> io::Result<()> {
+        let has_tried = std::mem::replace(&mut self.watch.has_tried, true);
+        let is_known = self.watch.record.was_off && (has_tried || self.watch.inherited == Inherited::Journal);
+        if self.run.effects.dry || is_known {
+            return Ok(());
+        }
+
+        let has_run = AcceptedChecks::read(self.watch.journal.dir()).is_some_and(|checks| !checks.is_stopped);
+        let is_off = |status: Status| status.stopped && status.enabled == Some(false) && !status.is_clustered;
+        let was_off = self.spec.running && !has_run && self.status().is_some_and(is_off);
+        self.watch.update(|record| record.was_off = was_off)
+    }
+
+    /// Changes the spec for the previous files of such a service. One that somebody has started since is left running.
+    pub(super) fn keep_off(&self, spec: &mut Spec) {
+        if !self.watch.record.was_off || self.progress == Progress::Loading {
+            return;
+        }
+
+        if self.progress == Progress::Rejected {
+            spec.running = false;
+            spec.enabled = false;
+        } else if let Some(status) = self.status().filter(|status| status.stopped) {
+            spec.running = false;
+            spec.enabled = status.enabled == Some(true);
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! A restored file has its old time, unless a command builds something from it. Such a command may go by times, as make(1) does, and
+//! would keep what it has built from the newer file.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use super::Undo;
+use dsau_base::sys::clock;
+
+const SECOND: i128 = 1_000_000_000;
+
+/// The files that are restored with a new time.
+#[derive(Debug, Default)]
+pub struct Renewal {
+    paths: BTreeSet<PathBuf>,
+    /// Nanoseconds since the epoch.
+    time: i128,
+}
+
+impl Renewal {
+    /// `built` is the end of the last build, in nanoseconds since the epoch. Some programs and file systems compare only seconds, so
+    /// this waits for the next one if necessary.
+    pub fn after(built: i128, paths: BTreeSet<PathBuf>) -> Renewal {
+        let next_second = (built / SECOND + 1) * SECOND;
+        let rest = next_second - clock::now();
+        if !paths.is_empty() && rest <= SECOND {
+            std::thread::sleep(Duration::from_nanos(u64::try_from(rest).unwrap_or_default()));
+            clock::wait_for_tick_after(next_second - 1);
+        }
+
+        // What is built next gets its time from the same clock, and so is not older.
+        let time = clock::last_tick();
+        Renewal { paths, time }
+    }
+}
+
+impl Undo {
+    /// It holds for the files that are restored from now on.
+    pub fn set_renewal(&self, renewal: Renewal) {
+        self.0.borrow_mut().renewal = renewal;
+    }
+
+    /// The time that a restored file gets in the place of its `old` one.
+    pub(super) fn restored_time(&self, path: &Path, old: i128) -> i128 {
+        let renewal = &self.0.borrow().renewal;
+        if renewal.paths.contains(path) {
+            renewal.time
+        } else {
+            old
+        }
+    }
+}

@@ -1,0 +1,241 @@
+//! Copied files that a command or a service of the policy changes afterwards, as `npm install` does with its lock file. To repair such a
+//! file would start its writer again, in every run. So the host remembers which content was made from which copy.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use bstr::ByteVec;
+use serde::{Deserialize, Serialize};
+
+use crate::records::ledger::short_digest;
+use crate::records::leftovers::Leftover;
+use dsau_transfer::fsx::{Digests, Place};
+use dsau_transfer::state::{Store, key_of};
+
+/// In the state directory. Unlike the ledger, a withdrawal does not restore it: it has the earlier versions too.
+const FILE: &str = "rewrites";
+const MAX_FILES: usize = 20_000;
+/// Of one file. Reverts bring earlier ones back.
+const MAX_VERSIONS: usize = 12;
+/// The files of one writer that its line names.
+const NAMED_FILES: usize = 3;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Writer {
+    Command {
+        program: String,
+        /// The escaped command line, as its rule has it.
+        written: String,
+    },
+    /// With its key.
+    Service(String),
+}
+
+/// Both are digests as in the ledger.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Version {
+    /// What the copy has provided.
+    pub delivered: String,
+    /// What the writer has made of that.
+    pub rewritten: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Rewrite {
+    pub writer: Writer,
+    /// The escaped classes that trigger the command.
+    pub triggers: BTreeSet<String>,
+    /// The newest first.
+    versions: Vec<Version>,
+    /// A repair would only be rewritten again, so copies leave these versions alone.
+    pub is_expected: bool,
+    is_dismissed: bool,
+}
+
+/// By the escaped path.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Rewrites(BTreeMap<String, Rewrite>);
+
+/// The rewritten files as they are before a command or a service runs, by their paths.
+#[derive(Debug, Default)]
+pub struct Origins(BTreeMap<PathBuf, Version>);
+
+impl fmt::Display for Writer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Writer::Command { program, .. } => write!(f, "the command {program}"),
+            Writer::Service(key) => write!(f, "service {key}"),
+        }
+    }
+}
+
+fn key(path: &Path) -> String {
+    key_of(path.as_os_str().as_bytes())
+}
+
+fn path_of(key: &str) -> PathBuf {
+    Vec::unescape_bytes(key).into_path_buf_lossy()
+}
+
+/// `None` unless the path has a regular file that can be read.
+pub fn digest_now(path: &Path, digests: &Digests) -> Option<String> {
+    let place = Place::of(path).ok()?;
+    let meta = place.look().ok()?.filter(|meta| meta.is_file())?;
+    let digested = digests.of(&place.dir, place.name(), &meta, &mut || Ok(())).ok()?;
+    Some(short_digest(&digested.digest))
+}
+
+impl Rewrite {
+    pub fn new(writer: Writer, triggers: BTreeSet<String>, is_expected: bool) -> Rewrite {
+        Rewrite {
+            writer,
+            triggers,
+            versions: Vec::new(),
+            is_expected,
+            is_dismissed: false,
+        }
+    }
+
+    pub fn has(&self, version: &Version) -> bool {
+        self.versions.contains(version)
+    }
+
+    fn add(&mut self, version: Version) {
+        self.versions.retain(|known| *known != version);
+        self.versions.insert(0, version);
+        self.versions.truncate(MAX_VERSIONS);
+    }
+
+    fn version_at(&self, path: &Path, digests: &Digests) -> Option<&Version> {
+        let found = digest_now(path, digests)?;
+        self.versions.iter().find(|version| version.rewritten == found)
+    }
+}
+
+impl Origins {
+    pub fn has(&self, path: &Path) -> bool {
+        self.0.contains_key(path)
+    }
+}
+
+impl Rewrites {
+    /// A damaged record reads as empty: the files are then repaired and found again.
+    pub fn read(state: &Path) -> Rewrites {
+        Store::peek(&state.join(FILE)).ok().flatten().unwrap_or_default()
+    }
+
+    pub fn save(&self, state: &Path) -> io::Result<()> {
+        Store::open(state)?.put(FILE, self)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn get(&self, path: &Path) -> Option<&Rewrite> {
+        self.0.get(&key(path))
+    }
+
+    /// Records that a copy was rewritten. The second time is no accident, whoever the writer is.
+    pub fn note(&mut self, path: &Path, mut rewrite: Rewrite, version: Version) {
+        if let Some(earlier) = self.0.remove(&key(path)) {
+            rewrite.is_expected = true;
+            rewrite.is_dismissed = earlier.is_dismissed;
+            rewrite.versions = earlier.versions;
+        } else if self.0.len() >= MAX_FILES {
+            return;
+        }
+        rewrite.add(version);
+        self.0.insert(key(path), rewrite);
+    }
+
+    /// To be called before something runs that may rewrite the files again.
+    pub fn origins(&self, digests: &Digests, is_wanted: impl Fn(&Path) -> bool) -> Origins {
+        let mut origins = Origins::default();
+        for (key, rewrite) in &self.0 {
+            let path = path_of(key);
+            if is_wanted(&path)
+                && let Some(version) = rewrite.version_at(&path, digests)
+            {
+                origins.0.insert(path, version.clone());
+            }
+        }
+        origins
+    }
+
+    /// To be called after that. Returns whether a file has a new version.
+    pub fn follow(&mut self, origins: &Origins, digests: &Digests) -> bool {
+        let mut has_changed = false;
+        for (path, before) in &origins.0 {
+            if let Some(rewritten) = digest_now(path, digests)
+                && rewritten != before.rewritten
+                && let Some(rewrite) = self.0.get_mut(&key(path))
+            {
+                let delivered = before.delivered.clone();
+                rewrite.add(Version { delivered, rewritten });
+                has_changed = true;
+            }
+        }
+        has_changed
+    }
+
+    /// Forgets the files that no longer have a rewritten version. Returns whether there were any.
+    pub fn prune(&mut self, digests: &Digests) -> bool {
+        let count = self.0.len();
+        self.0
+            .retain(|key, rewrite| rewrite.version_at(&path_of(key), digests).is_some());
+        self.0.len() < count
+    }
+
+    /// One line for each writer. It is new if one of its files is among the `new` ones.
+    pub fn leftovers(&self, new: &BTreeSet<PathBuf>) -> Vec<Leftover> {
+        let mut by_writer = BTreeMap::<&Writer, Vec<&str>>::new();
+        for (key, rewrite) in self.0.iter().filter(|(_, rewrite)| !rewrite.is_dismissed) {
+            by_writer.entry(&rewrite.writer).or_default().push(key);
+        }
+
+        let line = |(writer, mut files): (&Writer, Vec<&str>)| {
+            let is_old = |key: &&str| !new.contains(&path_of(key));
+            let is_new = !files.iter().all(is_old);
+            files.sort_by_key(is_old);
+
+            let named = files[..files.len().min(NAMED_FILES)].join(", ");
+            let text = match files.len().saturating_sub(NAMED_FILES) {
+                0 => format!("rewritten by {writer}: {named}"),
+                more => format!("rewritten by {writer}: {named} and {more} more"),
+            };
+            Leftover::other(text, is_new)
+        };
+        by_writer.into_iter().map(line).collect()
+    }
+}
+
+/// Runs commands or services outside of a phase, and records what they make of the files that they are known to rewrite.
+pub fn following<T>(state: &Path, work: impl FnOnce() -> T) -> T {
+    let mut rewrites = Rewrites::read(state);
+    let digests = Digests::default();
+    let origins = rewrites.origins(&digests, |_| true);
+
+    let result = work();
+    if rewrites.follow(&origins, &digests) {
+        // Without the record, the next run repairs the files once.
+        let _ = rewrites.save(state);
+    }
+    result
+}
+
+/// Stops listing the rewritten files. Copies still leave them alone.
+pub fn dismiss(state: &Path) -> io::Result<()> {
+    let mut rewrites = Rewrites::read(state);
+    if rewrites.is_empty() {
+        return Ok(());
+    }
+    for rewrite in rewrites.0.values_mut() {
+        rewrite.is_dismissed = true;
+    }
+    rewrites.save(state)
+}

@@ -1,0 +1,110 @@
+//! What the revert of one generation asks of its services and commands. A service that has rejected the generation has restored its own
+//! files, has had their commands repeated, and has loaded them. None of that is done a second time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use super::goals::Goal;
+use super::record::{Record, SavedCommand, classes_of};
+use crate::changes::undo::{NetChange, Scope, Verdict};
+use crate::services::{Change, Watch};
+use dsau_base::sys::Paths;
+
+#[derive(Default)]
+pub(super) struct Loads {
+    /// What each service has to load, by its key.
+    pub services: BTreeMap<String, Change>,
+    /// The same for those that have done so, in case that a command of the earlier policy changes what they depend on.
+    pub recovered: BTreeMap<String, Change>,
+    /// The lines of the commands that have run with the restored files.
+    pub repeated: BTreeSet<Vec<u8>>,
+}
+
+/// Whether a service works with the files that it has restored.
+fn has_recovered(paths: &Paths, key: &str) -> bool {
+    let watch = Watch::open(&paths.state(), key, Scope::Below(Vec::new()));
+    let rejection = watch.record.rejection.as_ref();
+    rejection.is_some_and(|rejection| !rejection.is_doubtful) && !watch.has_changes()
+}
+
+/// What reverting these changes means for a service. One that was reloaded may have any version of the files.
+fn change_for(paths: &Paths, goal: &Goal, changes: &[&NetChange]) -> Option<Change> {
+    let service = &goal.service;
+    let all = changes.iter().map(|change| change.path()).collect();
+    if service.spec.has_unit_file(paths, &all) {
+        return Some(Change::Unit);
+    }
+
+    let scope = service.spec.scope(paths);
+    let may_be_loaded =
+        |change: &&NetChange| service.before.is_some() || !matches!(change.verdict(), Ok(Verdict::Already));
+    changes
+        .iter()
+        .filter(|change| scope.contains(&change.path()))
+        .any(may_be_loaded)
+        .then_some(Change::Files)
+}
+
+/// The classes that the changes of these paths have defined, by their names or through `define=`.
+fn classes_defined_by(record: &Record, changes: &[&NetChange]) -> BTreeSet<String> {
+    let paths = BTreeSet::<PathBuf>::from_iter(changes.iter().map(|change| change.path()));
+    let mut classes = classes_of(&paths);
+    for (class, files) in &record.sources {
+        if !files.is_disjoint(&paths) {
+            classes.insert(class.clone());
+        }
+    }
+    classes
+}
+
+impl Loads {
+    pub fn of(paths: &Paths, goals: &BTreeMap<String, Goal>, record: &Record, changes: &[NetChange]) -> Loads {
+        let all = Vec::from_iter(changes);
+        let mut loads = Loads::default();
+        for (key, goal) in goals {
+            if let Some(change) = change_for(paths, goal, &all) {
+                loads.services.insert(key.clone(), change);
+            }
+        }
+
+        let recovered = Vec::from_iter(goals.iter().filter(|(key, _)| has_recovered(paths, key)));
+        if recovered.is_empty() {
+            return loads;
+        }
+
+        let (void, effective): (Vec<_>, Vec<_>) = all.into_iter().partition(|change| change.is_void());
+        if !loads.find_repeated(record, &void, &effective) {
+            return loads;
+        }
+        for (key, goal) in recovered {
+            if change_for(paths, goal, &effective).is_none() {
+                loads.recovered.extend(loads.services.remove_entry(key));
+            }
+        }
+        loads
+    }
+
+    /// Returns false if a command must still run for a file that a service has restored. The service has to load its result.
+    fn find_repeated(&mut self, record: &Record, void: &[&NetChange], effective: &[&NetChange]) -> bool {
+        let of_void = classes_defined_by(record, void);
+        let of_effective = classes_defined_by(record, effective);
+        let mut is_complete = true;
+        let mut has_due = false;
+
+        for command in &record.commands {
+            // A class without files comes from an earlier command.
+            let follows_due = has_due && !command.is_triggered(&of_void);
+            if is_repeated(record, command) && !command.is_triggered(&of_effective) && !follows_due {
+                self.repeated.insert(command.line.clone());
+            } else {
+                has_due = true;
+                is_complete &= !command.is_triggered(&of_void);
+            }
+        }
+        is_complete
+    }
+}
+
+fn is_repeated(record: &Record, command: &SavedCommand) -> bool {
+    record.repeated.contains(&command.line)
+}

@@ -1,0 +1,212 @@
+//! Notices when a command or a service changes a file that a copy has provided; see [`crate::records::rewrites`].
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use bstr::BString;
+
+use super::Run;
+use crate::changes::undo::Scope;
+use crate::records::rewrites::{Origins, Rewrite, Rewrites, Version, Writer, digest_now};
+use crate::reporting::event::program_of;
+use crate::reporting::report::Level;
+use crate::rules::promise::Job;
+use crate::services::Spec;
+use dsau_base::sys::clock;
+use dsau_policy::{Section, canonify};
+use dsau_transfer::state::key_of;
+
+/// The rewritten files during the main phase of the host's own policy. Other phases know of none.
+#[derive(Debug, Default)]
+pub(crate) struct RewriteState {
+    pub known: Rewrites,
+    is_active: bool,
+    /// Those that this run has found.
+    pub new: BTreeSet<PathBuf>,
+    /// Those that the current copy has left alone.
+    pub spared: Vec<PathBuf>,
+    /// Those that copies restore all the same, because their command is about to run again.
+    pub due: BTreeSet<PathBuf>,
+}
+
+/// The moment before a command or a service runs.
+pub(crate) struct BeforeStep {
+    /// By the clock of the file systems.
+    time: i128,
+    origins: Origins,
+}
+
+fn has_changed_since(path: &Path, time: i128) -> bool {
+    path.symlink_metadata()
+        .is_ok_and(|meta| i128::from(meta.ctime()) * 1_000_000_000 + i128::from(meta.ctime_nsec()) >= time)
+}
+
+impl Run<'_> {
+    /// At the beginning of the main phase.
+    pub(crate) fn read_rewrites(&mut self) {
+        if self.query.options.applies_revision() {
+            let state = &mut self.effects.state;
+            state.rewrites.known = Rewrites::read(&self.query.paths.state());
+            state.rewrites.is_active = !self.effects.dry && state.writable_store().is_some();
+        }
+    }
+
+    /// At its end.
+    pub(crate) fn prune_rewrites(&mut self) {
+        let state = &mut self.effects.state;
+        if state.rewrites.is_active && !state.rewrites.known.is_empty() {
+            let digests = state.digests();
+            if state.rewrites.known.prune(&digests) {
+                self.save_rewrites();
+            }
+        }
+    }
+
+    /// Whether the policy still has the rule of a writer.
+    pub(crate) fn has_writer(&self, writer: &Writer) -> bool {
+        match writer {
+            Writer::Service(key) => self.effects.state.services.by_key.contains_key(key),
+            Writer::Command { written, .. } => {
+                let rules = self.query.rules(Section::ShellCommands);
+                rules.iter().any(|rule| key_of(&rule.promiser) == *written)
+            }
+        }
+    }
+
+    /// `is_reached` says which of the known files the step may rewrite again.
+    pub(crate) fn before_step(&mut self, is_reached: impl Fn(&Path) -> bool) -> BeforeStep {
+        let state = &mut self.effects.state;
+        let mut origins = Origins::default();
+        if state.rewrites.is_active && !state.rewrites.known.is_empty() {
+            let digests = state.digests();
+            origins = state.rewrites.known.origins(&digests, is_reached);
+        }
+        BeforeStep {
+            time: clock::last_tick(),
+            origins,
+        }
+    }
+
+    /// After any step: records what it has made of the files that were rewritten before.
+    pub(crate) fn follow_rewrites(&mut self, before: &BeforeStep) {
+        let state = &mut self.effects.state;
+        if state.rewrites.is_active && !state.rewrites.known.is_empty() {
+            let digests = state.digests();
+            if state.rewrites.known.follow(&before.origins, &digests) {
+                state.trial.note_rewrite();
+                self.save_rewrites();
+            }
+        }
+    }
+
+    /// After a command that these classes have triggered, or none.
+    pub(crate) fn note_command_rewrites(&mut self, before: &BeforeStep, job: &Job, triggers: &[BString]) {
+        self.follow_rewrites(before);
+
+        let stems = Vec::from_iter(triggers.iter().filter_map(|class| class.strip_suffix(b"_changed")));
+        let may_trigger = |path: &Path| {
+            let name = canonify(&path.as_os_str().as_encoded_bytes()[1..]);
+            stems.iter().any(|stem| name.starts_with(stem))
+        };
+        let found = self.find_rewritten(before, (!stems.is_empty()).then_some(&may_trigger));
+
+        let writer = Writer::Command {
+            program: program_of(&job.object.to_string()).into(),
+            written: key_of(&job.rule.promiser),
+        };
+        let has_test = job.rule.attrs.get("unless").is_some();
+        for (path, version) in &found {
+            let is_trigger = self
+                .query
+                .changed_classes(path)
+                .iter()
+                .any(|class| triggers.contains(class));
+            let triggers = triggers.iter().map(|class| key_of(class)).collect();
+            let rewrite = Rewrite::new(writer.clone(), triggers, is_trigger && !has_test);
+            self.effects.state.rewrites.known.note(path, rewrite, version.clone());
+        }
+        self.report_rewritten(&writer, found);
+    }
+
+    /// After a service has loaded the files in a scope.
+    pub(crate) fn note_service_rewrites(&mut self, before: &BeforeStep, spec: &Spec, scope: &Scope) {
+        let is_watched = |path: &Path| spec.watch.iter().any(|top| path.starts_with(top));
+        let found = self.find_rewritten(before, Some(&is_watched));
+
+        let writer = Writer::Service(spec.key().into());
+        for (path, version) in &found {
+            let rewrite = Rewrite::new(writer.clone(), BTreeSet::new(), scope.contains(path));
+            self.effects.state.rewrites.known.note(path, rewrite, version.clone());
+        }
+        self.report_rewritten(&writer, found);
+    }
+
+    /// The copies that a step has changed, among those that this run has installed, and those that are `related` to the step.
+    fn find_rewritten(
+        &mut self,
+        before: &BeforeStep,
+        related: Option<&dyn Fn(&Path) -> bool>,
+    ) -> Vec<(PathBuf, Version)> {
+        let state = &self.effects.state;
+        if !state.rewrites.is_active || state.trial.revision().is_none() {
+            return Vec::new();
+        }
+
+        let mut paths = BTreeSet::from_iter(self.effects.conflicts.copied_files().map(PathBuf::from));
+        if let Some(is_related) = related {
+            let copies = self
+                .effects
+                .ledger
+                .select(|path, entry| !entry.is_dir && is_related(path));
+            paths.extend(copies.into_iter().flatten().map(|(path, _)| path));
+        }
+        paths.retain(|path| has_changed_since(path, before.time) && !before.origins.has(path));
+
+        let mut found = Vec::new();
+        for path in paths {
+            if let Some(delivered) = self.delivered_digest(&path)
+                && let Some(rewritten) = digest_now(&path, &self.effects.state.digests())
+                && rewritten != delivered
+            {
+                found.push((path, Version { delivered, rewritten }));
+            }
+        }
+        found
+    }
+
+    /// The digest of a copy that this run has installed or found in order. In doubt there is none, because a wrong one would keep
+    /// an old file in place.
+    fn delivered_digest(&self, path: &Path) -> Option<String> {
+        let entry = self.effects.ledger.get(path).ok()??;
+        let observed = self.effects.ledger.observed.borrow();
+        let services = &self.effects.state.services;
+
+        let has_run = observed.providers.contains(&entry.provider) && observed.failed.is_empty();
+        let is_rejected = services.has_reverted_below(path) && !services.may_revert(path);
+        if !has_run || is_rejected || self.effects.conflicts.is_edited(path) {
+            return None;
+        }
+        entry.newest().map(String::from)
+    }
+
+    fn report_rewritten(&mut self, writer: &Writer, found: Vec<(PathBuf, Version)>) {
+        if found.is_empty() {
+            return;
+        }
+        for (path, _) in found {
+            let text = format_args!("{} was rewritten by {writer}", path.display());
+            self.effects.report.say(Level::Verbose, text);
+            self.effects.state.rewrites.new.insert(path);
+        }
+        self.effects.state.trial.note_rewrite();
+        self.save_rewrites();
+    }
+
+    fn save_rewrites(&mut self) {
+        if let Err(error) = self.effects.state.rewrites.known.save(&self.query.paths.state()) {
+            let text = format_args!("Cannot record the rewritten files: {error}");
+            self.effects.report.error(text);
+        }
+    }
+}
