@@ -53,7 +53,7 @@ pub(crate) struct DrainLimit {
     out: BTreeSet<usize>,
     /// Those of them that no call will bring back.
     absent: BTreeSet<usize>,
-    /// The services for which each host takes requests. A host that is out may still be the last one of another service.
+    /// The services for which a host still takes requests although it is out. It may be the last host of one of them.
     serving: BTreeMap<usize, BTreeSet<String>>,
 }
 
@@ -178,15 +178,19 @@ impl DrainLimit {
 
     /// Whether a drain of this service on a host leaves a service of several hosts without any. It may take the whole host out.
     pub fn is_needed_for(&self, host: usize, service: &str) -> bool {
-        let serves = |host: &&usize| self.serving.get(host).is_some_and(|own| own.contains(service));
+        let serves = |host: &&usize| self.serves(**host, service);
         let is_last_of = |pool: &BTreeSet<usize>| pool.len() > 1 && pool.iter().filter(serves).eq([&host]);
         self.is_last(host) || self.of_services.get(service).is_some_and(is_last_of)
     }
 
     /// Whether that holds for any service.
     pub fn is_needed(&self, host: usize) -> bool {
-        let mut own = self.serving.get(&host).into_iter().flatten();
-        self.is_last(host) || own.any(|service| self.is_needed_for(host, service))
+        let mut services = self.of_services.keys();
+        self.is_last(host) || services.any(|service| self.is_needed_for(host, service))
+    }
+
+    fn serves(&self, host: usize, service: &str) -> bool {
+        !self.out.contains(&host) || self.serving.get(&host).is_some_and(|own| own.contains(service))
     }
 
     /// Whether a host is the last one even after all others have been called.
