@@ -1,5 +1,6 @@
 //! `services:` with a start script, `validate=` on copy, and triggered commands. systemd is in tests/lab/services.rs.
 
+mod builds;
 mod checks;
 mod commands;
 mod draining;

@@ -10,7 +10,8 @@
 //! | `laws` | judging the step |
 //! | `search` | many histories side by side; shrinking |
 //!
-//! A failure prints a history. `DSAU_HISTORY='push:bad-download rollback' cargo test --test histories -- known` runs it alone.
+//! A failure prints a history. `DSAU_HISTORY='push:bad-download rollback' cargo test --test histories -- --nocapture known`
+//! runs it alone, and shows its steps.
 
 mod laws;
 mod namespace;
@@ -68,11 +69,10 @@ fn random_histories(seed: u64, count: usize, length: usize) -> Vec<Vec<Step>> {
 
 #[test]
 fn known_histories_keep_the_laws() {
-    let histories = match std::env::var("DSAU_HISTORY") {
-        Ok(histories) => Vec::from_iter(histories.split(',').map(step::parse)),
-        Err(_) => KNOWN.iter().copied().map(step::parse).collect(),
-    };
-    with_search(|search| search.each(&histories));
+    with_search(|search| match std::env::var("DSAU_HISTORY") {
+        Ok(history) => search.show(&step::parse(&history)),
+        Err(_) => search.each(&Vec::from_iter(KNOWN.iter().copied().map(step::parse))),
+    });
 }
 
 #[test]

@@ -66,21 +66,21 @@ fn last_steps(past: &Past) -> &'static [Step] {
 }
 
 /// Runs a history on a site of its own, without any snapshot.
-fn replay(history: &[Step]) -> Vec<Violation> {
+fn replay(history: &[Step], transcript: &mut String) -> Vec<Violation> {
     let mut world = World::new();
-    let mut transcript = String::new();
     let mut violations = walk(&mut world, &[FIRST_PUSH], &mut String::new());
-    violations.extend(walk(&mut world, history, &mut transcript));
+    violations.extend(walk(&mut world, history, transcript));
 
     let last = last_steps(&world.past);
-    violations.extend(walk(&mut world, last, &mut transcript));
+    violations.extend(walk(&mut world, last, transcript));
     violations
 }
 
 /// Drops steps for as long as the history breaks the law in the same way.
 fn shrink(title: &str, fault: &mut Fault) {
     let details_of = |history: &[Step]| {
-        let violation = replay(history).into_iter().find(|violation| violation.title == title);
+        let violations = replay(history, &mut String::new());
+        let violation = violations.into_iter().find(|violation| violation.title == title);
         violation.map(|violation| violation.details)
     };
 
@@ -140,7 +140,17 @@ impl Search {
 
     /// Runs each history from its beginning.
     pub fn each(&self, histories: &[Vec<Step>]) {
-        side_by_side(histories.iter(), |history| self.note(history, replay(history)));
+        side_by_side(histories.iter(), |history| {
+            self.note(history, replay(history, &mut String::new()))
+        });
+    }
+
+    /// Runs one history, and prints what each step has done.
+    pub fn show(&self, history: &[Step]) {
+        let mut transcript = String::new();
+        let violations = replay(history, &mut transcript);
+        eprint!("{transcript}");
+        self.note(history, violations);
     }
 
     /// Runs every history of these steps up to a length. Histories that begin alike go on from a snapshot of the site.

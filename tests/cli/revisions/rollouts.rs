@@ -111,6 +111,24 @@ fn stopped_change_needs_consent() {
 }
 
 #[test]
+fn completed_rollout_is_no_longer_stopped() {
+    let site = Site::staged(3);
+    site.write(MOTD, "two");
+    site.hook(0, FAILS);
+    let rollout = ["--batch", "1", "127.0.0.2", "127.0.0.3"];
+    site.cfrun(&rollout).code(1);
+    // A host on which it has not failed proves nothing.
+    site.cfrun(&["--batch", "1", "127.0.0.3"]).success();
+    site.cfrun(&["127.0.0.4"])
+        .code(1)
+        .stderr(contains("whose rollout was stopped"));
+
+    site.cfrun(&rollout).success();
+    site.cfrun(&["127.0.0.4"]).success();
+    assert_eq!(site.motds(), ["two"; 3]);
+}
+
+#[test]
 fn stopped_change_is_found_by_its_lines() {
     let site = Site::staged(1);
     site.write(MOTD, "a {\n}\nb {\n}\n");

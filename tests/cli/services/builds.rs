@@ -1,0 +1,116 @@
+//! Commands and services that build from copied files, or rewrite them. `tests/histories` has these after longer histories.
+
+use std::os::unix::fs::MetadataExt;
+
+use super::revisions::{golden, staged};
+use super::withdrawal::{push_rules, withdraw};
+use super::*;
+
+/// The class that a change of this path below W defines.
+fn class_of(client: &Client, path: &str) -> String {
+    let path = client.w().join(path);
+    let mut classes = dsau::policy::changed_classes(path.as_os_str().as_encoded_bytes());
+    classes.next().unwrap().to_string()
+}
+
+fn mtime(client: &Client, path: &str) -> i64 {
+    fs::metadata(client.w().join(path)).unwrap().mtime()
+}
+
+fn leftovers(client: &Client) -> String {
+    client.run(&["--leftovers"]).out
+}
+
+#[test]
+fn only_a_withdrawn_source_gets_a_new_time() {
+    for is_undo in [false, true] {
+        let client = staged("");
+        let rules = format!(
+            "shellcommands: {}:: \"/bin/touch W/built\"",
+            class_of(&client, "etc/src")
+        );
+        golden(&client, "master_files/all/src/main", Some("old\n"));
+        assert_ran(&push_rules(&client, &rules), 0, "");
+        for path in ["etc/a.conf", "etc/src/main"] {
+            let file = fs::File::open(client.w().join(path)).unwrap();
+            file.set_modified(std::time::UNIX_EPOCH).unwrap();
+        }
+
+        golden(&client, "master_files/all/a.conf", Some("new\n"));
+        golden(&client, "master_files/all/src/main", Some("new\n"));
+        assert_ran(&push_rules(&client, &rules), 0, "");
+        let built = mtime(&client, "built");
+        if is_undo {
+            assert_ran(&client.run(&["--undo", "last"]), 0, "");
+            assert_eq!(mtime(&client, "etc/src/main"), 0);
+        } else {
+            withdraw(&client, &rules);
+            assert_ran(&run(&client), 0, "");
+            assert!(mtime(&client, "etc/src/main") > built);
+        }
+        assert_eq!(client.read("etc/src/main"), "old\n");
+        assert_eq!(mtime(&client, "etc/a.conf"), 0);
+    }
+}
+
+#[test]
+fn file_that_its_service_rewrites_is_left_alone() {
+    let client = staged("");
+    let script = SCRIPT.replace("cat etc/*", "echo own >>etc/a.conf; cat etc/*");
+    support::write_program(client.root().join("etc/init.d/app"), &script);
+    golden(&client, "master_files/all/a.conf", Some("new\n"));
+    assert_ran(&push_rules(&client, SERVICE), 0, "Reloaded");
+    assert_eq!(calls(&client), "reload");
+
+    assert_ran(&run(&client), 0, "");
+    assert_eq!(calls(&client), "");
+    assert_eq!(client.read("etc/a.conf"), "new\nown\n");
+    assert!(leftovers(&client).contains("rewritten by service app: W/etc/a.conf"));
+
+    // An edit by hand is still drift, and a new source still arrives.
+    client.file("etc/a.conf", "by hand\n", 0o644);
+    assert_ran(&run(&client), 0, "Reloaded");
+    assert_eq!(client.read("loaded"), "new\nown\n");
+    golden(&client, "master_files/all/a.conf", Some("newer\n"));
+    assert_ran(&push_rules(&client, SERVICE), 0, "Reloaded");
+    assert_eq!(client.read("loaded"), "newer\nown\n");
+
+    assert_ran(&client.run(&["--dismiss"]), 0, "");
+    assert!(!run(&client).out.contains("Reloaded"));
+    assert_eq!(leftovers(&client), "");
+}
+
+#[test]
+fn rewritten_file_is_repaired_once_its_command_is_gone() {
+    let client = staged("");
+    let class = class_of(&client, "etc/a.conf");
+    golden(&client, "master_files/all/a.conf", Some("new\n"));
+    let rules = format!("shellcommands: {class}:: \"/bin/echo own >>W/etc/a.conf\"");
+    assert_ran(&push_rules(&client, &rules), 0, "");
+    assert_ran(&run(&client), 0, "");
+    assert_eq!(client.read("etc/a.conf"), "new\nown\n");
+
+    assert_ran(&push_rules(&client, ""), 0, "");
+    assert_eq!(client.read("etc/a.conf"), "new\n");
+    assert_eq!(leftovers(&client), "");
+}
+
+#[test]
+fn dropped_source_of_a_local_copy_is_removed_or_listed() {
+    let client = staged("");
+    let rules =
+        "copy: W/etc/tree dest=W/tree recurse=inf purge=true type=checksum W/etc/named dest=W/named type=checksum";
+    for name in ["tree/kept", "tree/dropped", "named"] {
+        golden(&client, &format!("master_files/all/{name}"), Some("x\n"));
+    }
+    assert_ran(&push_rules(&client, rules), 0, "");
+    assert!(client.w().join("tree/dropped").exists());
+
+    for name in ["tree/dropped", "named"] {
+        golden(&client, &format!("master_files/all/{name}"), None);
+    }
+    assert_ran(&push_rules(&client, rules), 0, "");
+    assert!(!client.w().join("etc/tree/dropped").exists());
+    assert!(!client.w().join("tree/dropped").exists());
+    assert!(leftovers(&client).contains("left behind: W/etc/named: a local copy reads it"));
+}
