@@ -305,12 +305,11 @@ impl Connection<'_> {
     /// Answers the HELLO of a client that was recognized. `false` when a limit of connections is reached.
     fn welcome(&mut self, config: &Config, now: i64, id: u32, version: u16, features: u32) -> io::Result<bool> {
         let client = (self.peer.address, self.key.fingerprint());
-        if !grants(&config.multiple, &self.peer) && !self.slot.claim(client, self.context.timeouts.slot) {
-            let (text, why) = (
-                "it already has a connection from this host",
-                ConnectionRefusal::Repeated,
-            );
-            self.refuse(id, Refusal::request(Code::Refused, text, why.to_string()))?;
+        // The monitor of the package connects from the same address as a push to this node, and neither may shut out the other.
+        let is_exempt = grants(&config.multiple, &self.peer) || (self.session.is_monitor() && self.has_own_key());
+        if !is_exempt && !self.slot.claim(client, self.context.timeouts.slot) {
+            let why = ConnectionRefusal::Repeated.to_string();
+            self.refuse(id, Refusal::request(Code::Refused, wire::REPEATED_CONNECTION, why))?;
             return Ok(false);
         }
         if !self.slot.authenticate(config.max_connections) {

@@ -11,8 +11,8 @@ use super::exec;
 use dsau_transfer::fsx::Select;
 use dsau_transfer::keys::Machine;
 use dsau_transfer::wire::{
-    ByteRange, CHUNKS, Code, FEATURES, FLEET, FileRequest, Hello, MACHINES, OWNERS, PACKED, REPORTS, REVISIONS,
-    Request, RunningPolicy, VERSIONS,
+    ByteRange, CHUNKS, Code, FEATURES, FLEET, FileRequest, Hello, KEY_NOT_ACCEPTED, MACHINES, MONITOR, OWNERS, PACKED,
+    REPORTS, REVISIONS, Request, RunningPolicy, VERSIONS,
 };
 
 /// The largest difference between the clocks with DenyBadClocks, in seconds; see cfservd.conf(5).
@@ -30,6 +30,7 @@ enum SessionState {
 pub struct Session {
     state: SessionState,
     user: String,
+    is_monitor: bool,
     /// The features of HELLO and WELCOME that both sides have.
     features: u32,
 }
@@ -119,7 +120,7 @@ impl Refusal {
 
     /// Refuses the key of a client. Only the log has the reason.
     pub fn identity(log: impl Into<String>) -> Self {
-        Refusal::fatal(Code::Identity, "this host's key is not accepted", log)
+        Refusal::fatal(Code::Identity, KEY_NOT_ACCEPTED, log)
     }
 
     fn fatal(code: Code, text: impl Into<String>, log: impl Into<String>) -> Self {
@@ -135,6 +136,7 @@ impl Default for Session {
         Session {
             state: SessionState::Greeting,
             user: String::new(),
+            is_monitor: false,
             features: 0,
         }
     }
@@ -144,6 +146,11 @@ impl Session {
     /// The client's user; empty before HELLO is accepted.
     pub fn user(&self) -> &str {
         &self.user
+    }
+
+    /// Whether the client says that it is csync_mon(8).
+    pub(super) fn is_monitor(&self) -> bool {
+        self.is_monitor
     }
 
     /// Whether the client has the feature `fleet` (POLICY, RAN and BUSY in share/doc/protocol.md).
@@ -292,6 +299,7 @@ impl Session {
             ));
         }
         self.user = user.into_owned();
+        self.is_monitor = hello.program == MONITOR;
         Ok(version)
     }
 

@@ -71,7 +71,7 @@ impl Connection<'_> {
     }
 
     /// Members of the master's cluster share its key.
-    fn has_own_key(&self) -> bool {
+    pub(super) fn has_own_key(&self) -> bool {
         self.context.identity.public() == Some(self.key)
     }
 

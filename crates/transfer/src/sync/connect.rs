@@ -10,6 +10,7 @@ use super::session::{ConnectParams, unreachable};
 use super::{MasterAddress, Remote, tcp};
 use crate::fsx::SourceError;
 use crate::keys::{KeyStore, Location, NamedKey};
+use crate::wire::KEY_NOT_ACCEPTED;
 use dsau_base::sys::Paths;
 
 /// The addresses of a server, as the C library resolves them (nsswitch.conf, /etc/hosts).
@@ -69,10 +70,12 @@ pub fn connect(server: &str, options: &Options) -> Result<Remote, SourceError> {
     }
 }
 
-/// Checks that a server answers, with authentication on both sides. One that is too busy for a session does.
+/// Checks that a server answers. Each refusal is an answer, whether its cause is an access rule, a limit of connections or the key of
+/// this host. A server that presents another key than the trusted one fails the check.
 pub fn ping(server: &str, options: &Options) -> Result<(), SourceError> {
     match connect_once(server, options) {
-        Ok(_) | Err(SourceError::Busy(..)) => Ok(()),
+        Ok(_) | Err(SourceError::Busy(..) | SourceError::Refused(_)) => Ok(()),
+        Err(SourceError::Authentication(why)) if why.ends_with(KEY_NOT_ACCEPTED) => Ok(()),
         Err(error) => Err(error),
     }
 }

@@ -38,6 +38,12 @@ pub use frame::{put_data, put_entries, read_header};
 pub const VERSIONS: (u16, u16) = (1, 1);
 /// The TCP port, `cfengine` in services(5).
 pub const PORT: u16 = 5308;
+/// The program in the HELLO of csync_mon(8), which only checks that the server answers.
+pub const MONITOR: &str = "csync_mon";
+/// The text of the ERROR for a key that the server does not trust.
+pub const KEY_NOT_ACCEPTED: &str = "this host's key is not accepted";
+/// The text of the ERROR for a second connection of a client. The server sends it only after it has accepted the client's key.
+pub const REPEATED_CONNECTION: &str = "it already has a connection from this host";
 /// The largest payload of a client, in bytes.
 pub const MAX_REQUEST: usize = 64 * 1024;
 /// The largest payload of a server, in bytes.
