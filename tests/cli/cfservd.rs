@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use dsau::fsx::{Entry, Kind, Source, SourceError};
 use dsau::keys::KeyStore;
-use dsau::sync::{Listing, Options, Remote, connect};
+use dsau::sync::{Listing, Options, Remote, connect, ping};
 use support::PATIENCE;
 use support::Signal;
 use support::server::{Host, Master, SERVER, all, free_port, write_policy};
@@ -764,6 +764,57 @@ fn one_connection_per_address_unless_allowed() {
     // A new connection after the first one has ended is allowed.
     drop(held);
     assert!(master.connect(&client).is_ok());
+}
+
+#[test]
+fn trusting_a_known_key_writes_nothing() {
+    let host = Host::new(SERVER);
+    let trust = || host.store().trust("root", host.address, &host.key()).unwrap();
+    trust();
+
+    let directory = fs::File::open(host.paths().ppkeys()).unwrap();
+    directory.set_modified(std::time::UNIX_EPOCH).unwrap();
+    trust();
+    assert_eq!(directory.metadata().unwrap().modified().unwrap(), std::time::UNIX_EPOCH);
+}
+
+#[test]
+fn server_that_refuses_is_alive() {
+    for control in ["", "MaxConnections = ( 1 )"] {
+        let (master, client) = pair(&format!("control: {control}\nadmit:\n $ROOT/srv *\n"));
+        let _held = master.connect(&client).unwrap();
+        ping(SERVER, &master.options(&client)).unwrap();
+    }
+
+    let (mut master, client) = pair("control: DenyConnectionsFrom = ( 127.0.0.2 )\n");
+    ping(SERVER, &master.options(&client)).unwrap();
+
+    let stranger = Host::new("127.0.0.3");
+    let server = SERVER.parse().unwrap();
+    stranger.store().trust("root", server, &master.host.key()).unwrap();
+    assert!(master.connect(&stranger).is_err());
+    ping(SERVER, &master.options(&stranger)).unwrap();
+
+    master.kill();
+    assert!(ping(SERVER, &master.options(&client)).is_err());
+}
+
+#[test]
+fn only_the_own_monitor_connects_beside_a_push() {
+    let (master, client) = pair("admit:\n $ROOT/srv *\n");
+    let own = &master.host;
+    for user in ["root", &support::user().name] {
+        own.store().trust(user, own.address, &own.key()).unwrap();
+    }
+
+    for (host, is_admitted) in [(own, true), (&client, false)] {
+        let _push = master.connect(host).unwrap();
+        let options = Options {
+            program: dsau::wire::MONITOR.into(),
+            ..master.options(host)
+        };
+        assert_eq!(connect(SERVER, &options).is_ok(), is_admitted);
+    }
 }
 
 /// A proxy that delays all data. It counts round trips: how often the client sends again after an answer.

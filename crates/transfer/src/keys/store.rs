@@ -188,6 +188,10 @@ impl KeyStore {
                 Err(KeyError::Exists(other))
             };
         }
+        // Creating the file needs room on the disk even if it exists.
+        if load_public(&file).is_ok_and(|stored| stored == *key) {
+            return Ok(file);
+        }
         match create_whole(&file, key.pem().as_bytes(), 0o600) {
             Err(KeyError::Exists(_)) if load_public(&file)? == *key => Ok(file),
             Err(fault) => Err(fault),
