@@ -6,6 +6,7 @@
 mod collector;
 mod completion;
 pub mod equipment;
+mod liveness;
 mod locations;
 mod members;
 mod service;

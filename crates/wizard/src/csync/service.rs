@@ -16,12 +16,11 @@ use dsau_base::sys::{Paths, wait};
 use dsau_cluster::package::address;
 use dsau_master::Master;
 use dsau_master::fleet::Archive;
-use dsau_transfer::fsx::SourceError;
 use dsau_transfer::keys::{KeyError, KeyStore};
-use dsau_transfer::sync::{self, Options};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use super::liveness::{Liveness, Patience, Probe};
 use super::trusted_keys::TrustedKeys;
 use super::{completion, locations};
 use crate::error::WizardError;
@@ -33,12 +32,19 @@ const SERVER_POLICY: &str = "cfservd.conf";
 const INTERVAL: Duration = Duration::from_secs(5);
 /// How often new trusted keys are copied in each [`INTERVAL`]. If this node fails, the next master lacks those added since then.
 const KEY_CHECKS: u32 = 10;
-/// Time until a cfservd that did not answer is asked again.
-const RETRY: Duration = Duration::from_secs(1);
-/// The same after a restart.
-const POLL: Duration = Duration::from_millis(200);
-/// How long cfservd may take to answer after a start.
+/// How long cfservd may take to listen after a start.
 const START: Duration = Duration::from_secs(10);
+/// How long a cfservd that may be overloaded has for an answer. A restart would only add the retries of all clients to its load.
+const SILENCE: Duration = Duration::from_secs(60);
+/// A port that is closed for a moment means that somebody else is restarting cfservd.
+const RUNNING: Patience = Patience {
+    absent: Duration::from_secs(1),
+    silent: SILENCE,
+};
+const RESTARTED: Patience = Patience {
+    absent: START,
+    silent: SILENCE,
+};
 /// How long a transfer may go on when the package halts. SERVICE_HALT_TIMEOUT in csync.conf must be longer.
 const RELEASE: Duration = Duration::from_secs(3);
 
@@ -52,12 +58,12 @@ pub enum ServiceError {
     #[error("this node's key does not match the one that clients trust for {0}")]
     OtherKey(IpAddr),
     /// cfservd does not answer after a restart.
-    #[error("cfservd is not responding at {address}: {source}")]
+    #[error("cfservd is not responding at {address}: {why}")]
     NoAnswer {
         /// The package's address.
         address: IpAddr,
         /// The last error.
-        source: SourceError,
+        why: String,
     },
     /// The own key cannot be read.
     #[error(transparent)]
@@ -168,6 +174,8 @@ impl<'a> MasterService<'a> {
         let link = self.paths.master();
         let failed = |error| WizardError::io(format!("cannot create the link {}", link.display()))(error);
         match fs::symlink_metadata(&link) {
+            // A power cut has left it.
+            Ok(_) if fs::read_link(&link).is_ok_and(|target| target == self.files) => return Ok(()),
             Ok(found) if found.is_symlink() => fs::remove_file(&link).map_err(failed)?,
             Ok(_) => {
                 let aside = link.with_extension("standalone");
@@ -273,38 +281,30 @@ impl<'a> MasterService<'a> {
         }
     }
 
-    fn ping(&self) -> Result<(), SourceError> {
-        let options = Options {
-            paths: self.paths.clone(),
-            connect: Duration::from_secs(3),
-            timeout: Duration::from_secs(5),
-            program: "csync_mon".to_string(),
-            ..Options::default()
-        };
-        sync::ping(&self.address.to_string(), &options)
+    /// A halt removes the address before it stops this service, so every wait here must end with the halt: a service that is killed
+    /// after its timeout leaves the link behind.
+    fn await_answer(&mut self, patience: Patience, stop: &Receiver<()>) -> Liveness {
+        Probe::new(self.paths, self.address).await_answer(patience, |time| {
+            self.publish_keys();
+            halts_within(stop, time)
+        })
     }
 
-    /// Restarts a cfservd that does not answer. A halt removes the address before it stops this service, so every wait here must
-    /// end with the halt: a service that is killed after its timeout leaves the link behind.
-    fn check(&self, stop: &Receiver<()>) -> Result<ControlFlow<()>, ServiceError> {
+    /// Restarts a cfservd that does not answer.
+    fn check(&mut self, stop: &Receiver<()>) -> Result<ControlFlow<()>, ServiceError> {
         let address = self.address;
-        let mut failures = 0;
-        let mut deadline = None;
-        while let Err(source) = self.ping() {
-            failures += 1;
-            // After the first failure somebody else may be restarting cfservd.
-            if halts_within(stop, if failures == 1 { RETRY } else { POLL }) {
-                return Ok(ControlFlow::Break(()));
-            }
-            if failures == 2 {
-                ::log::warn!("cfservd is not responding at {address} ({source}); restarting it");
-                local::service(self.paths, "restart")?;
-                deadline = Some(Instant::now() + START);
-            } else if deadline.is_some_and(|deadline| Instant::now() > deadline) {
-                return Err(ServiceError::NoAnswer { address, source });
-            }
+        let mut liveness = self.await_answer(RUNNING, stop);
+        if let Liveness::Dead(why) = &liveness {
+            ::log::warn!("cfservd is not responding at {address} ({why}); restarting it");
+            local::service(self.paths, "restart")?;
+            liveness = self.await_answer(RESTARTED, stop);
         }
-        Ok(ControlFlow::Continue(()))
+
+        match liveness {
+            Liveness::Alive => Ok(ControlFlow::Continue(())),
+            Liveness::Cancelled => Ok(ControlFlow::Break(())),
+            Liveness::Dead(why) => Err(ServiceError::NoAnswer { address, why }),
+        }
     }
 }
 
