@@ -10,6 +10,7 @@ use dsau_base::sys::{Paths, clock};
 use dsau_base::text::{counted, duration_text};
 use dsau_setup::remote::ScriptOutput;
 use dsau_transfer::keys::{KeyStore, Location};
+use dsau_transfer::wire::REPEATED_CONNECTION;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -184,7 +185,10 @@ pub(crate) fn evaluate(name: &str, output: &ScriptOutput, here: &MasterState, kn
                 health.last_run = run["began"].as_str().and_then(|began| seconds_since(began, here.now));
             }
             "update" if health.cannot_fetch.is_none() => {
-                health.cannot_fetch = FirstRun::parse(rest.as_bytes()).cannot_fetch
+                // Another run of this client is fetching just now.
+                health.cannot_fetch = FirstRun::parse(rest.as_bytes())
+                    .cannot_fetch
+                    .filter(|failure| !failure.why.contains(REPEATED_CONNECTION));
             }
             "drift" => health.drift = rest.parse().ok(),
             _ => {}

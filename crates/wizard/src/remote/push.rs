@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use dsau_base::hosts::{CfrunHost, CfrunHosts};
 use dsau_base::sys::Paths;
 use dsau_master::calls::{Connector, FailureKind, Progress, Run};
-use dsau_transfer::sync;
+use dsau_transfer::{sync, wire};
 
 /// Each closed port can cost a time-out.
 const AT_ONCE: usize = 64;
@@ -41,7 +41,10 @@ pub(crate) fn try_push(paths: &Paths, names: &[String]) -> BTreeMap<String, Push
     };
     let (mut failures, all) = (BTreeMap::new(), Vec::from_iter(0..hosts.len()));
     run.each(&all, &|number| run.call(number, None).failure, &mut |progress| {
-        if let Progress::Ended(number, Some((kind, why))) = progress {
+        // A server that is busy with another push has accepted the key of this master.
+        if let Progress::Ended(number, Some((kind, why))) = progress
+            && !why.contains(wire::REPEATED_CONNECTION)
+        {
             let port = || hosts[number].port.unwrap_or_else(sync::port);
             let closed_port = (kind == FailureKind::Unreachable).then(port);
             failures.insert(hosts[number].name.clone(), PushFailure { why, closed_port });
