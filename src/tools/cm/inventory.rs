@@ -3,6 +3,8 @@
 //! The command that wants to know asks over its own logins. So the answer is current, a failover has no part in it, and the digests
 //! of files reach neither Pacemaker nor its logs.
 
+mod port;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
@@ -11,7 +13,7 @@ use std::path::PathBuf;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::Site;
+use super::{CSYNC, Site};
 use dsau_agent::package_files::{Cause, Listing, Side, Watched};
 use dsau_base::rcconf::{RcFile, UnknownLines};
 use dsau_base::sys::{Paths, lock};
@@ -26,7 +28,6 @@ use dsau_master::Master;
 use dsau_transfer::state::AgentLock;
 use dsau_wizard::csync::equipment::{self, Need, Shortfall};
 
-const CSYNC: &str = "csync";
 const SETTINGS: &str = "/etc/rc.config.d/cmcluster";
 /// In seconds: how far apart the runs of one push may begin, by the clocks of their nodes.
 const SKEW: i64 = 3;
@@ -49,6 +50,10 @@ struct Needs {
     excluded: BTreeSet<PathBuf>,
     busy_since: Option<i64>,
     master: Vec<Need>,
+    /// In an answer: cfservd is known not to run on that node, which has a warning of its own.
+    is_server_down: bool,
+    /// In a question: the ports to try.
+    ports: port::Targets,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -57,6 +62,7 @@ struct Inventory {
     /// By package.
     files: BTreeMap<String, Listing>,
     master: Vec<Shortfall>,
+    unreachable: port::Failures,
     busy_since: Option<i64>,
 }
 
@@ -89,12 +95,15 @@ pub(super) fn answer(paths: &Paths, question: &str) -> serde_json::Result<String
             excluded: package::mount_points(paths).into_iter().chain(ignored(paths)).collect(),
             busy_since: busy_since(paths),
             master: equipment::needs(paths),
+            is_server_down: !equipment::is_serving(paths),
+            ports: port::Targets::new(),
         });
     };
     let list = |(package, watched): (String, Watched)| (package, watched.list(paths, &needs.excluded));
     serde_json::to_string(&Inventory {
         files: needs.watched.into_iter().map(list).collect(),
         master: equipment::shortfalls(paths, &this_node(), &needs.master),
+        unreachable: port::probe(&needs.ports, &this_node()),
         busy_since: busy_since(paths),
     })
 }
@@ -140,6 +149,7 @@ pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState, a
     let packages = Vec::from_iter(site.packages.iter().filter(has_needs));
     let (mut troubles, mut needs, mut answered) = (Vec::new(), Needs::default(), BTreeSet::new());
     let is_asked = |node: &str| !packages.is_empty() && state.node(node).is_some_and(|node| node.online);
+    let mut serving = BTreeSet::new();
     for (node, own) in ask::<Needs>(nodes, is_asked, None, &mut troubles) {
         for (package, watched) in own.watched {
             needs.watched.entry(package).or_default().merge(watched);
@@ -147,12 +157,24 @@ pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState, a
         needs.excluded.extend(own.excluded);
         needs.busy_since = needs.busy_since.into_iter().chain(own.busy_since).min();
         needs.master.extend(own.master);
+        if !own.is_server_down {
+            serving.insert(node.clone());
+        }
         answered.insert(node);
     }
-    if needs.watched.is_empty() && needs.master.is_empty() {
+    if let Some(master) = packages.iter().find(|package| *package.name == CSYNC) {
+        needs.ports = port::targets(&site.cluster, master, |node| serving.contains(node));
+    }
+    if needs.watched.is_empty() && needs.master.is_empty() && needs.ports.is_empty() {
         return troubles;
     }
     let inventories = ask::<Inventory>(nodes, |node| answered.contains(node), Some(&needs), &mut troubles);
+    let probes = inventories
+        .iter()
+        .map(|(node, own)| (node.as_str(), &own.unreachable))
+        .collect();
+    troubles.extend(port::troubles(CSYNC, &needs.ports, &probes));
+
     // A push may begin or end while the files are read, so both answers count.
     let starts = inventories
         .values()

@@ -55,6 +55,9 @@ use dsau_cluster::readiness::{Readiness, Reports};
 pub(super) use recording::conclude;
 use recording::{Effect, record};
 
+/// The package of a highly available master.
+const CSYNC: &str = "csync";
+
 pub static TOOLS: &[&Tool] = &[
     &cmapplyconf::TOOL,
     &cmcheckconf::TOOL,

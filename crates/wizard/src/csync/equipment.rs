@@ -13,6 +13,7 @@ use dsau_transfer::keys::KeyStore;
 use nix::unistd::{Group, User};
 use serde::{Deserialize, Serialize};
 
+use super::room::{self, Room};
 use crate::site::local;
 
 const CRONTABS: [&str; 3] = [
@@ -42,10 +43,16 @@ enum Item {
     LogAccount,
 }
 
+/// A need that is met by an amount, and not by an equal value.
+#[derive(Serialize, Deserialize)]
+enum Amount {
+    Room(Room),
+}
+
 /// Something that the site uses.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Need {
-    /// An [`Item`], which an older member may not know.
+    /// An [`Item`] or an [`Amount`], which an older member may not know.
     item: serde_json::Value,
     /// What the master has of it.
     value: String,
@@ -109,7 +116,13 @@ pub fn needs(paths: &Paths) -> Vec<Need> {
             item: serde_json::to_value(item).ok()?,
         })
     };
-    items.into_iter().filter_map(need).collect()
+    let room = serde_json::to_value(Amount::Room(Room::used(paths)))
+        .ok()
+        .map(|item| Need {
+            item,
+            value: String::new(),
+        });
+    items.into_iter().filter_map(need).chain(room).collect()
 }
 
 /// What this member, `node`, lacks.
@@ -118,7 +131,22 @@ pub fn shortfalls(paths: &Paths, node: &str, needs: &[Need]) -> Vec<Shortfall> {
         .iter()
         .filter_map(|need| Some((Item::deserialize(&need.item).ok()?, &need.value)));
     let unmet = BTreeMap::from_iter(known.filter(|(item, value)| item.value(paths).as_ref() != Some(value)));
-    unmet.keys().map(|item| item.shortfall(node)).collect()
+
+    let shortages = needs
+        .iter()
+        .filter_map(|need| Amount::deserialize(&need.item).ok())
+        .flat_map(|Amount::Room(master)| room::shortages(paths, master))
+        .map(|what| Shortfall {
+            what,
+            hint: format!("make room on {node}; a takeover writes keys, access rules and reports there"),
+            is_fatal: false,
+        });
+    unmet.keys().map(|item| item.shortfall(node)).chain(shortages).collect()
+}
+
+/// Whether cfservd is running on this member, and so should be reachable.
+pub fn is_serving(paths: &Paths) -> bool {
+    Item::RunningServer.value(paths).is_some()
 }
 
 fn active_lines(file: &Path) -> Vec<String> {
@@ -133,7 +161,8 @@ fn active_lines(file: &Path) -> Vec<String> {
 
 /// From the text of the policy, because loading it would run its commands.
 fn alert_programs(paths: &Paths) -> Vec<String> {
-    let program = |line: String| match line.split_once("FleetAlertCommand") {
+    let commands = ["FleetAlertCommand", "FleetHeartbeatCommand"];
+    let program = |line: String| match commands.iter().find_map(|name| line.split_once(name)) {
         Some((_, rest)) => rest
             .split(|c: char| c.is_whitespace() || "=()\"'".contains(c))
             .find(|word| !word.is_empty())

@@ -9,6 +9,7 @@ pub mod equipment;
 mod liveness;
 mod locations;
 mod members;
+mod room;
 mod service;
 mod trusted_keys;
 
