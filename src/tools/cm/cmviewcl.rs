@@ -8,9 +8,10 @@ use super::Site;
 use super::view::View;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, Out, stderr_line};
+use dsau_base::sys::clock;
 use dsau_cluster::configuration::Configuration;
 use dsau_cluster::engine::{Engine, LocalRunner};
-use dsau_cluster::history::{Event, History, Recorder};
+use dsau_cluster::history::{Event, History, PlannedHalts, Recorder};
 use dsau_cluster::node::fetch_history;
 use dsau_cluster::status::{self, DegradationKind, Selection, Summary, history};
 
@@ -123,7 +124,7 @@ fn selection(site: &Site, options: &Options) -> Result<Selection, Fail> {
 }
 
 /// The history, with the latest events of the other nodes.
-fn events(site: &Site) -> Result<Vec<Event>, Fail> {
+pub(super) fn events(site: &Site) -> Result<Vec<Event>, Fail> {
     let configuration = Configuration {
         cluster: site.cluster.clone(),
         packages: Vec::new(),
@@ -150,6 +151,7 @@ fn events(site: &Site) -> Result<Vec<Event>, Fail> {
 fn state(site: &Site, options: &Options, selection: &Selection, events: &[&Event]) -> Result<String, Fail> {
     let lines = options.format == Format::Line;
     let detailed = lines || options.verbose || options.json || options.metrics;
+    let began = clock::milliseconds().unsigned_abs();
     let View {
         status,
         details,
@@ -161,9 +163,11 @@ fn state(site: &Site, options: &Options, selection: &Selection, events: &[&Event
     };
     if options.json {
         let latest = &events[events.len().saturating_sub(LATEST_EVENTS)..];
+        // A command may have begun while the nodes were asked.
+        let halts = PlannedHalts::at(&self::events(site)?, began);
         return Ok(format!(
             "{:#}\n",
-            status::json(&status, selection, &details, &troubles, latest)
+            status::json(&status, selection, &details, &troubles, latest, &halts)
         ));
     }
     if options.metrics {

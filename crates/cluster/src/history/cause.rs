@@ -2,7 +2,7 @@
 //! from the [claims](super::claim) of commands and from the events before. Without such evidence, the cause is unknown.
 
 use super::claim::{Action, Claim};
-use super::event::{CLUSTER_HALTED, Cause, Program, STOPPED};
+use super::event::{CLUSTER_HALTED, Cause, DEPENDENCY_HALTS, FAILBACK, Program, STOPPED};
 use super::{Event, EventKind};
 use crate::configuration::Configuration;
 use crate::engine::{EngineState, running_on};
@@ -266,7 +266,7 @@ impl Facts<'_> {
                 let text = format!("{text} (failback)");
                 Some(Cause { text, user })
             }
-            (Some(primary), None) => or(None, &format!("failback to {primary}")),
+            (Some(primary), None) => or(None, &format!("{FAILBACK}{primary}")),
             (None, command) => command,
         }
     }
@@ -286,7 +286,7 @@ impl Facts<'_> {
             let cause = self.halt_cause(self.configuration.package(name)?, owner)?;
             Some(match cause.user {
                 Some(_) => cause,
-                None => Cause::automatic(format!("dependency {name} halts: {}", cause.text)),
+                None => Cause::automatic(format!("dependency {name}{DEPENDENCY_HALTS}{}", cause.text)),
             })
         })
     }

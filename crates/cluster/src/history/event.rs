@@ -101,6 +101,10 @@ impl Program {
 /// The causes of halts that keep a package down, if no command is known for them.
 pub(super) const CLUSTER_HALTED: &str = "cluster halted";
 pub(super) const STOPPED: &str = "stopped in Pacemaker";
+/// In a cause, this precedes the cause for which a needed package halts.
+pub(super) const DEPENDENCY_HALTS: &str = " halts: ";
+/// How the cause of a return to the primary node begins.
+pub(super) const FAILBACK: &str = "failback to ";
 
 /// The text of a cause, and what it means. Only the text is stored and sent, so it is decoded when an event is made or loaded.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -255,6 +259,17 @@ impl Event {
     /// The program of a command, or of the command that has caused the event.
     pub(super) fn program(&self) -> Option<Program> {
         self.cause.program
+    }
+
+    /// Whether its cause is a command, the shutdown of a node, or the failback policy.
+    pub(super) fn is_planned(&self) -> bool {
+        let first_cause = self.cause.rsplit(DEPENDENCY_HALTS).next().unwrap_or_default();
+        self.user.is_some() || Program::decode(first_cause).is_some() || first_cause.starts_with(FAILBACK)
+    }
+
+    /// Whether a package has moved without anybody having planned that.
+    pub(crate) fn is_failover(&self) -> bool {
+        self.kind == EventKind::Moved && !self.is_planned()
     }
 
     /// Whether a command is about this package or node.

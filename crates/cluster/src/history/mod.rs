@@ -11,6 +11,7 @@
 //! | `commands`, `claim` | the begin and the end of commands, and which events they can have caused |
 //! | `cause` | why a package started or halted; pure |
 //! | `membership` | why a node joined or left, and changes of its readiness; pure |
+//! | `planned` | which halts are maintenance, and raise no alert yet; pure |
 //! | `trap` | SNMP notifications |
 
 mod cause;
@@ -18,6 +19,7 @@ mod claim;
 mod commands;
 mod event;
 mod membership;
+mod planned;
 mod recorder;
 mod store;
 #[cfg(test)]
@@ -26,5 +28,6 @@ mod trap;
 
 pub use claim::Command;
 pub use event::{Event, EventKind, Reason};
+pub use planned::PlannedHalts;
 pub use recorder::{Fetch, Observation, Recorder};
 pub use store::History;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::summary::{Degradation, Summary};
 use super::{ClusterStatus, Details, NodeStatus, PackageStatus, Selection};
-use crate::history::{Event, EventKind};
+use crate::history::{Event, EventKind, PlannedHalts};
 use crate::troubles::Trouble;
 
 /// Events as `cmviewcl --json` lists them.
@@ -50,6 +50,7 @@ pub fn json(
     details: &Details,
     troubles: &[Trouble],
     events: &[&Event],
+    halts: &PlannedHalts,
 ) -> Value {
     let summary = Summary::of(cluster, details, troubles);
     let reason = |reason: &Degradation| json!({"message": reason.what, "hint": reason.hint});
@@ -83,6 +84,11 @@ pub fn json(
         "nodes": nodes(cluster, selection).into_iter().map(node).collect::<Value>(),
         "packages": packages(cluster, selection).into_iter().map(package).collect::<Value>(),
         "warnings": summary.warnings().map(reason).collect::<Value>(),
+        "planned": {
+            "nodes": halts.nodes,
+            "packages": halts.packages,
+            "warnings": summary.warnings().filter(|reason| reason.is_planned(halts)).map(reason).collect::<Value>(),
+        },
         "events": events_json(events),
     })
 }

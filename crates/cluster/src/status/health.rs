@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::config_files::ConfigKind;
+use crate::history::PlannedHalts;
 use dsau_base::sys::{Paths, child};
 
 /// A part of the document of `cmviewcl --json`.
@@ -14,6 +15,18 @@ pub struct Health {
     pub name: String,
     /// There is no reason; the value of `dsau_cluster_ok`.
     pub ok: bool,
+    #[serde(rename = "warnings")]
+    pub reasons: Vec<Reason>,
+    #[serde(default)]
+    pub planned: Planned,
+}
+
+/// The maintenance that is under way; see [`PlannedHalts`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Planned {
+    #[serde(flatten)]
+    pub halts: PlannedHalts,
+    /// Those that it accounts for.
     #[serde(rename = "warnings")]
     pub reasons: Vec<Reason>,
 }

@@ -11,7 +11,7 @@ mod table;
 
 pub use detail::{Details, NodeReport, Quorum, details};
 pub use export::{events_json, json, metrics};
-pub use health::{Health, HealthError, Reason, health};
+pub use health::{Health, HealthError, Planned, Reason, health};
 pub use lines::lines;
 pub use scan::scan;
 pub use summary::{Degradation, DegradationKind, Summary, lost};

@@ -2,7 +2,7 @@
 //! a reason.
 
 use super::{ClusterStatus, Details, NodeStatus, PackageStatus};
-use crate::history::{Event, EventKind};
+use crate::history::{Event, EventKind, PlannedHalts};
 use crate::troubles::Trouble;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +23,8 @@ pub struct Degradation {
     pub hint: String,
     nodes: Vec<String>,
     packages: Vec<String>,
+    /// The package is running, and lacks only its switching.
+    is_switching: bool,
 }
 
 impl Degradation {
@@ -33,11 +35,29 @@ impl Degradation {
             hint: trouble.hint,
             nodes: Vec::from_iter(trouble.node),
             packages: Vec::from_iter(trouble.package),
+            is_switching: false,
         }
     }
 
     fn of_state(trouble: Trouble) -> Degradation {
         Degradation::new(DegradationKind::State, trouble)
+    }
+
+    /// Whether planned halts account for it: it is about one of their nodes, or else about one of their packages, or else about the
+    /// whole cluster while a node leaves or joins.
+    pub(super) fn is_planned(&self, halts: &PlannedHalts) -> bool {
+        if !self.nodes.is_empty() {
+            self.nodes.iter().any(|node| halts.nodes.contains(node))
+        } else if !self.packages.is_empty() {
+            let planned = if self.is_switching {
+                &halts.switching
+            } else {
+                &halts.packages
+            };
+            self.packages.iter().any(|name| planned.contains(name))
+        } else {
+            !halts.nodes.is_empty()
+        }
     }
 }
 
@@ -186,10 +206,13 @@ fn of_package(package: &PackageStatus, details: &Details, troubles: &[Trouble]) 
     }
     let mut reasons = Vec::from_iter(match package.state {
         "running" if package.auto_run => None,
-        "running" => Some(reason(
-            format!("package {name} will not fail over: its switching is disabled"),
-            format!("enable it with 'cmmodpkg -e {name}'"),
-        )),
+        "running" => Some(Degradation {
+            is_switching: true,
+            ..reason(
+                format!("package {name} will not fail over: its switching is disabled"),
+                format!("enable it with 'cmmodpkg -e {name}'"),
+            )
+        }),
         "maintenance" => Some(reason(
             format!("package {name} is in maintenance mode"),
             format!("end it with 'cmmodpkg -m off {name}'"),
@@ -219,4 +242,35 @@ fn of_package(package: &PackageStatus, details: &Details, troubles: &[Trouble]) 
         }
     }
     reasons
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn planned_halt_accounts_only_for_its_own_reasons() {
+        let halts = PlannedHalts {
+            nodes: ["n1".into()].into(),
+            packages: ["web".into()].into(),
+            switching: ["db".into()].into(),
+        };
+        let trouble = || Trouble::new("", "");
+        for (trouble, is_switching, expected) in [
+            (trouble(), false, true),
+            (trouble().of_node("n1"), false, true),
+            (trouble().of_node("n2").of_package("web"), false, false),
+            (trouble().of_package("web"), false, true),
+            (trouble().of_package("web"), true, false),
+            (trouble().of_package("db"), false, false),
+            (trouble().of_package("db"), true, true),
+        ] {
+            let reason = Degradation {
+                is_switching,
+                ..Degradation::of_state(trouble)
+            };
+            assert_eq!(reason.is_planned(&halts), expected, "{reason:?}");
+            assert!(!reason.is_planned(&PlannedHalts::default()));
+        }
+    }
 }

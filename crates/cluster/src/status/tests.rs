@@ -403,7 +403,7 @@ fn degraded_has_a_reason() {
         link(&mut details, "up");
         assert_eq!(Summary::of(&cluster, &details, &[]).cluster(), "ok");
         damage(&mut cluster, &mut details);
-        let document = json(&cluster, &Selection::default(), &details, &[], &[]);
+        let document = json(&cluster, &Selection::default(), &details, &[], &[], &Default::default());
         assert_eq!(document["summary"], "degraded");
         assert!(
             document["reasons"][0]["message"].as_str().unwrap().contains(reason),
