@@ -225,10 +225,12 @@ start_node() { task "$1-start-$$" 'cd / && cmrunnode'; }
 drain() { /opt/dsau/sbin/cfagent --drain; }
 undrain() { /opt/dsau/sbin/cfagent --undrain; }
 
-# reboot_from BOOT_ID. The status 75 means that other work has begun since the last look.
+# reboot_from BOOT_ID ANNOUNCEMENT. The status 75 means that other work has begun since the last look.
 reboot_from() {
     [ "$1" = "$boot_id" ] || return 0
     [ -z "$(unfinished_work)" ] || return 75
+    # The pause lets the log server fetch the line before the shutdown ends its login.
+    ! printf '%s\n' "$2" | logger -t dsau -p daemon.notice 2>/dev/null || sleep 1
     has_systemd || { reboot; return; }
     # With /run/nextroot, systemd would only restart the user space.
     SYSTEMCTL_SKIP_AUTO_SOFT_REBOOT=1 systemctl reboot || [ "$(systemctl is-system-running)" = stopping ] && return 0

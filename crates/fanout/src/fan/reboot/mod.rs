@@ -35,5 +35,8 @@ pub use scripts::{local_upgrade_script, upgrade_script};
 pub use turn::Ending;
 pub use workers::run_batch;
 
+/// What a host logs, with the tag `dsau`, before it reboots. A master that finds it in the collected log delays its alert.
+pub const ANNOUNCEMENT: &str = "cexec --reboot: rebooting";
+
 #[cfg(test)]
 mod tests;

@@ -307,7 +307,12 @@ impl Machine for Remote<'_> {
             Action::Command => self.run_command(progress),
             Action::Reboot => {
                 dsau_base::log::notice(c"dsau", &format!("cexec by {}: reboot {}", caller(), self.entry.host));
-                let output = self.call(&[b"reboot_from", progress.boot_id.as_bytes()], Some(self.short_step()))?;
+                let call = [
+                    b"reboot_from",
+                    progress.boot_id.as_bytes(),
+                    super::ANNOUNCEMENT.as_bytes(),
+                ];
+                let output = self.call(&call, Some(self.short_step()))?;
                 match output.report.state {
                     // The shutdown may end the step with a signal, or cut it off.
                     state @ (State::Exited(128..) | State::TimedOut(_)) => Err(lost(state)),
