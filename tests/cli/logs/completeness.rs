@@ -150,6 +150,32 @@ fn each_kind_of_problem_alerts_once() {
 }
 
 #[test]
+fn announced_reboot_delays_the_alert() {
+    let minutes_ago = [("127.0.0.2", 14), ("127.0.0.3", 16)];
+    let server = LogServer::new(&minutes_ago.map(|(host, _)| host));
+    server.write("etc/rc.config.d/clog", "CLOG_CONFIGURED=1\nCLOG_SERVER=1\n");
+    let policy = format!(
+        "control: FleetAlertCommand = ( \"cat >{}\" )\n",
+        server.path("alert").display()
+    );
+    server.write("var/opt/dsau/cfengine/inputs/cfagent.conf", &policy);
+    server.write("var/opt/dsau/cfengine_master/inputs/cfagent.conf", &policy);
+
+    let since_2020 = jiff::Timestamp::now().as_second().unsigned_abs() - 1_577_836_800;
+    let fields = format!("SYSLOG_IDENTIFIER=dsau|MESSAGE={}", dsau::fan::reboot::ANNOUNCEMENT);
+    for (host, minutes) in minutes_ago {
+        server.log(host, since_2020 - minutes * 60, &fields);
+    }
+    let clogd = server.start();
+    wait_for("the entries", || server.run("clog -t dsau").1.lines().count() == 2);
+    drop(clogd);
+
+    assert_eq!(server.run("cfshow --fleet --alert").0, 0);
+    let text = fs::read_to_string(server.path("alert")).unwrap();
+    assert!(text.contains("logs not collected: 127.0.0.3\n"), "{text}");
+}
+
+#[test]
 fn old_host_is_named_for_what_it_lacks() {
     let server = LogServer::new(&["old"]);
     server.write("up", "");

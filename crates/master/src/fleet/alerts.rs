@@ -145,7 +145,7 @@ pub fn alert<E>(
             if pauses != told_pauses {
                 noted = store.put(PAUSES_FILE, &pauses);
             }
-            let current = Outages::of(overview);
+            let current = outages.updated(overview);
             if current != outages && noted.is_ok() {
                 noted = store.put(Outages::FILE, &current);
             }
@@ -415,6 +415,44 @@ mod tests {
             assert_eq!((&*subject, overview.is_ok()), (expected, true));
             overview.logs.is_required = true;
             assert_eq!(overview.is_ok(), collected);
+        }
+    }
+
+    #[test]
+    fn maintenance_is_no_news_until_its_grace_ends() {
+        let dir = tempfile::tempdir().unwrap();
+        for (reasons, planned, expected) in [
+            (vec!["n2 is halted"], true, ""),
+            (vec![], false, ""),
+            (vec!["n2 lacks git"], false, "cluster degraded"),
+            (vec!["n2 is halted"], true, ""),
+            (vec!["n2 lacks git"], false, ""),
+            (vec!["n2 is halted", "n3 has failed"], true, "cluster degraded"),
+            (
+                vec!["n2 is halted"],
+                false,
+                "logs of 1 host not collected, cluster degraded",
+            ),
+            (vec![], false, "logs of 1 host collected again, cluster recovered"),
+        ] {
+            let mut overview = Overview::default();
+            let logs = overview.logs.hosts.entry("n2".into()).or_default();
+            logs.collected = !reasons.contains(&"n2 is halted");
+            logs.faults.extend((!logs.collected).then(|| "connection".into()));
+            logs.is_planned = planned;
+            let cluster = overview.cluster.get_or_insert_default();
+            cluster.reasons = reasons.iter().map(ToString::to_string).collect();
+            cluster.planned.extend(planned.then(|| "n2 is halted".into()));
+
+            let mut subject = String::new();
+            let deliver = |alert: &Alert| {
+                subject.clone_from(&alert.subject);
+                Ok::<(), ()>(())
+            };
+            alert(dir.path(), &overview, |names| names.join(","), deliver)
+                .unwrap()
+                .unwrap();
+            assert_eq!(subject, expected, "{reasons:?}");
         }
     }
 

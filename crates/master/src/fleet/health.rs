@@ -12,6 +12,9 @@ pub struct HostLogs {
     /// The kinds of those problems that cause an alert.
     #[serde(skip)]
     pub faults: Vec<String>,
+    /// The host or the collector is away for maintenance, so the faults cause no alert yet.
+    #[serde(skip)]
+    pub is_planned: bool,
 }
 
 /// It has no hosts if the master is not a log server.
@@ -47,4 +50,7 @@ pub struct ClusterHealth {
     pub name: String,
     /// Why it is degraded, or why that is unknown; empty if it is ok.
     pub reasons: Vec<String>,
+    /// Those of the reasons that maintenance accounts for, so that they cause no alert yet.
+    #[serde(skip)]
+    pub planned: Vec<String>,
 }

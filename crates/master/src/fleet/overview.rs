@@ -135,7 +135,7 @@ impl Overview {
 
     /// One sentence for each reason why the cluster is degraded.
     pub fn cluster_notes(&self) -> Vec<String> {
-        let Some(ClusterHealth { name, reasons }) = &self.cluster else {
+        let Some(ClusterHealth { name, reasons, .. }) = &self.cluster else {
             return Vec::new();
         };
         let note = |reason| format!("cluster {name} is degraded: {reason}");

@@ -169,6 +169,7 @@ fn unused(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
             crate::outline::PUBLIC_DIRECTORIES,
             "FleetAlertCommand",
             "FleetAlertMail",
+            "FleetHeartbeatCommand",
             "ExcludeWorkFiles",
         ]
         .map(BString::from),

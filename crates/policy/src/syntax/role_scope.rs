@@ -17,7 +17,7 @@ use crate::{Attr, Body, ClassExpr, PolicyError, Rule, Section};
 const ROLE_REFERENCES: [&str; 2] = ["$(role)", "${role}"];
 
 /// Besides the control variables.
-const SITE_VARIABLES: [&str; 7] = [
+const SITE_VARIABLES: [&str; 8] = [
     "policyhost",
     "masterdir",
     "master_files",
@@ -25,6 +25,7 @@ const SITE_VARIABLES: [&str; 7] = [
     "PublicDirectories",
     "FleetAlertCommand",
     "FleetAlertMail",
+    "FleetHeartbeatCommand",
 ];
 
 /// The attributes, edit commands and filter criteria that define classes.

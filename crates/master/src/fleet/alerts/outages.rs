@@ -29,24 +29,43 @@ fn identity(reason: &str) -> String {
 impl Outages {
     pub const FILE: &str = "alerted-outages";
 
-    pub fn of(overview: &Overview) -> Outages {
-        let (mut stopped, mut faults) = (BTreeSet::new(), BTreeSet::new());
+    /// What is wrong now. Maintenance is no news: it adds no problem, and ends none that it hides.
+    pub fn updated(&self, overview: &Overview) -> Outages {
+        let mut now = Outages::default();
         for (name, logs) in &overview.logs.hosts {
-            faults.extend(logs.faults.iter().map(|fault| (name.clone(), identity(fault))));
+            if logs.is_planned {
+                now.faults
+                    .extend(self.faults.iter().filter(|(host, _)| host == name).cloned());
+                now.logs.extend(self.logs.get(name).cloned());
+                continue;
+            }
+
+            now.faults
+                .extend(logs.faults.iter().map(|fault| (name.clone(), identity(fault))));
             if !logs.collected && !logs.faults.is_empty() {
-                stopped.insert(name.clone());
+                now.logs.insert(name.clone());
             }
         }
-        Outages {
-            logs: stopped,
-            faults,
-            cluster: overview.cluster_notes().iter().map(|note| identity(note)).collect(),
+
+        if let Some(cluster) = &overview.cluster {
+            now.cluster = cluster
+                .reasons
+                .iter()
+                .zip(overview.cluster_notes())
+                .filter(|(reason, _)| !cluster.planned.contains(reason))
+                .map(|(_, note)| identity(&note))
+                .collect();
+            if !cluster.planned.is_empty() {
+                now.cluster.extend(self.cluster.iter().cloned());
+            }
         }
+        now
     }
 
     /// What has changed since this check: parts of the subject, each with its paragraphs.
     pub fn news(&self, overview: &Overview, fold: Fold) -> Vec<(String, Vec<String>)> {
-        let (now, mut news) = (Outages::of(overview), Vec::new());
+        let now = self.updated(overview);
+        let mut news = Vec::new();
         let worse = BTreeSet::from_iter(now.faults.difference(&self.faults).map(|(name, _)| name));
         for (collected, what) in [(false, "not collected"), (true, "incomplete")] {
             let mut affected = overview.logs.clone();

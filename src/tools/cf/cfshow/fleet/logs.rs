@@ -11,8 +11,12 @@ use dsau_base::hosts::{Host, HostName};
 use dsau_base::sys::Paths;
 use dsau_base::sys::time_limit::DetachedCall;
 use dsau_cluster::applied::Applied;
+use dsau_cluster::history::PlannedHalts;
+use dsau_fanout::fan::reboot;
 use dsau_fanout::fan::{self, HostOutput, Input, Job, Options};
 use dsau_logs::query::check::{HostSummary, ServerProblem, settled_statuses};
+use dsau_logs::query::{self, Filter};
+use dsau_logs::record::{self, Record};
 use dsau_logs::settings::Settings;
 use dsau_logs::store::Store;
 use dsau_master::Master;
@@ -31,6 +35,9 @@ struct Answer {
     /// Empty if the collector is on another node.
     coverage: LogCoverage,
     is_space_low: bool,
+    /// The hosts that are not collected, and that `cexec --reboot` has rebooted within the grace. Empty if the collector is on
+    /// another node.
+    rebooting: HashSet<String>,
 }
 
 pub(super) struct Collector {
@@ -65,7 +72,7 @@ impl Collector {
     }
 
     /// Every listed host of the site should be collected, unless it was left out on purpose.
-    pub fn collection(self, site: &[HostView]) -> Collection {
+    pub fn collection(self, site: &[HostView], halts: &PlannedHalts) -> Collection {
         // Without the switch, nobody has asked for the clients that a working collector lacks.
         let fault = if self.answer.is_err() {
             Some("collector")
@@ -80,7 +87,9 @@ impl Collector {
             collected: false,
             problems: vec![cause],
             faults: Vec::from_iter(fault.map(String::from)),
+            is_planned: false,
         };
+        let logs_of = |summary: &HostSummary| logs_of(summary, answer.rebooting.contains(&summary.host));
         let namesakes = Namesakes::among(site.iter().map(|host| &host.name));
         let (mut hosts, mut taken) = (BTreeMap::new(), HashSet::new());
         for host in site {
@@ -110,12 +119,18 @@ impl Collector {
         for other in answer.hosts.iter().filter(|one| !taken.contains(&one.host)) {
             hosts.entry(other.host.clone()).or_insert_with(|| logs_of(other));
         }
+
+        let is_collector_away = ["csync", "clog"].iter().any(|name| halts.packages.contains(*name));
+        for (name, logs) in hosts.iter_mut().filter(|(_, logs)| !logs.collected) {
+            logs.is_planned |= is_collector_away || halts.nodes.iter().any(|node| HostName::new(name).is_alike(node));
+        }
+
         let is_required = self.is_required;
         Collection { is_required, hosts }
     }
 }
 
-fn logs_of(summary: &HostSummary) -> HostLogs {
+fn logs_of(summary: &HostSummary, is_planned: bool) -> HostLogs {
     let (collected, mut faults) = (summary.collected.unwrap_or(summary.connected), summary.faults.clone());
     // A member with version 0.5.0 names no kinds.
     if !collected && faults.is_empty() {
@@ -125,17 +140,51 @@ fn logs_of(summary: &HostSummary) -> HostLogs {
         collected,
         faults,
         problems: summary.problems.clone(),
+        is_planned,
     }
 }
 
 fn read_store(paths: &Paths) -> Result<Answer, dsau_logs::Error> {
     let store = Store::open(Settings::load(paths)?.dir(paths))?;
     let (hosts, space) = (settled_statuses(&store, &|_| true)?, store.space()?);
+    let hosts: Vec<HostSummary> = hosts.iter().map(|host| host.summary()).collect();
     Ok(Answer {
-        hosts: hosts.iter().map(|host| host.summary()).collect(),
+        rebooting: rebooting(&store, &hosts),
+        hosts,
         coverage: log_coverage(paths),
         is_space_low: space.is_low() && !space.is_full(),
     })
+}
+
+/// `cexec` may run anywhere, so the master learns of a reboot from the host's own log. A log that cannot be read excuses nothing.
+fn rebooting(store: &Store, hosts: &[HostSummary]) -> HashSet<String> {
+    let stopped: HashSet<&String> = hosts
+        .iter()
+        .filter(|host| host.collected == Some(false))
+        .map(|host| &host.host)
+        .collect();
+    if stopped.is_empty() {
+        return HashSet::new();
+    }
+
+    let mut logs = query::logs(store).unwrap_or_default();
+    logs.retain(|log| stopped.contains(&log.name));
+    let now = jiff::Timestamp::now();
+    let filter = Filter {
+        since: now.checked_sub(PlannedHalts::GRACE).ok().map(record::stamp),
+        until: now.checked_add(PlannedHalts::GRACE).ok().map(record::stamp),
+        programs: vec!["dsau".into()],
+        ..Filter::default()
+    };
+
+    let mut rebooting = HashSet::new();
+    query::search(&logs, &filter, false, &mut |host, line| {
+        if Record::parse(line).is_some_and(|record| record.message == reboot::ANNOUNCEMENT.as_bytes()) {
+            rebooting.insert(host.to_string());
+        }
+        true
+    });
+    rebooting
 }
 
 /// Only the member that runs the package has the log directory, and prints hosts.
@@ -158,6 +207,7 @@ fn ask_members(paths: &Paths) -> Result<Answer, String> {
     let answer = |output: &HostOutput| Answer {
         hosts: output.out.lines().flat_map(serde_json::from_slice).collect(),
         coverage: LogCoverage::default(),
+        rebooting: HashSet::new(),
         is_space_low: output.err.contains_str(ServerProblem::DiskLow.to_string()),
     };
     let answer = outputs.iter().map(answer).find(|answer| !answer.hosts.is_empty());

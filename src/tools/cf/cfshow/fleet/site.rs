@@ -10,7 +10,8 @@ use super::logs::Collector;
 use dsau_base::diag::{Exit, Fail};
 use dsau_base::hosts::{CfrunHosts, HostName, ThisMachine};
 use dsau_base::text::{normalized_host_name, same_host};
-use dsau_cluster::status::{HealthError, health};
+use dsau_cluster::history::PlannedHalts;
+use dsau_cluster::status::{HealthError, Reason, health};
 use dsau_master::fleet::{
     Archive, ClusterHealth, ExpectedHost, HostRole, HostState, HostView, MasterTree, Overview, ReportedRevision,
     Revisions, Sources, StoredReport,
@@ -35,7 +36,8 @@ fn cannot_read(path: &Path) -> impl Fn(io::Error) -> Fail {
 
 pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
     // These two can take a while, so they come before the reports are read.
-    let (cluster, collector) = (cluster_health(master), Collector::ask(master));
+    let (cluster, halts) = cluster_health(master).unzip();
+    let collector = Collector::ask(master);
     let (host, state, records) = (HostFacts::detect(), master.paths().state(), master.records());
     let mut reports = Archive::below(&state).all().map_err(cannot_read(&state))?;
     reports.extend(Archive::below(records).all().map_err(cannot_read(records))?);
@@ -116,7 +118,7 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
         master: host.full,
         now: now.as_second(),
         logs: collector
-            .map(|collector| collector.collection(&hosts))
+            .map(|collector| collector.collection(&hosts, &halts.unwrap_or_default()))
             .unwrap_or_default(),
         cluster,
         hosts,
@@ -126,30 +128,39 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
     })
 }
 
-fn cluster_health(master: &Master) -> Option<ClusterHealth> {
+fn cluster_health(master: &Master) -> Option<(ClusterHealth, PlannedHalts)> {
+    let sentences = |reasons: Vec<Reason>| {
+        reasons
+            .into_iter()
+            .map(|reason| format!("{} (hint: {})", reason.message, reason.hint))
+            .collect()
+    };
+
     match health(master.paths(), CLUSTER_TIMEOUT) {
         Ok(None) | Err(HealthError::NotRoot) => None,
-        Ok(Some(health)) => Some(ClusterHealth {
-            name: health.name,
-            reasons: health
-                .reasons
-                .into_iter()
-                .map(|reason| format!("{} (hint: {})", reason.message, reason.hint))
-                .collect(),
-        }),
+        Ok(Some(health)) => {
+            let cluster = ClusterHealth {
+                name: health.name,
+                reasons: sentences(health.reasons),
+                planned: sentences(health.planned.reasons),
+            };
+            Some((cluster, health.planned.halts))
+        }
         Err(error) => {
             let cluster = dsau_cluster::here(master.paths()).ok();
             let name = cluster.as_ref().and_then(|cluster| cluster.name());
-            Some(ClusterHealth {
+            let unknown = ClusterHealth {
                 name: name.unwrap_or("?").into(),
                 reasons: vec![error.to_string()],
-            })
+                planned: Vec::new(),
+            };
+            Some((unknown, PlannedHalts::default()))
         }
     }
 }
 
 /// Whether cfservd is set up to run, and does not.
-fn is_server_down(master: &Master) -> bool {
+pub(super) fn is_server_down(master: &Master) -> bool {
     let config = dsau_wizard::CurrentConfig::read(master.paths());
     config.is_ok_and(|config| config.running.is_none() && (config.at_boot || master.is_package()))
 }
