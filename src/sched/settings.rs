@@ -30,6 +30,8 @@ pub struct Settings {
     pub alert_to: Option<String>,
     /// `FleetAlertCommand`: a shell command that gets each alert.
     pub alert_command: Option<String>,
+    /// `FleetHeartbeatCommand`: a shell command that a master runs after each good check for alerts.
+    pub heartbeat_command: Option<String>,
     /// The time classes at which the daemon runs the agent.
     pub schedule: Vec<ClassExpr>,
     /// `ScheduleSplay`, in minutes.
@@ -49,6 +51,7 @@ impl Default for Settings {
             max_lines: Some(MAX_LINES),
             alert_to: None,
             alert_command: None,
+            heartbeat_command: None,
             schedule: ClassExpr::parse(SCHEDULE).into_iter().collect(),
             splay: 0,
             files: Vec::new(),
@@ -98,12 +101,14 @@ impl Settings {
         let from = mailbox("EmailFrom");
         let alert_to = mailbox("FleetAlertMail");
         (settings.to, settings.from, settings.alert_to) = (to, from, alert_to);
-        let command = context
-            .get("FleetAlertCommand")
-            .map(|line| context.expand(line.as_bstr()));
-        settings.alert_command = command
-            .map(|line| line.to_string())
-            .filter(|line| !line.trim().is_empty());
+        let command = |name: &str| {
+            context
+                .get(name)
+                .map(|line| context.expand(line.as_bstr()).to_string())
+                .filter(|line| !line.trim().is_empty())
+        };
+        settings.alert_command = command("FleetAlertCommand");
+        settings.heartbeat_command = command("FleetHeartbeatCommand");
         if let Some(value) = context.get("smtpserver").map(|value| context.expand(value.as_bstr())) {
             match value.to_str().ok().and_then(SmtpServer::parse) {
                 Some(server) => settings.server = Some(server),
@@ -140,6 +145,11 @@ impl Settings {
             settings.schedule = schedule;
         }
         settings
+    }
+
+    /// Whether the policy names a way to deliver alerts.
+    pub fn has_alerts(&self) -> bool {
+        self.alert_to.is_some() || self.alert_command.is_some()
     }
 
     /// The time by which this host follows the schedule: it is behind by a fixed part of `ScheduleSplay`.

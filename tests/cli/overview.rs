@@ -92,6 +92,35 @@ fn alert_is_repeated_until_its_command_succeeds() {
 }
 
 #[test]
+fn heartbeat_follows_each_good_check() {
+    let heartbeat = "control: FleetHeartbeatCommand = ( \"echo >>W/beats\" )\n";
+    let alone = master(heartbeat);
+    assert_eq!(fleet(&alone, &["--alert"]), (0, String::new()));
+    assert_eq!(alone.read("beats"), "\n");
+
+    // The alert about the silent master cannot be delivered at first.
+    let master = master(&format!(
+        "{heartbeat} FleetAlertCommand = ( \"cat >>W/spool/alerts\" )\n"
+    ));
+    master.file("beats", "", 0o600);
+    assert_eq!(fleet(&master, &["--alert"]).0, 1);
+    assert_eq!(master.read("beats"), "");
+
+    master.file("spool/alerts", "", 0o600);
+    for beats in ["\n", "\n\n"] {
+        assert_eq!(fleet(&master, &["--alert"]), (0, String::new()));
+        assert_eq!(master.read("beats"), beats);
+    }
+
+    let settings = master.root().join("etc/rc.config.d");
+    fs::create_dir_all(&settings).unwrap();
+    fs::write(settings.join("cfservd"), "CSYNC_CONFIGURED=1\n").unwrap();
+    let (status, text) = fleet(&master, &["--alert"]);
+    assert!(status == 1 && text.contains("cfservd is not running"), "{text}");
+    assert_eq!(master.read("beats"), "\n\n");
+}
+
+#[test]
 fn each_failing_file_of_a_rule_is_alerted_once() {
     for rule in [
         "editfiles: { W/files\nRecurse \"inf\"\nAppendIfNoSuchLine \"x\"\n}",

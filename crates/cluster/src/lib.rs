@@ -16,6 +16,7 @@
 //! | `obstacle`, `troubles` | why a package cannot run on a node, and what is wrong in the cluster; no I/O |
 //! | `package`, `unit` | running a package on this node |
 //! | `readiness`, `history` | warnings about the next failover, and past events |
+//! | `alerted` | which failovers and outages of the master the nodes have reported |
 //! | `node` | the agent `cmclconfd`, through which a command reaches each node |
 //! | `status` | what `cmviewcl` shows |
 //! | `control` | the steps of the cm commands |
@@ -25,6 +26,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod action;
+pub mod alerted;
 pub mod applied;
 pub mod config_files;
 pub mod configuration;

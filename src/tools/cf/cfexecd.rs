@@ -14,7 +14,6 @@ use crate::sched::{self, AgentRun, Outputs, RunLock, SchedError, Settings, Unsen
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, Out, stderr_line};
 use dsau_base::sys::Paths;
-use dsau_master::Master;
 use dsau_policy::PolicyError;
 use dsau_policy::facts::HostFacts;
 
@@ -170,6 +169,9 @@ impl Scheduler {
         if let Some(command) = &settings.alert_command {
             let _ = out.line(format!("FleetAlertCommand = ( {command:?} )"));
         }
+        if let Some(command) = &settings.heartbeat_command {
+            let _ = out.line(format!("FleetHeartbeatCommand = ( {command:?} )"));
+        }
         for fault in &settings.faults {
             stderr_line(&format!("cfexecd: {fault}"));
         }
@@ -225,9 +227,7 @@ impl Scheduler {
             Settings::default()
         });
         settings.faults.iter().for_each(|fault| warn!("{fault}"));
-        if let Ok(master) = Master::find(&self.paths)
-            && let Err(fail) = super::cfshow::send_alert(&master, &settings)
-        {
+        if let Err(fail) = super::cfshow::check_for_alerts(&self.paths, &self.host.full, &settings) {
             warn!("{fail}");
         }
         let unread = |e| Fail::new(Exit::Failed, format!("cannot read {}", record.file.display())).because(e);

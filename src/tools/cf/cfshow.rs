@@ -16,7 +16,7 @@ use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
 use dsau_base::sys::Paths;
 use fleet::FleetOptions;
-pub(super) use fleet::send_alert;
+pub(super) use fleet::check_for_alerts;
 use views::{LAST, Query, VIEWS, View};
 
 pub static TOOL: Tool = Tool {

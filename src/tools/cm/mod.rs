@@ -1,5 +1,6 @@
 //! Serviceguard's commands: arguments and glue around [`dsau_cluster`].
 
+mod alerts;
 pub mod cmapplyconf;
 pub mod cmcheckconf;
 pub mod cmclconfd;
@@ -38,6 +39,7 @@ use std::time::Duration;
 use bstr::ByteSlice;
 
 use crate::tools::Tool;
+pub(super) use alerts::send_alert;
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::sys::{Paths, child};
 use dsau_base::text::{FileError, format_error, read_file, read_lines};

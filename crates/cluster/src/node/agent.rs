@@ -14,6 +14,7 @@ use super::protocol::{HALTED_MEANWHILE, MAX_LINE, MemberEvent, NOT_UNDERSTOOD, N
 use super::readiness;
 use super::remote::{Remote, root_ssh};
 use super::{boot_units, certificate, daemons, fencing, lock_device, programs, roles};
+use crate::alerted::Alerted;
 use crate::applied::Applied;
 use crate::config_files::ConfigKind;
 use crate::configuration::Configuration;
@@ -40,6 +41,7 @@ fn last_halt(paths: &Paths) -> Option<String> {
 pub struct NodeAgent {
     paths: Paths,
     lock: Option<File>,
+    alert_lock: Option<File>,
     change: Change,
     /// The node was in no cluster before this session.
     taken_over: bool,
@@ -54,6 +56,7 @@ impl NodeAgent {
             last_halt: last_halt(&paths),
             paths,
             lock: None,
+            alert_lock: None,
             change: Change::default(),
             taken_over: false,
         }
@@ -158,6 +161,10 @@ impl NodeAgent {
             Request::FollowQuorumServer => Ok(()),
             Request::StayOut { stays_out } => self.stay_out(*stays_out),
             Request::Lock => self.lock(),
+            Request::LockAlerted => return self.lock_alerted(),
+            Request::StoreAlerted { alerted } => alerted
+                .write(&self.paths)
+                .map_err(|error| format!("cannot record the alert: {error}")),
             Request::Stage { files } => self.check_free().and_then(|()| self.change.stage(&self.paths, files)),
             Request::Commit { provisional } => self.commit(*provisional),
             Request::Keep => {
@@ -201,6 +208,22 @@ impl NodeAgent {
         }
         self.lock = Some(file);
         Change::recover(&self.paths)
+    }
+
+    /// A node that cannot create the lock still answers: the worst result is a second alert.
+    fn lock_alerted(&mut self) -> Reply {
+        if self.alert_lock.is_none()
+            && let Ok(file) = super::lock_file::open(&self.paths, "alerted.lock")
+        {
+            if matches!(lock::exclusive_within(&file, LOCK), Ok(false)) {
+                return Reply::Alerted { alerted: None };
+            }
+            self.alert_lock = Some(file);
+        }
+
+        Reply::Alerted {
+            alerted: Some(Alerted::read(&self.paths)),
+        }
     }
 
     fn configured(&self) -> bool {
@@ -312,6 +335,7 @@ impl NodeAgent {
         self.stay_out(false)?;
         roles::apply(&self.paths, None, "");
         History::new(&self.paths).retire();
+        Alerted::remove(&self.paths);
         // Pacemaker's own copies have the passwords of fence devices.
         for directory in ["/var/lib/pacemaker/cib", "/var/lib/pacemaker/pengine"] {
             for file in fs::read_dir(self.paths.at(directory)).into_iter().flatten().flatten() {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::alerted::Alerted;
 use crate::config_files::ConfigKind;
 use crate::engine::{EngineTool, ToolOutput, tool_time_limit};
 use crate::history::{Command, Event};
@@ -118,6 +119,10 @@ pub enum Request {
     StayOut { stays_out: bool },
     /// Lock the configuration of this node until the session ends.
     Lock,
+    /// Keep other senders of alerts waiting until the session ends, and send the record of this node.
+    LockAlerted,
+    /// Replace that record.
+    StoreAlerted { alerted: Alerted },
     /// Run a tool of Corosync or Pacemaker.
     Tool {
         /// Which.
@@ -265,6 +270,11 @@ pub enum Reply {
     History {
         /// Oldest first.
         events: Vec<Event>,
+    },
+    /// To [`Request::LockAlerted`].
+    Alerted {
+        /// None: another sender still has the lock.
+        alerted: Option<Alerted>,
     },
     /// It is done.
     Done,

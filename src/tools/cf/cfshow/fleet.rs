@@ -15,7 +15,7 @@ use bstr::ByteSlice;
 
 use crate::tools::cf::host_list::folded;
 use crate::tools::cf::role;
-pub use alert::send_alert;
+pub use alert::check_for_alerts;
 use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
 use dsau_base::hosts::HostName;
 use dsau_base::sys::Paths;
@@ -41,7 +41,7 @@ pub struct FleetOptions {
     /// With --fleet: exit with status 1 unless all hosts shown are in sync
     #[arg(long, requires = "fleet")]
     exit_status: bool,
-    /// With --fleet: send an alert if hosts, their logs or the cluster have new problems, or have recovered
+    /// With --fleet: send an alert if hosts, their logs, the cluster or the master have new problems, or have recovered
     #[arg(long, requires = "fleet", conflicts_with_all = ["page", "metrics", "exit_status", "host", "regex", "json"])]
     alert: bool,
     /// With --fleet: remove the reports and the history of a retired host

@@ -1,4 +1,4 @@
-//! Delivers the alerts of a master by mail and to a command.
+//! Delivers the alerts of a master and its cluster by mail and to a command, and sends the heartbeat.
 
 use std::time::Duration;
 
@@ -6,6 +6,7 @@ use super::site;
 use crate::sched::{self, Settings};
 use crate::tools::cf::host_list::folded;
 use crate::tools::cf::role;
+use crate::tools::cm;
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::{self, Argv, Command};
@@ -17,43 +18,97 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Characters of the text for the command, which must fit into its environment.
 const MAX_TEXT: usize = 30_000;
 
-/// `--alert`. All members of a cluster may run it from cron: only the owner of the package acts.
+/// `--alert`. All members of a cluster may run it from cron.
 pub(super) fn now(paths: &Paths) -> Result<Exit, Fail> {
-    let master = match Master::find(paths) {
-        Err(NotMaster::Standby) => return Ok(Exit::Done),
-        found => found.map_err(|role| role::refusal(paths, role))?,
+    // A standby need not have a policy, or alerts in it.
+    let is_standby = match Master::find(paths) {
+        Ok(_) => false,
+        Err(NotMaster::Standby) => true,
+        Err(role) => return Err(role::refusal(paths, role)),
     };
-    let settings = Settings::read(paths, &HostFacts::detect(), &jiff::Zoned::now()).map_err(|errors| {
-        errors.iter().for_each(|error| stderr_line(&error.to_string()));
-        Fail::silent(Exit::Policy)
-    })?;
+
+    let host = HostFacts::detect();
+    let settings = match Settings::read(paths, &host, &jiff::Zoned::now()) {
+        Ok(settings) => settings,
+        Err(errors) => {
+            errors.iter().for_each(|error| stderr_line(&error.to_string()));
+            return if is_standby {
+                Ok(Exit::Done)
+            } else {
+                Err(Fail::silent(Exit::Policy))
+            };
+        }
+    };
     settings
         .faults
         .iter()
         .for_each(|fault| stderr_line(&format!("cfshow: {fault}")));
-    if settings.alert_to.is_none() && settings.alert_command.is_none() {
+
+    if !is_standby && !settings.has_alerts() && settings.heartbeat_command.is_none() {
         return Err(Fail::new(Exit::Failed, "alerts are not configured")
             .hint("set FleetAlertMail or FleetAlertCommand in the policy, and push it to the master"));
     }
-    send_alert(&master, &settings).map(|()| Exit::Done)
+    check_for_alerts(paths, &host.full, &settings).map(|()| Exit::Done)
 }
 
-/// Sends an alert if the policy asks for alerts and there is news. After a failure the next call sends it again.
-pub fn send_alert(master: &Master, settings: &Settings) -> Result<(), Fail> {
-    if settings.alert_to.is_none() && settings.alert_command.is_none() {
+/// On a master or its standby: sends the alerts that the policy asks for, if there is news. After a failure the next call sends them
+/// again. `host`: the name of this machine.
+pub fn check_for_alerts(paths: &Paths, host: &str, settings: &Settings) -> Result<(), Fail> {
+    if matches!(Master::find(paths), Err(NotMaster::Client | NotMaster::NoAccess)) {
         return Ok(());
     }
-    let overview = site::overview(master)?;
-    let deliver = |alert: &Alert| {
-        let mailed = settings
-            .alert_to
-            .as_ref()
-            .map(|to| mail(alert, to, &overview.master, settings));
-        let handled = settings.alert_command.as_ref().map(|command| run(alert, command));
-        mailed.into_iter().chain(handled).collect()
+
+    if settings.has_alerts() {
+        let deliver = |alert: &Alert| deliver(alert, host, settings);
+        let of_cluster = cm::send_alert(paths, deliver);
+        send_fleet_alert(paths, deliver).and(of_cluster)?;
+    }
+    send_heartbeat(paths, settings)
+}
+
+/// Only the master knows the hosts.
+fn send_fleet_alert(paths: &Paths, deliver: impl FnOnce(&Alert) -> Result<(), Fail>) -> Result<(), Fail> {
+    let Ok(master) = Master::find(paths) else {
+        return Ok(());
     };
-    fleet::alert(master.records(), &overview, folded, deliver)
+    let overview = site::overview(&master);
+
+    // If the package has left meanwhile, the overview is incomplete, and the records are on another node.
+    if Master::find(paths).is_err() {
+        return Ok(());
+    }
+    fleet::alert(master.records(), &overview?, folded, deliver)
         .map_err(|error| Fail::new(Exit::Failed, "cannot record the alert").because(error))?
+}
+
+/// Tells an external service that the master is serving, and has delivered its alerts.
+fn send_heartbeat(paths: &Paths, settings: &Settings) -> Result<(), Fail> {
+    let Some(line) = &settings.heartbeat_command else {
+        return Ok(());
+    };
+    let Ok(master) = Master::find(paths) else {
+        return Ok(());
+    };
+    if site::is_server_down(&master) {
+        return Err(Fail::new(Exit::Failed, "FleetHeartbeatCommand was not run")
+            .because("cfservd is not running")
+            .hint("run '/sbin/init.d/cfservd start'"));
+    }
+
+    // The line may contain the secret address of the service, so it is not an argument of the shell.
+    let mut command = Command::new(Argv::Direct(
+        ["/bin/sh", "-c", r#"eval "$DSAU_HEARTBEAT" </dev/null"#]
+            .map(Into::into)
+            .into(),
+    ));
+    command.env = vec![("DSAU_HEARTBEAT".into(), line.into())];
+    run("FleetHeartbeatCommand", command)
+}
+
+fn deliver(alert: &Alert, host: &str, settings: &Settings) -> Result<(), Fail> {
+    let mailed = settings.alert_to.as_ref().map(|to| mail(alert, to, host, settings));
+    let handled = settings.alert_command.as_ref().map(|line| pipe(alert, line));
+    mailed.into_iter().chain(handled).collect()
 }
 
 fn mail(alert: &Alert, to: &str, host: &str, settings: &Settings) -> Result<(), Fail> {
@@ -65,7 +120,7 @@ fn mail(alert: &Alert, to: &str, host: &str, settings: &Settings) -> Result<(), 
     sched::send(&mail, settings.server.as_ref(), host).map_err(|error| Fail::new(Exit::Failed, error))
 }
 
-fn run(alert: &Alert, line: &str) -> Result<(), Fail> {
+fn pipe(alert: &Alert, line: &str) -> Result<(), Fail> {
     let pipeline = r#"printf '%s\n\n%s' "$DSAU_ALERT" "$DSAU_ALERT_TEXT" | /bin/sh -c "$1""#;
     let mut command = Command::new(Argv::Direct(
         ["/bin/sh", "-c", pipeline, "sh", line].map(Into::into).into(),
@@ -75,8 +130,13 @@ fn run(alert: &Alert, line: &str) -> Result<(), Fail> {
         ("DSAU_ALERT".into(), alert.subject.as_str().into()),
         ("DSAU_ALERT_TEXT".into(), text.into()),
     ];
+    run("FleetAlertCommand", command)
+}
+
+/// `variable`: the one that has the command in the policy.
+fn run(variable: &str, mut command: Command) -> Result<(), Fail> {
     command.timeout = Some(COMMAND_TIMEOUT);
-    let failed = || Fail::new(Exit::Failed, "FleetAlertCommand failed");
+    let failed = || Fail::new(Exit::Failed, format!("{variable} failed"));
     let mut last = String::new();
     let outcome = process::run(&command, &mut |line| {
         last = format!(": {}", String::from_utf8_lossy(line))
