@@ -131,6 +131,11 @@ fn node_that_missed_an_addition_does_not_keep_its_list() {
     let waits = "crm_mon -1 | grep 'DC: n3.*WITHOUT quorum'";
     lab.wait("n3", waits);
     lab.ok("n3", "cmhaltcl; cp /etc/cmcluster/cmclconfig before; cmgetconf c.ascii");
+    lab.ok(
+        "n3",
+        "echo stale >again; ! cmgetconf again && grep -x stale again && cmgetconf -f again && cmp again c.ascii &&
+        test $(stat -c %a again) = 600",
+    );
     let ran = lab.sh("n3", "echo '# changed' >>c.ascii; cmapplyconf -f -C c.ascii");
     assert!(ran.err.contains("too few configured nodes"), "{}", ran.all());
     lab.ok("n3", "cmp /etc/cmcluster/cmclconfig before");
