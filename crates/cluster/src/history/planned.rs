@@ -92,6 +92,7 @@ impl PlannedHalts {
         let mut nodes = Absences::default();
         let mut packages = Absences::default();
         let mut switching = Absences::default();
+        let mut moves = Absences::default();
         let mut owners = BTreeMap::new();
         let failures: Vec<&Event> = events
             .iter()
@@ -111,7 +112,12 @@ impl PlannedHalts {
                                 packages.begin(target, event.time);
                                 switching.begin(target, event.time);
                             }
-                            Some(Program::RunPackage) => packages.begin(target, event.time),
+                            Some(Program::RunPackage) => {
+                                packages.begin(target, event.time);
+                                if event.cause.split(' ').any(|word| word == "--move") {
+                                    moves.begin(target, event.time);
+                                }
+                            }
                             Some(Program::Modify) if has_option(event, 'e') && !has_option(event, 'n') => {
                                 switching.end(target, event.time);
                             }
@@ -123,6 +129,7 @@ impl PlannedHalts {
                 EventKind::NodeFailed => nodes.cancel(node),
                 EventKind::Started | EventKind::Moved => {
                     packages.end(package, event.time);
+                    moves.end(package, event.time);
                     owners.insert(package, node);
                 }
                 EventKind::Halted => {
@@ -146,6 +153,9 @@ impl PlannedHalts {
             packages: packages.current(now, SETTLING),
             switching: switching.current(now, ENABLING),
         };
+
+        // A move enables the switching after the start, without a command of its own.
+        halts.switching.extend(moves.current(now, SETTLING));
 
         // The halt of a package is recorded only when it has ended.
         let leaving = owners
@@ -241,6 +251,13 @@ mod tests {
             let halts = PlannedHalts::at(&events, 3 * MINUTE);
             assert_eq!(halts.switching.contains("web"), expected, "{line}");
         }
+    }
+
+    #[test]
+    fn move_disables_the_switching_only_briefly() {
+        let events = [command(0, "cmrunpkg --move web"), event(1, EventKind::Started, "")];
+        assert!(PlannedHalts::at(&events, MINUTE).switching.contains("web"));
+        assert_eq!(PlannedHalts::at(&events, 2 * MINUTE), PlannedHalts::default());
     }
 
     #[test]
