@@ -4,8 +4,17 @@
 use serde_json::Value;
 
 use crate::cluster_wizard::{ANSWERS, MEMBERS, cluster};
-use support::lab::{Lab, Ran};
+use support::lab::{Lab, Ran, ended};
 use support::lab_site::{FILES, INPUTS};
+
+/// A repository with the package `slow`, which takes a minute to install.
+const SLOW_PACKAGE: &str = r"set -e; rm -rf /etc/apt/sources.list.d/* /var/lib/apt/lists/*
+    echo 'deb [trusted=yes] file:/srv/repo ./' >/etc/apt/sources.list
+    mkdir -p /var/log/apt /srv/repo/p/DEBIAN; cd /srv/repo
+    printf 'Package: slow\nVersion: 1\nArchitecture: all\nMaintainer: m\nDescription: d\n' >p/DEBIAN/control
+    printf '#!/bin/sh\nsleep 60; touch /root/installed\n' >p/DEBIAN/postinst; chmod 755 p/DEBIAN/postinst
+    dpkg-deb -b p .; dpkg-scanpackages . >Packages";
+const SERVER_PID: &str = "cat /var/opt/dsau/cfengine/cfservd.pid";
 
 /// A master on the members of [`cluster`], whose client is client1.
 pub struct Site<'a> {
@@ -132,6 +141,32 @@ impl<'a> Site<'a> {
         self.assert_motd(&["client1"], before);
     }
 
+    /// A push keeps the agents of all members busy for a minute. That restarts nothing, but a stopped server is restarted.
+    fn install_a_slow_package(&self) {
+        let services = format!("{SERVER_PID}; echo; pidof csync_mon corosync pacemakerd");
+        let processes = || MEMBERS.map(|member| self.lab.ok(member, &services));
+        for member in MEMBERS {
+            self.lab.ok(member, SLOW_PACKAGE);
+        }
+
+        let before = processes();
+        self.ok(&format!(
+            "echo 'packages: n1|n2|n3:: slow action=install' >>{INPUTS}/cf.main; cfrun --exit-status"
+        ));
+        for member in MEMBERS {
+            self.lab.ok(member, "test -e /root/installed");
+        }
+        assert_eq!(processes(), before);
+
+        let stopped = self.ok(SERVER_PID);
+        self.ok(&format!("kill -STOP {stopped}"));
+        self.lab.wait(
+            self.owner,
+            &format!("/sbin/init.d/cfservd status && test $({SERVER_PID}) != {stopped}"),
+        );
+        self.ok(&format!("sed -i '$d' {INPUTS}/cf.main; cfrun --exit-status"));
+    }
+
     fn edit(&self, text: &str) -> String {
         let text = format!("{text} {}\n", self.round);
         self.lab.write(self.owner, &format!("{FILES}/all/etc/motd"), &text);
@@ -183,7 +218,7 @@ impl<'a> Site<'a> {
         }
     }
 
-    /// A package moves between the steps; with `power_cut`, its owner also fails once.
+    /// A package moves between the steps; with `power_cut`, its members also get a slow push, and its owner fails once.
     pub fn daily_work(&mut self, power_cut: bool) {
         let lab = self.lab;
         self.round += 1;
@@ -192,6 +227,9 @@ impl<'a> Site<'a> {
         self.ok("cfrun --exit-status");
         self.assert_motd(&["client1", self.owner], &good);
 
+        if power_cut {
+            self.install_a_slow_package();
+        }
         self.run_with_recorded_login();
         self.rename_a_used_value();
         self.pause_a_client(&good);
@@ -330,4 +368,93 @@ fn single_and_converted_masters_do_the_same_work() {
 
     site.convert("ACTION=master\n", site.next_member());
     site.daily_work(false);
+}
+
+/// Has these nodes check at the same time, and returns the first lines of the alerts that they send.
+fn alerts(lab: &Lab, nodes: &[&str]) -> String {
+    let checks: Vec<_> = nodes
+        .iter()
+        .map(|node| lab.begin(node, ": >/root/alerts; cfshow --fleet --alert && cat /root/alerts"))
+        .collect();
+
+    let mut subjects = String::new();
+    for ran in checks.into_iter().map(ended) {
+        assert_eq!(ran.code, 0, "{}", ran.all());
+        subjects.push_str(&ran.out);
+    }
+    subjects
+}
+
+#[test]
+#[ignore = "takes minutes; run with --ignored"]
+fn members_watch_the_master() {
+    let Some(lab) = cluster() else { return };
+    let mut site = Site::new(&lab, "n1", true);
+    lab.write("n1", "/root/answers", ANSWERS);
+    site.ok(&format!(
+        r#"set -e; csync_wizard -f /root/answers
+        echo 'control: any:: FleetAlertCommand = ( "tee -a /root/texts | sed -n 1p >>/root/alerts" )' >>{INPUTS}/cf.main
+        cfrun --exit-status"#
+    ));
+    let assert_quiet = || assert_eq!(alerts(&lab, &MEMBERS), "", "{}", alert_texts(&lab));
+    assert_quiet();
+
+    // A standby needs an open port and room.
+    lab.ok(
+        "n3",
+        "set -e; nft add table inet t; nft add chain inet t i '{ type filter hook input priority 0; }'
+        nft add rule inet t i iifname != lo tcp dport 5308 drop
+        mount -t tmpfs -o size=64k full /var/opt/dsau/cfengine/state",
+    );
+    let warnings = site.run("cmcheckconf").err;
+    for cause in [
+        "its port 5308",
+        "the file system of /var/opt/dsau/cfengine/state is full",
+    ] {
+        let warning = format!("node n3 is not ready to run package csync: {cause}");
+        assert!(warnings.contains(&warning), "{warnings}");
+    }
+    lab.ok("n3", "nft delete table inet t && umount /var/opt/dsau/cfengine/state");
+
+    // Maintenance raises nothing, and a takeover leaves the keys and the rules alone.
+    let stamps = "cd /var/opt/dsau/cfengine; stat -c '%n %i %z' ppkeys ppkeys/* inputs inputs/*";
+    for command in ["cmhaltpkg csync", "cmrunpkg -n n2 csync", "cmmodpkg -e csync"] {
+        site.ok(command);
+        assert_quiet();
+    }
+    let before = lab.ok("n1", stamps);
+    for command in ["cmhaltnode -f n2", "cmrunnode n2"] {
+        site.ok(command);
+        assert_quiet();
+    }
+    site.ok("cmviewcl -p csync | grep -E 'running +enabled +n1'");
+    assert_eq!(lab.ok("n1", stamps), before);
+
+    // A failover is reported even if all is well again at the next check.
+    site.cut_power();
+    assert_eq!(alerts(&lab, &MEMBERS).matches("1 failover").count(), 1);
+    assert!(!alerts(&lab, &MEMBERS).contains("failover"));
+
+    // The package fails on all nodes within the grace of a halt.
+    site.ok("cmhaltpkg csync");
+    for member in MEMBERS {
+        lab.ok(member, "mv /opt/dsau/sbin/csync_mon /opt/dsau/sbin/gone");
+    }
+    site.run("cmmodpkg -e csync");
+    lab.wait("n1", "cmviewcl -p csync | grep -E 'down +failed'");
+    assert_eq!(alerts(&lab, &MEMBERS), "no master\n");
+    assert_eq!(alerts(&lab, &MEMBERS), "");
+
+    for member in MEMBERS {
+        lab.ok(member, "mv /opt/dsau/sbin/gone /opt/dsau/sbin/csync_mon");
+    }
+    site.ok("cmmodpkg -e -n n1 -n n2 -n n3 csync");
+    lab.wait("n1", "cmviewcl -p csync | grep -E 'up +running'");
+    assert_eq!(alerts(&lab, &MEMBERS).matches("master is back").count(), 1);
+    assert!(!alerts(&lab, &MEMBERS).contains("master"));
+}
+
+/// The whole text of all alerts so far.
+fn alert_texts(lab: &Lab) -> String {
+    MEMBERS.map(|member| lab.sh(member, "cat /root/texts").out).concat()
 }
