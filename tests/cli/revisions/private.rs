@@ -27,7 +27,8 @@ fn replies(site: &Site, from: &Host, features: u32, requests: &[Request]) -> Vec
         versions: wire::VERSIONS,
         features: features & !wire::PACKED,
         time: jiff::Timestamp::now().as_second(),
-        user: "root".into(),
+        // As the fixture's clients do: a secret is served only to the user who owns it.
+        user: support::user().name.into(),
         program: "test".into(),
     });
     // A second greeting makes the server close the connection.
