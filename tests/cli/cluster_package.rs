@@ -543,7 +543,7 @@ fn workers_are_left_to_their_server() {
 #[test]
 fn server_has_its_halt_timeout_however_it_is_started() {
     let mut starters = vec!["exec /usr/bin/setsid @/server", "/usr/bin/setsid @/server; :"];
-    if support::user().uid.is_root() {
+    if testkit::has(&["root"]) {
         starters.extend([
             "exec /bin/su -c 'exec @/server'",
             "/usr/sbin/runuser -u root @/server; :",

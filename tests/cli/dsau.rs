@@ -39,6 +39,7 @@ fn a_link_named_after_a_tool_is_that_tool() {
 /// `cargo install` makes a small program for each tool, beside `dsau`.
 #[test]
 fn small_program_starts_the_dsau_beside_it() {
+    testkit::needs!("rustc");
     let top = tempfile::tempdir().unwrap();
     let program = top.path().join("chosts");
     Command::new("rustc")

@@ -37,7 +37,9 @@ fn in_own_network(test: fn()) {
         }
         test();
     };
-    if let Err(panic) = thread::spawn(run).join() {
+    // A skip is recorded under the name of its thread.
+    let named = thread::Builder::new().name(thread::current().name().unwrap().into());
+    if let Err(panic) = named.spawn(run).unwrap().join() {
         std::panic::resume_unwind(panic);
     }
 }
