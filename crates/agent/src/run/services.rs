@@ -80,8 +80,8 @@ impl Effects<'_> {
         });
         self.after_steps(spec, paths);
         let has_loaded = result.failure.is_none() && result.steps.iter().any(|step| step.loads());
-        if let Some(permit) = manager.permit().filter(|_| spec.is_claimed && has_loaded) {
-            result.failure = services::cluster::await_health(paths, &permit)
+        if spec.is_claimed && has_loaded {
+            result.failure = services::cluster::await_health(paths, manager.as_ref())
                 .err()
                 .map(Failure::Health);
         }

@@ -14,13 +14,13 @@ use serde::{Deserialize, Serialize};
 
 use super::managers::history::{History, monotonic_now};
 use super::managers::manager::Manager;
-use super::managers::unit_files::permit_in;
+use super::managers::unit_files::package_services;
 use super::state::rejection::{key_of_path, state_of};
 use super::state::watch::{Watch, Watches};
 use crate::changes::undo::Scope;
 use crate::quiet_command::{self, Failed};
 use dsau_base::sys::lock::{self, LockGuard};
-use dsau_base::sys::{PACKAGE_DROP_IN, PROVISIONAL, Paths, UNIT_DROP_INS, child, replace};
+use dsau_base::sys::{PROVISIONAL, Paths, child, replace};
 use dsau_transfer::fsx::Revision;
 use dsau_transfer::state::{AgentLock, Store};
 
@@ -41,38 +41,35 @@ const HEALTH_TIMEOUT: Duration = Duration::from_secs(3600);
 const PROGRAM: &str = "sbin/cmserviced";
 const MAX_ANSWER: usize = 64 << 10;
 
-/// The permits of the services that belong to packages.
-fn permits(paths: &Paths) -> impl Iterator<Item = PathBuf> {
-    let entries = fs::read_dir(paths.at(UNIT_DROP_INS)).into_iter().flatten().flatten();
-    let services = entries.filter(|entry| entry.file_name().to_string_lossy().ends_with(".service.d"));
-    services.filter_map(|entry| permit_in(&entry.path().join(PACKAGE_DROP_IN)))
-}
-
 /// Whether this host has the unit of a package that does not run on it.
 pub fn is_standby(paths: &Paths) -> bool {
-    permits(paths).any(|permit| !permit.exists())
+    package_services(paths).any(|(_, permit)| !permit.exists())
 }
 
-/// Locks the permit of a unit that its package runs here. Until the lock ends, the package takes no failure for one.
-pub fn claim(manager: &mut dyn Manager, paths: &Paths) -> Option<LockGuard> {
-    permits(paths).next()?;
+/// Locks the permits of a service that its packages run here. Until the locks end, these packages take no failure for one.
+pub fn claim(manager: &mut dyn Manager, paths: &Paths) -> Option<Vec<LockGuard>> {
+    package_services(paths).next()?;
     manager.status().ok().filter(|status| status.is_up)?;
-    let permit = File::open(manager.permit()?).ok()?;
-    // The package itself holds it for a moment.
-    let is_locked = lock::exclusive_within(&permit, Duration::from_secs(2)).ok()?;
-    is_locked.then_some(LockGuard(permit))
+
+    let take = |path: &PathBuf| {
+        let permit = File::open(path).ok()?;
+        // The package itself holds it for a moment.
+        let is_locked = lock::exclusive_within(&permit, Duration::from_secs(2)).ok()?;
+        is_locked.then_some(LockGuard(permit))
+    };
+    let locks: Vec<LockGuard> = manager.held_permits().iter().map(take).collect::<Option<_>>()?;
+    (!locks.is_empty()).then_some(locks)
 }
 
-/// Waits until the health checks of the package pass. Otherwise a change that only they notice would end it on every node.
-pub fn await_health(paths: &Paths, permit: &Path) -> Result<(), Failed> {
+/// Waits until the health checks of the service's packages pass. Otherwise a change that only they notice would end them on every node.
+pub fn await_health(paths: &Paths, manager: &dyn Manager) -> Result<(), Failed> {
     let program = paths.opt().join(PROGRAM);
-    let words = [
-        program.as_os_str(),
-        AWAIT_HEALTH.as_ref(),
-        "--".as_ref(),
-        package_of(permit),
-    ];
-    quiet_command::program(&words.map(OsStrExt::as_bytes), HEALTH_TIMEOUT).map(drop)
+    let permits = manager.held_permits();
+    for package in BTreeSet::from_iter(permits.iter().map(|permit| package_of(permit))) {
+        let words = [program.as_os_str(), AWAIT_HEALTH.as_ref(), "--".as_ref(), package];
+        quiet_command::program(&words.map(OsStrExt::as_bytes), HEALTH_TIMEOUT)?;
+    }
+    Ok(())
 }
 
 /// What a standby asks about its changed files.
@@ -122,7 +119,7 @@ fn identity(revision: &Revision) -> (u64, String) {
 
 /// Records a complete run. Without the record, standbys accept only files that equal those of this node.
 pub fn note_run(paths: &Paths, revision: Option<&Revision>, watches: &Watches) {
-    if permits(paths).next().is_some() {
+    if package_services(paths).next().is_some() {
         let ended = monotonic_now();
         let last = LastRun {
             revision: revision.map(identity),

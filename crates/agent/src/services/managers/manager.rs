@@ -56,6 +56,11 @@ pub trait Manager {
         None
     }
 
+    /// The permits that exist, of all the units that a step would reach.
+    fn held_permits(&self) -> std::collections::BTreeSet<PathBuf> {
+        self.permit().into_iter().filter(|permit| permit.exists()).collect()
+    }
+
     /// The programs and files that its stop is known to use, by the last [`Manager::status`].
     fn stop_files(&self) -> Vec<PathBuf> {
         Vec::new()

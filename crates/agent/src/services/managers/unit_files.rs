@@ -50,6 +50,18 @@ pub fn permit_in(drop_in: &Path) -> Option<PathBuf> {
     Some(path.replace("%%", "%").into())
 }
 
+/// The services of this host that belong to cluster packages, each with its permit.
+pub fn package_services(paths: &Paths) -> impl Iterator<Item = (String, PathBuf)> {
+    let entries = fs::read_dir(paths.at(dsau_base::sys::UNIT_DROP_INS))
+        .into_iter()
+        .flatten()
+        .flatten();
+    entries.filter_map(|entry| {
+        let name = format!("{}.service", entry.file_name().to_str()?.strip_suffix(".service.d")?);
+        Some((name, permit_in(&entry.path().join(dsau_base::sys::PACKAGE_DROP_IN))?))
+    })
+}
+
 /// The unit files and drop-in directories that would define these units.
 pub fn unit_files<'a>(paths: &Paths, units: impl IntoIterator<Item = &'a str>) -> Vec<PathBuf> {
     let entries: BTreeSet<String> = units.into_iter().flat_map(entries_of).collect();

@@ -125,7 +125,7 @@ pub struct Watches {
     /// In a dry run: the keys of the services that a withdrawal would start, perhaps with a unit file that it restores.
     pub restored: BTreeSet<String>,
     /// By key: the locks that keep cluster packages from reacting to the steps of a service.
-    pub claims: BTreeMap<String, LockGuard>,
+    pub claims: BTreeMap<String, Vec<LockGuard>>,
     /// By path.
     pub(super) stated: BTreeMap<String, Stated>,
 }
