@@ -235,6 +235,74 @@ fn forms_change_any_number_of_times() {
     assert_eq!(site.read("m", MAIN).matches(EDIT).count(), 3);
 }
 
+fn delete_package(site: &Site) {
+    site.cm("cmhaltpkg csync");
+    site.cm("cmdeleteconf -f -p csync");
+}
+
+/// The names on the last screen but one.
+fn listed_as_configured(screen: &str) -> Vec<&str> {
+    let (_, list) = screen.rsplit_once(" clients:\n").unwrap();
+    list.lines().map_while(|line| line.strip_prefix("    ")).collect()
+}
+
+#[test]
+fn new_address_reaches_the_clients_or_lists_them_for_a_retry() {
+    let site = highly_available("c1 c2");
+    let knows_new_address = |client| {
+        let hosts = site.read(client, "etc/hosts");
+        hosts.contains("10.0.0.101\tcsync.example.com") && !hosts.contains("10.0.0.100")
+    };
+    delete_package(&site);
+    site.dead.lock().unwrap().insert("c2".to_string());
+
+    let (exit, screen) = site.menu(&available("").replace("10.0.0.100", "10.0.0.101"));
+    assert_eq!(exit, Exit::Unreachable, "{screen}");
+    let listed = listed_as_configured(&screen);
+    assert!(
+        listed.contains(&"c1.example.com") && !listed.contains(&"c2.example.com"),
+        "{screen}"
+    );
+    assert!(knows_new_address("c1") && !knows_new_address("c2"));
+    assert!(site.read("m", HOSTS).contains("\nc2.example.com\n"));
+
+    site.dead.lock().unwrap().clear();
+    assert_eq!(site.silent(|wizard| wizard.retry()).0.unwrap(), Exit::Done);
+    assert!(knows_new_address("c2"));
+}
+
+#[test]
+fn client_of_an_earlier_package_stays_listed_if_it_is_down() {
+    let site = highly_available("c1");
+    delete_package(&site);
+    site.dead.lock().unwrap().insert("c1".to_string());
+    let file = site
+        .root("m")
+        .join("var/opt/dsau/cfengine/tmpdir/csync_wizard_input.txt");
+
+    let (exit, screen) = site.replay(&Answers::load(&file).unwrap());
+    assert_eq!(exit.unwrap(), Exit::Unreachable, "{screen}");
+    assert!(site.read("m", HOSTS).contains("\nc1.example.com\n"));
+}
+
+#[test]
+fn single_master_contacts_its_clients_only_after_a_change_of_address() {
+    const AGAIN: &str = "\n1\nn\ny\nn\n\n\n9\n";
+    let site = Site::with_cluster();
+    types(&site, ALONE);
+    let screen = types(&site, AGAIN);
+    assert!(listed_as_configured(&screen).is_empty(), "{screen}");
+    assert!(words(&screen).contains("has not configured 1 other client"), "{screen}");
+
+    // The master had the address 10.0.0.50.
+    let keys = site.root("m").join("var/opt/dsau/cfengine/ppkeys");
+    fs::rename(keys.join("root-10.0.0.1.pub"), keys.join("root-10.0.0.50.pub")).unwrap();
+    fs::write(site.root("c1").join("etc/hosts"), "10.0.0.50\tm.example.com m\n").unwrap();
+    let screen = types(&site, AGAIN);
+    assert_eq!(listed_as_configured(&screen), ["c1.example.com"]);
+    assert_eq!(site.read("c1", "etc/hosts"), "10.0.0.1\tm.example.com m\n");
+}
+
 #[test]
 fn member_is_no_client_to_remove() {
     let site = highly_available("c1");

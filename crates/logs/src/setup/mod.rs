@@ -9,8 +9,10 @@ mod error;
 mod follow;
 mod host;
 mod keys;
+mod master_form;
 mod package;
 mod probe;
+mod relocation;
 mod remove;
 mod text_logs;
 mod transaction;
@@ -34,6 +36,7 @@ pub use enroll::Addition;
 pub use error::{HostError, SetupError};
 pub use follow::Visit;
 pub use package::Storage;
+pub use relocation::Obstacle;
 pub use text_logs::TextLogs;
 
 pub struct Wizard<'a> {

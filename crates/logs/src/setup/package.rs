@@ -54,6 +54,18 @@ impl Storage {
     }
 }
 
+/// Stores the limits of these settings with the logs.
+pub(super) fn write_limits(store: &Store, settings: &Settings) -> Result<(), Error> {
+    let limits = store.config("limits");
+    let text = format!(
+        "# The limits of this log directory; see clogd(8).\n{}",
+        settings.limits_text()
+    );
+    fs::create_dir_all(store.config(""))
+        .and_then(|()| sys::replace(&limits, text.as_bytes(), 0o644))
+        .map_err(Error::io("write", &limits))
+}
+
 impl Wizard<'_> {
     /// Whether the cluster has the package clog.
     pub fn has_package(&self) -> Result<bool, SetupError> {
@@ -168,13 +180,7 @@ impl Wizard<'_> {
                     limits.display()
                 ))?;
             }
-            let text = format!(
-                "# The limits of this log directory; see clogd(8).\n{}",
-                settings.limits_text()
-            );
-            let written =
-                fs::create_dir_all(store.config("")).and_then(|()| sys::replace(&limits, text.as_bytes(), 0o644));
-            written.map_err(Error::io("write", &limits))?;
+            write_limits(store, &settings)?;
             create_store(store)?;
         }
         let (roster, mut members) = (store.roster()?, self.members()?);

@@ -7,13 +7,16 @@ use std::collections::BTreeMap;
 use dsau_base::diag::Exit;
 use dsau_base::sys::Paths;
 use dsau_logs::query::check::host_status;
+use dsau_logs::settings::Settings;
 use dsau_logs::setup::{self, Server, SetupError, Visit};
 use dsau_logs::store::{SiteHost, Store};
 use dsau_setup::dialog::Dialog;
 use dsau_setup::remote::ScriptRunner;
 
 use crate::cluster::requirements::require_of_members;
+use crate::cluster::storage::Mounted;
 use crate::context::Environment;
+use crate::dialog::package_text;
 use crate::dialog::prompt::Prompt;
 use crate::error::WizardError;
 use crate::remote::{client, logins};
@@ -41,6 +44,7 @@ pub(crate) fn enable(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Ex
         return Ok(Exit::Done);
     }
     logins::load_logins(paths, env.names, env.remote);
+    leave_package(env, dialog)?;
     let shared = package_log_dir(paths);
     let store = match log_store(paths) {
         Some(store) => store,
@@ -91,11 +95,64 @@ pub(crate) fn disable(paths: &Paths, dialog: &mut dyn Dialog) -> Result<(), Wiza
 }
 
 /// After the master was set up, perhaps in another form than before.
-pub(crate) fn follow_set_up(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Exit, WizardError> {
-    if !clog::is_wanted(env.paths) {
-        return follow(env, dialog, Visit::All);
+pub(crate) fn follow_set_up(
+    env: Environment<'_>,
+    dialog: &mut dyn Dialog,
+    is_new_package: bool,
+) -> Result<Exit, WizardError> {
+    let result = if clog::is_wanted(env.paths) {
+        enter_package(env, dialog, is_new_package).and_then(|()| enable(env, dialog))
+    } else {
+        leave_package(env, dialog).and_then(|()| follow(env, dialog, Visit::All))
+    };
+    result.or_else(|error| dialog.report_error(&error).map(|()| Exit::Failed))
+}
+
+/// Moves the collector of a single master into the package that the master has become, or completes an interrupted move.
+fn enter_package(env: Environment<'_>, dialog: &mut dyn Dialog, is_new_package: bool) -> Result<(), WizardError> {
+    let mut collector = collector(env.paths, env.remote, dialog);
+    let Some(own) = collector.store_beside_package()? else {
+        return Ok(());
+    };
+    // A collector that runs beside an existing package has been left there on purpose.
+    if !is_new_package && Settings::load(env.paths).map_err(SetupError::from)?.server {
+        return Ok(());
     }
-    enable(env, dialog).or_else(|error| dialog.report_error(&error).map(|()| Exit::Failed))
+
+    if let Err(error) = require_of_members(env, client::supports_clog) {
+        return Ok(collector.keep_beside_package(&own, &error.to_string())?);
+    }
+    Ok(collector.move_into_package(&own)?)
+}
+
+/// Moves the collector of a deleted package to the single master that has succeeded it.
+fn leave_package(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<(), WizardError> {
+    let Some(package) = clog::former_log_package(env.paths) else {
+        return Ok(());
+    };
+    let dir = clog::log_dir_of(&package);
+
+    // A wizard may have been killed while it copied the logs.
+    Mounted::end_leftover(env.host, env.paths, &package);
+    let obstacle = match Mounted::new(env.host, env.paths, &package) {
+        Ok(mounted) => {
+            let obstacle = collector(env.paths, env.remote, dialog).move_out_of_package(&dir)?;
+            mounted.end()?;
+            obstacle.map(|obstacle| obstacle.to_string())
+        }
+        Err(error) => Some(error.to_string()),
+    };
+    if let Some(obstacle) = obstacle {
+        dialog.line(&package_text::logs_remain(
+            &package.device,
+            &package.mount_point,
+            &dir,
+            &obstacle,
+        ))?;
+    }
+
+    let mut collector = collector(env.paths, env.remote, dialog);
+    Ok(collector.collect_without_package(&dir)?)
 }
 
 /// After a backup was restored. A system that is no longer a master keeps collecting only its own logs.

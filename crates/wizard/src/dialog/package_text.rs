@@ -29,6 +29,13 @@ pub fn taking_over(device: &str) -> String {
     format!("The package csync was the master of this cluster. Its policy and clients are imported from {device}.")
 }
 
+/// When a single master cannot take over the logs of the package.
+pub fn logs_remain(device: &str, mount_point: &str, dir: &str, reason: &str) -> String {
+    format!(
+        "The logs of the package remain on {device}: {reason}. While it is mounted at {mount_point}, 'clog -D {dir}' searches them."
+    )
+}
+
 /// After new keys that a member did not get.
 pub fn member_without_keys(node: &str, why: &str) -> String {
     format!(

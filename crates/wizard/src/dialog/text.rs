@@ -92,6 +92,19 @@ pub fn environment(master: &str, cluster: bool, clients: &[String]) -> String {
     text
 }
 
+/// After [`environment`], for the other hosts in cfrun.hosts.
+pub fn not_configured(count: usize) -> String {
+    let others = match count {
+        1 => "1 other client, which remains".to_string(),
+        _ => format!("{count} other clients, which remain"),
+    };
+    format!("This run has not configured {others} in cfrun.hosts. 'csync_wizard --check' shows the state of each.\n")
+}
+
+/// After the run for the clients of an earlier package has failed.
+pub const INHERITED_REMAIN: &str =
+    "The master is set up, but its earlier clients may not reach it until 'csync_wizard --retry' has configured them.";
+
 /// The end of choice 1, part 3.
 pub fn answers(file: &str, wizard: &str) -> String {
     format!(

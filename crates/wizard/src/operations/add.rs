@@ -1,24 +1,20 @@
 //! Choice 2 of the menu: add clients.
 
 use dsau_base::diag::Exit;
-use dsau_base::sys::DeferredSignals;
 use dsau_logs::setup::Visit;
 
+use super::configure::configure_clients;
 use super::set_up::set_up;
 use super::summary;
-use crate::clients::{departure, install, logs, resolve, retry_list};
+use crate::clients::{departure, logs, retry_list};
 use crate::context::Wizard;
 use crate::dialog::text;
 use crate::error::{WizardError, worst_exit};
-use crate::remote::fleet::{self, Fleet};
+use crate::remote::fleet;
 use crate::role;
 use crate::site::answers::{Action, Answers};
 use crate::site::package_settings::package_of;
 use crate::site::staging;
-use crate::transaction::commit::set_up_run;
-use crate::transaction::journal::Journal;
-use crate::transaction::journal_copy;
-use crate::transaction::run::Run;
 
 /// Adds clients. A master whose tree was restored on a new installation is set up first, or they could not fetch anything.
 pub(crate) fn add_or_set_up(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exit, WizardError> {
@@ -39,35 +35,7 @@ pub(crate) fn add_or_set_up(wizard: &mut Wizard<'_>, names: &[String]) -> Result
 
 /// Adds clients, or configures existing ones again. A client that fails is reported and left out.
 pub(crate) fn add(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exit, WizardError> {
-    let (site, master) = role::managed(wizard.env())?;
-    let (members, lost) = resolve::resolve_all(wizard.env(), wizard.dialog, names, &master, &site.clients)?;
-    let mut fleet = Fleet::new(wizard.remote, members);
-    install::probe_clients(wizard.env(), wizard.dialog, &wizard.options, &mut fleet)?;
-    let mut run = Run {
-        journal: Journal::default(),
-        master,
-        site,
-        clients: fleet,
-        nodes: Fleet::new(wizard.remote, Vec::new()),
-        members: Vec::new(),
-        made: Vec::new(),
-        agent: None,
-    };
-    if run.clients.succeeded().next().is_some() {
-        let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
-        wizard.dialog.detail("")?;
-        let asked = Answers {
-            action: Action::Add,
-            policy_host: Some(run.master.name.clone()),
-            clients: resolve::without_refused(wizard.env(), names, &lost),
-            package: None,
-        };
-        let is_running = run.site.running.is_some();
-        run.journal = Journal::new(Some(asked), run.clients.succeeded_names(), is_running);
-        journal_copy::name_members(wizard.paths, wizard.names, &mut run.journal)?;
-        set_up_run(wizard.env(), wizard.dialog, &wizard.options, &mut run)?;
-        hold.release();
-    }
+    let (run, lost) = configure_clients(wizard, names)?;
     let fleet = &run.clients;
     for line in fleet.report() {
         wizard.dialog.say(&line)?;

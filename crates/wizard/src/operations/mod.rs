@@ -1,6 +1,7 @@
 //! What the commands share: setting up, adding, removing, new keys, and recovery.
 
 pub mod add;
+mod configure;
 pub mod dispatch;
 mod plan;
 pub mod recover;

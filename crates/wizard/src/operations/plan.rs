@@ -2,8 +2,10 @@
 
 use std::fs;
 
+use dsau_base::sys::Paths;
 use dsau_master::Master;
 use dsau_setup::dialog::Dialog;
+use dsau_transfer::keys::KeyStore;
 
 use crate::clients::{install, resolve, retry_list};
 use crate::cluster::lookup::{self, own_cluster};
@@ -16,6 +18,7 @@ use crate::csync::TrustedKeys;
 use crate::dialog::prompt::Prompt;
 use crate::dialog::{package_question, package_text};
 use crate::error::{ClusterError, WizardError};
+use crate::names::ResolvedHost;
 use crate::remote::fleet::Fleet;
 use crate::remote::{client, logins};
 use crate::role;
@@ -132,6 +135,20 @@ fn take_over_package(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<()
     }
 }
 
+/// A master trusts its own key at each address that it has had, so these are the addresses that its clients may know.
+fn has_left_an_address(paths: &Paths, master: &ResolvedHost) -> bool {
+    let store = KeyStore::at(paths.ppkeys());
+    let Ok(own) = store.load_local().map(|key| key.public()) else {
+        return true;
+    };
+    let Ok(trusted) = store.all_trusted() else {
+        return true;
+    };
+    trusted
+        .iter()
+        .any(|entry| entry.key == own && !master.addresses.contains(&entry.address))
+}
+
 /// A run that sets up a master on this system alone, and the clients that cannot be part of it.
 pub(super) fn plan_single<'w>(
     wizard: &mut Wizard<'w>,
@@ -147,12 +164,12 @@ pub(super) fn plan_single<'w>(
     take_over_package(wizard.env(), wizard.dialog)?;
     let site = CurrentConfig::read(wizard.paths)?;
     let mut wanted = answers.clients.clone();
-    // If the master has a new name or gets a new key, all its clients must be configured again.
+    // If the master has a new name or address, or gets a new key, all its clients must be configured again.
     let has_key = wizard.paths.ppkeys().join("localhost.priv").exists();
     if site
         .policy_host
         .as_ref()
-        .is_some_and(|old| *old != master.name || !has_key)
+        .is_some_and(|old| *old != master.name || !has_key || has_left_an_address(wizard.paths, &master))
     {
         let old = site.clients.iter().filter(|old| !answers.clients.contains(old));
         wanted.extend(old.cloned());

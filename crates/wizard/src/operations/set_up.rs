@@ -4,6 +4,7 @@ use dsau_base::diag::Exit;
 use dsau_base::sys::DeferredSignals;
 use dsau_master::Master;
 
+use super::configure::configure_clients;
 use super::plan::{plan_package, plan_single};
 use super::summary;
 use crate::clients::{logs, retry_list};
@@ -14,11 +15,12 @@ use crate::error::{WizardError, worst_exit};
 use crate::site::answers::Answers;
 use crate::site::staging;
 use crate::transaction::commit::set_up_run;
+use crate::transaction::run::Run;
 
 /// Sets up the master and its clients. An error on the master rolls everything back; a client that fails is reported and
 /// left out.
 pub(crate) fn set_up(wizard: &mut Wizard<'_>, answers: &Answers) -> Result<Exit, WizardError> {
-    let (mut run, lost) = match &answers.package {
+    let (mut run, mut lost) = match &answers.package {
         Some(package) => plan_package(wizard, answers, package)?,
         None => plan_single(wizard, answers)?,
     };
@@ -34,9 +36,10 @@ pub(crate) fn set_up(wizard: &mut Wizard<'_>, answers: &Answers) -> Result<Exit,
         retired.map_err(WizardError::io("cannot rename the records of the standalone master"))?;
     }
     hold.release();
+    let inherited = configure_inherited(wizard, &mut run, &mut lost)?;
 
     let (fleet, nodes) = (&run.clients, &run.nodes);
-    let mut exit = worst_exit(fleet.exit(), if lost.is_empty() { Exit::Done } else { Exit::Failed });
+    let mut exit = worst_exit(fleet.exit(), if lost.is_empty() { inherited } else { Exit::Failed });
     for line in fleet.report().into_iter().chain(nodes.report()) {
         wizard.dialog.say(&format!("\n{line}"))?;
     }
@@ -53,10 +56,40 @@ pub(crate) fn set_up(wizard: &mut Wizard<'_>, answers: &Answers) -> Result<Exit,
             wizard.dialog.line(&text::host_ready(&name, "a client"))?;
         }
     } else {
-        summary::show_screens(wizard.paths, wizard.dialog, &run.master)?;
+        summary::show_screens(wizard.paths, wizard.dialog, &run)?;
     }
     summary::report_first_runs(wizard, &run)?;
-    exit = worst_exit(exit, logs::follow_set_up(wizard.env(), wizard.dialog)?);
+    exit = worst_exit(
+        exit,
+        logs::follow_set_up(wizard.env(), wizard.dialog, run.journal.new_package)?,
+    );
     summary::show_next_step(wizard, &run)?;
     Ok(worst_exit(exit, nodes.exit()))
+}
+
+/// Gives the clients of an earlier package the new master, whose address may differ, and adds them to the results of `run`. The master
+/// stays set up if this fails.
+fn configure_inherited<'w>(
+    wizard: &mut Wizard<'w>,
+    run: &mut Run<'w>,
+    lost: &mut Vec<String>,
+) -> Result<Exit, WizardError> {
+    let mut names = run.inherited();
+    names.retain(|name| !lost.contains(name));
+    if names.is_empty() {
+        return Ok(Exit::Done);
+    }
+
+    match configure_clients(wizard, &names) {
+        Ok((addition, unusable)) => {
+            run.clients.members.extend(addition.clients.members);
+            lost.extend(unusable);
+            Ok(Exit::Done)
+        }
+        Err(error) => {
+            wizard.dialog.report_error(&error)?;
+            wizard.dialog.say(text::INHERITED_REMAIN)?;
+            Ok(error.exit())
+        }
+    }
 }

@@ -7,7 +7,6 @@ use crate::clients::reach;
 use crate::context::Wizard;
 use crate::dialog::text;
 use crate::error::WizardError;
-use crate::names::ResolvedHost;
 use crate::remote::fleet::Member;
 use crate::site::current_config::CurrentConfig;
 use crate::site::package_settings::package_of;
@@ -69,8 +68,8 @@ pub(super) fn show_next_step(wizard: &mut Wizard<'_>, run: &Run<'_>) -> Result<(
     Ok(())
 }
 
-/// The three screens at the end.
-pub(super) fn show_screens(paths: &Paths, dialog: &mut dyn Dialog, master: &ResolvedHost) -> Result<(), WizardError> {
+/// The three screens at the end. They list only the hosts that the run has configured.
+pub(super) fn show_screens(paths: &Paths, dialog: &mut dyn Dialog, run: &Run<'_>) -> Result<(), WizardError> {
     let site = CurrentConfig::read(paths)?;
     let manuals = paths.opt().join("doc/cfengine");
     let main = site.main.display().to_string();
@@ -78,8 +77,15 @@ pub(super) fn show_screens(paths: &Paths, dialog: &mut dyn Dialog, master: &Reso
     let completed = text::completed(&main, &manuals.display().to_string(), &enabled);
     dialog.say(&format!("\n{completed}"))?;
     dialog.pause()?;
-    let cluster = package_of(paths, master).is_some();
-    dialog.say(&text::environment(&master.name, cluster, &site.clients))?;
+
+    let cluster = package_of(paths, &run.master).is_some();
+    let configured = run.configured();
+    let (clients, others): (Vec<_>, Vec<_>) = site.clients.into_iter().partition(|name| configured.contains(name));
+    dialog.say(&text::environment(&run.master.name, cluster, &clients))?;
+    if !others.is_empty() {
+        dialog.say(&text::not_configured(others.len()))?;
+    }
+
     let file = paths.wizard_answers().display().to_string();
     let wizard = paths.opt().join("sbin/csync_wizard").display().to_string();
     dialog.say(&text::answers(&file, &wizard))?;

@@ -1,7 +1,7 @@
 //! Whether the log collector follows the hosts of this site, where it is, and which hosts it lacks.
 
 use std::collections::{HashMap, HashSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use dsau_base::hosts::{CfrunHosts, HostName, kernel_host_name};
 use dsau_base::sys::Paths;
@@ -43,8 +43,21 @@ pub fn package_log_dir(paths: &Paths) -> Option<String> {
     if Master::find(paths).is_ok_and(|master| !master.is_package()) {
         return None;
     }
-    let mount = PackageSettings::installed(paths)?.mount_point;
-    Some(format!("{}/{PACKAGE_DIR}", mount.trim_end_matches('/')))
+    Some(log_dir_of(&PackageSettings::installed(paths)?))
+}
+
+pub(crate) fn log_dir_of(package: &PackageSettings) -> String {
+    format!("{}/{PACKAGE_DIR}", package.mount_point.trim_end_matches('/'))
+}
+
+/// On a single master: the deleted package whose log directory is still the one in the settings.
+pub(crate) fn former_log_package(paths: &Paths) -> Option<PackageSettings> {
+    let package = PackageSettings::installed(paths)?;
+    let settings = dsau_logs::settings::Settings::load(paths).ok()?;
+    // A server of its own means that the administrator has mounted the disk for it.
+    let is_left =
+        package_log_dir(paths).is_none() && !settings.server && settings.dir == Path::new(&log_dir_of(&package));
+    is_left.then_some(package)
 }
 
 /// The directory into which this machine collects logs.

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use bstr::ByteSlice;
 use dsau_base::hosts::{CfrunHosts, HostName};
@@ -44,12 +44,7 @@ impl CurrentConfig {
                 Err(e) => Err(WizardError::io(format!("cannot read {}", path.display()))(e)),
             }
         };
-        let list = inputs.join("cfrun.hosts");
-        let mut clients: Vec<String> = Vec::new();
-        if list.exists() {
-            clients.extend(CfrunHosts::read(&list)?.hosts.into_iter().map(|host| host.name));
-            drop_repeated(&mut clients);
-        }
+        let clients = listed_clients(&inputs)?;
         let at_boot = RcFile::load(&paths.rc_cfservd(), UnknownLines::Keep)
             .is_ok_and(|rc| rc.get(CONFIGURED).is_some_and(|value| value == "1"));
         Ok(CurrentConfig {
@@ -113,6 +108,17 @@ impl CurrentConfig {
         ));
         text
     }
+}
+
+/// The hosts in the cfrun.hosts of a policy directory; none if that file is missing.
+pub(crate) fn listed_clients(inputs: &Path) -> Result<Vec<String>, WizardError> {
+    let list = inputs.join("cfrun.hosts");
+    let mut clients: Vec<String> = Vec::new();
+    if list.exists() {
+        clients.extend(CfrunHosts::read(&list)?.hosts.into_iter().map(|host| host.name));
+        drop_repeated(&mut clients);
+    }
+    Ok(clients)
 }
 
 /// Keeps the first of equal names.

@@ -24,6 +24,7 @@ use crate::dialog::{package_text, text};
 use crate::error::{ClientError, ClusterError, WizardError};
 use crate::names::{NameService, own_short_name};
 use crate::remote::client::{self, CONFIGURED};
+use crate::site::current_config::listed_clients;
 use crate::site::package_settings::{PACKAGE, PACKAGE_DIR, PackageSettings};
 use crate::site::policy::policy_values;
 use crate::site::{files, local, staging};
@@ -126,6 +127,7 @@ pub(super) fn fill_file_system(paths: &Paths, host: &dyn ClusterHost, run: &mut 
         keys.map_err(WizardError::io("cannot copy the trusted keys"))?;
     }
     let inputs = place.join("inputs");
+    let inherited = listed_clients(&inputs)?;
     for dir in [&inputs, &place.join("master_files")] {
         fs::create_dir_all(dir).map_err(WizardError::io(format!("cannot create {}", dir.display())))?;
     }
@@ -141,7 +143,12 @@ pub(super) fn fill_file_system(paths: &Paths, host: &dyn ClusterHost, run: &mut 
         }
     }
     local::write(&place.join(FILLED_BY), run.journal.run.as_bytes(), files::MODE)?;
-    mounted.end()
+    mounted.end()?;
+
+    if run.site.policy_host.is_none() {
+        run.inherit(inherited);
+    }
+    Ok(())
 }
 
 /// If this system was a master before, restores its files, including edits made on the package's file system since.

@@ -1,5 +1,6 @@
 //! The state of a run that sets up a master or adds clients.
 
+use std::collections::HashSet;
 use std::net::IpAddr;
 
 use super::journal::Journal;
@@ -33,6 +34,34 @@ impl Run<'_> {
     pub fn answers(&self) -> &Answers {
         static NONE: Answers = Answers::NONE;
         self.journal.answers.as_ref().unwrap_or(&NONE)
+    }
+
+    /// Takes over the clients that an earlier package has left on the file system, which could not be read when the run was planned.
+    pub fn inherit(&mut self, clients: Vec<String>) {
+        for member in &mut self.clients.members {
+            member.known |= clients.contains(&member.host.name);
+        }
+        self.site.clients = clients;
+    }
+
+    /// The clients of [`Run::inherit`] that this run does not configure.
+    pub fn inherited(&self) -> Vec<String> {
+        if !self.journal.new_package || self.site.policy_host.is_some() {
+            return Vec::new();
+        }
+        let is_named = |name: &String| self.clients.members.iter().any(|member| member.host.name == *name);
+        let mut clients = self.site.clients.clone();
+        clients.retain(|name| !is_named(name) && !self.members.contains(name) && *name != self.master.name);
+        clients
+    }
+
+    /// The hosts that this run has reached and configured.
+    pub fn configured(&self) -> HashSet<String> {
+        let mut names = HashSet::from_iter(self.clients.succeeded_names());
+        // A member that fails ends the run.
+        names.extend(self.members.iter().cloned());
+        names.insert(self.master.name.clone());
+        names
     }
 
     /// The addresses whose trusted keys may change.

@@ -12,6 +12,7 @@ use super::journal::Interrupted;
 use super::package_steps;
 use super::record::{self, record};
 use super::run::Run;
+use crate::clients::retry_list;
 use crate::cluster::{lookup, node_step, shared_files};
 use crate::context::{Environment, Options};
 use crate::dialog::prompt::Prompt;
@@ -21,6 +22,7 @@ use crate::names::{NameService, ResolvedHost};
 use crate::remote::client::{self, CONFIGURED};
 use crate::remote::first_run::FirstRun;
 use crate::remote::fleet::{self, Fleet};
+use crate::remote::logins;
 use crate::role;
 use crate::site::answers::{self, Action};
 use crate::site::files::PolicyFile;
@@ -44,7 +46,18 @@ pub(super) fn run_all(
     write_policy(env.paths, env.remote, dialog, run)?;
     start_service(env.paths, dialog, run)?;
     configure_clients(env.paths, options, run)?;
+    list_inherited(env, options, run)?;
     record_answers(env, options, run)
+}
+
+/// Another run configures the inherited clients. If the wizard is killed before that, `--retry` knows them.
+fn list_inherited(env: Environment<'_>, options: &Options, run: &Run<'_>) -> Result<(), WizardError> {
+    let names = run.inherited();
+    if names.is_empty() {
+        return Ok(());
+    }
+    logins::load_logins(env.paths, env.names, env.remote);
+    retry_list::add_retries(env.paths, env.remote, &names, options.no_run)
 }
 
 /// Rolls back all steps, the last one first. For those that are not named here, restoring the saved files is enough.
