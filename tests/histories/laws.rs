@@ -208,17 +208,29 @@ impl Case<'_> {
     fn reads_sparingly(&mut self) {
         let known = &self.outcome.past.hosts[self.host];
         let mut last_read = known.last_read.clone();
-        for event in &self.outcome.events[self.host] {
+        for (at, event) in self.outcome.events[self.host].iter().enumerate() {
             let Some(reader) = reader_of(event) else { continue };
             let is_repeated = last_read.insert(reader.clone(), event.files.clone()).as_ref() == Some(&event.files);
             let is_repair = known.has_drift && reader == "load shop";
-            if is_repeated && event.action != "start" && !is_repair {
+            if is_repeated && event.action != "start" && !is_repair && !self.is_second_try(at) {
                 self.report(
                     format!("Sparing: {reader} with the same files twice in a row"),
                     &event.files,
                 );
             }
         }
+    }
+
+    /// The limit of "Sparing": a service that fails with its new files tries them again after another one has had its turn.
+    fn is_second_try(&self, at: usize) -> bool {
+        let event = &self.events()[at];
+        let is_rejected = self.after().loaded.get(event.object.as_str()) != Some(&event.files);
+
+        let run = self.events()[..at].iter().rev().take_while(|earlier| !earlier.is_run());
+        let mut readers = run.filter(|earlier| reader_of(earlier).is_some());
+        let follows_another = readers.next().is_some_and(|earlier| earlier.object != event.object);
+        let has_tried = readers.any(|earlier| earlier.is_load() && earlier.object == event.object);
+        event.is_load() && is_rejected && follows_another && has_tried
     }
 
     /// A drain is followed by a step that interrupts its service, or by a build for it.

@@ -35,22 +35,30 @@ pub struct Tree {
     web_directory: &'static str,
 }
 
+/// One for each step of the longest history, because the master refuses a removal that was rolled back before.
+const OPTIONAL_FILES: usize = 12;
+
+fn optional_file(number: usize) -> String {
+    format!("/srv/shop/optional/{number}")
+}
+
 impl Tree {
     pub fn initial() -> Tree {
         let paths = [
             REQUIRED_FILE,
             "/srv/shop/conf",
             "/srv/shop/here/moving",
-            "/srv/shop/optional/1",
-            "/srv/shop/optional/2",
-            "/srv/shop/optional/3",
             "/srv/web-a/conf",
             "/srv/blog/version",
             LOCK_FILE,
             "/srv/motd",
         ];
+        let paths = paths
+            .map(String::from)
+            .into_iter()
+            .chain((0..OPTIONAL_FILES).map(optional_file));
         Tree {
-            golden: paths.map(|path| (path.into(), "v0".into())).into(),
+            golden: paths.map(|path| (path, "v0".into())).collect(),
             value: "v0".into(),
             secret: "v0".into(),
             release: "v0".into(),
@@ -65,10 +73,7 @@ impl Tree {
             Kind::Content => self.set("/srv/shop/conf", text),
             Kind::NewFile => self.set(&format!("/srv/shop/new{serial}/conf"), text),
             Kind::RemovedFile if is_bad => _ = self.golden.remove(REQUIRED_FILE),
-            Kind::RemovedFile => {
-                let optional = self.golden.keys().find(|path| path.contains("/optional/")).cloned();
-                self.golden.retain(|path, _| Some(path) != optional.as_ref());
-            }
+            Kind::RemovedFile => _ = self.golden.remove(&optional_file(serial % OPTIONAL_FILES)),
             Kind::MovedFile => {
                 let name = if is_bad { "/required" } else { "/moving" };
                 let old = self.golden.keys().find(|path| path.ends_with(name)).cloned();

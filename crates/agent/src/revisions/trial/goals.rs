@@ -66,6 +66,8 @@ impl Goal {
         let mut spec = self.service.spec.clone();
         (spec.validate, spec.health) = Default::default();
         let (running, enabled) = match (self.service.before, &self.earlier) {
+            // The earlier rule has not brought it up, and it may have rejected the files of that rule. Only a run can tell.
+            (Some((false, Some(false))), _) => (Some(false), Some(false)),
             // An optional rule was skipped if the service was not there.
             (Some((running, _)), Some(earlier)) if running || !earlier.optional => {
                 (Some(earlier.running), Some(earlier.enabled))

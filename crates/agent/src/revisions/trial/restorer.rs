@@ -9,7 +9,7 @@ use super::withdrawal::Withdrawal;
 use crate::quiet_command::Failed;
 use crate::records::leftovers::Remnant;
 use crate::services::machine::{self, Action, Event, Load, Report, State, Write};
-use crate::services::{self, Change, Failure, Neighbours, Restored, Spec, Survey, Watch};
+use crate::services::{self, AcceptedChecks, Change, Failure, Neighbours, Restored, Spec, Survey, Watch};
 use dsau_base::sys::Paths;
 
 pub(super) struct Restorer<'a> {
@@ -41,6 +41,8 @@ impl<'a> Restorer<'a> {
             let spec = goal.spec(self.paths);
             if !spec.running {
                 self.activate(goal, &spec, None, out);
+                // A full disk must not hold up the way back.
+                let _ = AcceptedChecks::note_stop(&self.paths.state(), spec.key());
             }
         }
         if self.neighbours == Neighbours::default() {

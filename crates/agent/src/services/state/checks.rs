@@ -20,7 +20,7 @@ pub struct AcceptedChecks {
     /// The paths of the files that it runs with. A new rule may name others, and `cfagent --undo` reads no policy.
     #[serde(default)]
     pub watch: Vec<PathBuf>,
-    /// The rule has kept it stopped.
+    /// The rule has kept it stopped, or was withdrawn together with its files.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_stopped: bool,
     validate: Vec<String>,
@@ -39,6 +39,16 @@ impl AcceptedChecks {
     /// Those of the service with this key.
     pub fn of_service(state: &Path, key: &str) -> Option<AcceptedChecks> {
         AcceptedChecks::read(&state.join(DIR).join(key))
+    }
+
+    /// After a withdrawal has stopped the service with this key: the files that it has now are none that a rule has run it with.
+    pub fn note_stop(state: &Path, key: &str) -> io::Result<()> {
+        if AcceptedChecks::of_service(state, key).is_none_or(|checks| checks.is_stopped) {
+            return Ok(());
+        }
+        let store = Store::open(&state.join(DIR).join(key))?;
+        let updated = store.update(FILE, |checks: &mut AcceptedChecks| checks.is_stopped = true);
+        updated.map(drop)
     }
 
     /// The spec for the old files: with these checks, and the longer of each time limit.
