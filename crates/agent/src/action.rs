@@ -73,6 +73,8 @@ pub struct ActionTable {
     pub services: &'static Action,
     /// Removes or lists what no longer applies, between the passes and `services:`.
     pub former: &'static Action,
+    /// Repeats the commands that have failed with the restored files of a service, before `services:`.
+    pub repeat_commands: fn(&mut Run<'_>),
     /// Begins to watch the files of services and of sshd, before any rule changes one.
     pub watch: fn(&mut Run<'_>),
     pub unwatch: fn(&mut Run<'_>),

@@ -96,6 +96,25 @@ fn rewritten_file_is_repaired_once_its_command_is_gone() {
 }
 
 #[test]
+fn step_that_fails_both_ways_is_repeated() {
+    let client = staged("");
+    let step = "/bin/rm -f W/built; /bin/test ! -e W/offline && /bin/cp W/etc/a.conf W/built";
+    let rules = format!("{SERVICE}\nshellcommands: {}:: \"{step}\"", class_of(&client, "etc"));
+    assert_ran(&push_rules(&client, &rules), 0, "");
+
+    client.file("offline", "", 0o644);
+    golden(&client, "master_files/all/a.conf", Some("new\n"));
+    assert_ran(&push_rules(&client, &rules), 1, "failed with the previous files");
+    assert_ran(&run(&client), 1, "failed with the previous files");
+
+    fs::remove_file(client.w().join("offline")).unwrap();
+    assert_ran(&run(&client), 1, "Executing script");
+    assert_eq!(client.read("built"), "old\n");
+    assert!(!run(&client).out.contains("Executing script"));
+    assert_eq!(calls(&client), "");
+}
+
+#[test]
 fn dropped_source_of_a_local_copy_is_removed_or_listed() {
     let client = staged("");
     let rules =

@@ -75,6 +75,7 @@ pub static TABLE: ActionTable = ActionTable {
     alerts: &alerts::ACTION,
     services: &services::ACTION,
     former: &former::ACTION,
+    repeat_commands: shellcommands::repeat_unfinished,
     watch: |run| {
         services::watch(run);
         users::note_sshd(run);

@@ -231,6 +231,36 @@ pub(super) fn repeat_triggered(run: &mut Run<'_>, restored: &BTreeSet<PathBuf>, 
     }
 }
 
+/// Tries the commands again that [`repeat_triggered`] has left failing in an earlier run.
+pub(super) fn repeat_unfinished(run: &mut Run<'_>) {
+    if run.effects.dry || !run.query.options.is_whole() {
+        return;
+    }
+    let Some(repetitions) = owed::Repetitions::read(run) else {
+        return;
+    };
+
+    for number in 0..run.query.all_rules().len() {
+        let rule = &run.query.all_rules()[number];
+        if rule.section != Section::ShellCommands
+            || !owed::could_be_triggered(run, rule)
+            || run.query.value_error(rule).is_some()
+        {
+            continue;
+        }
+        for job in jobs_of(run, number) {
+            if job.other.is_empty() && repetitions.is_due(run, &job) {
+                repeat(run, &job);
+                if owed::is_unfinished(run, &job) {
+                    run.effects.count(Outcome::Failed);
+                } else {
+                    run.effects.count(Outcome::Repaired);
+                }
+            }
+        }
+    }
+}
+
 /// For a service that is about to revert these paths: those for which [`repeat_triggered`] will repeat a command get a new time.
 pub(super) fn renewal(run: &Run<'_>, reverted: &BTreeSet<PathBuf>, is_resumed: bool) -> Renewal {
     let classes = reverted
@@ -271,16 +301,21 @@ fn triggered_jobs(run: &Run<'_>, number: usize, classes: &HashSet<BString>, is_r
     if rule.section != Section::ShellCommands || !owed::is_triggered_by(run, rule, classes) {
         return Vec::new();
     }
+    let may_have_run = |job: &Job| is_resumed && job.other.is_empty() && run.query.value_error(rule).is_none();
+    let mut jobs = jobs_of(run, number);
+    jobs.retain(|job| may_have_run(job) || owed::has_started(run, job));
+    jobs
+}
+
+fn jobs_of(run: &Run<'_>, number: usize) -> Vec<Job> {
+    let rule = &run.query.all_rules()[number];
     let job = |(at, (object, other))| Job {
         rule: Rc::clone(rule),
         id: (number, at),
         object,
         other,
     };
-    let may_have_run = |job: &Job| is_resumed && job.other.is_empty() && run.query.value_error(rule).is_none();
-    let jobs = commands(&run.query, rule).into_iter().enumerate().map(job);
-    jobs.filter(|job| may_have_run(job) || owed::has_started(run, job))
-        .collect()
+    commands(&run.query, rule).into_iter().enumerate().map(job).collect()
 }
 
 /// Returns whether the command has run and succeeded.
@@ -318,6 +353,7 @@ fn repeat(run: &mut Run<'_>, job: &Job) -> bool {
     ));
     let cause = format_args!("failed with the previous files ({})", failed.exit);
     effects.failed(program_of(&line), cause, &failed.output);
+    owed::keep_repeating(run, job, failed);
     false
 }
 

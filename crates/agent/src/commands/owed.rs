@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use bstr::{BString, ByteSlice};
+use bstr::{BStr, BString, ByteSlice};
 
 use crate::quiet_command::Failed;
 use crate::records::triggers::{self, CommandId, Owed, OwedCommands};
@@ -47,6 +47,7 @@ fn owed(run: &Run<'_>, job: &Job, failed: Option<Failed>) -> Owed {
         command: job.object.to_string(),
         at: run.query.now.timestamp().as_second(),
         failed,
+        is_repeated: false,
     }
 }
 
@@ -64,6 +65,12 @@ pub fn is_triggered_by(run: &Run<'_>, rule: &Rule, classes: &HashSet<BString>) -
         && !rule
             .class
             .eval(&|name| run.query.has(name) && !classes.contains(name) && !others.contains(name))
+}
+
+/// Whether a rule would hold after changes of golden files, and the rules that follow these.
+pub fn could_be_triggered(run: &Run<'_>, rule: &Rule) -> bool {
+    let is_trigger = |name: &BStr| name.ends_with(b"_changed") || run.query.is_class_of_rule(&name.into());
+    rule.class.eval(&|name| run.query.has(name) || is_trigger(name))
 }
 
 /// Whether the class of a directory has triggered a command. No lock holds it up, or a release would start without its step.
@@ -158,9 +165,40 @@ pub fn conclude(run: &mut Run<'_>, job: &Job, failed: Option<Failed>) {
     triggers.last_end = clock::now();
     if failed.is_some() && (was_owed || is_owed(run, job)) {
         let entry = owed(run, job, failed);
-        update(run, |all| drop(all.insert(id, entry)));
+        update(run, |all| {
+            let is_repeated = all.get(&id).is_some_and(|earlier| earlier.is_repeated);
+            all.insert(id, Owed { is_repeated, ..entry });
+        });
     } else if was_owed {
         update(run, |all| drop(all.remove(&id)));
+    }
+}
+
+/// After a command has failed with the files that a service has restored.
+pub fn keep_repeating(run: &mut Run<'_>, job: &Job, failed: Failed) {
+    let id = id_of(&run.query, job);
+    let entry = Owed {
+        is_repeated: true,
+        ..owed(run, job, Some(failed))
+    };
+    run.effects.state.triggers.started.insert(id.clone());
+    update(run, |all| drop(all.insert(id, entry)));
+}
+
+/// The commands that [`keep_repeating`] has recorded.
+pub struct Repetitions(OwedCommands);
+
+impl Repetitions {
+    /// `None` if there are none.
+    pub fn read(run: &Run<'_>) -> Option<Repetitions> {
+        let mut all = triggers::read(&run.query.paths.state()).ok()?;
+        all.retain(|_, owed| owed.is_repeated);
+        (!all.is_empty()).then_some(Repetitions(all))
+    }
+
+    /// Whether a job is one of them, and this run has not carried it out yet.
+    pub fn is_due(&self, run: &Run<'_>, job: &Job) -> bool {
+        self.0.contains_key(&id_of(&run.query, job)) && !has_started(run, job)
     }
 }
 

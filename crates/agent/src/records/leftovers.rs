@@ -14,6 +14,7 @@ use dsau_transfer::state::{Store, key_of};
 /// In the state directory. Unlike the ledger, a further rollback does not restore it.
 const NOT_UNDONE: &str = "not-undone";
 const MAX_NOT_UNDONE: usize = 100;
+const STAYS_STOPPED: &str = "stays stopped";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -25,6 +26,8 @@ pub enum Subject {
     Account(String),
     /// An account, and a group that it was added to.
     Member(String, String),
+    /// A unit that could not be started again.
+    Stopped(String),
     /// Such as a command. Nothing shows when it is gone.
     Other,
 }
@@ -61,7 +64,7 @@ impl Leftover {
     pub fn behind(subject: Subject, why: &str) -> Leftover {
         let name = match &subject {
             Subject::File(key) => key.clone(),
-            Subject::Service(name) => format!("service {name}"),
+            Subject::Service(name) | Subject::Stopped(name) => format!("service {name}"),
             Subject::Package(name) => format!("package {name}"),
             Subject::Account(name) => format!("account {name}"),
             Subject::Member(user, group) => membership(user, group),
@@ -136,7 +139,7 @@ impl Remnant {
         }
     }
 
-    /// Decodes a stored line: `PATH: WHY`, `packages NAME`, `users NAME`, a [`membership`], or anything else.
+    /// Decodes a stored line: `PATH: WHY`, `packages NAME`, `users NAME`, a [`membership`], a [`stopped_unit`], or anything else.
     pub(crate) fn from_stored(line: String) -> Remnant {
         let paths = line.match_indices(": ").map(|(end, _)| PathBuf::from(&line[..end]));
         let paths = paths.filter(|path| path.is_absolute()).collect();
@@ -146,6 +149,7 @@ impl Remnant {
             Some(("user", rest)) => rest.split_once(" in group ").map_or(Subject::Other, |(user, group)| {
                 Subject::Member(user.into(), group.into())
             }),
+            Some((unit, rest)) if rest.starts_with(STAYS_STOPPED) => Subject::Stopped(unit.into()),
             _ => Subject::Other,
         };
         Remnant { line, paths, subject }
@@ -167,6 +171,11 @@ impl Display for Remnant {
 /// The line of a withdrawal for a group that an existing account has got.
 pub(crate) fn membership(user: impl Display, group: impl Display) -> String {
     format!("user {user} in group {group}")
+}
+
+/// The line of a withdrawal for a unit that has run before, but needs one that is stopped.
+pub(crate) fn stopped_unit(unit: impl Display, needed: impl Display) -> String {
+    format!("{unit} {STAYS_STOPPED}: it needs {needed}")
 }
 
 /// The oldest first.
@@ -212,6 +221,10 @@ mod tests {
             ("/no/such/file: it has changed", Subject::Other),
             ("packages nginx", Subject::Package("nginx".into())),
             ("packages nginx (failed, perhaps halfway)", Subject::Other),
+            (
+                &stopped_unit("a.service", "b.service"),
+                Subject::Stopped("a.service".into()),
+            ),
             ("users ann", Subject::Account("ann".into())),
             (&membership("ann", "adm"), Subject::Member("ann".into(), "adm".into())),
         ] {

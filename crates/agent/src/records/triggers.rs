@@ -1,6 +1,6 @@
 //! Commands that a changed file triggers through a class, such as a reload behind `define=`. The class is gone in the next run,
-//! so a command that failed or was cut off is recorded, and reported until it succeeds or is dismissed. It is never repeated:
-//! that may be unsafe.
+//! so a command that failed or was cut off is recorded, and reported until it succeeds or is dismissed. It is not repeated, which
+//! may be unsafe, unless the revert of a service has done so already.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
@@ -29,6 +29,9 @@ pub struct Owed {
     pub at: i64,
     /// `None`: the agent was terminated before the command ended.
     pub failed: Option<Failed>,
+    /// It has failed with the files that a service has restored, so the service lacks what it builds. Each run repeats it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_repeated: bool,
 }
 
 #[derive(Debug, Default)]

@@ -104,6 +104,7 @@ impl Schedule {
         let is_complete = run.write_arguments() && self.passes(run, passes);
         if is_complete {
             self.remove_former(run);
+            (self.actions.repeat_commands)(run);
             self.services(run);
             self.repeat_users(run);
         }

@@ -18,6 +18,7 @@ use super::managers::manager_of;
 use super::managers::systemd;
 use super::managers::unit::{Kind, Unit};
 use crate::quiet_command::Failed;
+use crate::records::leftovers;
 use crate::records::leftovers::Remnant;
 use dsau_base::sys::Paths;
 
@@ -267,7 +268,7 @@ impl Neighbours {
         let (free, blocked) = without_ties(stopped, &["Requires", "Requisite", "BindsTo", "PartOf"], is_down)?;
         let blocked = blocked
             .iter()
-            .map(|(unit, needed)| format!("{unit} stays stopped: it needs {needed}"));
+            .map(|(unit, needed)| leftovers::stopped_unit(unit, needed));
         restored.remains.extend(blocked);
         wanted.extend(free);
         // A daemon gets the descriptors of its sockets at its start.

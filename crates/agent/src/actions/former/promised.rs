@@ -57,7 +57,7 @@ pub(super) fn may_return(outlook: &Outlook, subject: &Subject) -> bool {
         Subject::Service(name) => outlook.may_name(Section::Services, name),
         Subject::Package(name) => outlook.may_name(Section::Packages, name),
         Subject::Account(name) => outlook.may_name(Section::Users, name),
-        Subject::File(_) | Subject::Member(..) | Subject::Other => false,
+        Subject::File(_) | Subject::Member(..) | Subject::Stopped(_) | Subject::Other => false,
     }
 }
 
@@ -70,6 +70,11 @@ pub(super) fn exists(query: &Query<'_>, subject: &Subject) -> bool {
             status.map_or(true, |status| {
                 status.installed && (status.running || status.enabled == Some(true))
             })
+        }
+        Subject::Stopped(name) if services::key_of_name(name).is_none() => true,
+        Subject::Stopped(name) => {
+            let status = services::manager_of(&Spec::named(name), query.paths).status();
+            status.map_or(true, |status| status.installed && !status.running)
         }
         Subject::Package(name) => packages::is_installed(query, name) != Some(false),
         Subject::Account(name) => owner::uid(name.as_bytes().as_bstr()).is_ok(),

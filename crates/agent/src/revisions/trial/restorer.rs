@@ -174,7 +174,8 @@ fn report(restored: Result<Restored, Failed>, out: &mut Withdrawal) {
     let failures = restored.failures.into_iter();
     out.failures
         .extend(failures.map(|(unit, failure)| (unit, failure.to_string())));
-    out.remains.extend(restored.remains.into_iter().map(Remnant::other));
+    out.remains
+        .extend(restored.remains.into_iter().map(Remnant::from_stored));
 }
 
 fn report_unknown(failed: &Failed, out: &mut Withdrawal) {
