@@ -41,6 +41,7 @@ const KNOWN: &[&str] = &[
     "push:secret",
     "drain:web2 rollout:secret",
     "pause:web1 rollout:download",
+    "stop:web1 pause:web1 rollout:content",
     "stop:web1 drain:web2 rollout:build",
     "absence:web2 push:bad-download push:download return run rollback",
 ];

@@ -127,6 +127,11 @@ impl DrainLimit {
                     .extend(self.of_variables.extract_if(.., |hosts| hosts.contains(&host)));
             }
         }
+        // A paused host has not looked at its services.
+        if result.pause().is_some() {
+            return;
+        }
+
         let is_out = result
             .report
             .as_ref()

@@ -155,7 +155,9 @@ impl Rollout<'_> {
             self.spare_last(staging, &batch, &drains)?;
             staging.try_out(self.plan, &self.names(&batch), self.batches.confirm_timeout)?;
             observe(Event::Batch(index + 1, count, &batch));
-            drains.warn_of_last(self.run, &batch);
+            if !self.spares_last {
+                drains.warn_of_last(self.run, &batch);
+            }
             let (mut bad, paused) = proofs.run_batch(&batch, &mut canaries, &mut |event| {
                 if let Event::Call(Progress::Ended(host, result)) = &event {
                     drains.note(*host, result);
