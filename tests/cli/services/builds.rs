@@ -95,6 +95,63 @@ fn rewritten_file_is_repaired_once_its_command_is_gone() {
     assert_eq!(leftovers(&client), "");
 }
 
+/// The first release has a source that its build does not change; the second one has `second`. Returns the rules.
+fn two_releases(client: &Client, step: &str, second: (&str, &str)) -> (String, Ran) {
+    let rules = format!("{SERVICE}\nshellcommands: {}:: \"{step}\"", class_of(client, "etc"));
+    golden(client, "master_files/all/lock", Some("first\n"));
+    assert_ran(&push_rules(client, &rules), 0, "");
+    golden(client, &format!("master_files/all/{}", second.0), Some(second.1));
+    let ran = push_rules(client, &rules);
+    (rules, ran)
+}
+
+#[test]
+fn rewrite_of_an_unchanged_file_is_taken_back() {
+    for is_by_service in [false, true] {
+        for (content, status) in [("new\n", 0), ("new\nsick\n", 1)] {
+            let client = staged("");
+            let rewrite = "/bin/grep -q new W/etc/a.conf && echo second >W/etc/lock; /bin/true";
+            if is_by_service {
+                let script = SCRIPT.replace("cat etc/*", &format!("{}; cat etc/*", rewrite.replace("W/", "")));
+                support::write_program(client.root().join("etc/init.d/app"), &script);
+            }
+
+            let step = if is_by_service { "/bin/true" } else { rewrite };
+            let (rules, ran) = two_releases(&client, step, ("a.conf", content));
+            assert_ran(&ran, status, "");
+            if status == 0 {
+                assert_eq!(client.read("loaded"), "new\nsecond\n");
+            } else {
+                calls(&client);
+                assert_ran(&run(&client), 1, "reverted by an earlier run");
+                assert_eq!([client.read("loaded"), calls(&client)], ["old\nfirst\n", ""]);
+            }
+
+            withdraw(&client, &rules);
+            assert_ran(&run(&client), 0, "");
+            assert_eq!(client.read("loaded"), "old\nfirst\n");
+            assert_eq!(leftovers(&client), "");
+        }
+    }
+}
+
+#[test]
+fn build_loses_a_withdrawn_source() {
+    for (content, status) in [("new\n", 0), ("sick\n", 1)] {
+        let client = staged("");
+        client.file("built", "", 0o644);
+        let step = "/usr/bin/find W/etc -type f -newer W/built | grep -q . && cat W/etc/* >W/built; /bin/true";
+        let (rules, ran) = two_releases(&client, step, ("plugin", content));
+        assert_ran(&ran, status, "");
+        if status == 0 {
+            assert_eq!(client.read("built"), "old\nfirst\nnew\n");
+            withdraw(&client, &rules);
+            assert_ran(&run(&client), 0, "");
+        }
+        assert_eq!(client.read("built"), "old\nfirst\n");
+    }
+}
+
 #[test]
 fn step_that_fails_both_ways_is_repeated() {
     let client = staged("");

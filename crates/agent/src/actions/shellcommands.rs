@@ -12,6 +12,7 @@ use crate::changes::undo::Renewal;
 use crate::commands::launch::{label, number, surround};
 use crate::commands::owed;
 use crate::quiet_command::{self, Exit, Failed, why_not_started};
+use crate::records::triggers::changed_classes;
 use crate::reporting::event::{ChangeKind, program_of};
 use crate::rules::path_text::absolute_paths;
 use crate::{Action, BytesPath, Job, Level, Outcome, Query, Run, Work};
@@ -135,7 +136,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
         id(command.gid),
     ));
     let mark = label(&job.object);
-    let before = run.before_step(|_| true);
+    let before = run.before_command(&triggers);
     let report = &mut run.effects.report;
     let mut output = Vec::new();
     let result = run_until(&command, &mut |line| {
@@ -262,7 +263,13 @@ pub(super) fn repeat_unfinished(run: &mut Run<'_>) {
 }
 
 /// For a service that is about to revert these paths: those for which [`repeat_triggered`] will repeat a command get a new time.
-pub(super) fn renewal(run: &Run<'_>, reverted: &BTreeSet<PathBuf>, is_resumed: bool) -> Renewal {
+/// `removed` gives those of them that have not existed before.
+pub(super) fn renewal(
+    run: &Run<'_>,
+    reverted: &BTreeSet<PathBuf>,
+    removed: impl FnOnce() -> Vec<PathBuf>,
+    is_resumed: bool,
+) -> Renewal {
     let classes = reverted
         .iter()
         .flat_map(|path| run.query.changed_classes(path))
@@ -279,7 +286,17 @@ pub(super) fn renewal(run: &Run<'_>, reverted: &BTreeSet<PathBuf>, is_resumed: b
         classes.iter().any(|class| triggers.contains(class.as_bstr()))
     };
     let sources = reverted.iter().filter(is_trigger).cloned().collect();
-    Renewal::after(run.effects.state.triggers.last_end, sources)
+    let renewal = Renewal::after(run.effects.state.triggers.last_end, sources);
+    if !triggers.is_empty() {
+        let mut lost = BTreeSet::from_iter(
+            removed()
+                .into_iter()
+                .flat_map(|path| changed_classes(&path).collect::<Vec<_>>()),
+        );
+        lost.retain(|class| triggers.contains(class.as_bstr()));
+        renewal.touch(&run.effects.ledger.sources_of(&lost));
+    }
+    renewal
 }
 
 /// The program of a command that these classes have triggered, and that has not succeeded.

@@ -10,6 +10,7 @@ mod measurements;
 mod query;
 pub(crate) mod resources;
 pub(crate) mod rewrites;
+mod saved_copies;
 mod services;
 pub mod settings;
 pub(crate) mod state;

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use bstr::BString;
 
 use super::Run;
+use super::saved_copies::SavedCopies;
 use crate::changes::undo::Scope;
 use crate::records::rewrites::{Origins, Rewrite, Rewrites, Version, Writer, digest_now};
 use crate::reporting::event::program_of;
@@ -35,6 +36,23 @@ pub(crate) struct BeforeStep {
     /// By the clock of the file systems.
     time: i128,
     origins: Origins,
+    saved: SavedCopies,
+}
+
+/// A test for the files whose changes may define one of these classes. `None` if none is the class of a golden file.
+fn sources_of(triggers: &[BString]) -> Option<impl Fn(&Path) -> bool> {
+    let stems = Vec::from_iter(triggers.iter().filter_map(|class| class.strip_suffix(b"_changed")));
+    if stems.is_empty() {
+        return None;
+    }
+    Some(move |path: &Path| {
+        let name = canonify(&path.as_os_str().as_encoded_bytes()[1..]);
+        stems.iter().any(|stem| name.starts_with(stem))
+    })
+}
+
+fn is_watched(spec: &Spec, path: &Path) -> bool {
+    spec.watch.iter().any(|top| path.starts_with(top))
 }
 
 fn has_changed_since(path: &Path, time: i128) -> bool {
@@ -85,11 +103,13 @@ impl Run<'_> {
         BeforeStep {
             time: clock::last_tick(),
             origins,
+            saved: SavedCopies::default(),
         }
     }
 
     /// After any step: records what it has made of the files that were rewritten before.
     pub(crate) fn follow_rewrites(&mut self, before: &BeforeStep) {
+        self.journal_rewrites(&before.saved);
         let state = &mut self.effects.state;
         if state.rewrites.is_active && !state.rewrites.known.is_empty() {
             let digests = state.digests();
@@ -100,16 +120,33 @@ impl Run<'_> {
         }
     }
 
+    /// Whether this run looks for files that its steps rewrite.
+    pub(super) fn tracks_rewrites(&self) -> bool {
+        self.effects.state.rewrites.is_active && self.effects.state.trial.revision().is_some()
+    }
+
+    /// Before a command that these classes have triggered, or none.
+    pub(crate) fn before_command(&mut self, triggers: &[BString]) -> BeforeStep {
+        let saved = sources_of(triggers).map(|is_source| self.save_copies(is_source));
+        BeforeStep {
+            saved: saved.unwrap_or_default(),
+            ..self.before_step(|_| true)
+        }
+    }
+
+    /// Before a service loads new files.
+    pub(crate) fn before_load(&mut self, spec: &Spec, scope: &Scope) -> BeforeStep {
+        BeforeStep {
+            saved: self.save_copies(|path| is_watched(spec, path)),
+            ..self.before_step(|path| scope.contains(path))
+        }
+    }
+
     /// After a command that these classes have triggered, or none.
     pub(crate) fn note_command_rewrites(&mut self, before: &BeforeStep, job: &Job, triggers: &[BString]) {
         self.follow_rewrites(before);
-
-        let stems = Vec::from_iter(triggers.iter().filter_map(|class| class.strip_suffix(b"_changed")));
-        let may_trigger = |path: &Path| {
-            let name = canonify(&path.as_os_str().as_encoded_bytes()[1..]);
-            stems.iter().any(|stem| name.starts_with(stem))
-        };
-        let found = self.find_rewritten(before, (!stems.is_empty()).then_some(&may_trigger));
+        let is_source = sources_of(triggers);
+        let found = self.find_rewritten(before, is_source.as_ref().map(|test| test as &dyn Fn(&Path) -> bool));
 
         let writer = Writer::Command {
             program: program_of(&job.object.to_string()).into(),
@@ -131,8 +168,7 @@ impl Run<'_> {
 
     /// After a service has loaded the files in a scope.
     pub(crate) fn note_service_rewrites(&mut self, before: &BeforeStep, spec: &Spec, scope: &Scope) {
-        let is_watched = |path: &Path| spec.watch.iter().any(|top| path.starts_with(top));
-        let found = self.find_rewritten(before, Some(&is_watched));
+        let found = self.find_rewritten(before, Some(&|path| is_watched(spec, path)));
 
         let writer = Writer::Service(spec.key().into());
         for (path, version) in &found {
@@ -148,8 +184,7 @@ impl Run<'_> {
         before: &BeforeStep,
         related: Option<&dyn Fn(&Path) -> bool>,
     ) -> Vec<(PathBuf, Version)> {
-        let state = &self.effects.state;
-        if !state.rewrites.is_active || state.trial.revision().is_none() {
+        if !self.tracks_rewrites() {
             return Vec::new();
         }
 

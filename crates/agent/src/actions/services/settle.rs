@@ -220,7 +220,11 @@ impl Promise<'_, '_> {
             .remove(spec.key())
             .unwrap_or_default();
         let scope = self.watch.journal.scope();
-        let before = self.run.before_step(|path| scope.contains(path));
+        let before = if files == Files::New {
+            self.run.before_load(&spec, &scope)
+        } else {
+            self.run.before_step(|path| scope.contains(path))
+        };
         let mut result = self.run.effects.activate(&spec, self.run.query.paths, change, files);
         self.run.follow_rewrites(&before);
         if files != Files::Previous && result.steps.iter().any(|step| step.loads()) {

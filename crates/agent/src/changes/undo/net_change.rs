@@ -109,6 +109,16 @@ impl NetChange {
         self.is_backup() || self.change.was == ObjectState::Nothing
     }
 
+    /// The files that a revert of these changes removes.
+    pub fn new_files(changes: &[NetChange]) -> Vec<PathBuf> {
+        changes
+            .iter()
+            .filter(|change| *change.was() == ObjectState::Nothing && !change.has_backup_name())
+            .map(NetChange::path)
+            .filter(|path| path.is_file())
+            .collect()
+    }
+
     /// Size and digest of the old content, unless it is empty.
     pub fn old_identity(&self) -> Option<(u64, String)> {
         let content = self.old_content()?;

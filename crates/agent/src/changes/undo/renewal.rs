@@ -2,11 +2,13 @@
 //! would keep what it has built from the newer file.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::Undo;
-use dsau_base::sys::clock;
+use dsau_base::sys::{at, clock};
+use dsau_transfer::fsx::Place;
 
 const SECOND: i128 = 1_000_000_000;
 
@@ -16,6 +18,14 @@ pub struct Renewal {
     paths: BTreeSet<PathBuf>,
     /// Nanoseconds since the epoch.
     time: i128,
+}
+
+fn set_time(path: &Path, time: i128) -> io::Result<()> {
+    let place = Place::of(path)?;
+    match place.look()? {
+        Some(meta) if meta.is_file() => at::file_times(&place.dir.read(place.name())?, meta.atime(), time),
+        _ => Ok(()),
+    }
 }
 
 impl Renewal {
@@ -32,6 +42,15 @@ impl Renewal {
         // What is built next gets its time from the same clock, and so is not older.
         let time = clock::last_tick();
         Renewal { paths, time }
+    }
+
+    /// Gives its time to files that the revert leaves as they are. A source that the revert removes has no time to show that the build
+    /// is out of date, so the other sources have to.
+    pub fn touch(&self, paths: &[PathBuf]) {
+        for path in paths.iter().filter(|path| !self.paths.contains(*path)) {
+            // The way back goes on without it.
+            let _ = set_time(path, self.time);
+        }
     }
 }
 

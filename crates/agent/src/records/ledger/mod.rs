@@ -9,11 +9,12 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use bstr::{BStr, ByteSlice, ByteVec};
+use bstr::{BStr, BString, ByteSlice, ByteVec};
 use serde::{Deserialize, Serialize};
 
 use crate::records::leftovers::{self, Leftover};
 use crate::records::rewrites::{self, Rewrites};
+use crate::records::triggers::changed_classes;
 use dsau_transfer::fsx::{self, Dir, Meta};
 use dsau_transfer::state::{Durability, Store, Version, key_of};
 pub use progress::{Progress, Promised};
@@ -220,6 +221,16 @@ impl Ledger {
         let all = loaded.entries.iter().rev().map(|(key, entry)| (path_of(key), entry));
         let wanted = all.filter(|(path, entry)| is_wanted(path, entry));
         Ok(wanted.map(|(path, entry)| (path.into_owned(), entry.clone())).collect())
+    }
+
+    /// The files whose changes define one of these classes.
+    pub fn sources_of(&self, classes: &BTreeSet<BString>) -> Vec<PathBuf> {
+        if classes.is_empty() {
+            return Vec::new();
+        }
+        let sources =
+            self.select(|path, entry| !entry.is_dir && changed_classes(path).any(|class| classes.contains(&class)));
+        sources.into_iter().flatten().map(|(path, _)| path).collect()
     }
 
     pub fn progress(&self) -> RefMut<'_, Progress> {

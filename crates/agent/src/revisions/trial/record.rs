@@ -204,11 +204,25 @@ impl Record {
         self.classes.iter().filter(is_restored).cloned().collect()
     }
 
-    /// The paths among these whose classes have triggered a command.
-    pub fn sources_of_commands(&self, mut paths: BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
+    fn all_triggers(&self) -> BTreeSet<&String> {
         // Version 0.6 has recorded only those of the saved commands.
         let saved = self.commands.iter().flat_map(|command| &command.triggers);
-        let triggers = BTreeSet::from_iter(self.triggers.iter().chain(saved));
+        self.triggers.iter().chain(saved).collect()
+    }
+
+    /// The classes of these paths that have triggered a command.
+    pub fn triggers_of(&self, paths: &[PathBuf]) -> BTreeSet<BString> {
+        let triggers = self.all_triggers();
+        paths
+            .iter()
+            .flat_map(|path| changed_classes(path))
+            .filter(|class| triggers.contains(&key_of(class)))
+            .collect()
+    }
+
+    /// The paths among these whose classes have triggered a command.
+    pub fn sources_of_commands(&self, mut paths: BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
+        let triggers = self.all_triggers();
         paths.retain(|path| {
             !triggers.is_empty() && changed_classes(path).any(|class| triggers.contains(&key_of(&class)))
         });

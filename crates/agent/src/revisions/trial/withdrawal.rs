@@ -15,7 +15,7 @@ use super::stack::{Generation, Generations, Leftovers, Stack};
 use super::state::State;
 use crate::changes::undo::{NetChange, Renewal, Undo};
 use crate::quiet_command;
-use crate::records::ledger::DIR as LEDGERS;
+use crate::records::ledger::{DIR as LEDGERS, Ledger};
 use crate::records::leftovers::Remnant;
 use crate::reporting::event::ChangeKind;
 use crate::services::drain::{Drains, needs_drain};
@@ -99,7 +99,10 @@ pub(super) fn revert_changes(
     let built = written.map_or(0, |meta| i128::from(meta.mtime()) * 1_000_000_000);
     let restored = changes.iter().filter(|change| !change.is_void()).map(NetChange::path);
     if !record.triggers.is_empty() || !record.commands.is_empty() {
-        undo.set_renewal(Renewal::after(built, record.sources_of_commands(restored.collect())));
+        let renewal = Renewal::after(built, record.sources_of_commands(restored.collect()));
+        let lost = record.triggers_of(&NetChange::new_files(&changes));
+        renewal.touch(&Ledger::of(&generations.dir_of(generation)).sources_of(&lost));
+        undo.set_renewal(renewal);
     }
     undo.set_secrets(record.secrets.clone());
 

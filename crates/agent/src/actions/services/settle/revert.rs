@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::{Progress, Promise};
 use crate::actions::services::{report, sharing};
 use crate::actions::{shellcommands, users};
-use crate::changes::undo::{ObjectState, Renewal};
+use crate::changes::undo::{NetChange, ObjectState, Renewal};
 use crate::commands::owed;
 use crate::reporting::event::ChangeKind;
 use crate::services::machine::{Assessment, Reverted};
@@ -153,7 +153,11 @@ impl Promise<'_, '_> {
         self.run.effects.drain_before_revert(&self.changed);
         let undo = self.run.effects.undo();
         undo.set_secrets(self.run.effects.report.redaction.files().clone());
-        undo.set_renewal(shellcommands::renewal(self.run, &self.changed, is_resumed));
+        let removed = || {
+            let changes = self.watch.journal.net_changes(&Default::default()).unwrap_or_default();
+            NetChange::new_files(&changes)
+        };
+        undo.set_renewal(shellcommands::renewal(self.run, &self.changed, removed, is_resumed));
         let reverted = self.watch.journal.revert(&undo, &spared);
         undo.set_renewal(Renewal::default());
         undo.set_secrets(BTreeSet::new());
