@@ -11,3 +11,8 @@ pub(crate) mod ledger;
 pub mod leftovers;
 pub(crate) mod rewrites;
 pub(crate) mod triggers;
+
+/// The form in which these records store a digest.
+pub(crate) fn short_digest(digest: &[u8; 32]) -> String {
+    blake3::Hash::from_bytes(*digest).to_hex()[..32].to_string()
+}

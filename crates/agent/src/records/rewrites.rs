@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use bstr::ByteVec;
 use serde::{Deserialize, Serialize};
 
-use crate::records::ledger::short_digest;
 use crate::records::leftovers::Leftover;
+use crate::records::short_digest;
 use dsau_transfer::fsx::{Digests, Place};
 use dsau_transfer::state::{Store, key_of};
 

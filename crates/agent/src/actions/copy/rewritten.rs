@@ -5,8 +5,8 @@ use std::io;
 
 use super::context::CopyContext;
 use super::source::items::Item;
-use crate::records::ledger::short_digest;
 use crate::records::rewrites::Version;
+use crate::records::short_digest;
 use crate::{Job, Run};
 use dsau_transfer::state::key_of;
 

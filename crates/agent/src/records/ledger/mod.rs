@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::records::leftovers::{self, Leftover};
 use crate::records::rewrites::{self, Rewrites};
+use crate::records::short_digest;
 use crate::records::triggers::changed_classes;
 use dsau_transfer::fsx::{self, Dir, Meta};
 use dsau_transfer::state::{Durability, Store, Version, key_of};
@@ -91,11 +92,6 @@ impl Copied {
         }
         Ok(meta.is_file() && self.digests.contains(&short_digest(&fsx::digest_of(dir.read(name)?)?)))
     }
-}
-
-/// The form in which an entry has a digest.
-pub fn short_digest(digest: &[u8; 32]) -> String {
-    blake3::Hash::from_bytes(*digest).to_hex()[..32].to_string()
 }
 
 /// The name of a copy, from the texts that identify it.

@@ -5,8 +5,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use super::DIR;
 use super::checks::AcceptedChecks;
-use super::watch::{DIR, METHOD_MARK, Watch};
+use super::watch::{METHOD_MARK, Watch};
 use crate::changes::undo::Scope;
 use crate::services::decisions::plan::Change;
 use crate::services::decisions::spec::Spec;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::watch::DIR;
+use super::DIR;
 use crate::services::decisions::outcome::Passed;
 use crate::services::decisions::spec::Spec;
 use dsau_transfer::state::Store;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use super::watch::DIR;
+use super::DIR;
 use crate::changes::undo::{Journal, Scope};
 use dsau_transfer::state::Store;
 

@@ -18,3 +18,6 @@ pub mod other_rules;
 pub mod provisions;
 pub mod rejection;
 pub mod watch;
+
+/// In the state directory.
+pub const DIR: &str = "services";

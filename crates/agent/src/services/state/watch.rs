@@ -9,6 +9,7 @@ use std::time::Duration;
 use bstr::BString;
 use serde::{Deserialize, Serialize};
 
+use super::DIR;
 use super::checks::AcceptedChecks;
 use super::rejection::{Hold, Rejection, Stated, baseline, is_stable, key_of_path};
 use crate::changes::undo::{Journal, Scope, Undo};
@@ -25,7 +26,6 @@ use dsau_base::sys::Paths;
 use dsau_base::sys::lock::LockGuard;
 use dsau_transfer::state::Store;
 
-pub const DIR: &str = "services";
 const RECORD: &str = "record";
 /// `services/NAME#ID` has the rejection of one call of a method. Unlike the rest of the state, it describes the rules of one policy.
 pub(super) const METHOD_MARK: char = '#';
