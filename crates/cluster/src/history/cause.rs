@@ -112,6 +112,11 @@ impl Facts<'_> {
             Program::Modify | Program::Configure => claim.command.names(name),
             _ => false,
         });
+        // A move is older than the halt that it has caused.
+        let moved = || {
+            let moves = |_, claim: &Claim| claim.command.is_move_command() && claim.command.names(name) && permitted;
+            self.command(Action::Start, package, None, moves)
+        };
         // A command that was waiting when the node of a running package failed has not caused the failover.
         let was_lost = last.is_some_and(|last| last.is_up() || last.kind == EventKind::Lost);
         let joined = || {
@@ -136,7 +141,7 @@ impl Facts<'_> {
                 .any(formation)
                 .then(|| Cause::automatic("cluster formed"))
         };
-        direct.or_else(joined).or_else(indirect).or_else(formed)
+        direct.or_else(moved).or_else(joined).or_else(indirect).or_else(formed)
     }
 
     /// Why a package has left its node, if this start is the consequence of that.
@@ -233,9 +238,11 @@ impl Facts<'_> {
         let released =
             package.kind != PackageType::Failover && state.attribute(node, &attributes::disabled(name)).is_some();
         if released || here.is_some_and(|instance| instance.is_halted()) {
-            let halts = |program| matches!(program, Program::HaltPackage | Program::Deploy);
+            let halts = |program, claim: &Claim| {
+                matches!(program, Program::HaltPackage | Program::Deploy) || claim.command.is_move_command()
+            };
             return or(
-                by(&|program, claim| halts(program) && claim.command.names(name)),
+                by(&|program, claim| halts(program, claim) && claim.command.names(name)),
                 STOPPED,
             );
         }

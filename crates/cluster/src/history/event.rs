@@ -261,6 +261,11 @@ impl Event {
         self.cause.program
     }
 
+    /// Whether it is `cmrunpkg --move`, which halts its packages too.
+    pub(super) fn is_move_command(&self) -> bool {
+        self.program() == Some(Program::RunPackage) && self.cause.split(' ').any(|word| word == "--move")
+    }
+
     /// Whether its cause is a command, the shutdown of a node, or the failback policy.
     pub(super) fn is_planned(&self) -> bool {
         let first_cause = self.cause.rsplit(DEPENDENCY_HALTS).next().unwrap_or_default();

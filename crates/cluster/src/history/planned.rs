@@ -114,7 +114,7 @@ impl PlannedHalts {
                             }
                             Some(Program::RunPackage) => {
                                 packages.begin(target, event.time);
-                                if event.cause.split(' ').any(|word| word == "--move") {
+                                if event.is_move_command() {
                                     moves.begin(target, event.time);
                                 }
                             }

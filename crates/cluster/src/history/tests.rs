@@ -191,6 +191,21 @@ fn halt_by_command_is_not_a_move() {
 }
 
 #[test]
+fn move_command_causes_the_halt_and_the_start() {
+    let mut cluster = Cluster::new("");
+    cluster.command("cmrunpkg --move web");
+    cluster.state.resources[0].target_role = Some("Stopped".into());
+    cluster.record(|facts| facts.halt("web", "n1", None));
+    cluster.permit("n2");
+    cluster.record(|facts| facts.start("web", "n2", None));
+    let expected = [
+        "package web halted on n1: cmrunpkg --move web (by ann@n2)",
+        "package web started on n2: cmrunpkg --move web (by ann@n2)",
+    ];
+    assert_eq!(cluster.shown(), expected);
+}
+
+#[test]
 fn package_is_lost_with_its_node_until_it_starts_elsewhere() {
     let mut cluster = Cluster::new("");
     cluster.state.nodes[0].online = false;

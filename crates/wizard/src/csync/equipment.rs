@@ -141,7 +141,13 @@ pub fn shortfalls(paths: &Paths, node: &str, needs: &[Need]) -> Vec<Shortfall> {
             hint: format!("make room on {node}; a takeover writes keys, access rules and reports there"),
             is_fatal: false,
         });
-    unmet.keys().map(|item| item.shortfall(node)).chain(shortages).collect()
+    let of_package = room::package_shortage(paths).map(|what| Shortfall {
+        what,
+        hint: "make room there; pushes, reports and collected logs need it on any node".into(),
+        is_fatal: false,
+    });
+    let lacking = unmet.keys().map(|item| item.shortfall(node));
+    lacking.chain(shortages).chain(of_package).collect()
 }
 
 /// Whether cfservd is running on this member, and so should be reachable.

@@ -74,7 +74,7 @@ impl Probe {
 
             let is_absent = match attempt.try_recv() {
                 Ok(Ok(())) => return Liveness::Alive,
-                Err(TryRecvError::Empty) if delay == POLL && self.is_stopped() => {
+                Err(TryRecvError::Empty) if delay == POLL && is_server_stopped(&self.paths) => {
                     why = "it is stopped by a signal".into();
                     true
                 }
@@ -134,20 +134,20 @@ impl Probe {
             Err(error) => error.kind() == std::io::ErrorKind::TimedOut,
         }
     }
+}
 
-    /// Whether cfservd or its network process has the state that SIGSTOP causes.
-    fn is_stopped(&self) -> bool {
-        let Some(daemon) = local::daemon_pid(&self.paths, "cfservd").and_then(|pid| i32::try_from(pid).ok()) else {
-            return false;
-        };
-        let program = |pid: i32| fs::read_link(format!("/proc/{pid}/exe")).ok();
+/// Whether cfservd or its network process has the state that SIGSTOP causes.
+pub fn is_server_stopped(paths: &Paths) -> bool {
+    let Some(daemon) = local::daemon_pid(paths, "cfservd").and_then(|pid| i32::try_from(pid).ok()) else {
+        return false;
+    };
+    let program = |pid: i32| fs::read_link(format!("/proc/{pid}/exe")).ok();
 
-        procfs::processes()
-            .filter(|process| process.pid == daemon || process.parent == daemon)
-            .filter(|process| program(process.pid) == program(daemon))
-            .filter_map(|process| fs::read_to_string(format!("/proc/{}/status", process.pid)).ok())
-            .any(|status| status.lines().any(|line| line.starts_with("State:\tT")))
-    }
+    procfs::processes()
+        .filter(|process| process.pid == daemon || process.parent == daemon)
+        .filter(|process| program(process.pid) == program(daemon))
+        .filter_map(|process| fs::read_to_string(format!("/proc/{}/status", process.pid)).ok())
+        .any(|status| status.lines().any(|line| line.starts_with("State:\tT")))
 }
 
 #[cfg(test)]
@@ -228,7 +228,7 @@ mod tests {
             .unwrap();
         let pid = daemon.id().to_string();
         local::write(&probe.paths.pid_file("cfservd"), pid.as_bytes(), 0o644).unwrap();
-        assert!(!probe.is_stopped());
+        assert!(!is_server_stopped(&probe.paths));
 
         kill(Pid::from_raw(pid.parse().unwrap()), Signal::SIGSTOP).unwrap();
         let liveness = judge(&probe, PATIENT);

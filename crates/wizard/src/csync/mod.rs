@@ -14,6 +14,7 @@ mod service;
 mod trusted_keys;
 
 pub use collector::with_collector;
+pub use liveness::is_server_stopped;
 pub use members::{MemberError, Members};
 pub use service::{MasterService, ServiceError};
 pub(crate) use trusted_keys::TrustedKeys;

@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use dsau_base::sys::Paths;
+use dsau_master::Master;
 use dsau_transfer::keys::{Location, Machine};
 use nix::sys::statvfs::{FsFlags, statvfs};
 use serde::{Deserialize, Serialize};
@@ -13,6 +14,12 @@ use serde::{Deserialize, Serialize};
 /// For the link to the master's files, the log and the state of the package, the history, and the first reports of clients.
 const RESERVE: Room = Room {
     bytes: 1 << 20,
+    files: 64,
+};
+
+/// On the file system of the package: for a revision, reports, and the record of the alert that names the shortage.
+const PACKAGE_RESERVE: Room = Room {
+    bytes: 4 << 20,
     files: 64,
 };
 
@@ -113,6 +120,14 @@ pub(super) fn shortages(paths: &Paths, master: Room) -> Vec<String> {
         }
     }
     shortages
+}
+
+/// On the node that runs the package: why its file system lacks room.
+pub(super) fn package_shortage(paths: &Paths) -> Option<String> {
+    let master = Master::find(paths).ok().filter(Master::is_package)?;
+    let dir = master.records().ancestors().find(|dir| dir.exists())?;
+    let why = PACKAGE_RESERVE.obstacle(dir)?;
+    Some(format!("the file system of {} {why}", dir.display()))
 }
 
 #[cfg(test)]

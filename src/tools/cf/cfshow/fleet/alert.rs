@@ -89,10 +89,16 @@ fn send_heartbeat(paths: &Paths, settings: &Settings) -> Result<(), Fail> {
     let Ok(master) = Master::find(paths) else {
         return Ok(());
     };
+    let withheld = || Fail::new(Exit::Failed, "FleetHeartbeatCommand was not run");
     if site::is_server_down(&master) {
-        return Err(Fail::new(Exit::Failed, "FleetHeartbeatCommand was not run")
+        return Err(withheld()
             .because("cfservd is not running")
             .hint("run '/sbin/init.d/cfservd start'"));
+    }
+    if dsau_wizard::csync::is_server_stopped(paths) {
+        return Err(withheld()
+            .because("cfservd is stopped by a signal")
+            .hint("send it SIGCONT, or restart it"));
     }
 
     // The line may contain the secret address of the service, so it is not an argument of the shell.
