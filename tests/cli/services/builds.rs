@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::MetadataExt;
 
-use super::revisions::{golden, staged};
+use super::revisions::{TREE, golden, staged};
 use super::withdrawal::{push_rules, withdraw};
 use super::*;
 
@@ -165,10 +165,58 @@ fn step_that_fails_both_ways_is_repeated() {
     assert_ran(&run(&client), 1, "failed with the previous files");
 
     fs::remove_file(client.w().join("offline")).unwrap();
-    assert_ran(&run(&client), 1, "Executing script");
-    assert_eq!(client.read("built"), "old\n");
-    assert!(!run(&client).out.contains("Executing script"));
     assert_eq!(calls(&client), "");
+    assert_ran(&run(&client), 1, "Executing script");
+    assert_eq!([client.read("built"), calls(&client)], ["old\n", "reload"]);
+
+    // The service works again, so the change gets its second try.
+    assert_ran(&run(&client), 0, "Reloaded");
+    assert_eq!(client.read("built"), "new\n");
+}
+
+#[test]
+fn file_that_its_build_removes_is_left_out() {
+    let client = staged("");
+    let step = "/bin/grep -q new W/etc/a.conf && rm W/etc/lock; /bin/true";
+    let (rules, ran) = two_releases(&client, step, ("a.conf", "new\n"));
+    assert_ran(&ran, 0, "Reloaded");
+    assert!(!run(&client).out.contains("Executing script"));
+    assert!(leftovers(&client).contains("rewritten by the command /bin/grep: W/etc/lock"));
+
+    golden(&client, "master_files/all/a.conf", Some("newer\n"));
+    assert_ran(&push_rules(&client, &rules), 0, "Reloaded");
+    assert!(!run(&client).out.contains("Executing script"));
+    assert_eq!(client.read("loaded"), "newer\n");
+
+    for loaded in ["new\n", "old\nfirst\n"] {
+        withdraw(&client, &rules);
+        assert_ran(&run(&client), 0, "");
+        assert_eq!(client.read("loaded"), loaded);
+    }
+    assert_eq!(leftovers(&client), "");
+}
+
+#[test]
+fn data_in_a_seeded_file_is_not_taken_back() {
+    for is_rule_kept in [false, true] {
+        let client = staged("");
+        let script = SCRIPT.replace("cat etc/*", "echo data >>etc/db; cat etc/a.conf");
+        support::write_program(client.root().join("etc/init.d/app"), &script);
+        golden(&client, "seed", Some("seed\n"));
+        let seed = client.root().join(TREE).join("seed");
+        let rules = format!(
+            "{SERVICE}\ncopy: {} dest=W/etc/db type=mtime server=127.0.0.2",
+            seed.display()
+        );
+        assert_ran(&push_rules(&client, &rules), 0, "Reloaded");
+
+        let later = if is_rule_kept { &rules } else { SERVICE };
+        golden(&client, "master_files/all/a.conf", Some("new\n"));
+        assert_ran(&push_rules(&client, later), 0, "Reloaded");
+        withdraw(&client, &rules);
+        assert_ran(&run(&client), 0, "");
+        assert_eq!(client.read("etc/db"), "seed\ndata\ndata\ndata\n");
+    }
 }
 
 #[test]

@@ -15,6 +15,7 @@ use crate::quiet_command::{self, Exit, Failed, why_not_started};
 use crate::records::triggers::changed_classes;
 use crate::reporting::event::{ChangeKind, program_of};
 use crate::rules::path_text::absolute_paths;
+use crate::services::Change;
 use crate::{Action, BytesPath, Job, Level, Outcome, Query, Run, Work};
 use dsau_base::sys::process::{Argv, Command, run_until};
 use dsau_policy::data::Secret;
@@ -256,8 +257,23 @@ pub(super) fn repeat_unfinished(run: &mut Run<'_>) {
                     run.effects.count(Outcome::Failed);
                 } else {
                     run.effects.count(Outcome::Repaired);
+                    owe_loads(run, &job.rule);
                 }
             }
+        }
+    }
+}
+
+/// The services that watch the sources of a command have to load what it has built.
+fn owe_loads(run: &mut Run<'_>, rule: &Rule) {
+    let classes = rule.class.names().into_iter().map(BString::from).collect();
+    let sources = run.effects.ledger.sources_of(&classes);
+    for (key, watch) in &mut run.effects.state.services.by_key {
+        if sources.iter().any(|path| watch.journal.scope().contains(path))
+            && let Err(error) = watch.add_owed(Some(Change::Files))
+        {
+            let text = format_args!("Service {key}: cannot update its state: {error}");
+            run.effects.report.error(text);
         }
     }
 }

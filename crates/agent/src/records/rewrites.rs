@@ -22,6 +22,8 @@ const MAX_FILES: usize = 20_000;
 const MAX_VERSIONS: usize = 12;
 /// The files of one writer that its line names.
 const NAMED_FILES: usize = 3;
+/// In the place of the digest of a file that its writer has removed.
+pub const REMOVED: &str = "removed";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -81,8 +83,13 @@ fn path_of(key: &str) -> PathBuf {
     Vec::unescape_bytes(key).into_path_buf_lossy()
 }
 
-/// `None` unless the path has a regular file that can be read.
+/// `None` unless the path has a regular file that can be read, or nothing.
 pub fn digest_now(path: &Path, digests: &Digests) -> Option<String> {
+    let is_missing = |error: io::Error| error.kind() == io::ErrorKind::NotFound;
+    if path.symlink_metadata().is_err_and(is_missing) {
+        return Some(REMOVED.into());
+    }
+
     let place = Place::of(path).ok()?;
     let meta = place.look().ok()?.filter(|meta| meta.is_file())?;
     let digested = digests.of(&place.dir, place.name(), &meta, &mut || Ok(())).ok()?;
@@ -183,11 +190,14 @@ impl Rewrites {
         has_changed
     }
 
-    /// Forgets the files that no longer have a rewritten version. Returns whether there were any.
-    pub fn prune(&mut self, digests: &Digests) -> bool {
+    /// Forgets the files that no longer have a rewritten version, and removed ones that are no longer copied. Returns whether there were any.
+    pub fn prune(&mut self, digests: &Digests, is_copied: impl Fn(&Path) -> bool) -> bool {
         let count = self.0.len();
-        self.0
-            .retain(|key, rewrite| rewrite.version_at(&path_of(key), digests).is_some());
+        self.0.retain(|key, rewrite| {
+            let path = path_of(key);
+            let version = rewrite.version_at(&path, digests);
+            version.is_some_and(|version| version.rewritten != REMOVED || is_copied(&path))
+        });
         self.0.len() < count
     }
 

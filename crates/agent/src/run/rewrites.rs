@@ -25,6 +25,8 @@ pub(crate) struct RewriteState {
     is_active: bool,
     /// Those that this run has found.
     pub new: BTreeSet<PathBuf>,
+    /// The providers of this run that repair every difference in content. Other copies may only seed a file with data.
+    pub exact_providers: BTreeSet<String>,
     /// Those that the current copy has left alone.
     pub spared: Vec<PathBuf>,
     /// Those that copies restore all the same, because their command is about to run again.
@@ -37,6 +39,8 @@ pub(crate) struct BeforeStep {
     time: i128,
     origins: Origins,
     saved: SavedCopies,
+    /// Copies that exist now, and whose removal would be the work of the step.
+    present: BTreeSet<PathBuf>,
 }
 
 /// A test for the files whose changes may define one of these classes. `None` if none is the class of a golden file.
@@ -75,7 +79,9 @@ impl Run<'_> {
         let state = &mut self.effects.state;
         if state.rewrites.is_active && !state.rewrites.known.is_empty() {
             let digests = state.digests();
-            if state.rewrites.known.prune(&digests) {
+            let ledger = &self.effects.ledger;
+            let is_copied = |path: &Path| !matches!(ledger.get(path), Ok(None));
+            if state.rewrites.known.prune(&digests, is_copied) {
                 self.save_rewrites();
             }
         }
@@ -104,6 +110,7 @@ impl Run<'_> {
             time: clock::last_tick(),
             origins,
             saved: SavedCopies::default(),
+            present: BTreeSet::new(),
         }
     }
 
@@ -121,25 +128,33 @@ impl Run<'_> {
     }
 
     /// Whether this run looks for files that its steps rewrite.
-    pub(super) fn tracks_rewrites(&self) -> bool {
+    fn tracks_rewrites(&self) -> bool {
         self.effects.state.rewrites.is_active && self.effects.state.trial.revision().is_some()
     }
 
     /// Before a command that these classes have triggered, or none.
     pub(crate) fn before_command(&mut self, triggers: &[BString]) -> BeforeStep {
-        let saved = sources_of(triggers).map(|is_source| self.save_copies(is_source));
-        BeforeStep {
-            saved: saved.unwrap_or_default(),
-            ..self.before_step(|_| true)
+        let before = self.before_step(|_| true);
+        match sources_of(triggers) {
+            Some(is_source) => self.with_copies(before, is_source),
+            None => before,
         }
     }
 
     /// Before a service loads new files.
     pub(crate) fn before_load(&mut self, spec: &Spec, scope: &Scope) -> BeforeStep {
-        BeforeStep {
-            saved: self.save_copies(|path| is_watched(spec, path)),
-            ..self.before_step(|path| scope.contains(path))
+        let before = self.before_step(|path| scope.contains(path));
+        self.with_copies(before, |path| is_watched(spec, path))
+    }
+
+    fn with_copies(&self, mut before: BeforeStep, is_related: impl Fn(&Path) -> bool) -> BeforeStep {
+        if self.tracks_rewrites() {
+            before.saved = self.save_copies(&is_related);
+            let copied = self.effects.conflicts.copied_files();
+            let present = copied.filter(|path| is_related(path) && path.is_file());
+            before.present = present.chain(before.saved.paths()).map(PathBuf::from).collect();
         }
+        before
     }
 
     /// After a command that these classes have triggered, or none.
@@ -196,7 +211,8 @@ impl Run<'_> {
                 .select(|path, entry| !entry.is_dir && is_related(path));
             paths.extend(copies.into_iter().flatten().map(|(path, _)| path));
         }
-        paths.retain(|path| has_changed_since(path, before.time) && !before.origins.has(path));
+        let is_removed = |path: &PathBuf| before.present.contains(path) && !path.exists();
+        paths.retain(|path| (has_changed_since(path, before.time) || is_removed(path)) && !before.origins.has(path));
 
         let mut found = Vec::new();
         for path in paths {

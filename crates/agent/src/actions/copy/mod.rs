@@ -297,6 +297,8 @@ fn copy_from(run: &mut Run<'_>, job: &Job, options: &CopyOptions, source: &mut d
     if source.revision().is_some_and(|revision| !may_copy(run, job, revision)) {
         return;
     }
+    rewritten::note_provider(run, job, options);
+
     let mut delays = RETRIES.iter();
     let mut disconnected = false;
     loop {

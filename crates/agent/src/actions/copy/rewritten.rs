@@ -4,11 +4,22 @@ use std::collections::BTreeSet;
 use std::io;
 
 use super::context::CopyContext;
+use super::options::{Compare, CopyOptions};
+use super::provider;
 use super::source::items::Item;
-use crate::records::rewrites::Version;
+use crate::records::rewrites::{REMOVED, Version};
 use crate::records::short_digest;
 use crate::{Job, Run};
 use dsau_transfer::state::key_of;
+
+/// Before a copy.
+pub(super) fn note_provider(run: &mut Run<'_>, job: &Job, options: &CopyOptions) {
+    let is_exact = options.class_dirs || matches!(options.compare, Compare::Content | Compare::Any);
+    if is_exact && !options.warn {
+        let provider = provider::name_of(job, options.class_dirs);
+        run.effects.state.rewrites.exact_providers.insert(provider);
+    }
+}
 
 /// For a file that differs from its source. `own_digest` gives the digest of that file.
 pub(super) fn is_spared(
@@ -16,6 +27,20 @@ pub(super) fn is_spared(
     copy: &CopyContext<'_>,
     item: &Item<'_>,
     own_digest: impl FnOnce() -> io::Result<Option<[u8; 32]>>,
+) -> io::Result<bool> {
+    spares(run, copy, item, || Ok(own_digest()?.as_ref().map(short_digest)))
+}
+
+/// For a file that is missing.
+pub(super) fn stays_removed(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> io::Result<bool> {
+    spares(run, copy, item, || Ok(Some(REMOVED.into())))
+}
+
+fn spares(
+    run: &mut Run<'_>,
+    copy: &CopyContext<'_>,
+    item: &Item<'_>,
+    own_digest: impl FnOnce() -> io::Result<Option<String>>,
 ) -> io::Result<bool> {
     let rewrites = &run.effects.state.rewrites;
     if rewrites.known.is_empty() {
@@ -35,7 +60,7 @@ pub(super) fn is_spared(
     };
     let is_spared = rewrite.has(&Version {
         delivered: short_digest(&delivered),
-        rewritten: short_digest(&rewritten),
+        rewritten,
     });
     if is_spared {
         run.effects.state.rewrites.spared.push(path);

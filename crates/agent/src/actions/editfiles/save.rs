@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use bstr::{BStr, BString, ByteSlice};
 
 use super::{EditBackup, EditOptions, EditWorld, MessageLevel};
+use crate::changes::undo::Xattrs;
 use crate::changes::{At, Operation};
 use crate::commands::launch::{environment, label};
 use crate::reporting::diff;
@@ -311,7 +312,9 @@ impl EditWorld for Machine<'_, '_, '_> {
             && after != disk.content
         {
             let undo = self.run.effects.undo();
-            let entry = undo.record_rewritten((&place.dir, place.name(), &place.path), &before, &disk.content);
+            // The earlier ones are not known, and scripts rarely change them.
+            let xattrs = Xattrs::of(&place.dir.read(place.name())?)?;
+            let entry = undo.record_rewritten((&place.dir, place.name(), &place.path), &before, &disk.content, &xattrs);
             self.run.effects.list_if_unrecorded(&place.path, &[entry]);
         }
         disk.content.clone_from(&after);

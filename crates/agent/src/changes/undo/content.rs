@@ -1,5 +1,6 @@
 //! Saves old content in the directory of a run, and restores it.
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
@@ -78,13 +79,14 @@ pub fn keep(
 }
 
 /// As [`keep`], of content in memory.
-pub fn keep_bytes(content: &[u8], was: &Meta, run: &Dir, number: u32) -> io::Result<bool> {
+pub fn keep_bytes(content: &[u8], xattrs: &Xattrs, was: &Meta, run: &Dir, number: u32) -> io::Result<bool> {
     if content.len() as u64 > MAX_COPIED {
         return Ok(false);
     }
     let own = number.to_string();
     let mut to = run.create_new(BStr::new(&own), 0o600)?;
     to.write_all(content)?;
+    xattrs.give_to(&to)?;
     at::file_times(&to, was.atime(), was.mtime())?;
     Ok(true)
 }
@@ -178,14 +180,33 @@ pub(super) fn wanted(was: &FileState, time: i128) -> Wanted {
 
 /// Copies extended attributes. Errors count for access lists only: others may belong to the kernel or to another file system.
 fn copy_xattrs(from: &File, to: &File) -> io::Result<()> {
-    let Ok(list) = from.list_xattr() else { return Ok(()) };
-    for attribute in list {
-        if let Some(value) = from.get_xattr(&attribute)?
-            && let Err(error) = to.set_xattr(&attribute, &value)
-            && attribute.as_encoded_bytes().starts_with(b"system.posix_acl")
-        {
-            return Err(error);
+    Xattrs::of(from)?.give_to(to)
+}
+
+/// The extended attributes of a file, which include its access list.
+#[derive(Debug, Default)]
+pub struct Xattrs(Vec<(OsString, Vec<u8>)>);
+
+impl Xattrs {
+    pub fn of(file: &File) -> io::Result<Xattrs> {
+        let mut all = Vec::new();
+        for name in file.list_xattr().into_iter().flatten() {
+            if let Some(value) = file.get_xattr(&name)? {
+                all.push((name, value));
+            }
         }
+        Ok(Xattrs(all))
     }
-    Ok(())
+
+    /// Only the loss of an access list is an error.
+    fn give_to(&self, file: &File) -> io::Result<()> {
+        for (name, value) in &self.0 {
+            if let Err(error) = file.set_xattr(name, value)
+                && name.as_encoded_bytes().starts_with(b"system.posix_acl")
+            {
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
 }

@@ -53,6 +53,7 @@ use record::LogLine;
 pub use batch::RestoreBatch;
 pub use command::{Progress, Refusal, UndoError, Undone, undo_run};
 pub use compare::Verdict;
+pub use content::Xattrs;
 pub use journal::{EarlyLoad, Journal, Reverted};
 pub use net_change::NetChange;
 pub use packaged::PackageOwners;

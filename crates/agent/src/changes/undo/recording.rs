@@ -190,14 +190,22 @@ impl Undo {
         self.begin(dir, name, path, KeepMethod::Copy, None, true)
     }
 
-    /// After a script that the policy names has changed a regular file, whose old content the caller has.
-    pub fn record_rewritten(&self, (dir, name, path): At<'_>, was: &Meta, content: &[u8]) -> PendingChange {
+    /// After a program that the policy names has changed or removed a regular file, whose old content the caller has.
+    pub fn record_rewritten(
+        &self,
+        (dir, name, path): At<'_>,
+        was: &Meta,
+        content: &[u8],
+        xattrs: &content::Xattrs,
+    ) -> PendingChange {
         let journaled = self.journal(path, KeepMethod::Copy, |log| {
-            log.record_rewritten((dir, name, path), was, content).n
+            log.record_rewritten((dir, name, path), was, content, xattrs).n
         });
         let plain = FileState::of(was);
         let entry = self.write_entry(true, |open| {
-            let keep = open.kept(plain.size, |number, run| content::keep_bytes(content, was, run, number))?;
+            let keep = open.kept(plain.size, |number, run| {
+                content::keep_bytes(content, xattrs, was, run, number)
+            })?;
             Ok(open.was(path, false, ObjectState::File(plain.clone()), keep, None))
         });
         self.finish(&entry, dir, name, None);

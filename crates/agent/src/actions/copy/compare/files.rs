@@ -81,6 +81,10 @@ pub fn decide(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> io:
     let is_reverted = services.has_rejections() && services.has_reverted_below(&shown());
     let compare = if is_reverted { Compare::Content } else { copy.compare };
     match copy.look(rel, &dir, name)? {
+        None if rewritten::stays_removed(run, copy, item)? => {
+            copy.record_kept(run);
+            Ok(None)
+        }
         None => {
             run.effects
                 .report
