@@ -121,6 +121,17 @@ fn heartbeat_follows_each_good_check() {
 }
 
 #[test]
+fn scheduled_run_that_cannot_begin_still_alerts() {
+    let master = master("control: actionsequence = ( files ) FleetAlertCommand = ( \"cat >>W/alerts\" )\n");
+    fs::create_dir_all(master.work().join("state/cfexecd.lock")).unwrap();
+
+    let mut command = Command::new(assert_cmd::cargo::cargo_bin!("cfexecd"));
+    command.args(["-F", "-q"]).env("DSAU_ROOT", master.root());
+    assert!(!command.env_remove("CFINPUTS").output().unwrap().status.success());
+    assert!(master.read("alerts").contains("silent"));
+}
+
+#[test]
 fn each_failing_file_of_a_rule_is_alerted_once() {
     for rule in [
         "editfiles: { W/files\nRecurse \"inf\"\nAppendIfNoSuchLine \"x\"\n}",

@@ -186,8 +186,14 @@ impl Scheduler {
     fn run(&self) -> Result<Exit, Fail> {
         let now = Zoned::now();
         let state = self.paths.state();
+        // A full disk prevents the run, but not an alert.
+        let abort = |fail: Fail| {
+            self.check_for_alerts(&now);
+            fail
+        };
+
         fs::create_dir_all(&state)
-            .map_err(|e| Fail::new(Exit::Failed, format!("cannot create {}", state.display())).because(e))?;
+            .map_err(|e| abort(Fail::new(Exit::Failed, format!("cannot create {}", state.display())).because(e)))?;
         let second = now.timestamp().as_second();
         let guard = match RunLock::take(&state.join("cfexecd.lock"), second, self.no_lock) {
             Ok(guard) => guard,
@@ -195,26 +201,26 @@ impl Scheduler {
                 info!("nothing done: {busy}");
                 return Ok(Exit::Done);
             }
-            Err(error) => return Err(fail(error)),
+            Err(error) => return Err(abort(fail(error))),
         };
         if let Some(pid) = guard.ended {
             warn!("terminated process {pid}, whose run took more than ten minutes");
         }
         let job = AgentRun {
-            agent: sched::agent(&self.paths).map_err(fail)?,
+            agent: sched::agent(&self.paths).map_err(fail).map_err(abort)?,
             no_splay: self.no_splay,
             scheduled: self.scheduled,
             library_path: self.library_path.clone(),
             ended: guard.ended,
             state: state.clone(),
         };
-        let outputs = Outputs::at(self.paths.outputs()).map_err(fail)?;
+        let outputs = Outputs::at(self.paths.outputs()).map_err(fail).map_err(abort)?;
         // The run reports these facts, and starts no package manager itself.
         if let Err(error) = dsau_master::fleet::Facts::refresh(&self.paths) {
             warn!("cannot ask the package manager: {error}");
         }
         debug!("running {}", job.agent.display());
-        let (record, differs, outcome) = job.run(&outputs, &self.host.full, &now).map_err(fail)?;
+        let (record, differs, outcome) = job.run(&outputs, &self.host.full, &now).map_err(fail).map_err(abort)?;
         debug!("output is in {}", record.file.display());
         match outputs.prune(self.keep) {
             Ok(0) => {}
@@ -222,14 +228,7 @@ impl Scheduler {
             Err(error) => warn!("cannot remove old output files: {error}"),
         }
         // Read after the run, because the agent may have fetched a new policy.
-        let settings = Settings::read(&self.paths, &self.host, &now).unwrap_or_else(|errors| {
-            log_errors(&errors);
-            Settings::default()
-        });
-        settings.faults.iter().for_each(|fault| warn!("{fault}"));
-        if let Err(fail) = super::cfshow::check_for_alerts(&self.paths, &self.host.full, &settings) {
-            warn!("{fail}");
-        }
+        let settings = self.check_for_alerts(&now);
         let unread = |e| Fail::new(Exit::Failed, format!("cannot read {}", record.file.display())).because(e);
         if settings.to.is_none() {
             self.tell_syslog(&record).map_err(unread)?;
@@ -254,6 +253,19 @@ impl Scheduler {
             }
         }
         Ok(if outcome.success() { Exit::Done } else { Exit::Failed })
+    }
+
+    /// Returns the settings that it has read.
+    fn check_for_alerts(&self, now: &Zoned) -> Settings {
+        let settings = Settings::read(&self.paths, &self.host, now).unwrap_or_else(|errors| {
+            log_errors(&errors);
+            Settings::default()
+        });
+        settings.faults.iter().for_each(|fault| warn!("{fault}"));
+        if let Err(fail) = super::cfshow::check_for_alerts(&self.paths, &self.host.full, &settings) {
+            warn!("{fail}");
+        }
+        settings
     }
 
     fn tell_syslog(&self, record: &sched::RunOutput) -> std::io::Result<()> {
