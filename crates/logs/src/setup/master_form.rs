@@ -3,7 +3,7 @@
 
 use dsau_base::rcconf;
 
-use super::package::write_limits;
+use super::package::{is_mount_point, write_limits};
 use super::relocation::{self, Obstacle};
 use super::{Server, SetupError, Wizard, host};
 use crate::Error;
@@ -29,6 +29,10 @@ impl Wizard<'_> {
         let dir = self.master_dir.clone().ok_or(SetupError::NotMember)?;
         let shared = Store::at(self.paths.at(&dir));
         let own_dir = own.dir().display();
+
+        if !shared.dir().parent().is_some_and(is_mount_point) {
+            return self.keep_beside_package(own, "the file system of the package is not mounted here");
+        }
 
         // Two collectors would take each other's lines from the spools of the hosts.
         if shared.is_in_use() {

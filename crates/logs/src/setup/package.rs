@@ -4,6 +4,8 @@
 //! A log directory on the file system of the package `csync` works in the same way; csync_mon(8) runs its clogd.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::process::Command;
 
 use dsau_base::hosts::Host;
@@ -52,6 +54,11 @@ impl Storage {
         }
         Ok(text)
     }
+}
+
+pub(super) fn is_mount_point(dir: &Path) -> bool {
+    let device = |path: &Path| fs::metadata(path).map(|metadata| metadata.dev()).ok();
+    device(dir) != device(&dir.join(".."))
 }
 
 /// Stores the limits of these settings with the logs.
@@ -157,11 +164,9 @@ impl Wizard<'_> {
         dir: &str,
         settings: &Settings,
     ) -> Result<Vec<String>, SetupError> {
-        use std::os::unix::fs::MetadataExt;
-        let device = |path: &std::path::Path| fs::metadata(path).map(|metadata| metadata.dev()).ok();
         let is_beside_master = self.master_dir.as_deref() == Some(dir);
         let mount = store.dir().parent().filter(|_| is_beside_master).unwrap_or(store.dir());
-        if device(mount) == device(&mount.join("..")) {
+        if !is_mount_point(mount) {
             return Err(Error::NoStore(store.dir().to_path_buf()).into());
         }
         // The limits move with the logs: a node with other settings must not expire them early.

@@ -13,6 +13,8 @@ use dsau_logs::store::{SiteHost, Store};
 use dsau_setup::dialog::Dialog;
 use dsau_setup::remote::ScriptRunner;
 
+use crate::ClusterError;
+use crate::cluster::node_step::Storage;
 use crate::cluster::requirements::require_of_members;
 use crate::cluster::storage::Mounted;
 use crate::context::Environment;
@@ -22,6 +24,7 @@ use crate::error::WizardError;
 use crate::remote::{client, logins};
 use crate::site::clog::{self, log_coverage, log_site, log_store, package_log_dir};
 use crate::site::current_config::CurrentConfig;
+use crate::site::package_settings::PackageSettings;
 use crate::site::{files, local};
 
 fn collector<'a>(paths: &'a Paths, remote: &'a dyn ScriptRunner, dialog: &'a mut dyn Dialog) -> setup::Wizard<'a> {
@@ -134,7 +137,7 @@ fn leave_package(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<(), Wi
 
     // A wizard may have been killed while it copied the logs.
     Mounted::end_leftover(env.host, env.paths, &package);
-    let obstacle = match Mounted::new(env.host, env.paths, &package) {
+    let obstacle = match mount_unless_reused(env, &package) {
         Ok(mounted) => {
             let obstacle = collector(env.paths, env.remote, dialog).move_out_of_package(&dir)?;
             mounted.end()?;
@@ -153,6 +156,15 @@ fn leave_package(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<(), Wi
 
     let mut collector = collector(env.paths, env.remote, dialog);
     Ok(collector.collect_without_package(&dir)?)
+}
+
+/// Another package may have got the disk since this one was deleted.
+fn mount_unless_reused<'a>(env: Environment<'a>, package: &'a PackageSettings) -> Result<Mounted<'a>, WizardError> {
+    let conflicts = env.host.disk_conflicts(env.paths, Storage::of(package).names());
+    if let Some(conflict) = conflicts.map_err(ClusterError::from)?.into_iter().next() {
+        return Err(ClusterError::from(conflict).into());
+    }
+    Mounted::new(env.host, env.paths, package)
 }
 
 /// After a backup was restored. A system that is no longer a master keeps collecting only its own logs.
