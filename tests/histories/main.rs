@@ -43,6 +43,7 @@ const KNOWN: &[&str] = &[
     "pause:web1 rollout:download",
     "stop:web1 pause:web1 rollout:content",
     "stop:web1 drain:web2 rollout:build",
+    "push:bad-download absence:web2 push:download",
     "absence:web2 push:bad-download push:download return run rollback",
 ];
 

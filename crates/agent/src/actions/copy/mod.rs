@@ -298,6 +298,9 @@ fn copy_from(run: &mut Run<'_>, job: &Job, options: &CopyOptions, source: &mut d
         return;
     }
     rewritten::note_provider(run, job, options);
+    if source.revision().is_none() {
+        run.effects.state.services.note_reader(from, job.id);
+    }
 
     let mut delays = RETRIES.iter();
     let mut disconnected = false;

@@ -133,6 +133,16 @@ impl Watches {
         self.by_key.values().any(|watch| watch.hold.held.has_below(&dir))
     }
 
+    /// A promise reads a file or a tree. If a change there is held and then released, it runs again.
+    pub fn note_reader(&mut self, top: &Path, promise: PromiseId) {
+        for watch in self.by_key.values_mut().filter(|watch| watch.has_held()) {
+            let top = key_of_path(top);
+            if watch.hold.held.has_below(&top) || watch.hold.held.blocks(&top) {
+                watch.hold.held.readers.insert(promise);
+            }
+        }
+    }
+
     /// Whether a change of the promise is held.
     pub fn is_held(&self, promise: PromiseId) -> bool {
         self.by_key
@@ -189,7 +199,7 @@ impl Watches {
                 if let Some(rejection) = &watch.record.rejection {
                     watch.hold.missed = rejection.missed(&changed, &held);
                 }
-                promises.extend(held.promises);
+                promises.extend(&held.promises | &held.readers);
             }
         }
         promises

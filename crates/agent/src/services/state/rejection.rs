@@ -169,6 +169,8 @@ pub(super) struct Held {
     /// True where more than mode and owner was held: later promises do not find the object that they expect.
     pub paths: BTreeMap<String, bool>,
     pub promises: BTreeSet<PromiseId>,
+    /// The promises that have run, but have read a path whose change is held.
+    pub readers: BTreeSet<PromiseId>,
     /// The run wants a change that is not among the rejected ones. From then on only what depends on a held change is held.
     pub has_new_change: bool,
 }
