@@ -44,6 +44,7 @@ const KNOWN: &[&str] = &[
     "stop:web1 pause:web1 rollout:content",
     "stop:web1 drain:web2 rollout:build",
     "push:bad-download absence:web2 push:download",
+    "push:bad-disabled absence:web2 push:bad-download",
     "absence:web2 push:bad-download push:download return run rollback",
 ];
 

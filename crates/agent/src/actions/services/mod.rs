@@ -242,7 +242,11 @@ fn survey(run: &Run<'_>, services: &mut [Service]) -> Vec<Member> {
             let mut manager = manager_of(&service.spec, run.query.paths);
             let status = manager.status().ok().filter(|status| status.installed);
             service.spec.stopped_before = status.map(|_| manager.stopped_parts());
-            has_changes(service) || status.is_some_and(|status| !plan(&service.spec, status, None).is_empty())
+            let stays_off = watches
+                .get(service.spec.key())
+                .is_some_and(|watch| watch.record.was_off && watch.has_held());
+            let has_steps = status.is_some_and(|status| !plan(&service.spec, status, None).is_empty());
+            has_changes(service) || has_steps && !stays_off
         };
         Member {
             place: service.jobs[0].id,
