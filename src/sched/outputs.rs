@@ -221,8 +221,10 @@ fn differ(old: &Path, new: &Path) -> io::Result<bool> {
         }
     };
     loop {
-        let (mut a, mut b) = (Vec::new(), Vec::new());
-        let (n, m) = (next(&mut old, &mut a)?, next(&mut new, &mut b)?);
+        let mut a = Vec::new();
+        let mut b = Vec::new();
+        let n = next(&mut old, &mut a)?;
+        let m = next(&mut new, &mut b)?;
         if n == 0 && m == 0 {
             return Ok(false);
         }

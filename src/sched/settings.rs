@@ -196,7 +196,8 @@ mod tests {
 
     #[test]
     fn default_schedule_is_hourly() {
-        let (settings, host) = (of(&[]), HostFacts::default());
+        let settings = of(&[]);
+        let host = HostFacts::default();
         assert!(settings.due(&host, &at("2026-11-21T09:00:30")));
         assert!(settings.due(&host, &at("2026-11-21T10:04:59")));
         assert!(!settings.due(&host, &at("2026-11-21T10:05:00")));
@@ -221,10 +222,8 @@ mod tests {
 
     #[test]
     fn schedule_is_a_list_of_class_expressions() {
-        let (settings, host) = (
-            of(&[("schedule", "Min00_05:Hr02.Min30_35|Sunday")]),
-            HostFacts::default(),
-        );
+        let settings = of(&[("schedule", "Min00_05:Hr02.Min30_35|Sunday")]);
+        let host = HostFacts::default();
         assert!(settings.due(&host, &at("2026-11-21T02:31:00")));
         assert!(!settings.due(&host, &at("2026-11-21T03:31:00")));
         assert!(settings.due(&host, &at("2026-11-22T03:31:00")));

@@ -98,7 +98,8 @@ fn take(path: &Path) -> io::Result<Option<(File, Mail)>> {
     file.read_to_end(&mut content)?;
     let mut parts = content.splitn_str(3, "\n");
     let mut next = || parts.next().unwrap_or_default();
-    let (from, to) = (next().to_str_lossy().into_owned(), next().to_str_lossy().into_owned());
+    let from = next().to_str_lossy().into_owned();
+    let to = next().to_str_lossy().into_owned();
     let text = next().to_vec();
     Ok(Some((file, Mail { from, to, text })))
 }

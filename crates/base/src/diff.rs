@@ -19,10 +19,8 @@ pub fn unified(old_name: &str, new_name: &str, old: &[u8], new: &[u8]) -> Vec<BS
     if old == new {
         return Vec::new();
     }
-    let (a, b): (Vec<&[u8]>, Vec<&[u8]>) = (
-        old.lines_with_terminator().collect(),
-        new.lines_with_terminator().collect(),
-    );
+    let a: Vec<&[u8]> = old.lines_with_terminator().collect();
+    let b: Vec<&[u8]> = new.lines_with_terminator().collect();
     let mut out = vec![
         BString::from(format!("--- {old_name}")),
         BString::from(format!("+++ {new_name}")),
@@ -40,7 +38,8 @@ fn edits(a: &[&[u8]], b: &[&[u8]]) -> Vec<Edit> {
         .zip(b[head..].iter().rev())
         .take_while(|(x, y)| x == y)
         .count();
-    let (mid_a, mid_b) = (&a[head..a.len() - tail], &b[head..b.len() - tail]);
+    let mid_a = &a[head..a.len() - tail];
+    let mid_b = &b[head..b.len() - tail];
     let mut out = vec![Edit::Same; head];
     out.extend(myers(mid_a, mid_b).unwrap_or_else(|| {
         let mut whole = vec![Edit::Gone; mid_a.len()];
@@ -115,11 +114,10 @@ fn hunks(edits: &[Edit], a: &[&[u8]], b: &[&[u8]], out: &mut Vec<BString>) {
 
 fn hunk(edits: &[Edit], start: usize, end: usize, a: &[&[u8]], b: &[&[u8]], out: &mut Vec<BString>) {
     let count = |range: &[Edit], other: Edit| range.iter().filter(|edit| **edit != other).count();
-    let (mut in_a, mut in_b) = (count(&edits[..start], Edit::New), count(&edits[..start], Edit::Gone));
-    let (len_a, len_b) = (
-        count(&edits[start..end], Edit::New),
-        count(&edits[start..end], Edit::Gone),
-    );
+    let mut in_a = count(&edits[..start], Edit::New);
+    let mut in_b = count(&edits[..start], Edit::Gone);
+    let len_a = count(&edits[start..end], Edit::New);
+    let len_b = count(&edits[start..end], Edit::Gone);
     let first = |at: usize, len: usize| if len == 0 { at } else { at + 1 };
     out.push(format!("@@ -{},{len_a} +{},{len_b} @@", first(in_a, len_a), first(in_b, len_b)).into());
     for edit in &edits[start..end] {

@@ -43,7 +43,8 @@ pub(super) fn read(path: &Path) -> Result<Option<Nodes>, FileError> {
 fn parse(path: &Path, text: &str) -> Result<Nodes, FileError> {
     let mut nodes = Nodes::default();
     let mut open: Vec<&str> = Vec::new();
-    let (mut name, mut address) = (None, None);
+    let mut name = None;
+    let mut address = None;
     for (index, line) in text.lines().enumerate() {
         let at = |why: String| FileError::new(path, index + 1, why);
         let line = line.trim();

@@ -337,7 +337,8 @@ pub struct Thousandths(pub u32);
 
 impl fmt::Display for Thousandths {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (whole, rest) = (self.0 / 1000, self.0 % 1000);
+        let whole = self.0 / 1000;
+        let rest = self.0 % 1000;
         match rest {
             0 => write!(f, "{whole}"),
             _ => f.write_str(format!("{whole}.{rest:03}").trim_end_matches('0')),

@@ -41,7 +41,8 @@ impl ClusterView<'_> {
             return Some(why);
         }
         let unmet = package.dependencies.iter().find(|need| !self.is_met(need, node))?;
-        let (state, other) = (if unmet.up { "UP" } else { "DOWN" }, &unmet.package);
+        let state = if unmet.up { "UP" } else { "DOWN" };
+        let other = &unmet.package;
         Some(match unmet.location {
             DependencyLocation::SameNode => format!("it needs package {other} to be {state} on {node}"),
             DependencyLocation::DifferentNode => format!("it needs package {other} to be {state} on another node"),
@@ -129,7 +130,8 @@ impl ClusterView<'_> {
                 .sum();
             used.saturating_add(weight(package, &capacity.name)) > capacity.value.0
         })?;
-        let (name, needed) = (&full.name, Thousandths(weight(package, &full.name)));
+        let name = &full.name;
+        let needed = Thousandths(weight(package, &full.name));
         Some(format!("{node} has insufficient capacity {name} ({needed} needed)"))
     }
 

@@ -182,7 +182,8 @@ impl Commit {
             .repository
             .start(&["cat-file", "--batch"], Stdio::piped(), Stdio::piped())?;
         let unexpected = || DownloadError::new("cannot read the commit: unexpected output of git");
-        let (mut records, mut answers) = (listing.output()?, objects.output()?);
+        let mut records = listing.output()?;
+        let mut answers = objects.output()?;
         let mut requests = objects.child.stdin.take().ok_or_else(unexpected)?;
         // MODE TYPE ID<tab>PATH
         while let Some(record) = read_record(&mut records, 0)? {

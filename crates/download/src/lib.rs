@@ -109,7 +109,10 @@ pub fn fetch(
         (digest, container)
     };
     let mut members = Members::new(download.take.as_deref().unwrap_or_default());
-    let (mut held, mut positions, mut room, mut position) = (HashMap::new(), HashMap::new(), MAX_HELD, 0);
+    let mut held = HashMap::new();
+    let mut positions = HashMap::new();
+    let mut room = MAX_HELD;
+    let mut position = 0;
     container.walk(&mut |header, reader| {
         position += 1;
         progress(Progress::Read(members.count(header)?));
@@ -138,7 +141,8 @@ pub fn fetch(
 
 /// Also returns the first `kept` bytes.
 fn digest(header: &Header, reader: &mut dyn Read, kept: u64) -> Result<(Content, Vec<u8>), DownloadError> {
-    let (mut reader, mut start) = (reader.take(header.size + 1), Vec::with_capacity(kept as usize));
+    let mut reader = reader.take(header.size + 1);
+    let mut start = Vec::with_capacity(kept as usize);
     let mut hasher = blake3::Hasher::new();
     (&mut reader)
         .take(kept)

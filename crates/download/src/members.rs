@@ -249,7 +249,8 @@ impl<'a> Members<'a> {
         if self.nodes.values().all(|node| *node == Ok(Member::Directory)) {
             return Err(empty());
         }
-        let (top, mut taken) = (self.top()?, BTreeMap::new());
+        let top = self.top()?;
+        let mut taken = BTreeMap::new();
         for (path, node) in self.nodes {
             let rest = match path.strip_prefix(top.as_slice()) {
                 Some(rest) if top.is_empty() || rest.is_empty() => rest,

@@ -130,9 +130,11 @@ impl Running {
 
     /// As [`Running::finish`], within the limits of size and time. `received` measures the bytes so far.
     pub fn watch(mut self, received: &mut dyn FnMut() -> u64) -> Result<(), DownloadError> {
-        let (mut size, mut since) = (0, Instant::now());
+        let mut size = 0;
+        let mut since = Instant::now();
         let status = loop {
-            let (status, now) = (child::wait(&mut self.child, POLL_INTERVAL)?, received());
+            let status = child::wait(&mut self.child, POLL_INTERVAL)?;
+            let now = received();
             if now > MAX_BYTES {
                 return Err(DownloadError::too_large());
             }

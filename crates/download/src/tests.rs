@@ -94,7 +94,8 @@ impl Work {
             };
             tree.insert(path.strip_prefix(top).unwrap().to_str().unwrap().into(), object);
         }
-        let (top, mut tree) = (self.0.path().join(top), Tree::new());
+        let top = self.0.path().join(top);
+        let mut tree = Tree::new();
         add(&top, &top, &mut tree);
         tree
     }

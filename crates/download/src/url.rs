@@ -15,7 +15,9 @@ pub(crate) fn fetch(
     pin: Option<&str>,
     progress: &mut dyn FnMut(u64),
 ) -> Result<(String, File), DownloadError> {
-    let (account, file, address) = (Account::for_fetching()?, unnamed_file()?, download.shown_address());
+    let account = Account::for_fetching()?;
+    let file = unnamed_file()?;
+    let address = download.shown_address();
     curl(&account, &download.address, &file, progress).map_err(|error| account.fetch_failed(&address, error))?;
     // This is also what curl makes of a directory.
     if file.metadata()?.len() == 0 {
@@ -72,7 +74,9 @@ fn curl(account: &Account, url: &str, file: &File, progress: &mut dyn FnMut(u64)
 }
 
 fn sha256(file: &File) -> std::io::Result<String> {
-    let (mut file, mut hasher, mut buffer) = (reopened(file)?, Sha256::new(), vec![0; 128 << 10]);
+    let mut file = reopened(file)?;
+    let mut hasher = Sha256::new();
+    let mut buffer = vec![0; 128 << 10];
     loop {
         match file.read(&mut buffer)? {
             0 => return Ok(hasher.finish().map(|byte| format!("{byte:02x}")).concat()),

@@ -63,7 +63,8 @@ impl Sequence {
     /// `last`: the cursor of the last stored entry. `is_live`: the next one was written after the login; a hole before an older one
     /// is in the journal itself, as after a vacuum that left a user's file.
     pub fn judge(&mut self, last: Option<&str>, next: &str, is_live: bool) -> Verdict {
-        let (last, next) = (last.map(|last| split(last).0), split(next).0);
+        let last = last.map(|last| split(last).0);
+        let next = split(next).0;
         let pair = last.and_then(parse).zip(parse(next));
         let is_moved = |(last, next): &(Cursor, Cursor)| last.series != next.series && last.identity == next.identity;
         if !self.advanced && !self.anchored && (last == Some(next) || pair.as_ref().is_some_and(is_moved)) {
@@ -95,7 +96,8 @@ mod tests {
     /// The verdicts after entry 5 of series 1 and boot 1, for entries of series, number and boot.
     fn verdicts(entries: &[(u32, u32, u32)]) -> Vec<Verdict> {
         let cursor = |&(s, i, b): &(u32, u32, u32)| format!("s={s};i={i:x};b={b};m={i};t=1;x=1");
-        let (mut sequence, mut last) = (Sequence::default(), cursor(&(1, 5, 1)));
+        let mut sequence = Sequence::default();
+        let mut last = cursor(&(1, 5, 1));
         let judge = |next: String| sequence.judge(Some(&std::mem::replace(&mut last, next.clone())), &next, true);
         entries.iter().map(cursor).map(judge).collect()
     }

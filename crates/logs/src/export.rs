@@ -255,7 +255,8 @@ mod tests {
     use super::*;
 
     fn parse(input: &[u8], step: usize) -> Vec<Entry> {
-        let (mut parser, mut entries) = (Parser::default(), Vec::new());
+        let mut parser = Parser::default();
+        let mut entries = Vec::new();
         for mut piece in input.chunks(step) {
             while let Some(entry) = parser.next(&mut piece) {
                 entries.push(entry.clone());

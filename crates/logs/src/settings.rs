@@ -80,7 +80,8 @@ impl Settings {
 
     /// As [`Settings::load`], with the text logs of the drop-in files. An invalid one is skipped, and its error is returned too.
     pub fn load_with_drop_ins(paths: &Paths) -> Result<(Self, Vec<Error>), Error> {
-        let (mut settings, dir) = (Settings::load(paths)?, paths.at(DROP_INS));
+        let mut settings = Settings::load(paths)?;
+        let dir = paths.at(DROP_INS);
         let names = std::fs::read_dir(&dir).and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
         let mut names: Vec<OsString> = optional(names).map_err(Error::io("read", &dir))?.unwrap_or_default();
         names.retain(|name| name.as_encoded_bytes().ends_with(b".conf") && !name.as_encoded_bytes().starts_with(b"."));
@@ -127,7 +128,8 @@ impl Settings {
 
     fn with(mut self, file: &RcFile) -> Result<Self, RcError> {
         for setting in file.settings() {
-            let (key, value) = (setting.key, setting.value.to_str_lossy());
+            let key = setting.key;
+            let value = setting.value.to_str_lossy();
             let invalid = |expected| file.error(setting.line, format!("invalid {key} '{value}': expected {expected}"));
             let flag = || match &*value {
                 "0" | "1" => Ok(value == "1"),

@@ -39,7 +39,8 @@ mod tests {
 
     #[test]
     fn system_keeps_room_on_its_file_system() {
-        let (free, total) = (500 << 20, 50 << 30);
+        let free = 500 << 20;
+        let total = 50 << 30;
         assert_eq!(
             [false, true].map(|is_shared| Space { free, total, is_shared }.is_full()),
             [false, true]

@@ -230,7 +230,9 @@ impl Reader {
             let length = file.read_at(&mut bytes, from - start)?;
             bytes.truncate(length);
         }
-        let (mut lines, mut parser, mut input) = (Vec::new(), Parser::default(), &bytes[..]);
+        let mut lines = Vec::new();
+        let mut parser = Parser::default();
+        let mut input = &bytes[..];
         while let Some(entry) = parser.next(&mut input) {
             let offset = from + (bytes.len() - input.len()) as u64;
             lines.push(Line {
@@ -288,7 +290,8 @@ mod tests {
 
     #[test]
     fn only_sent_entries_make_room() {
-        let (dir, limit) = (tempfile::tempdir().unwrap(), 4 * SEGMENT);
+        let dir = tempfile::tempdir().unwrap();
+        let limit = 4 * SEGMENT;
         let mut writer = Writer::open(dir.path(), None).unwrap();
         let first = append(&mut writer, "first");
         let last = (0..80).map(|_| append(&mut writer, &"x".repeat(60_000))).last();

@@ -190,7 +190,8 @@ impl Run<'_> {
         let (sender, events) = mpsc::channel();
         thread::scope(|scope| {
             for started in 0..self.at_once.min(hosts.len()) {
-                let (sender, next) = (sender.clone(), &next);
+                let sender = sender.clone();
+                let next = &next;
                 let worker = move || {
                     while let Some(&number) = hosts.get(next.fetch_add(1, Ordering::Relaxed))
                         && sender.send(Progress::Began(number)).is_ok()
@@ -277,7 +278,8 @@ impl Run<'_> {
             && let Ok(resolved) = sync::resolve(&host.name, reached.port())
             && let Some(stale) = resolved.first().filter(|_| !resolved.contains(&reached))
         {
-            let (now, stale) = (reached.ip(), stale.ip());
+            let now = reached.ip();
+            let stale = stale.ip();
             let text =
                 format!("it has moved to {now}, but its name still resolves to {stale}, which templates and ssh use");
             (self.note)(host, &text);
@@ -425,7 +427,8 @@ impl Run<'_> {
                 Err(SourceError::Unreachable(_) | SourceError::Busy(..)) => continue,
                 _ => break,
             };
-            let (mut resumed, began) = (CallResult::default(), Instant::now());
+            let mut resumed = CallResult::default();
+            let began = Instant::now();
             match collect(&mut remote, &args, classes, &mut resumed) {
                 Ok(code) => {
                     (result.lines, result.ran, result.report) = (resumed.lines, resumed.ran, resumed.report);
@@ -446,7 +449,8 @@ fn collect(
     classes: &[BString],
     result: &mut CallResult,
 ) -> Result<i32, SourceError> {
-    let (mut size, mut dropped) = (0, 0u64);
+    let mut size = 0;
+    let mut dropped = 0u64;
     let lines = &mut result.lines;
     let status = remote.exec(args, classes, &mut |line| {
         size += line.len() + 32;

@@ -156,7 +156,8 @@ impl DownloadStore {
     }
 
     pub fn add(&self, key: &str, fetched: &Fetched, is_stored: &dyn Fn(&Content) -> bool) -> Result<(), DownloadError> {
-        let (mut index, mut new) = (Index::new(), HashSet::new());
+        let mut index = Index::new();
+        let mut new = HashSet::new();
         for (path, member) in &fetched.members {
             let stored = match member {
                 Member::Directory => Stored::Directory,
@@ -188,7 +189,8 @@ impl DownloadStore {
 
     /// Keeps the downloads `in_use`, and the newest others. Also removes what a failed or killed push has stored.
     pub fn prune(&self, in_use: &HashSet<String>, mut spare: Spare) -> io::Result<()> {
-        let (store, mut keys) = (Store::open(&self.dir)?, Vec::new());
+        let store = Store::open(&self.dir)?;
+        let mut keys = Vec::new();
         for entry in fs::read_dir(&self.dir)? {
             let entry = entry?;
             let key = entry.file_name().to_string_lossy().into_owned();

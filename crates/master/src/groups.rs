@@ -94,7 +94,8 @@ pub fn members_of_groups(
         &[]
     };
     registry.register(paths, &listed, called);
-    let (names, none) = (groups.names(), Registry::default());
+    let names = groups.names();
+    let none = Registry::default();
     let site = Site::new(&groups.0, &names, if is_staged { &registry } else { &none });
     let mut results = Vec::from_iter(classes.iter().map(|_| Ok(Vec::new())));
     for host in hosts {
@@ -119,7 +120,8 @@ pub fn members_of_groups(
                 Membership::Yes => members.push(host.to_string()),
                 Membership::No => {}
                 Membership::Unknown => {
-                    let (class, host) = (class.to_string(), host.to_string());
+                    let class = class.to_string();
+                    let host = host.to_string();
                     *result = Err(Undecidable { class, host });
                 }
             }

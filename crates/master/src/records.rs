@@ -157,7 +157,8 @@ mod tests {
     #[test]
     fn role_follows_the_package() {
         let top = tempfile::tempdir().unwrap();
-        let (paths, mount) = (Paths::under(top.path()), top.path().join("csync"));
+        let paths = Paths::under(top.path());
+        let mount = top.path().join("csync");
         assert_eq!(Master::find(&paths), Err(NotMaster::Client));
         write(&paths.at(PACKAGE_SCRIPT), "");
         assert_eq!(Master::find(&paths), Err(NotMaster::Standby));

@@ -25,7 +25,8 @@ pub fn installed_name(path: &[u8]) -> &[u8] {
 /// decide who gets it, so it cannot take the place of a class directory, or of a part of a role.
 pub fn served_path(path: &[u8]) -> Option<&[u8]> {
     let served = path.strip_suffix(DOWNLOAD_SUFFIX.as_bytes())?;
-    let (depth, name) = (path.find_iter("/").count(), served.rsplit_str("/").next()?);
+    let depth = path.find_iter("/").count();
+    let name = served.rsplit_str("/").next()?;
     let is_inside = path.starts_with(b"master_files/") && depth >= 2 || RolePath::of(path).is_some() && depth >= 3;
     (is_inside && !matches!(name, b"" | b"." | b"..") && installed_name(name) == name).then_some(served)
 }
@@ -127,10 +128,8 @@ impl Download {
 
     /// The digest or commit, in lower case.
     pub fn pin(&self) -> Result<String, PolicyError> {
-        let (key, hint) = (
-            self.transport.pin_key(),
-            format!("'cfrun --pin {}' writes it", self.pos.file),
-        );
+        let key = self.transport.pin_key();
+        let hint = format!("'cfrun --pin {}' writes it", self.pos.file);
         let Some((pin, pos)) = &self.pin else {
             return Err(error(&self.pos, format!("the download has no {key}"), hint));
         };

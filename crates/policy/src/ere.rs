@@ -171,13 +171,15 @@ pub struct Search<'e> {
 impl Search<'_> {
     /// See [`Ere::find`].
     pub fn find(&self, mut from: usize) -> Option<(usize, usize)> {
-        let (text, compiled) = (self.text, self.compiled);
+        let text = self.text;
+        let compiled = self.compiled;
         // After an empty match the caller goes on one byte later.
         while self.unit == Unit::Character && text.get(from).is_some_and(|byte| (0x80..0xc0).contains(byte)) {
             from += 1;
         }
         let found = compiled.part.find_at(text, from)?;
-        let (start, mut end) = (found.start(), found.end());
+        let start = found.start();
+        let mut end = found.end();
         // The crate prefers the first alternative.
         if self.alternatives {
             let longer = |&e: &usize| compiled.whole.is_match(&text[start..e]);

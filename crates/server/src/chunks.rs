@@ -187,7 +187,9 @@ mod tests {
     fn list_at_once(path: &std::path::Path, content: &[u8]) -> (ChunkCache, Arc<ChunkList>) {
         let attempt = |_| {
             std::fs::write(path, content).unwrap();
-            let (cache, file, mut began) = (ChunkCache::default(), File::open(path).unwrap(), None);
+            let cache = ChunkCache::default();
+            let file = File::open(path).unwrap();
+            let mut began = None;
             let list = cache.list_of(&file, &want(path), &Digests::default(), &mut || {
                 began.get_or_insert_with(clock::now);
                 Ok(())

@@ -95,7 +95,8 @@ pub(super) fn serve(context: &ServerContext, mut slot: ConnectionSlot, incoming:
         // The names of a new address may still be those of another host.
         peer.names.clear();
     } else if !names_first && config.names_needed() {
-        let (names, timeout) = (Arc::clone(&context.names), context.timeouts.dns);
+        let names = Arc::clone(&context.names);
+        let timeout = context.timeouts.dns;
         let lookup = move || names.of(address, timeout);
         match named {
             // The name of its key usually satisfies the rules.
@@ -218,8 +219,11 @@ impl Connection<'_> {
     /// Handles one request. `false` ends the connection.
     fn handle(&mut self, config: &Config, id: u32, request: Request) -> io::Result<bool> {
         let now = clock::seconds();
-        let (context, peer, key) = (self.context, &self.peer, &self.key);
-        let (mut greeted, mut recognized) = (None, None);
+        let context = self.context;
+        let peer = &self.peer;
+        let key = &self.key;
+        let mut greeted = None;
+        let mut recognized = None;
         let action = self.session.handle(config, now, id, request, &mut |user| {
             greeted = Some(user.to_string());
             let client = match self.named.as_ref().filter(|_| user == "root") {
@@ -291,7 +295,8 @@ impl Connection<'_> {
         };
         // Older agents do not know which revision they were served.
         if let Some(served) = self.served.revision().filter(|_| !self.session.revisions()) {
-            let (number, id) = (served.number, served.id.clone());
+            let number = served.number;
+            let id = served.id.clone();
             report.revision = Some(ReportedRevision { number, id });
         }
         let name = self.peer.names.first().map(String::as_str).unwrap_or_default();

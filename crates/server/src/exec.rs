@@ -307,7 +307,8 @@ mod tests {
     #[test]
     fn launcher_gets_command_and_environment() {
         let words = |words: &[&str]| words.iter().map(|word| BString::from(*word)).collect::<Vec<_>>();
-        let (launcher, agent) = (words(&["/bin/run", "--"]), words(&["/sbin/agent", "-v"]));
+        let launcher = words(&["/bin/run", "--"]);
+        let agent = words(&["/sbin/agent", "-v"]);
         let env = [("LD_LIBRARY_PATH".into(), "/a b".into())];
         assert_eq!(with_launcher(&[], &env, agent.clone()), agent);
         assert_eq!(

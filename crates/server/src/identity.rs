@@ -161,8 +161,10 @@ mod tests {
     fn key_is_valid_for_its_address_only() {
         let dir = tempfile::tempdir().unwrap();
         let store = KeyStore::at(dir.path());
-        let (config, mine) = (Config::default(), key());
-        let (here, there) = (peer("10.0.0.1"), peer("10.0.0.2"));
+        let config = Config::default();
+        let mine = key();
+        let here = peer("10.0.0.1");
+        let there = peer("10.0.0.2");
         let why = identify(&config, &store, &here, "root", &mine).unwrap_err().to_string();
         assert!(why.contains("is unknown"), "{why}");
         store.trust("root", here.address, &mine).unwrap();
@@ -204,7 +206,8 @@ mod tests {
             trust: range("10.0.0.2"),
             ..Config::default()
         };
-        let (first, second) = (key(), key());
+        let first = key();
+        let second = key();
         assert!(identify(&config, &store, &peer("10.0.0.1"), "root", &first).is_err());
         let known = identify(&config, &store, &peer("10.0.0.2"), "root", &first).unwrap();
         assert!(known.file.ends_with("root-10.0.0.2.pub") && known.note.is_some());

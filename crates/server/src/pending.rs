@@ -181,7 +181,8 @@ impl PendingConnections {
         &mut self,
         ask: &mut dyn FnMut(&PendingConnection) -> Option<T>,
     ) -> Vec<(PendingConnection, T)> {
-        let (mut taken, mut full_networks) = (Vec::new(), Vec::new());
+        let mut taken = Vec::new();
+        let mut full_networks = Vec::new();
         for number in self.ready.clone() {
             let Some(pending) = self.connections.get(&number) else {
                 continue;

@@ -119,7 +119,8 @@ impl<K: Clone + Eq + Hash, V> SingleFlightCache<K, V> {
         };
         let mut by_use: Vec<_> = entries.iter().map(|(key, entry)| (usage(entry), key)).collect();
         by_use.sort_unstable_by_key(|((last_used, _), _)| std::cmp::Reverse(*last_used));
-        let (mut total, mut evicted) = (0, Vec::new());
+        let mut total = 0;
+        let mut evicted = Vec::new();
         for (number, ((_, size), key)) in by_use.into_iter().enumerate() {
             total += size;
             if total > self.capacity.max_size || number >= self.capacity.max_entries {

@@ -29,7 +29,8 @@ impl Running {
         let dir = tempfile::tempdir().unwrap();
         let store = KeyStore::at(dir.path().join("keys"));
         store.prepare().unwrap();
-        let (key, client) = (PrivateKey::generate().unwrap(), PrivateKey::generate().unwrap());
+        let key = PrivateKey::generate().unwrap();
+        let client = PrivateKey::generate().unwrap();
         store
             .trust("root", "127.0.0.1".parse().unwrap(), &client.public())
             .unwrap();
@@ -48,7 +49,8 @@ impl Running {
         change(&mut config);
         let server = Arc::new(Server::bind(config, Identity::new(&key).unwrap(), store, 0, limits).unwrap());
         let stop = Arc::new(AtomicBool::new(false));
-        let (running, stopped) = (server.clone(), stop.clone());
+        let running = server.clone();
+        let stopped = stop.clone();
         thread::spawn(move || {
             while !stopped.load(Ordering::Relaxed) {
                 running.accept();
@@ -249,7 +251,8 @@ fn silent_connections_take_no_slot_or_thread() {
 fn first_word(running: &Running) -> Vec<u8> {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let tcp = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-    let (identity, key) = (Identity::new(&running.client).unwrap(), running.key);
+    let identity = Identity::new(&running.client).unwrap();
+    let key = running.key;
     let speaks = thread::spawn(move || identity.connect(tcp, Some(key), wait()).map(|_| ()));
     let (mut heard, _) = listener.accept().unwrap();
     let mut word = vec![0; 4096];
@@ -315,7 +318,8 @@ fn chunk_list_and_ranges_match_the_file() {
     let want = running.want("big");
     let mut stream = running.hello();
     let ask = |stream: &mut ClientStream, file: &FileRequest, ranges: Option<&[(u64, u64)]>| {
-        let (root, file) = (running.root(), file.clone());
+        let root = running.root();
+        let file = file.clone();
         let request = match ranges {
             None => Request::Cut { root, file },
             Some(ranges) => Request::Ranges {
@@ -446,7 +450,8 @@ fn last_seen_records_each_client_once() {
 fn busy_reply_has_retry_after_if_client_supports_it() {
     let running = Running::start(Timeouts::default(), |config| config.max_connections = 1);
     // All three are connected before HELLO; there is room for one.
-    let (mut second, mut third) = (running.tls(), running.tls());
+    let mut second = running.tls();
+    let mut third = running.tls();
     let _first = running.hello();
     greeting(wire::FEATURES).encode(1, second.buffer()).unwrap();
     assert!(matches!(reply(&mut second), Some(Reply::Busy { again: 1.., .. })));

@@ -68,9 +68,11 @@ mod tests {
         let address = IpAddr::from([127, 0, 0, 1]);
         for count in [3, 8, 2, 20] {
             spawn(address, || std::panic::resume_unwind(Box::new(())));
-            let (all_running, (sender, ended)) = (Arc::new(Barrier::new(count)), mpsc::channel());
+            let all_running = Arc::new(Barrier::new(count));
+            let (sender, ended) = mpsc::channel();
             for _ in 0..count {
-                let (all_running, sender) = (Arc::clone(&all_running), sender.clone());
+                let all_running = Arc::clone(&all_running);
+                let sender = sender.clone();
                 spawn(address, move || sender.send(all_running.wait()).unwrap());
             }
             assert!((0..count).all(|_| ended.recv_timeout(Duration::from_secs(60)).is_ok()));

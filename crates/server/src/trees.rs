@@ -147,7 +147,8 @@ fn is_same(entry: &EntryRef<'_>, meta: &Meta) -> bool {
 /// The digest of a manifest: over the encoded entries, then over what could not be read. An error if it cannot be sent.
 pub fn digest(entries: &Manifest, unread: &[(BString, String)]) -> Result<[u8; 32], wire::WireError> {
     entries.iter().try_for_each(|entry| wire::check_entry(&entry))?;
-    let (mut hasher, mut piece) = (dsau_base::digest::Blake3::new(), Vec::new());
+    let mut hasher = dsau_base::digest::Blake3::new();
+    let mut piece = Vec::new();
     hasher.update(entries.as_bytes());
     for (path, why) in unread {
         piece.clear();
@@ -196,7 +197,8 @@ impl TreeCache {
         match self.0.get((key, select.clone()), MAX_WAIT, |_| true, tick) {
             Ok(Lookup::Hit(cached)) => Ok(Arc::clone(&cached.tree)),
             Ok(Lookup::Compute(guard, _)) => {
-                let (began, tree) = (Instant::now(), Arc::new(list()?));
+                let began = Instant::now();
+                let tree = Arc::new(list()?);
                 let cached = CachedTree {
                     began,
                     tree: Arc::clone(&tree),

@@ -301,7 +301,8 @@ mod tests {
     #[test]
     fn saved_files_go_back_with_their_modes() {
         let top = tempfile::tempdir().unwrap();
-        let (there, fresh) = (top.path().join("a b"), top.path().join("fresh"));
+        let there = top.path().join("a b");
+        let fresh = top.path().join("fresh");
         sys::replace(&there, b"old", 0o640).unwrap();
         let backups = Backups::at(top.path().join("backups"));
         backups

@@ -266,7 +266,8 @@ impl SshRemote {
         on_done(0);
         let mut results = fan_out(&calls, &on_done);
         // Hosts with an unknown key are tried again under their other name.
-        let (mut places, mut again) = (Vec::new(), Vec::new());
+        let mut places = Vec::new();
+        let mut again = Vec::new();
         for (place, (call, result)) in scripts.iter().zip(&results).enumerate() {
             if let Err(RemoteError::Unreachable(trouble)) = result
                 && trouble.cause == Cause::HostKeyUnknown

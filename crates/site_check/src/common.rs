@@ -20,7 +20,8 @@ use dsau_transfer::fsx::Kind;
 impl Site {
     /// The hosts must have been judged, which shows what they copy.
     pub(super) fn common_findings(&self, purpose: Purpose<'_>) -> Vec<Finding> {
-        let (survey, mut found) = (self.survey(), self.audit_values(purpose));
+        let survey = self.survey();
+        let mut found = self.audit_values(purpose);
         for program in survey.policies.iter().flatten() {
             found.extend(program.warnings.iter().cloned().map(possible_error));
             found.extend(policy::lint_in_site(program, &self.known_names, self));
@@ -81,7 +82,9 @@ impl Site {
     }
 
     fn audit_values(&self, purpose: Purpose<'_>) -> Vec<Finding> {
-        let (tree, survey, copied) = (&self.tree, self.survey(), self.copied.borrow());
+        let tree = &self.tree;
+        let survey = self.survey();
+        let copied = self.copied.borrow();
         let layers = tree.layers.values().flatten().flatten().map(|layer| &**layer);
         let classes = survey.classes.iter().chain(&self.host_classes).map(ToString::to_string);
         let audit = Audit::new(layers.collect(), &self.outline, classes.collect(), &self.known_names);
@@ -163,7 +166,8 @@ impl Site {
 
     /// The rules under several classes, each of which has hosts, but no host all of them.
     fn unreachable_rules(&self, main: &Program) -> Vec<Finding> {
-        let (mut seen, hosts) = (HashSet::new(), LazyCell::new(|| Vec::from_iter(self.representatives())));
+        let mut seen = HashSet::new();
+        let hosts = LazyCell::new(|| Vec::from_iter(self.representatives()));
         let is_unreachable = |class: &ClassExpr| {
             let has_hosts = |name: &&BStr| hosts.iter().any(|host| host.has(name) == Membership::Yes);
             let is_conjunction = class.names().len() > 1 && class.text().find_byteset(b"!|").is_none();
@@ -199,7 +203,9 @@ impl Site {
 
     /// The files that are there in vain, or are copied with text that was not meant for the hosts.
     fn stray_files(&self) -> Vec<Finding> {
-        let (tree, copied, mut found) = (&self.tree, self.copied.borrow(), Vec::new());
+        let tree = &self.tree;
+        let copied = self.copied.borrow();
+        let mut found = Vec::new();
         for (path, entry) in tree.entries.iter().filter(|(_, entry)| entry.kind == Kind::File) {
             let (top, name) = path.split_once_str("/").unwrap_or_default();
             let is_policy =

@@ -39,7 +39,8 @@ pub(super) struct Provided {
 
 /// Resolves `.` and `..` without a disk. Also returns whether the path climbs above its start.
 fn resolve(path: &Path) -> (PathBuf, bool) {
-    let (mut resolved, mut climbs) = (PathBuf::new(), false);
+    let mut resolved = PathBuf::new();
+    let mut climbs = false;
     for component in path.components() {
         match component {
             Component::ParentDir => climbs |= !resolved.pop(),

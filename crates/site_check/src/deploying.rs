@@ -28,7 +28,9 @@ impl<'r> Command<'r> {
                 .map(|attr| context.expand(attr.value.as_bstr()))
                 .unwrap_or_default()
         };
-        let (line, test, dir) = (context.expand(rule.promiser.as_bstr()), text("unless"), text("chdir"));
+        let line = context.expand(rule.promiser.as_bstr());
+        let test = text("unless");
+        let dir = text("chdir");
         let arguments = line.split_once_str(" ").unwrap_or_default().1;
         let mut named = Vec::from_iter(absolute_paths(arguments).map(Path::to_path_buf));
         let mut created = Vec::new();
@@ -102,7 +104,8 @@ impl Host<'_> {
     }
 
     fn early_links(&self, prepared: &Prepared, commands: &[Command<'_>]) -> Vec<Finding> {
-        let (provided, mut findings) = (LazyCell::new(|| self.provided_paths()), Vec::new());
+        let provided = LazyCell::new(|| self.provided_paths());
+        let mut findings = Vec::new();
         for rule in rules_of(prepared, Section::Links) {
             let Body::Link { to, .. } = &rule.body else { continue };
             if rule.attrs.get("nofile").is_some() || self.holds(&rule.class) != Membership::Yes {

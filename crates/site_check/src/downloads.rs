@@ -30,7 +30,8 @@ impl Site {
     }
 
     fn check_download(&self, entry: &Entry) -> Result<(), PolicyError> {
-        let (tree, path) = (&self.tree, entry.path.as_bstr());
+        let tree = &self.tree;
+        let path = entry.path.as_bstr();
         let error = |message: &str, hint: &str| Err(tree.error(path, message.into()).with_hint(Some(hint.into())));
         if !self.outline.site_rules().has_downloads {
             // On such a site, the suffix alone means nothing.

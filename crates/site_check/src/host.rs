@@ -270,7 +270,8 @@ impl<'s> Host<'s> {
     }
 
     pub fn values(&self, assumed: Assumed<'_>) -> Result<Values, Vec<PolicyError>> {
-        let (mut layers, mut errors) = (Vec::new(), Vec::new());
+        let mut layers = Vec::new();
+        let mut errors = Vec::new();
         for (rank, class) in self.value_classes() {
             let rank = match assumed {
                 _ if rank != Rank::Possible => rank,
@@ -345,7 +346,8 @@ impl<'s> Host<'s> {
 
     /// The rules in the files that it imports under classes that only it can evaluate.
     fn prepare_undecided(&self, prepared: &Prepared) -> Option<Prepared> {
-        let (policy, whole) = (self.policy(), self.site.survey().main().next()?);
+        let policy = self.policy();
+        let whole = self.site.survey().main().next()?;
         let program = policy
             .as_ref()
             .as_ref()

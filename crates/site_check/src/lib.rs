@@ -106,13 +106,11 @@ impl Site {
         let listed_names = listed
             .iter()
             .flat_map(|host| [&host.name].into_iter().chain(&host.aliases));
-        let (known_names, mut seen) = (
-            listed_names
-                .chain(&hosts)
-                .cloned()
-                .chain(outline.constant("policyhost")),
-            HashSet::new(),
-        );
+        let known_names = listed_names
+            .chain(&hosts)
+            .cloned()
+            .chain(outline.constant("policyhost"));
+        let mut seen = HashSet::new();
         let known_names = Vec::from_iter(known_names.filter(|name| seen.insert(name.clone())));
         let mut aliases = HashMap::new();
         let names_from_master = outline.site_rules().names_from_master;
@@ -126,7 +124,8 @@ impl Site {
         if names_from_master {
             names.extend(unlisted_master.as_deref());
         }
-        let (groups, host_classes) = (outline.groups(), names.into_iter().flat_map(host::own_classes));
+        let groups = outline.groups();
+        let host_classes = names.into_iter().flat_map(host::own_classes);
         let mut site = Site {
             host_classes: host_classes
                 .filter(|class| class != "all" && !groups.contains(&*class.to_str_lossy()))

@@ -54,7 +54,8 @@ impl Host<'_> {
             .iter()
             .filter(|rule| prepared.has_files && self.holds(&rule.class) == Membership::Yes);
         let file_rules = FileRules::of(rules, &prepared.context);
-        let (entries, mut all) = (&self.site.tree.entries, Vec::new());
+        let entries = &self.site.tree.entries;
+        let mut all = Vec::new();
         for source in self.sources(&prepared) {
             let is_selected = selection(source.rule, &prepared.context);
             let is_tree = source.is_class_directory || source.rule.attrs.get("recurse").is_some();
@@ -79,7 +80,10 @@ impl Host<'_> {
         (prepared, rules): (&Prepared, &FileRules),
         templates: Templates,
     ) -> Option<(PathBuf, Installed)> {
-        let (path, mut entry, mut name, mut content) = (entry.path.clone(), entry.clone(), name.as_bytes(), None);
+        let path = entry.path.clone();
+        let mut entry = entry.clone();
+        let mut name = name.as_bytes();
+        let mut content = None;
         let is_rendered =
             source.is_class_directory || name.is_empty() && !source.destination.ends_with(TEMPLATE_SUFFIX);
         if entry.kind == Kind::File && path.ends_with(ENCRYPTED) && self.site.tree.has_secrets {
@@ -211,7 +215,8 @@ impl Site {
         wanted: &dyn Fn(&BStr) -> bool,
         knows_values: &dyn Fn(&str) -> bool,
     ) -> BTreeMap<BString, bool> {
-        let (mut seen, mut readable) = (HashSet::new(), BTreeMap::new());
+        let mut seen = HashSet::new();
+        let mut readable = BTreeMap::new();
         let hosts = self
             .hosts
             .iter()

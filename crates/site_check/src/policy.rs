@@ -134,7 +134,8 @@ fn unknown_output() -> io::Result<CommandOutput> {
 
 impl World for Nowhere<'_> {
     fn read_policy(&mut self, name: &BStr) -> io::Result<(PathBuf, Vec<u8>)> {
-        let (tree, name) = (&self.site.tree, relative_import(name));
+        let tree = &self.site.tree;
+        let name = relative_import(name);
         let path = Path::new("inputs").join(name.as_path());
         let shown = PathBuf::from(if name.starts_with(b"/") {
             tree.name(name)

@@ -105,7 +105,8 @@ impl Site {
 
     /// Such a directory is served like any other, so it is a mistake only if nothing is copied from it.
     fn roles_without_rules(&self) -> Vec<Finding> {
-        let (mut found, copied) = (Vec::new(), self.copied.borrow());
+        let mut found = Vec::new();
+        let copied = self.copied.borrow();
         for group in self.groups.difference(&self.tree.roles) {
             let dir = format!("{ROLES}/{group}");
             let has = |name| self.tree.entries.contains_key(format!("{dir}/{name}").as_bytes());

@@ -176,7 +176,8 @@ impl Tree {
         } else if let Some(name) = path.strip_prefix(b"values/") {
             self.add_values(path, name);
         } else if let Some(RolePath { role, .. }) = in_role.filter(|path| path.part == RolePart::Defaults) {
-            let (name, text) = (self.name(path), self.text(path, MAX_VALUE_FILE as u64));
+            let name = self.name(path);
+            let text = self.text(path, MAX_VALUE_FILE as u64);
             let layer = text.and_then(|text| Layer::defaults(role, &name, &text));
             self.add_layer(name, layer);
         } else if path.starts_with(b"inputs/") || in_role.is_some_and(|path| path.part == RolePart::Rules) {
@@ -358,7 +359,8 @@ impl Tree {
     /// Reads the beginnings of all golden files, on several threads.
     pub fn read_beginnings(&self) {
         let files = self.golden_files().filter(|(_, entry)| entry.kind == Kind::File);
-        let (dir, paths) = (&self.dir, Vec::from_iter(files.map(|(_, entry)| &entry.path)));
+        let dir = &self.dir;
+        let paths = Vec::from_iter(files.map(|(_, entry)| &entry.path));
         let read = |path: &&BString| {
             (
                 (*path).clone(),

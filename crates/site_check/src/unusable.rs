@@ -53,7 +53,8 @@ impl Site {
     /// Most sites have no suspect, and their hosts then need not list their files.
     fn find_unusable(&self, removed: &BTreeSet<BString>) -> Vec<(Finding, &[String])> {
         let links = Links::new(&self.tree, removed);
-        let (mut by_source, mut found) = (BTreeMap::new(), Vec::new());
+        let mut by_source = BTreeMap::new();
+        let mut found = Vec::new();
         for (host, names) in self.representatives().zip(self.kinds()) {
             let Ok(prepared) = host.prepare() else { continue };
             let mut suspects = HashSet::<&BStr>::new();

@@ -150,7 +150,8 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         let bytes = |word: &OsString| BString::from(word.clone().into_encoded_bytes());
         part.unwrap_or_default().iter().map(bytes).collect()
     };
-    let (options, classes) = (words(parts.next()), words(parts.next()));
+    let options = words(parts.next());
+    let classes = words(parts.next());
     if parts.next().is_some() {
         return Err(Fail::usage("too many '--' separators"));
     }
@@ -191,7 +192,8 @@ fn call_hosts(
     audit: &Audit,
 ) -> Result<Exit, Fail> {
     let master = role::find_master(&paths)?;
-    let (kind, pace) = (mode::kind(&given), mode::pace(&given, &options));
+    let kind = mode::kind(&given);
+    let pace = mode::pace(&given, &options);
     let source::Turn {
         source,
         lock,

@@ -199,7 +199,8 @@ impl Daemon {
         let bad = |e: std::io::Error| Fail::new(Exit::Internal, "cannot handle signals").because(e);
         let (wake, writer) = UnixStream::pair().map_err(bad)?;
         wake.set_nonblocking(true).map_err(bad)?;
-        let (stop, reread) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+        let stop = Arc::new(AtomicUsize::new(0));
+        let reread = Arc::new(AtomicUsize::new(0));
         for (signal, flag) in [(SIGTERM, &stop), (SIGINT, &stop), (SIGHUP, &reread)] {
             let number = usize::try_from(signal).unwrap_or_default();
             signal_hook::flag::register_usize(signal, flag.clone(), number).map_err(bad)?;

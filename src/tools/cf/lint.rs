@@ -48,10 +48,8 @@ pub fn findings(programs: &[Program], hosts: &[String]) -> (Vec<Problem>, bool) 
 
 /// The site that a policy is a part of, if this machine has its golden files.
 fn site_of(programs: &[Program]) -> Option<(PathBuf, Site)> {
-    let (paths, file) = (
-        Paths::from_env(),
-        std::path::absolute(programs.last()?.files.first()?).ok()?,
-    );
+    let paths = Paths::from_env();
+    let file = std::path::absolute(programs.last()?.files.first()?).ok()?;
     let inputs = file
         .parent()
         .filter(|inputs| *inputs != paths.inputs())

@@ -50,10 +50,8 @@ pub fn check(
         return Ok(None);
     }
     let tree = source.map_or_else(|| edited_tree(paths), |(dir, _)| dir.into());
-    let (inputs, name) = (
-        tree.join("inputs"),
-        source.map_or(tree.as_path(), |(_, name)| Path::new(name)),
-    );
+    let inputs = tree.join("inputs");
+    let name = source.map_or(tree.as_path(), |(_, name)| Path::new(name));
     // With only some hosts, what the others use would seem to be a mistake.
     let hosts = match purpose {
         Purpose::Check if Groups::read(&inputs).site_rules().refuses_likely_mistakes => site::listed_hosts(&tree)?,

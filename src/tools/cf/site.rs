@@ -58,7 +58,8 @@ fn message(Problem { finding, hosts }: &Problem) -> String {
 }
 
 pub fn json(problem: &Problem) -> serde_json::Value {
-    let (finding, pos) = (&problem.finding, &problem.finding.what.pos);
+    let finding = &problem.finding;
+    let pos = &problem.finding.what.pos;
     let (severity, tone) = match finding.severity {
         Severity::Error => ("error", "warning"),
         Severity::Warning => ("warning", "warning"),
@@ -111,7 +112,8 @@ pub fn conclude(problems: &[Problem], dir: &Path, exit: Exit) -> Result<(), Fail
     );
     // An agent refuses an unknown name whatever the comments say.
     let how = errors.iter().find(|one| one.can_be_allowed() && one.finding.check != "unset-variable").map(|Problem { finding, .. }| {
-        let (check, file) = (finding.check, &finding.what.pos.file);
+        let check = finding.check;
+let file = &finding.what.pos.file;
         format!("if a finding is intended, a comment in the policy allows it, such as '# dsau: allow {check} in {file}'; see cfcheck(7)")
     });
     Err(how.into_iter().fold(fail, Fail::hint))

@@ -131,7 +131,8 @@ impl UndoHistory {
             .collect();
         for (run, record) in records {
             let undone = undone.get(&run).copied();
-            let (counts, header) = (counts(&record), &record.header);
+            let counts = counts(&record);
+            let header = &record.header;
             let when = self.moment(header.at);
             self.say(
                 || {
@@ -172,8 +173,10 @@ impl UndoHistory {
 
     fn undo(mut self, which: &str, dry: bool, force: bool) -> Result<Exit, Fail> {
         let run = self.number(which)?;
-        let (state, now) = (self.state.clone(), self.now.timestamp().as_second());
-        let (mut printed, mut restored) = (Ok(()), std::collections::BTreeSet::new());
+        let state = self.state.clone();
+        let now = self.now.timestamp().as_second();
+        let mut printed = Ok(());
+        let mut restored = std::collections::BTreeSet::new();
         let undone = undo_run(&state, run, now, (dry, force), &drain, &mut |change, progress| {
             let path = shown(change);
             let (event, text) = match progress {
@@ -239,7 +242,8 @@ impl UndoHistory {
         };
         let kept: Option<PolicySnapshot> = Store::peek(&self.state.join(MAIN)).map_err(cannot)?;
         let kept = kept.unwrap_or_default();
-        let (files, changed) = (kept.paths(), kept.changed());
+        let files = kept.paths();
+        let changed = kept.changed();
         let version = String::from_utf8_lossy(&Vec::unescape_bytes(&standing.version)).into_owned();
         let since = self.moment(standing.since);
         self.say(

@@ -43,7 +43,8 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         super::audit(&TOOL, args);
     }
     let mut site = Site::open(None)?;
-    let (name, force) = (site.cluster.name.to_string(), options.force);
+    let name = site.cluster.name.to_string();
+    let force = options.force;
     let predict = |site: &Site, survey: &Survey, member: &Member| {
         Prediction::of(site, member, |_, copy| {
             let permitted = permit(Operation::HaltCluster { name: &name, force }, survey);
@@ -56,7 +57,8 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         return predict(&site, &survey, &site.running_member()?)?.print(&TOOL);
     }
     let (nodes, failed) = members::connect(&mut site, Purpose::Halt)?;
-    let (survey, say) = (Survey::of(&nodes)?, super::progress_printer(&TOOL, options.verbose));
+    let survey = Survey::of(&nodes)?;
+    let say = super::progress_printer(&TOOL, options.verbose);
     if let Some(member) = survey.member(&nodes) {
         if !options.detach {
             protect_caller(&site.paths, || {

@@ -77,7 +77,8 @@ fn modify(
     package: &PackageConfig,
     options: &Options,
 ) -> Result<&'static str, ControlError> {
-    let (nodes, enable) = (&options.nodes, options.action.enable);
+    let nodes = &options.nodes;
+    let enable = options.action.enable;
     match options.action.maintenance {
         Some(Maintenance::On) => {
             running.begin_maintenance(package, nodes.first().map(String::as_str), &site.here)?;

@@ -91,7 +91,8 @@ fn luns_by_node(matches: &clap::ArgMatches, options: &Options) -> Result<Vec<(St
         return Ok(Vec::new());
     }
     let positions = |id: &str| matches.indices_of(id).into_iter().flatten().collect::<Vec<_>>();
-    let (nodes, luns) = (positions("nodes"), positions("luns"));
+    let nodes = positions("nodes");
+    let luns = positions("luns");
     let alternating: Vec<usize> = nodes.iter().zip(&luns).flat_map(|(node, lun)| [*node, *lun]).collect();
     if nodes.len() != luns.len() || !alternating.is_sorted() {
         return Err(Fail::usage("give -L once for all nodes, or once after each -n"));
@@ -113,7 +114,9 @@ fn networks(cluster: &ClusterConfig, format: Format) -> String {
     };
     for node in &cluster.nodes {
         for (interface, address) in node.addresses() {
-            let (node, interface, ip) = (&node.name, &interface.name, address.ip.to_string());
+            let node = &node.name;
+            let interface = &interface.name;
+            let ip = address.ip.to_string();
             let heartbeat = address.heartbeat;
             text += &match format {
                 Format::Table => row([node, interface, if heartbeat { "heartbeat" } else { "stationary" }, &ip]),
@@ -236,7 +239,8 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if let Some(fail) = failed {
         return Err(fail);
     }
-    let (family, unfiltered) = (options.family.flatten(), infos.clone());
+    let family = options.family.flatten();
+    let unfiltered = infos.clone();
     for interface in infos.iter_mut().flat_map(|info| &mut info.interfaces) {
         interface
             .addresses
@@ -255,7 +259,8 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     }
     if let Some(address) = options.server.get(1) {
         super::warner(&TOOL)("Corosync uses only the first address of the quorum server");
-        let (keyword, value) = ("QS_ADDR", address.clone().into());
+        let keyword = "QS_ADDR";
+        let value = address.clone().into();
         cluster.inert.retain(|inert| inert.keyword != keyword);
         cluster.inert.push(Inert { keyword, value });
     }

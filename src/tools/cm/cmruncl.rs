@@ -104,7 +104,8 @@ fn exclude(site: &Site, others: &[&str], survey: &Survey, force: bool) -> Result
     let may_be_outdated = may_miss_a_change(survey.nodes.len(), site.cluster.nodes.len());
     let others: Vec<_> = others.iter().filter_map(|name| site.cluster.node(name)).collect();
     let presence = presence(&others, &site.paths);
-    let (mut silent, mut unfenced) = (Vec::new(), BTreeSet::new());
+    let mut silent = Vec::new();
+    let mut unfenced = BTreeSet::new();
     for node in others {
         let name = node.name.as_str();
         let Some(Presence::Unknown(device_error)) = presence.get(name) else {

@@ -79,7 +79,8 @@ fn choose_nodes(
 
 /// Checks that `-m` and `-e` name modules of a package in maintenance mode.
 fn check_modules(running: &Packages<'_>, package: &PackageConfig, options: &Options) -> Result<(), Fail> {
-    let (name, modules) = (&package.name, package.operation_modules());
+    let name = &package.name;
+    let modules = package.operation_modules();
     for module in options.last_module.iter().chain(&options.excluded) {
         if !package.is_modular() {
             return Err(Fail::new(
@@ -209,10 +210,8 @@ fn move_packages(
             format!("package {} cannot move: it is not a failover package", package.name),
         ));
     }
-    let (running, node) = (
-        site.running_packages(member),
-        options.nodes.first().unwrap_or(&site.here),
-    );
+    let running = site.running_packages(member);
+    let node = options.nodes.first().unwrap_or(&site.here);
     let packages = running.halt_order(packages)?;
     let prediction = Prediction::of(site, member, |_, copy| relocate(copy, &packages, node, &|_| {}))?.succeeds()?;
     for PackageConfig { name, .. } in &packages {

@@ -147,7 +147,9 @@ pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState, a
         package.kind == PackageType::Failover && (has_unit || *package.name == CSYNC)
     };
     let packages = Vec::from_iter(site.packages.iter().filter(has_needs));
-    let (mut troubles, mut needs, mut answered) = (Vec::new(), Needs::default(), BTreeSet::new());
+    let mut troubles = Vec::new();
+    let mut needs = Needs::default();
+    let mut answered = BTreeSet::new();
     let is_asked = |node: &str| !packages.is_empty() && state.node(node).is_some_and(|node| node.online);
     let mut serving = BTreeSet::new();
     for (node, own) in ask::<Needs>(nodes, is_asked, None, &mut troubles) {

@@ -43,7 +43,9 @@ struct Listed {
 impl Listed {
     fn of(site: &Site) -> Listed {
         let (mut members, mut failed) = site.connect_any(&site.node_names());
-        let (probed, mut infos, mut others) = (probe::probe(&members), Vec::new(), Vec::new());
+        let probed = probe::probe(&members);
+        let mut infos = Vec::new();
+        let mut others = Vec::new();
         for (member, info) in std::mem::take(&mut members.members).into_iter().zip(probed) {
             match info.map(|info| (Standing::of(&info, &site.paths), info)) {
                 Ok((Standing::Member, info)) => {

@@ -205,7 +205,8 @@ fn describe(steps: &[Step]) -> Vec<String> {
         }
     }
     let sentence = |(package, (halted, started)): (&str, (Vec<&str>, Vec<&str>))| {
-        let (from, to) = (halted.join(", "), started.join(", "));
+        let from = halted.join(", ");
+        let to = started.join(", ");
         match (halted.is_empty(), started.is_empty()) {
             (true, _) => format!("Package {package} will start on {to}."),
             (_, true) => format!("Package {package} will halt on {from}."),

@@ -220,7 +220,8 @@ fn check_request(site: &Site) -> Request {
 
 /// The warnings about the readiness of the nodes, after a new check on `target`, which must answer.
 pub(super) fn check_target(site: &Site, engine: &Engine<'_>, target: &str) -> Result<Vec<Trouble>, ControlError> {
-    let (state, mut reports) = (engine.state()?, readiness::published(engine));
+    let state = engine.state()?;
+    let mut reports = readiness::published(engine);
     let (nodes, failed) = site.connect(&site.node_names());
     if let Some(error) = failed.into_iter().find(|error| error.node() == target) {
         return Err(error.into());

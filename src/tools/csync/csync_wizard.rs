@@ -138,7 +138,8 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         .with_csshsetup(csshsetup)
         .with_password_prompt(Box::new(password_prompt::for_sudo));
     let mut out = Out::stdout();
-    let (terminal, mut input) = (io::stdin().is_terminal(), io::stdin().lock());
+    let terminal = io::stdin().is_terminal();
+    let mut input = io::stdin().lock();
     let (mut talks, mut replays);
     let asks = !(options.retry || options.check || options.backups || options.examples)
         && answers.is_none()
@@ -246,7 +247,8 @@ fn named_clients(lists: &[String], paths: &Paths) -> Result<Option<Answers>, Fai
 
 /// The hosts of host lists, as `[USER@]HOST[:PORT]`.
 fn expand(lists: &[String]) -> Result<Vec<String>, Fail> {
-    let (mut clients, mut sources) = (Vec::new(), SystemSources::default());
+    let mut clients = Vec::new();
+    let mut sources = SystemSources::default();
     for list in lists {
         let hosts = hosts::expand_with(list, &mut sources).map_err(Fail::usage)?;
         clients.extend(hosts.iter().map(ToString::to_string));

@@ -95,7 +95,8 @@ const MAX_START: usize = 64 * 1024;
 
 impl Collation {
     fn read(&mut self, from: &mut dyn BufRead) -> io::Result<()> {
-        let (mut rest, mut last) = (Vec::new(), None);
+        let mut rest = Vec::new();
+        let mut last = None;
         // Set within a line longer than `MAX_START`: its text is stored as it arrives, or dropped if it has no host.
         let mut long: Option<Option<usize>> = None;
         loop {
@@ -230,7 +231,8 @@ impl Collation {
             return Some(found);
         }
         let at = line.find(separator)?;
-        let (host, text) = (line[..at].trim_ascii_end(), &line[at + separator.len()..]);
+        let host = line[..at].trim_ascii_end();
+        let text = &line[at + separator.len()..];
         let fits = self.node_sets.is_some() || !host.iter().any(u8::is_ascii_whitespace);
         let host = Some(host).filter(|host| !host.is_empty() && fits)?;
         let blank = text.strip_prefix(b" ").filter(|_| !separator.ends_with(b" "));

@@ -444,7 +444,8 @@ fn format_list(given: &Options, style: &FoldStyle, list: &[Host]) -> Option<Stri
 /// Splits into `n` parts whose sizes differ by at most one; fewer if there are fewer hosts.
 pub fn split(list: &[Host], n: usize) -> Vec<&[Host]> {
     let n = n.min(list.len()).max(1);
-    let (size, more) = (list.len() / n, list.len() % n);
+    let size = list.len() / n;
+    let more = list.len() % n;
     let mut rest = list;
     let mut parts = Vec::with_capacity(n);
     for index in 0..n {
@@ -458,7 +459,8 @@ pub fn split(list: &[Host], n: usize) -> Vec<&[Host]> {
 /// Picks hosts at random with equal probability and keeps their order.
 pub fn pick(list: Vec<Host>, wanted: usize) -> io::Result<Vec<Host>> {
     let mut random = io::BufReader::new(std::fs::File::open("/dev/urandom")?);
-    let (mut left, mut wanted) = (list.len() as u64, wanted as u64);
+    let mut left = list.len() as u64;
+    let mut wanted = wanted as u64;
     let mut picked = Vec::new();
     for host in list {
         // Selection sampling: each host is taken with probability wanted/left.

@@ -163,7 +163,8 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         return Ok(survey.status());
     }
     let many = |count: usize, one: &str, more: &str| format!("{count} {}", if count == 1 { one } else { more });
-    let (processes, on) = (many(count, "process", "processes"), many(hit.len(), "host", "hosts"));
+    let processes = many(count, "process", "processes");
+    let on = many(hit.len(), "host", "hosts");
     if !options.force && !confirm(&format!("{signal} to {processes} on {on}"))? {
         return Ok(Exit::Failed);
     }
@@ -189,7 +190,8 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         }
     }
     // A host that could not list its processes counts as failed, though nothing was sent to it.
-    let (asked, done) = (survey.status(), killed.status());
+    let asked = survey.status();
+    let done = killed.status();
     Ok(if done.code() >= asked.code() { done } else { asked })
 }
 

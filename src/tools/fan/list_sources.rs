@@ -48,7 +48,8 @@ pub fn policy_groups(paths: &Paths) -> GroupTable {
         return GroupTable::new();
     };
     let groups = dsau_master::groups::Groups::of_site(paths, None);
-    let (names, hosts) = (groups.names(), with_master(paths, clients.clone()));
+    let names = groups.names();
+    let hosts = with_master(paths, clients.clone());
     let classes = Vec::from_iter(names.iter().map(String::as_str));
     let members = dsau_master::groups::members_of_groups(paths, &groups, &classes, &hosts).into_iter();
     let members = members.map(|members| members.map_err(|error| error.to_string()));

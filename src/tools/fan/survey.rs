@@ -70,7 +70,8 @@ impl Survey {
     ) -> Result<Survey, Fail> {
         let stop = StopSignals::catch().map_err(cannot_run)?;
         targets.choose_logins(&[], &stop, SudoUse::No)?;
-        let (mut jobs, mut labels) = (Vec::new(), Vec::new());
+        let mut jobs = Vec::new();
+        let mut labels = Vec::new();
         for (at, (host, label)) in targets.hosts.iter().zip(targets.labels()).enumerate() {
             if let Some(command) = command(at) {
                 jobs.push(targets.job(host, &command, input.clone()));

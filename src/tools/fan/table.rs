@@ -52,7 +52,9 @@ pub fn print_table(table: &Table) -> Result<(), Fail> {
 
 /// Seconds as `12d03:04`, `03:04:05`.
 pub fn format_duration(seconds: u64) -> String {
-    let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);
+    let days = seconds / 86_400;
+    let hours = seconds / 3600 % 24;
+    let minutes = seconds / 60 % 60;
     match days {
         0 => format!("{hours:02}:{minutes:02}:{:02}", seconds % 60),
         _ => format!("{days}d{hours:02}:{minutes:02}"),

@@ -292,7 +292,8 @@ pub fn without_domain(hosts: &[Host]) -> (Vec<Host>, Vec<String>) {
         .filter_map(|host| HostName::new(&host.name).domain())
         .collect();
     let address = hosts.iter().any(|host| host.name.parse::<std::net::IpAddr>().is_ok());
-    let (full, mut hosts) = (hosts, hosts.to_vec());
+    let full = hosts;
+    let mut hosts = hosts.to_vec();
     if domains.len() == 1 && !address {
         for host in &mut hosts {
             host.name.truncate(host.name.find('.').unwrap_or(host.name.len()));

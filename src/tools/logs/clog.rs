@@ -166,7 +166,8 @@ fn priorities(text: &str) -> Result<RangeInclusive<usize>, String> {
         number.ok_or_else(|| format!("expected 0 to 7, or one of {}", PRIORITIES.join(", ")))
     };
     let (from, to) = text.split_once("..").unwrap_or(("0", text));
-    let (from, to) = (priority(from)?, priority(to)?);
+    let from = priority(from)?;
+    let to = priority(to)?;
     Ok(from.min(to)..=from.max(to))
 }
 
@@ -293,7 +294,8 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         unknown_unit::warn(&[options.unit, options.user_unit].concat(), &logs, &filter);
     }
     if options.follow {
-        let (mut follower, mut selected) = (Follower::default(), HashMap::new());
+        let mut follower = Follower::default();
+        let mut selected = HashMap::new();
         let mut context = reach.map(|reach| Context::new(&filter, reach.before, reach.after, usize::MAX));
         if let Some(context) = &mut context {
             context.skip_to_end(&logs);

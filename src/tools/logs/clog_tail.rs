@@ -132,7 +132,8 @@ fn follow(
 ) -> Result<(), Error> {
     loop {
         // One more poll after the signal takes the last lines before a shutdown.
-        let (is_last, start) = (stop.load(Ordering::Relaxed), Instant::now());
+        let is_last = stop.load(Ordering::Relaxed);
+        let start = Instant::now();
         // Invalid settings leave the last valid ones in force.
         let invalid;
         (settings, invalid) = load_settings(paths, &tailer).unwrap_or_else(|error| (settings, vec![error]));

@@ -102,7 +102,8 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         super::audit::log_call(TOOL.name, args);
     }
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
-    let (mut input, mut out) = (io::BufReader::new(io::stdin()), Out::stdout());
+    let mut input = io::BufReader::new(io::stdin());
+    let mut out = Out::stdout();
     let mut wizard = Wizard {
         paths: &paths,
         remote: &logins,
@@ -121,7 +122,8 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     } else if !options.remove.is_empty() {
         wizard.remove(&hosts)
     } else if !options.add.is_empty() {
-        let (host_key, relay) = (options.host_key, options.relay);
+        let host_key = options.host_key;
+        let relay = options.relay;
         wizard.add(
             &hosts,
             &Addition {

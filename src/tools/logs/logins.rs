@@ -87,7 +87,8 @@ impl LoginFile {
 
 impl Logins {
     pub fn read(paths: &Paths, remote: SshRemote) -> Logins {
-        let (copies, mut of_csync) = (LoginFile::read(paths.at(COPIES)), remembered_logins(paths));
+        let copies = LoginFile::read(paths.at(COPIES));
+        let mut of_csync = remembered_logins(paths);
         // csync_wizard has gone back to root for these.
         for host in of_csync
             .iter_mut()
@@ -141,7 +142,8 @@ impl ScriptRunner for Logins {
 
     fn run_all(&self, calls: &[ScriptCall]) -> Vec<Result<ScriptOutput, RemoteError>> {
         for call in calls {
-            let (stored, copies) = (self.stored.logins.borrow(), self.copies.logins.borrow());
+            let stored = self.stored.logins.borrow();
+            let copies = self.copies.logins.borrow();
             let lists = [&self.named.borrow()[..], &stored, &self.of_csync, &copies];
             if let Some(user) = lists.iter().find_map(|hosts| find(hosts, &call.host)?.user.clone()) {
                 self.remote.set_user(&call.host, &user);

@@ -30,7 +30,8 @@ impl Selection {
             };
             lists.iter().map(parse).collect()
         };
-        let (included_filters, excluded_filters) = (parse("-w", included)?, parse("-x", excluded)?);
+        let included_filters = parse("-w", included)?;
+        let excluded_filters = parse("-x", excluded)?;
         let [named, left_out] = [included, excluded].map(|lists| {
             let plain = lists.iter().filter(|list| !list.contains(['*', '?']));
             Vec::from_iter(plain.flat_map(|list| hosts::expand_with(list, &mut sources)).flatten())

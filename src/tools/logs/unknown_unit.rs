@@ -48,7 +48,8 @@ pub(super) fn warn(units: &[String], logs: &[Log], filter: &Filter) {
         return;
     }
     stderr_line(&format!("clog: warning: no entries of the unit {}", units.join(" or ")));
-    let (names, first) = (names(logs, &last_day), first.trim_end_matches(".service"));
+    let names = names(logs, &last_day);
+    let first = first.trim_end_matches(".service");
     let hint = match names.get(first) {
         Some(option) => Some(format!("try '{option}{first}'")),
         None => did_you_mean(first.as_bytes(), names.keys().map(String::as_str)),

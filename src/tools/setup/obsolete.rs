@@ -9,7 +9,8 @@ use dsau_base::sys::Paths;
 
 /// Those directories that contain something which this version does not install.
 pub(super) fn directories(paths: &Paths, entries: &[Entry]) -> Vec<PathBuf> {
-    let (site, library) = (paths.at(EXAMPLE_SITE), paths.at(ROLE_LIBRARY));
+    let site = paths.at(EXAMPLE_SITE);
+    let library = paths.at(ROLE_LIBRARY);
     let files = Vec::from_iter(entries.iter().map(|entry| paths.at(&entry.path)));
     let expected = BTreeSet::from_iter(files.iter().flat_map(|file| file.ancestors()));
     expected

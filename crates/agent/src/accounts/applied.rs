@@ -113,7 +113,8 @@ mod tests {
     #[test]
     fn each_change_of_a_file_counts_once() {
         let top = tempfile::tempdir().unwrap();
-        let (file, other) = (top.path().join("keys"), top.path().join("other"));
+        let file = top.path().join("keys");
+        let other = top.path().join("other");
         let mut inputs = Inputs::default();
         inputs.note_file(&file);
         let mut changes = || [(); 2].map(|()| inputs.refresh(None, None, 0));

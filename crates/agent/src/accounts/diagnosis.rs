@@ -71,14 +71,13 @@ fn obstacles(
     account: &Account,
     access: &Access,
 ) -> impl Iterator<Item = String> + use<> {
-    let (today, shadow) = (host.now.timestamp().as_second() / 86_400, account.login().ok());
+    let today = host.now.timestamp().as_second() / 86_400;
+    let shadow = account.login().ok();
     let mut checks = Vec::from_iter(shadow.map(|shadow| login::check_expiry(shadow, today)));
     if let Some(sshd) = sshd.filter(|_| !access.keys.is_empty()) {
         let identity = database.identity(account);
-        let (settings, files) = (
-            sshd.settings(&identity),
-            key_sources::files(sshd, host.paths, database, account).own,
-        );
+        let settings = sshd.settings(&identity);
+        let files = key_sources::files(sshd, host.paths, database, account).own;
         if files.is_empty() {
             checks.push(Err(
                 "sshd reads no key file of this user alone; see AuthorizedKeysFile in sshd_config".into(),

@@ -195,7 +195,8 @@ fn is_port(text: &[u8]) -> bool {
 
 /// The options in lower case.
 fn split_options(text: &[u8]) -> Vec<Vec<u8>> {
-    let (mut quoted, mut previous) = (false, 0);
+    let mut quoted = false;
+    let mut previous = 0;
     let options = text.split(|byte| {
         quoted ^= *byte == b'"' && previous != b'\\';
         previous = *byte;
@@ -221,7 +222,8 @@ fn expiry(text: &[u8], local: TimeZone) -> Option<Zoned> {
 
 /// The options end at the first blank outside of double quotes.
 fn after_options(line: &[u8]) -> &[u8] {
-    let (mut quoted, mut previous) = (false, 0);
+    let mut quoted = false;
+    let mut previous = 0;
     let end = line.iter().position(|byte| {
         quoted ^= *byte == b'"' && previous != b'\\';
         previous = *byte;

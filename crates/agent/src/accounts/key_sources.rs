@@ -75,10 +75,8 @@ pub(super) fn check_others(
     account: &Account,
     named: &[Key],
 ) -> Result<(), UserError> {
-    let (settings, files) = (
-        sshd.settings(&database.identity(account)),
-        files(sshd, paths, database, account),
-    );
+    let settings = sshd.settings(&database.identity(account));
+    let files = files(sshd, paths, database, account);
     let is_named = |line: &[u8]| Key::parse(line).is_ok_and(|key| named.iter().any(|own| own.is_same(&key)));
     // sshd may accept a line that `Key` refuses. The data of every key begins with these letters.
     let is_other = |line: &[u8]| !is_comment(line) && line.contains_str("AAAA") && !is_named(line);

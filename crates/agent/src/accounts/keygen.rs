@@ -28,7 +28,8 @@ fn ask(words: Vec<BString>) -> Option<Vec<BString>> {
     }
     let mut command = Command::new(Argv::Direct(words));
     command.timeout = Some(TIMEOUT);
-    let (mut found, mut has_none) = (Vec::new(), false);
+    let mut found = Vec::new();
+    let mut has_none = false;
     let outcome = process::run(&command, &mut |line| {
         let fingerprint = line.fields().nth(1).filter(|word| word.starts_with(b"SHA256:"));
         found.extend(fingerprint.map(BString::from));

@@ -265,7 +265,8 @@ pub(super) fn check_path(named: &Path, database: &Database, account: &Account, s
     let meta_of = |path: &Path| fs::metadata(path).map_err(|error| format!("{}: {error}", path.display()));
     // The directories above a link count too.
     for path in file.ancestors().chain(named.ancestors()) {
-        let (shown, meta) = (path.display(), meta_of(path)?);
+        let shown = path.display();
+        let meta = meta_of(path)?;
         let needed = if meta.is_dir() { 1 } else { 4 };
         refuse_if(
             account.uid != 0 && !is_permitted(path, &meta, (account.uid, &gids), needed),
@@ -273,7 +274,8 @@ pub(super) fn check_path(named: &Path, database: &Database, account: &Account, s
         )?;
     }
     for path in file.ancestors() {
-        let (shown, meta) = (path.display(), meta_of(path)?);
+        let shown = path.display();
+        let meta = meta_of(path)?;
         refuse_if(has_strict_modes && meta.uid() != 0 && meta.uid() != account.uid, || {
             format!("{shown} belongs to another user, which sshd refuses (StrictModes); correct its owner")
         })?;
@@ -305,10 +307,8 @@ mod tests {
     #[test]
     fn refusing_setting_is_named() {
         let database = Database::example("*:1::::::");
-        let (account, keys) = (
-            database.account(b"anna").unwrap().unwrap(),
-            [Key::parse(sample(1).as_bytes()).unwrap()],
-        );
+        let account = database.account(b"anna").unwrap().unwrap();
+        let keys = [Key::parse(sample(1).as_bytes()).unwrap()];
         for (keyword, admitting, refusing) in [
             ("PubkeyAuthentication", "yes", "no"),
             ("AllowUsers", "root an*@10.*", "root annabel"),

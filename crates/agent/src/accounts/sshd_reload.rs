@@ -46,7 +46,8 @@ fn pid_file(config: &Config) -> &Path {
 
 /// Records what it can prove.
 pub(super) fn loaded(host: Host<'_>, config: &Config, daemons: &[Daemon]) -> Loaded {
-    let (digest, store) = (digest(config), host.store);
+    let digest = digest(config);
+    let store = host.store;
     let known = store.and_then(|store| Store::peek(&store.dir().join(FILE)).ok().flatten());
     let known: BTreeMap<String, String> = known.unwrap_or_default();
     let settings_of = |daemon: &Daemon| {

@@ -307,11 +307,10 @@ fn absent(run: &mut Run<'_>, job: &Job, path: &Path, as_dir: bool, check: &mut F
     run.effects.show(path, [format!("new {what} mode {mode:o}")]);
     check.repaired(run);
     let place = run.effects.place_with_parents(path)?;
-    let (uid, gid) = (
-        check.desired.owners.first().copied(),
-        check.desired.groups.first().copied(),
-    );
-    let (at, owner) = (At::of(&place), Owner { uid, gid });
+    let uid = check.desired.owners.first().copied();
+    let gid = check.desired.groups.first().copied();
+    let at = At::of(&place);
+    let owner = Owner { uid, gid };
     let wanted = Wanted {
         mode,
         uid,
@@ -363,7 +362,9 @@ fn object(
         return link(run, dir, name, path, check, depth);
     }
     if check.act.alert && passes && selected(check, path) {
-        let (mode, uid, gid) = (meta.mode(), meta.uid(), meta.gid());
+        let mode = meta.mode();
+        let uid = meta.uid();
+        let gid = meta.gid();
         let shown = path.display();
         run.effects.report.say(
             Level::Silent,

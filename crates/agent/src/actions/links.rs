@@ -211,7 +211,8 @@ fn link_tree(
     };
     let mut changed = false;
     for name in files.names(&source, to)? {
-        let (from, to) = (from.join(name.as_path()), to.join(name.as_path()));
+        let from = from.join(name.as_path());
+        let to = to.join(name.as_path());
         if filter.ignore.covers(&to) {
             continue;
         }
@@ -442,7 +443,9 @@ fn clear_name(
     keep.made = run.effects.backups_made.clone();
     let saved = keep.name_of(place.name());
     run.effects.report.verbose(format_args!("The backup is {saved}"));
-    let (at, backup, is_dir) = (At::of(place), &keep, old.is_dir());
+    let at = At::of(place);
+    let backup = &keep;
+    let is_dir = old.is_dir();
     if is_dir {
         run.effects
             .change(FileChange::step(Operation::SetAside { at, backup, is_dir }))?;

@@ -147,7 +147,8 @@ fn is_plausible(run: &mut Run<'_>, path: &Path) -> io::Result<bool> {
     if meta.is_dir() {
         let least = setting(run, "SensibleCount", 2);
         let small = setting(run, "SensibleSize", 1000);
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for entry in std::fs::read_dir(path)? {
             count += 1;
             bytes += entry?.metadata().map_or(0, |meta| meta.len());

@@ -57,7 +57,9 @@ const DIE: &[u8] = b"cfengine-die";
 fn work(run: &mut Run<'_>, job: &Job) {
     if !job.other.is_empty() {
         let separator = char::from(run.query.split());
-        let (pos, command, part) = (&job.rule.pos, &job.object, &job.other);
+        let pos = &job.rule.pos;
+        let command = &job.object;
+        let part = &job.other;
         run.effects.report.error(format_args!(
             "{pos}: {command} was not run: the list separator '{separator}' splits it, and '{part}' is not a command (escape \
              the separator as \\{separator})"

@@ -11,7 +11,8 @@ use dsau_policy::World;
 pub fn run(run: &mut Run<'_>, entry: &BStr) {
     let text = entry.strip_prefix(b"module:").unwrap_or(entry).as_bstr();
     let (name, args) = text.split_once_str(" ").unwrap_or((text, b""));
-    let (name, args) = (name.as_bstr(), args.trim().as_bstr());
+    let name = name.as_bstr();
+    let args = args.trim().as_bstr();
     if run.effects.dry {
         return run
             .effects

@@ -216,7 +216,8 @@ pub fn report(run: &mut Run<'_>) {
             return update(run, |_| ());
         }
     };
-    let (policy, rules) = (policy_name(&run.query), run.query.rules(Section::ShellCommands));
+    let policy = policy_name(&run.query);
+    let rules = run.query.rules(Section::ShellCommands);
     let mut obsolete = Vec::new();
     for (id, owed) in known.into_iter().filter(|(id, _)| id.policy == policy) {
         if triggers.announced.contains(&id) || !rules.iter().any(|rule| key_of(&rule.promiser) == id.written) {
@@ -235,7 +236,8 @@ fn report_one(run: &mut Run<'_>, owed: &Owed) {
     let at = at
         .to_zoned(run.query.now.time_zone().clone())
         .strftime("%Y-%m-%d %H:%M");
-    let (program, effects) = (program_of(&owed.command), &mut run.effects);
+    let program = program_of(&owed.command);
+    let effects = &mut run.effects;
     let what = match &owed.failed {
         Some(failed) => {
             effects.failed(

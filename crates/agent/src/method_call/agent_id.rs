@@ -32,7 +32,8 @@ impl AgentId {
 
     /// The identifier of a method that this agent calls.
     pub fn call(&self, name: &[u8], args: &[BString]) -> AgentId {
-        let (name, args) = (digest(name), digest(&bundle::join(args)));
+        let name = digest(name);
+        let args = digest(&bundle::join(args));
         AgentId(format!("{self}{CALL_MARK}{name}{ARGUMENTS_MARK}{args}"))
     }
 

@@ -94,7 +94,8 @@ impl Called {
     pub fn enter(&self) -> io::Result<()> {
         let run_as = &self.call.run_as;
         let path = |path: &Option<BString>| path.as_ref().map(|path| path.as_path().to_path_buf());
-        let (root, dir) = (path(&run_as.chroot), path(&run_as.chdir));
+        let root = path(&run_as.chroot);
+        let dir = path(&run_as.chdir);
         identity::assume(run_as.uid, run_as.gid, root.as_deref(), dir.as_deref())
     }
 
@@ -118,7 +119,8 @@ impl Called {
             Some(_) => {}
         }
         let words = context.list("MethodParameters");
-        let (parameters, args) = (meant(&words), &self.call.args);
+        let parameters = meant(&words);
+        let args = &self.call.args;
         if parameters.len() != args.len() {
             return Err(format!(
                 "{file} takes {} arguments (MethodParameters), but {} were given",

@@ -41,7 +41,8 @@ fn read(spool: &SpoolDir, name: &BString) -> std::io::Result<Vec<Loan>> {
 impl Watched {
     /// For the caller, before the method starts.
     pub(crate) fn lend(spool: &SpoolDir, digest: &str, undo: &Undo, is_dry: bool) -> Result<Watched, String> {
-        let (name, journals) = (file_name(digest), undo.service_journals());
+        let name = file_name(digest);
+        let journals = undo.service_journals();
         for journal in journals.iter().filter(|_| !is_dry) {
             let locked = journal.lock();
             locked.map_err(|error| format!("{}: {error}", journal.dir().display()))?;
@@ -103,7 +104,8 @@ impl Watched {
             return Ok(());
         }
         let loan = |journal: &Journal| {
-            let (mut scope, mut links) = (Vec::new(), Vec::new());
+            let mut scope = Vec::new();
+            let mut links = Vec::new();
             if let Scope::Below(patterns) = &*journal.scope() {
                 for pattern in patterns {
                     match pattern {

@@ -133,7 +133,8 @@ impl AgentRun<'_> {
             failed,
             skipped,
         } = self.results.counts;
-        let (dry, version) = (self.results.dry, self.results.version.take());
+        let dry = self.results.dry;
+        let version = self.results.version.take();
         let is_whole = self.results.end == End::Whole && !dry;
         let keeps = self.duties.keeps_summary && self.results.end != End::Busy && self.results.pause.is_none();
         let Ok(parts) = self.parts() else { return };

@@ -108,7 +108,8 @@ impl AgentRun<'_> {
         let reader = Reader::recording(parts.machine, now, parts.options.secure_input);
         let mut reader = reader.in_run(inputs, parts.files.clone());
         let loaded = policy::load(entry.as_bytes().as_bstr(), phase, &check, context, &mut reader);
-        let (read, used) = (reader.read, reader.used);
+        let read = reader.read;
+        let used = reader.used;
         parts.report.notes(parts.machine.take_notes());
         let loaded = loaded.and_then(|program| {
             // `Warnings = ( off )` concerns this policy only.

@@ -51,7 +51,8 @@ impl AgentRun<'_> {
         let expire = minutes
             .and_then(|text| text.to_str().ok()?.trim().parse().ok())
             .unwrap_or(EXPIRE_AFTER);
-        let (mut deadline, mut may_terminate) = (None, true);
+        let mut deadline = None;
+        let mut may_terminate = true;
         loop {
             let now = jiff::Timestamp::now().as_second();
             let holder = if options.uses_locks() {

@@ -124,7 +124,8 @@ impl AgentRun<'_> {
         let parts = self.parts()?;
         let prefix = parts.report.prefix();
         let done = if parts.options.parse_only { "checked" } else { "done" };
-        let (mut place, mut hint) = (String::new(), None);
+        let mut place = String::new();
+        let mut hint = None;
         if !entry.starts_with(b"/") && !entry.starts_with(b".") {
             place = format!(" in {}", parts.machine.inputs().display());
             let here = std::path::Path::new(".").join(crate::BytesPath::as_path(entry));

@@ -14,7 +14,8 @@ use dsau_transfer::state::{Durability, RunSummary, Runs};
 pub(super) fn say_errors(report: &mut Report<'_>, errors: &[PolicyError]) {
     for error in errors {
         report.fault(error, Event::Error);
-        let (pos, (words, detail)) = (&error.pos, policy::wording(error));
+        let pos = &error.pos;
+        let (words, detail) = policy::wording(error);
         let line = format!("cf:{}:{}:{}: {words}", report.prefix(), pos.file, pos.line);
         report.complain(&line);
         if let Some(line) = policy::aside(error) {
@@ -26,7 +27,8 @@ pub(super) fn say_errors(report: &mut Report<'_>, errors: &[PolicyError]) {
 
 pub(super) fn say_warnings(report: &mut Report<'_>, warnings: &[PolicyError]) {
     for warning in warnings {
-        let (pos, (words, detail)) = (&warning.pos, policy::wording(warning));
+        let pos = &warning.pos;
+        let (words, detail) = policy::wording(warning);
         if !report.levels.no_warnings {
             report.fault(warning, Event::Warning);
         }
@@ -56,7 +58,8 @@ fn point_at(report: &mut Report<'_>, error: &PolicyError, detail: Option<&str>) 
 
 pub(super) fn say_classes(report: &mut Report<'_>, context: &Context) {
     let list = |names: Vec<BString>| bstr::join(" ", names).to_str_lossy().into_owned();
-    let (defined, negated) = (list(context.classes()), list(context.negated()));
+    let defined = list(context.classes());
+    let negated = list(context.negated());
     let installable = list(context.installable());
     report.bare(Level::Verbose, format!("Defined Classes = ( {defined} )").as_bytes());
     report.bare(Level::Verbose, format!("Negated Classes = ( {negated} )").as_bytes());

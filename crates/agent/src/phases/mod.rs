@@ -74,7 +74,9 @@ struct EarlyExit(u8);
 
 /// Runs the agent with these actions. Also gives the policies that were read, for [`RunOptions::keep_text`].
 pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> (Ending, Vec<Program>, Trial) {
-    let (began, options, paths) = (Instant::now(), setup.options, setup.paths);
+    let began = Instant::now();
+    let options = setup.options;
+    let paths = setup.paths;
     let mut whole = AgentRun::new(setup, actions);
     let status = match whole.execute(None) {
         Ok(()) if whole.results.outdated => 3,

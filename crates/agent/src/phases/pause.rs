@@ -21,7 +21,8 @@ impl AgentRun<'_> {
     pub(super) fn end_if_paused(&mut self, context: &Context) -> Result<(), EarlyExit> {
         let is_known = self.results.pause.is_some();
         let parts = self.parts()?;
-        let (options, paths) = (parts.options, parts.paths);
+        let options = parts.options;
+        let paths = parts.paths;
         if is_known || options.looks_only() || options.method.is_some() {
             return Ok(());
         }

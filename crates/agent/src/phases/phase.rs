@@ -31,7 +31,8 @@ impl AgentRun<'_> {
             withdrawal::add_policy(promised, &run.query, &run.effects.ledger);
         }
         statistics::note_phase(&mut run);
-        let (stop, broken) = (run.effects.stop.clone(), run.effects.broken);
+        let stop = run.effects.stop.clone();
+        let broken = run.effects.broken;
         self.results.counts.add(run.effects.counts);
         self.results.dry = run.effects.dry;
         self.results.version = run.query.get("cfinputs_version").or(self.results.version.take());

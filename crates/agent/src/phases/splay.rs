@@ -45,7 +45,8 @@ mod tests {
 
     #[test]
     fn delays_are_even_and_stable() {
-        let (machines, minutes) = (6000u32, 60u64);
+        let machines = 6000u32;
+        let minutes = 60u64;
         let mut loads = vec![0u32; 60];
         for n in 0..machines {
             let seed = format!("web{n}.example.com+10.0.{}.{}+0", n / 250, n % 250);

@@ -11,7 +11,9 @@ use dsau_transfer::state::{AgentLock, Store};
 impl AgentRun<'_> {
     /// The context before any policy is read: hard classes, time, `-D`, `-N`.
     pub(super) fn context(&mut self) -> Result<Context, EarlyExit> {
-        let (host, hard, env) = (self.host, self.host.hard_class(), self.env.clone());
+        let host = self.host;
+        let hard = self.host.hard_class();
+        let env = self.env.clone();
         let parts = self.parts()?;
         let mut context = facts::initial_context(host, &parts.now);
         if dsau_base::sys::pid_file::is_running(&parts.paths.pid_file("cfexecd"), "cfexecd") {

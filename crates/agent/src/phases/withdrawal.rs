@@ -56,7 +56,9 @@ fn found(report: &mut Report<'_>, object: &str, what: What, is_shown: bool) {
 impl AgentRun<'_> {
     /// Makes a silent dry run of the withdrawal and of the revision that follows it.
     fn forecast(&mut self, way: Way) -> Result<Forecast, EarlyExit> {
-        let (host, actions, env) = (self.host, self.actions, self.env.clone());
+        let host = self.host;
+        let actions = self.actions;
+        let env = self.env.clone();
         let parts = self.parts()?;
         let own = parts.options;
         let options = RunOptions {
@@ -117,8 +119,11 @@ impl AgentRun<'_> {
     pub(super) fn withdraw(&mut self, context: &Context) -> Result<(), EarlyExit> {
         self.begin(context)?;
         let parts = self.parts()?;
-        let (served, options) = (std::mem::take(&mut parts.state.trial), parts.options);
-        let (paths, undo, served) = (parts.paths, parts.state.undo(), served.revision());
+        let served = std::mem::take(&mut parts.state.trial);
+        let options = parts.options;
+        let paths = parts.paths;
+        let undo = parts.state.undo();
+        let served = served.revision();
 
         undo.set_digests(parts.state.digests());
         let way = trial::way(paths, &undo, &options.withdraw, served, options.withdraw_to);
@@ -152,7 +157,8 @@ impl AgentRun<'_> {
     /// An unfinished revert ends the run, unless a rule may remove its cause.
     pub(super) fn report_withdrawal(&mut self, withdrawal: io::Result<Withdrawal>) -> Result<(), EarlyExit> {
         let parts = self.parts()?;
-        let (options, report) = (parts.options, &mut parts.report);
+        let options = parts.options;
+        let report = &mut parts.report;
         let withdrawal = withdrawal.unwrap_or_else(|error| Withdrawal {
             unfinished: Some(error),
             ..Withdrawal::default()

@@ -54,7 +54,8 @@ mod tests {
 
     #[test]
     fn large_tree_is_named_in_few_messages() {
-        let (mut log, mut messages) = (ChangeLog::default(), Vec::new());
+        let mut log = ChangeLog::default();
+        let mut messages = Vec::new();
         for number in 0..20_000 {
             let finding = Finding {
                 in_update_phase: false,

@@ -215,7 +215,8 @@ impl<'a> Report<'a> {
         if !self.tells(level) {
             return;
         }
-        let (shown, logged) = (self.shows(level), self.logs(level));
+        let shown = self.shows(level);
+        let logged = self.logs(level);
         let text = plain(&self.redaction.text(text.to_string()));
         let text = match text.strip_prefix('\n') {
             Some(rest) => format!("\n{}", clean(rest)),

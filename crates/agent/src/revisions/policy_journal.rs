@@ -43,7 +43,8 @@ impl Rename {
     fn complete(&self) -> io::Result<()> {
         let bytes = |text: &str| BString::from(Vec::unescape_bytes(text));
         let dir = Dir::open(bytes(&self.dir).as_path())?;
-        let (temp, name) = (bytes(&self.temp), bytes(&self.name));
+        let temp = bytes(&self.temp);
+        let name = bytes(&self.name);
         if dir.look(temp.as_bstr())?.is_some() {
             dir.rename(temp.as_bstr(), &dir, name.as_bstr())?;
             dir.sync()?;

@@ -97,10 +97,8 @@ impl FileRule {
     fn names(&self, path: &Path, is_dir: bool) -> bool {
         let mut names = path.components();
         let is_below = self.pattern.iter().all(|wanted| {
-            let (wanted, name) = (
-                wanted.as_encoded_bytes(),
-                names.next().map(|name| name.as_os_str().as_encoded_bytes()),
-            );
+            let wanted = wanted.as_encoded_bytes();
+            let name = names.next().map(|name| name.as_os_str().as_encoded_bytes());
             name.is_some_and(|name| {
                 name == wanted || matches(wanted, name) && (wanted.starts_with(b".") || !name.starts_with(b"."))
             })

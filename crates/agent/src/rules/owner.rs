@@ -59,7 +59,8 @@ pub(crate) fn list(names: &BStr, one: fn(&BStr) -> Result<u32, String>) -> Resul
 
 /// As [`list`], without the names that this machine does not know; these come second.
 pub(crate) fn known(names: &BStr, one: fn(&BStr) -> Result<u32, String>) -> (Vec<u32>, Vec<String>) {
-    let (mut ids, mut unknown) = (Vec::new(), Vec::new());
+    let mut ids = Vec::new();
+    let mut unknown = Vec::new();
     for name in names.split(|byte| *byte == b',').filter(|name| !name.is_empty()) {
         match one(name.into()) {
             Ok(id) => ids.push(id),

@@ -36,7 +36,8 @@ impl Effects<'_> {
             if let Some(watch) = self.state.services.by_key.get(spec.key()).filter(|_| !self.dry) {
                 watch.journal.lock()?;
             }
-            let (name, is_reported) = (&spec.name, self.state.drains.results.contains_key(spec.key()));
+            let name = &spec.name;
+            let is_reported = self.state.drains.results.contains_key(spec.key());
             if let Err(failure) = self.drain(spec, paths, false) {
                 if !is_reported {
                     self.report
@@ -91,7 +92,8 @@ impl Effects<'_> {
     }
 
     fn drain(&mut self, spec: &Spec, paths: &Paths, is_way_back: bool) -> Result<(), Failure> {
-        let (name, is_way_back) = (&spec.name, is_way_back || self.state.drains.is_way_back);
+        let name = &spec.name;
+        let is_way_back = is_way_back || self.state.drains.is_way_back;
         match self.state.drains.drain_once(spec, paths, self.dry) {
             Some(Ok(())) => {
                 self.say_change(

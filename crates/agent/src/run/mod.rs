@@ -171,7 +171,8 @@ impl<'a> Run<'a> {
 
     /// For the next phase.
     pub fn into_parts(self) -> Option<(RunParts<'a>, Context)> {
-        let (query, effects) = (self.query, self.effects);
+        let query = self.query;
+        let effects = self.effects;
         let parts = RunParts {
             options: query.options,
             paths: query.paths,

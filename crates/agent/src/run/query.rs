@@ -133,10 +133,11 @@ impl Query<'_> {
     /// The name in a written path that chooses everything because a variable in it is empty: with an empty `app`, `/srv/$(app)`,
     /// `/srv/$(app)*` and `/srv/$(app)/*` mean all of `/srv`.
     pub fn empty_name<'t>(&self, written: &'t BStr, expanded: &BStr) -> Option<&'t BStr> {
-        let (mut written, mut expanded) = (written.as_bytes(), expanded.as_bytes());
+        let mut written = written.as_bytes();
+        let mut expanded = expanded.as_bytes();
         loop {
-            let ((above, name), (expanded_above, chosen)) =
-                (written.rsplit_once_str("/")?, expanded.rsplit_once_str("/")?);
+            let (above, name) = written.rsplit_once_str("/")?;
+            let (expanded_above, chosen) = expanded.rsplit_once_str("/")?;
             if chosen.iter().all(|byte| *byte == b'*') && self.has_empty_variable(name.into()) {
                 return Some(name.into());
             }
@@ -283,7 +284,9 @@ impl Query<'_> {
 
     /// Adds a rule that is in no section, for work that the policy only implies. Returns its promise.
     pub(crate) fn add_rule(&mut self, rule: Rule) -> Job {
-        let (id, object, rule) = ((self.rules.len(), 0), rule.promiser.clone(), Rc::new(rule));
+        let id = (self.rules.len(), 0);
+        let object = rule.promiser.clone();
+        let rule = Rc::new(rule);
         self.rules.push(Rc::clone(&rule));
         Job {
             rule,
@@ -322,7 +325,8 @@ impl Query<'_> {
     /// Whether a rule edits this file or copies it on this machine: a dry run then needs its new content.
     pub fn is_edited(&self, path: &Path) -> bool {
         let edited = self.edited.get_or_init(|| {
-            let (edits, copies) = (self.rules(Section::EditFiles), self.rules(Section::Copy));
+            let edits = self.rules(Section::EditFiles);
+            let copies = self.rules(Section::Copy);
             let local_copies = copies.iter().filter(|rule| rule.attrs.get("server").is_none());
             let files = edits
                 .iter()

@@ -34,7 +34,8 @@ impl Effects<'_> {
             .begun
             .iter()
             .filter(|(_, promise)| !BACKGROUND_ACTIONS.contains(&promise.action));
-        let (ids, shown) = (Vec::from_iter(open.map(|(id, _)| *id)), path.display());
+        let ids = Vec::from_iter(open.map(|(id, _)| *id));
+        let shown = path.display();
         if self.state.services.hold(path, intent, &ids) {
             self.report.verbose(format_args!(
                 "{shown} was not changed: a service has rejected this change"

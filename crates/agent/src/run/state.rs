@@ -272,7 +272,8 @@ impl RunState {
         }
         let newest = self.fresh.last.values().max().copied().unwrap_or(0);
         self.written = Instant::now();
-        let (fresh, released) = (std::mem::take(&mut self.fresh), std::mem::take(&mut self.released));
+        let fresh = std::mem::take(&mut self.fresh);
+        let released = std::mem::take(&mut self.released);
         let mut durability = std::mem::replace(&mut self.durability, Durability::Unsynced);
         if !released.is_empty() {
             durability = Durability::Synced;

@@ -26,7 +26,8 @@ impl Run<'_> {
         if self.query.options.dry_run {
             return self.plan_withdrawal();
         }
-        let (undo, options) = (self.effects.state.undo(), self.query.options);
+        let undo = self.effects.state.undo();
+        let options = self.query.options;
         if !self.effects.dry
             && let Err(error) = self
                 .effects

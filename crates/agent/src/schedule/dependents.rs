@@ -62,7 +62,8 @@ impl Schedule {
 
     /// The locks that keep a rule from running again: those of the promises that have defined its classes, and so on.
     pub(super) fn locks_of_definers(&self, rule: &Rule) -> Vec<String> {
-        let (mut names, mut locks) = (rule.class.names(), Vec::new());
+        let mut names = rule.class.names();
+        let mut locks = Vec::new();
         names.extend(self.entry_class.names());
         for definer in self.definers.iter().rev() {
             if definer.defined.iter().any(|class| names.contains(&class.as_bstr())) {

@@ -157,7 +157,8 @@ impl Schedule {
 
     /// Removes what no longer applies. The removals define classes, which may start further rules.
     fn remove_former(&mut self, run: &mut Run<'_>) {
-        let (options, before) = (run.query.options, run.effects.counts.repaired);
+        let options = run.query.options;
+        let before = run.effects.counts.repaired;
         let is_whole =
             options.just.is_empty() && options.avoid.is_empty() && options.off.is_empty() && !options.is_named();
         if run.query.phase != Phase::Main || run.effects.stop.is_some() || !is_whole {
@@ -233,7 +234,8 @@ impl Schedule {
                 run.effects.failed(action.name, cause, &[""; 0]);
                 return run.effects.count(Outcome::Failed);
             }
-            let (rules, done) = (self.ordered(run, action), self.done.clone());
+            let rules = self.ordered(run, action);
+            let done = self.done.clone();
             self.done.retain(|(rule, _)| !rules.contains(rule));
             run.effects.accounts.is_repeated = true;
             // The suffixes of an entry define classes.

@@ -176,7 +176,8 @@ impl Schedule {
         };
         self.note_classes(run, job, &promise);
         tell_trial(run, job, &promise, PromiseOutcome::Skipped);
-        let (at, entry_class) = (Instant::now(), self.entry_class.clone());
+        let at = Instant::now();
+        let entry_class = self.entry_class.clone();
         self.suspended.insert(
             job.id,
             Suspended {
@@ -341,7 +342,8 @@ fn tell_trial(run: &mut Run<'_>, job: &Job, begun: &OpenPromise, outcome: Promis
         return;
     }
     let is_command = job.rule.section == Section::ShellCommands;
-    let (object, pos) = (job.object.to_str_lossy(), &job.rule.pos);
+    let object = job.object.to_str_lossy();
+    let pos = &job.rule.pos;
     // Lines of the policy move.
     let place = format!("{}:{}", pos.file, pos.line);
     let errors = run.effects.report.take_errors().into_iter();

@@ -103,7 +103,8 @@ pub(super) fn providers_follow(query: &Query<'_>, entry: &SequenceEntry, later: 
 
 fn before_packages(job: &Job) -> Turn {
     use Section::{Copy, Directories, Disable, EditFiles, Files, Links, Tidy, Users};
-    let (rule, destination) = (&job.rule, job.other.as_path());
+    let rule = &job.rule;
+    let destination = job.other.as_path();
     match rule.section {
         Users if rule.attrs.get("uid").is_some() => Turn::Only(Part::UserId),
         Copy if prerequisites::contains(destination) => Turn::Whole,
@@ -120,7 +121,8 @@ fn has_other_uid(query: &Query<'_>, job: &Job) -> bool {
 
 /// Whether the promise needs a file that it does not create itself, and that is missing.
 fn lacks_file(run: &Run<'_>, job: &Job) -> bool {
-    let (query, rule) = (&run.query, &job.rule);
+    let query = &run.query;
+    let rule = &job.rule;
     let is_missing = |name: &BStr| {
         let path = job.path().with_file_name(name.as_path());
         path.is_absolute()

@@ -245,7 +245,8 @@ impl LastRun {
 
 /// Answers a standby on `node`, which runs the package.
 pub fn answer_standby(paths: &Paths, node: &str, question: &Question) -> Verdict {
-    let (state, key) = (paths.state(), &question.service);
+    let state = paths.state();
+    let key = &question.service;
     if !state.exists() || super::key_of_name(key) != Some(key) {
         return Verdict::Accepted;
     }

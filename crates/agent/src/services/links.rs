@@ -45,7 +45,8 @@ impl Route {
     }
 
     fn follow(path: &Path, mut target_of: impl FnMut(&Path) -> LinkTarget) -> Route {
-        let (mut route, mut rest) = (Route::default(), path.to_path_buf());
+        let mut route = Route::default();
+        let mut rest = path.to_path_buf();
         'path: loop {
             let mut components = rest.components();
             while let Some(component) = components.next() {
@@ -89,10 +90,8 @@ fn scope_of(patterns: &[PathBuf], has_future_links: bool) -> impl Iterator<Item 
         let first = pattern.iter().position(|part| is_wildcard(part.as_bytes()));
         // Each directory of a pattern counts while nothing matches below it.
         for length in first.map_or(0..0, |first| first..pattern.iter().count()) {
-            let (prefix, rest): (PathBuf, PathBuf) = (
-                pattern.iter().take(length).collect(),
-                pattern.iter().skip(length).collect(),
-            );
+            let prefix: PathBuf = pattern.iter().take(length).collect();
+            let rest: PathBuf = pattern.iter().skip(length).collect();
             routes.extend(expand(&prefix).iter().map(|dir| (Route::of(&dir.join(&rest)), false)));
             all.extend(
                 (has_future_links && Some(length) != first).then_some(Pattern::FutureLink { path: prefix, rest }),

@@ -88,7 +88,8 @@ impl Survey {
     /// What has changed since, besides the service itself.
     pub fn changes(&self, spec: &Spec, paths: &Paths) -> Result<Neighbours, Failed> {
         let now = Survey::take(paths)?;
-        let (toggled, relinked) = (&self.active ^ &now.active, &self.enabled ^ &now.enabled);
+        let toggled = &self.active ^ &now.active;
+        let relinked = &self.enabled ^ &now.enabled;
         let mut new_links = &now.links - &self.links;
         new_links.retain(|link| {
             spec.units().contains(&unit_of(&link.read_link().unwrap_or_default()))
@@ -121,10 +122,12 @@ impl Survey {
         let family = Family::load(&spec.units(), TIMEOUT)?;
         // Clients can start the daemon of a socket or path at any later time.
         toggled.extend(family.triggered.iter().map(|unit| unit.id().into()));
-        let (mut neighbours, changed) = (Neighbours::default(), &toggled | &relinked);
+        let mut neighbours = Neighbours::default();
+        let changed = &toggled | &relinked;
         let mut units = show(&changed)?;
         // A job that has ended since may have pulled in others.
-        let (mut seen, mut level) = (changed, Vec::from_iter(family.all().chain(&units).cloned()));
+        let mut seen = changed;
+        let mut level = Vec::from_iter(family.all().chain(&units).cloned());
         while !level.is_empty() && !units.is_empty() {
             let mut names = Vec::from_iter(level.iter().flat_map(|unit| unit.names(&["Wants", "Requires"])));
             names.retain(|name| name.ends_with(".service") && !self.active.contains(name) && seen.insert(name.clone()));
@@ -205,7 +208,8 @@ impl Neighbours {
         if *self == Neighbours::default() {
             return Ok(Vec::new());
         }
-        let (now, mut steps) = (Survey::take(paths)?, Vec::new());
+        let now = Survey::take(paths)?;
+        let mut steps = Vec::new();
         // A unit that is still enabled would count as needed, and `Also=` makes each of these steps reach further.
         for (step, states, set, was) in [
             (Step::Disable, &self.was_enabled, &now.enabled, false),

@@ -252,7 +252,8 @@ mod tests {
 
     fn listing(top: &Path, steps: &[Step<'_>], is_staged: bool) -> Listing {
         let state = tempfile::tempdir().unwrap();
-        let (paths, file) = (Paths::under(state.path()), top.join("conf"));
+        let paths = Paths::under(state.path());
+        let file = top.join("conf");
         fs::create_dir_all(top.join("disk")).unwrap();
         for (text, run) in steps {
             ["conf", "conf.cfsaved", "disk/data"]
@@ -322,8 +323,10 @@ mod tests {
             is_paused,
             ..listing(top.path(), steps, true)
         };
-        let (old, new) = (("old", Some((Group, 1))), ("new", Some((Group, 2))));
-        let (good, now) = (node(&[new], 2, false), clock::seconds());
+        let old = ("old", Some((Group, 1)));
+        let new = ("new", Some((Group, 2)));
+        let good = node(&[new], 2, false);
+        let now = clock::seconds();
         for (bad, cause) in [
             (node(&[old], 1, true), Cause::Paused),
             (node(&[old], 1, false), Cause::Behind),
@@ -366,7 +369,9 @@ mod tests {
     #[test]
     fn change_between_runs_is_an_edit() {
         let top = tempfile::tempdir().unwrap();
-        let (file, dir, before) = (top.path().join("conf"), top.path().join("state"), SystemTime::now());
+        let file = top.path().join("conf");
+        let dir = top.path().join("state");
+        let before = SystemTime::now();
         let later = before + Duration::from_secs(600);
         fs::write(&file, "a").unwrap();
         let provision = |_: &Path| {

@@ -194,7 +194,8 @@ mod tests {
         const A: usize = 1 << 16;
         let mut sizes = Vec::new();
         while !bytes.is_empty() {
-            let (mut hash, mut len) = (0u64, 0);
+            let mut hash = 0u64;
+            let mut len = 0;
             for byte in bytes.iter().take(4 * A) {
                 len += 1;
                 if len <= A / 2 {

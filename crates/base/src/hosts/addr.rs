@@ -115,7 +115,8 @@ fn parts(text: &str) -> Option<Form> {
     let mut parts = Vec::new();
     for part in text.split('.') {
         let (low, high) = part.split_once('-').unwrap_or((part, part));
-        let (low, high) = (octet(low)?, octet(high)?);
+        let low = octet(low)?;
+        let high = octet(high)?;
         if low > high || parts.len() == 4 {
             return None;
         }

@@ -416,7 +416,8 @@ impl CfrunHostsFile {
     /// Gives every line of a host another name, and keeps the rest of it; returns whether there was one. With `keeps_alias`, the
     /// old name is declared as an alias.
     pub fn rename(&mut self, old: &str, new: &str, keeps_alias: bool) -> bool {
-        let (wanted, new) = (Some(identity(&self.spelling(old), self.domain())), self.spelling(new));
+        let wanted = Some(identity(&self.spelling(old), self.domain()));
+        let new = self.spelling(new);
         let listed = self.identities();
         for (text, _) in self
             .lines
@@ -427,7 +428,8 @@ impl CfrunHostsFile {
             let Ok(ParsedLine::Host { port, options, .. }) = line(text) else {
                 continue;
             };
-            let (words, end) = (without_comment(text.trim_end()).len(), text.trim_end().len());
+            let words = without_comment(text.trim_end()).len();
+            let end = text.trim_end().len();
             let parts = [
                 port.map_or_else(|| new.clone(), |port| format!("{new}:{port}"))
                     .into_bytes(),

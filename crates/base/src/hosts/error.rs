@@ -69,10 +69,8 @@ fn pointer(text: &str, part: &str) -> Option<String> {
     let text: Vec<char> = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
     let from = before.saturating_sub(MAX_SHOWN / 2);
     let to = text.len().min(from + MAX_SHOWN);
-    let (left, right) = (
-        if from > 0 { "..." } else { "" },
-        if to < text.len() { "..." } else { "" },
-    );
+    let left = if from > 0 { "..." } else { "" };
+    let right = if to < text.len() { "..." } else { "" };
     let middle: String = text.get(from..to)?.iter().collect();
     let blank = " ".repeat(left.len() + before - from);
     let width = part.chars().count().clamp(1, (to - before).max(1));

@@ -138,7 +138,8 @@ fn bracket(text: &str) -> String {
 fn group_by_template<'a>(hosts: &mut dyn Iterator<Item = &'a Host>) -> Vec<Template<'a>> {
     let mut templates: Vec<Template<'a>> = Vec::new();
     let mut known: HashMap<Vec<u8>, usize> = HashMap::new();
-    let (mut key, mut numbers) = (Vec::new(), Vec::new());
+    let mut key = Vec::new();
+    let mut numbers = Vec::new();
     for host in hosts {
         key.clear();
         numbers.clear();

@@ -224,7 +224,9 @@ impl<'a> Expander<'a> {
 
     /// Reads one of several entries. If it cannot be read, `sources` decides whether to skip it or to fail.
     fn entry(&mut self, read: impl FnOnce(&mut Self) -> Result<(), ListError>) -> Result<(), ListError> {
-        let (depth, within, adding) = (self.open.len(), self.within.clone(), self.adding);
+        let depth = self.open.len();
+        let within = self.within.clone();
+        let adding = self.adding;
         let Err(error) = read(self) else { return Ok(()) };
         if !adding || error.is_limit() {
             return Err(error);

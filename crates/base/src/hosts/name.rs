@@ -183,7 +183,8 @@ impl<'a> HostName<'a> {
 
 /// The machine that a short name leads to from here; `None` for another machine whose domain is unknown.
 fn machine_called(short: &str) -> Option<ThisMachine> {
-    let (mut name, mut addresses) = (short.to_string(), addresses_of(short));
+    let mut name = short.to_string();
+    let mut addresses = addresses_of(short);
     if HostName(short).has_own_label() {
         name = kernel_host_name();
         addresses.extend(interface_addresses());

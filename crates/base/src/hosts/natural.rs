@@ -5,11 +5,14 @@ use std::cmp::Ordering;
 /// Compares runs of digits by value and everything else by bytes. Names that differ only in leading zeros are ordered by
 /// their bytes, so that only identical names are equal.
 pub fn natural(a: &[u8], b: &[u8]) -> Ordering {
-    let (mut x, mut y) = (a, b);
+    let mut x = a;
+    let mut y = b;
     while let (Some(&p), Some(&q)) = (x.first(), y.first()) {
         if p.is_ascii_digit() && q.is_ascii_digit() {
-            let (m, n) = (digits(x), digits(y));
-            let (p, q) = (strip(&x[..m]), strip(&y[..n]));
+            let m = digits(x);
+            let n = digits(y);
+            let p = strip(&x[..m]);
+            let q = strip(&y[..n]);
             let order = p.len().cmp(&q.len()).then_with(|| p.cmp(q));
             if order != Ordering::Equal {
                 return order;

@@ -108,7 +108,9 @@ fn operands(text: &str) -> Result<Vec<(char, &str)>, ListError> {
     if text.trim().is_empty() {
         return Ok(found);
     }
-    let (mut operator, mut from, mut inside) = (',', 0, false);
+    let mut operator = ',';
+    let mut from = 0;
+    let mut inside = false;
     let end = [(text.len(), ',')];
     for (at, c) in text.char_indices().chain(end) {
         match c {
@@ -183,10 +185,12 @@ fn nodes(word: &str) -> Result<HostSet, ListError> {
 /// Takes away the blanks that may stand around the signs within brackets: `n[1, 3 - 4]`. Between digits they are an error.
 fn without_blanks(word: &str) -> String {
     let is_sign = |c: Option<char>| c.is_none_or(|c| matches!(c, '[' | ']' | ',' | '-' | '/'));
-    let (mut kept, mut inside) = (String::with_capacity(word.len()), false);
+    let mut kept = String::with_capacity(word.len());
+    let mut inside = false;
     for (at, c) in word.char_indices() {
         inside = c == '[' || inside && c != ']';
-        let (before, after) = (word[..at].trim_end(), word[at..].trim_start());
+        let before = word[..at].trim_end();
+        let after = word[at..].trim_start();
         let beside_sign = is_sign(before.chars().next_back()) || is_sign(after.chars().next());
         if !(inside && c.is_whitespace() && beside_sign) {
             kept.push(c);

@@ -11,7 +11,9 @@ pub(super) type Number = (u64, u8);
 
 /// Splits a name into n texts around n - 1 numbers. `piece` gets each text with the number after it.
 pub(super) fn split_numbers<'a>(name: &'a str, piece: &mut dyn FnMut(&'a str, Option<Number>)) {
-    let (mut start, mut at, mut places) = (0, 0, 0);
+    let mut start = 0;
+    let mut at = 0;
+    let mut places = 0;
     let bytes = name.as_bytes();
     let address = name.contains(':');
     while at < bytes.len() && !address && places < MAX_NUMBERS {

@@ -40,10 +40,8 @@ fn order(set: &HostSet) -> Vec<Host> {
 fn any_word() -> impl Strategy<Value = (String, HostSet)> {
     let spelling = prop_oneof![4 => Just(("n", "")), 1 => Just(("N", "")), 1 => Just(("n", "."))];
     (spelling, proptest::collection::btree_set(0..30u32, 1..20)).prop_map(|((text, dot), numbers)| {
-        let (texts, last) = (
-            Vec::from_iter(numbers.iter().map(u32::to_string)),
-            list::MIN_PRODUCT / 8,
-        );
+        let texts = Vec::from_iter(numbers.iter().map(u32::to_string));
+        let last = list::MIN_PRODUCT / 8;
         let names = texts
             .iter()
             .flat_map(|n| (1..=last).map(move |x| format!("{text}{n}x{x}{dot}")));

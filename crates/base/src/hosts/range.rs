@@ -44,7 +44,8 @@ impl Range {
             let span = |value| (count_digits(value).max(width), value, value);
             return (self.count() <= MAX_SPANS as u128).then(|| all.map(span).collect());
         }
-        let (mut spans, mut first) = (Vec::new(), self.first);
+        let mut spans = Vec::new();
+        let mut first = self.first;
         while first <= self.last {
             let digits = count_digits(first).max(width);
             let last = self.last.min(10u64.pow(digits.into()) - 1);
@@ -73,7 +74,8 @@ impl Range {
             return Err(format!("the step in '{text}' must not be 0"));
         }
         let (low, high) = span.split_once('-').unwrap_or((span, span));
-        let (first, last) = (number(low, text)?, number(high, text)?);
+        let first = number(low, text)?;
+        let last = number(high, text)?;
         if first > last {
             return Err(format!("'{text}' runs backwards"));
         }
@@ -136,7 +138,8 @@ impl<'a> Pattern<'a> {
         let mut pieces = Vec::new();
         let mut rest = name;
         // A short text can expand to a million names, so the length of each is limited before that.
-        let (mut longest, mut count) = (0, 0);
+        let mut longest = 0;
+        let mut count = 0;
         let mut longer = |by: usize| {
             longest += by;
             match longest {
@@ -196,7 +199,8 @@ impl<'a> Pattern<'a> {
     /// The texts around the numbers of the names, and the numbers. None where a name must be seen to know its numbers, as in
     /// `n1[2-3]`, or to know whether it is one, as with addresses.
     pub fn product(&self) -> Option<(Vec<String>, Vec<Spans>)> {
-        let (mut texts, mut numbers): (Vec<String>, Vec<Spans>) = (vec![String::new()], Vec::new());
+        let mut texts: Vec<String> = vec![String::new()];
+        let mut numbers: Vec<Spans> = Vec::new();
         let mut after_range = false;
         for piece in &self.pieces {
             match piece {

@@ -47,7 +47,8 @@ pub(super) struct HostPattern {
 
 impl HostPattern {
     fn of(host: &Host) -> HostPattern {
-        let (mut texts, mut numbers) = (Vec::new(), Vec::new());
+        let mut texts = Vec::new();
+        let mut numbers = Vec::new();
         split_numbers(&host.name, &mut |text, number| {
             texts.push(text.to_string());
             numbers.extend(number.map(|(value, digits)| vec![(digits, value, value)]));

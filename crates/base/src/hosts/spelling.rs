@@ -77,7 +77,8 @@ pub fn merge_spellings(set: &mut HostSet, sources: &mut dyn ListSources) {
     if sources.names_as_written() {
         return;
     }
-    let (mut first, mut repeated) = (HostSet::new(), HostSet::new());
+    let mut first = HostSet::new();
+    let mut repeated = HostSet::new();
     for (host, other) in pairs(set, set) {
         let is_new = !repeated.contains(host) && !first.contains(other) && !first.contains(host);
         if is_new && same_login(host, other) && same_machine(host, other, sources) {

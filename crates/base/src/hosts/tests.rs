@@ -248,7 +248,8 @@ fn filters_match_names_and_patterns() {
     for (filter, kept, left) in [("n1,w*,/9$/", "n[1,9],web1", "n2"), ("n[1-9]", "n[1-2,9]", "web1")] {
         let filter = HostFilter::parse("-x", filter, &mut TextOnly).unwrap();
         let all = expand("n[1-2],web1,n9").unwrap();
-        let (mut some, mut others) = (all.clone(), all);
+        let mut some = all.clone();
+        let mut others = all;
         filter.keep_in(&mut some, &mut TextOnly);
         filter.remove_from(&mut others, &mut TextOnly);
         assert_eq!((fold(some.iter()), fold(others.iter())), (kept.into(), left.into()));

@@ -154,7 +154,8 @@ fn blanks(raw: &[u8], mut at: usize) -> usize {
 /// Parses the word at `at`; returns its value and its end.
 fn word(raw: &[u8], mut at: usize) -> Result<(Vec<u8>, usize), String> {
     const OPEN: &str = "unterminated quote";
-    let (mut value, start) = (Vec::new(), at);
+    let mut value = Vec::new();
+    let start = at;
     loop {
         match raw.get(at) {
             None | Some(b'\n' | b'\r' | b' ' | b'\t' | b';') => return Ok((value, at)),

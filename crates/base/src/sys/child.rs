@@ -103,7 +103,9 @@ fn exchange(child: &mut Child, mut input: &[u8], limit: Duration, max_output: us
         child.stderr.take().map(|pipe| open(pipe.into())).transpose()?,
     ];
     let is_temporary = |error: &io::Error| matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted);
-    let (start, mut output, mut buffer) = (Instant::now(), [Vec::new(), Vec::new()], vec![0; 1 << 16]);
+    let start = Instant::now();
+    let mut output = [Vec::new(), Vec::new()];
+    let mut buffer = vec![0; 1 << 16];
     loop {
         match writer
             .as_mut()

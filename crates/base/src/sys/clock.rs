@@ -124,7 +124,8 @@ mod tests {
     fn clock_set_back_is_noticed() {
         let then = Moment::now();
         assert!(Moment::now().follows(&then));
-        let (same, next) = (then.boot, [7; BOOT]);
+        let same = then.boot;
+        let next = [7; BOOT];
         for (boot, real, up, follows) in [
             (same, 10, 10, true),
             (same, 3610, 10, true),

@@ -53,7 +53,8 @@ pub fn map_large_buffers() {
 /// Whole pages only: the first and the last one may be shared with other data.
 fn forget(start: u64, size: u64) {
     let page = 1 << 16;
-    let (from, to) = (start.next_multiple_of(page), (start + size) / page * page);
+    let from = start.next_multiple_of(page);
+    let to = (start + size) / page * page;
     let (Ok(from), Ok(length)) = (usize::try_from(from), usize::try_from(to.saturating_sub(from))) else {
         return;
     };
@@ -69,7 +70,9 @@ mod tests {
     /// The resident pages of this program's own code, in KiB.
     fn resident() -> u64 {
         let own = std::env::current_exe().unwrap();
-        let (maps, mut inside, mut sum) = (std::fs::read_to_string("/proc/self/smaps").unwrap(), false, 0);
+        let maps = std::fs::read_to_string("/proc/self/smaps").unwrap();
+        let mut inside = false;
+        let mut sum = 0;
         for line in maps.lines() {
             if line.contains('-') && line.contains("r-xp") {
                 inside = line.ends_with(own.to_str().unwrap());
@@ -124,7 +127,8 @@ mod tests {
         }
         let page = |n: usize| std::hint::black_box(format!("{n:?} {:e}", n as f64));
         load_code();
-        let (before, text) = (resident(), page(7));
+        let before = resident();
+        let text = page(7);
         release_unused_pages();
         let after = resident();
         assert!(after * 2 < before, "{before} KiB, then {after} KiB");

@@ -65,11 +65,15 @@ impl Mounts {
         let mount = |line: &[u8]| {
             let mut fields = line.split_str(" ");
             let mut number = || fields.next()?.to_str().ok()?.parse().ok();
-            let (id, parent) = (number()?, number()?);
-            let (device, root, target) = (fields.next()?, unescape(fields.next()?), unescape(fields.next()?));
+            let id = number()?;
+            let parent = number()?;
+            let device = fields.next()?;
+            let root = unescape(fields.next()?);
+            let target = unescape(fields.next()?);
             let writable = fields.next()?.starts_with(b"rw");
             fields.find(|field| *field == b"-")?;
-            let (kind, source) = (fields.next()?, fields.next()?);
+            let kind = fields.next()?;
+            let source = fields.next()?;
             let mut options = fields.next().unwrap_or_default().split_str(",");
             // After an error, the kernel stops writing to the file system without changing the options of its mounts.
             let is_stopped = |option: &[u8]| matches!(option, b"ro" | b"emergency_ro" | b"shutdown");

@@ -72,7 +72,8 @@ pub fn announce(interface: Ethernet, ip: Ipv4Addr) -> io::Result<()> {
 fn claimant(packet: &[u8], ip: Ipv4Addr, own: [u8; 6]) -> Option<[u8; 6]> {
     let packet: &[u8; ARP_LEN] = packet.get(..ARP_LEN)?.try_into().ok()?;
     let mac: [u8; 6] = packet[8..14].try_into().ok()?;
-    let (sender, target) = (&packet[14..18], &packet[24..28]);
+    let sender = &packet[14..18];
+    let target = &packet[24..28];
     let probes = sender == [0; 4] && target == ip.octets();
     (packet[..6] == [0, 1, 8, 0, 6, 4] && mac != own && (sender == ip.octets() || probes)).then_some(mac)
 }
@@ -213,7 +214,8 @@ mod tests {
 
     #[test]
     fn only_other_hosts_with_the_address_are_owners() {
-        let (ip, other) = (Ipv4Addr::new(10, 0, 0, 9), Ipv4Addr::new(10, 0, 0, 8));
+        let ip = Ipv4Addr::new(10, 0, 0, 9);
+        let other = Ipv4Addr::new(10, 0, 0, 8);
         let nobody = Ipv4Addr::UNSPECIFIED;
         assert_eq!(claimant(&arp_packet(REPLY, THEIRS, ip, nobody), ip, OURS), Some(THEIRS));
         assert_eq!(

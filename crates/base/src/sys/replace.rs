@@ -109,7 +109,8 @@ mod tests {
     #[test]
     fn link_stays_a_link() {
         let dir = tempfile::tempdir().unwrap();
-        let (file, link) = (dir.path().join("rc"), dir.path().join("link"));
+        let file = dir.path().join("rc");
+        let link = dir.path().join("link");
         fs::write(&file, "old").unwrap();
         std::os::unix::fs::symlink(&file, &link).unwrap();
         replace(&link, b"new", 0o644).unwrap();

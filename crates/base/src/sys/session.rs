@@ -104,7 +104,8 @@ pub fn children() -> Vec<Pid> {
 
 /// The living descendants of this process, without the `spared` children and their descendants.
 pub fn descendants(spared: &BTreeSet<Pid>) -> Vec<Stat> {
-    let (here, mut table) = (getpid().as_raw(), Vec::from_iter(processes()));
+    let here = getpid().as_raw();
+    let mut table = Vec::from_iter(processes());
     let is_root = |process: &Stat| process.parent == here && !spared.contains(&Pid::from_raw(process.pid));
     let chosen = with_descendants(&table, is_root, here);
     table.retain(|process| chosen.contains(&process.pid));

@@ -21,7 +21,8 @@ pub fn for_each<T: Send>(
     work: &(dyn Fn(usize, &mut Tick<'_>) -> io::Result<T> + Sync),
     tick: &mut Tick<'_>,
 ) -> io::Result<Vec<T>> {
-    let (next, stopped) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let next = AtomicUsize::new(0);
+    let stopped = AtomicBool::new(false);
     let take = |tick: &mut Tick<'_>| -> io::Result<Vec<(usize, T)>> {
         let mut done = Vec::new();
         loop {

@@ -31,7 +31,8 @@ mod tests {
 
     #[test]
     fn condition_is_checked_once_more_after_the_limit() {
-        let (limit, start) = (Duration::from_millis(20), Instant::now());
+        let limit = Duration::from_millis(20);
+        let start = Instant::now();
         assert!(until(limit, Duration::from_secs(600), || start.elapsed() >= limit));
         assert!(until(Duration::ZERO, limit, || true));
         assert!(!until(limit, Duration::from_millis(1), || false));

@@ -23,7 +23,9 @@ pub(super) fn split(text: &str) -> Split {
     let mut parts = Vec::new();
     // For each open block: itself and its chained `else`s.
     let mut open: Vec<usize> = Vec::new();
-    let (mut depth, mut at, mut last) = (0, 0, 0);
+    let mut depth = 0;
+    let mut at = 0;
+    let mut last = 0;
     // Partials and decorators are known in the whole template; raw blocks have rules of their own.
     let whole = ["{{>", "{{#>", "{{*", "{{#*", "{{~>", "{{~#>", "{{{{"]
         .iter()
@@ -82,7 +84,8 @@ pub(super) fn split(text: &str) -> Split {
 
 /// How deep the brackets of a tag are nested.
 fn brackets(tag: &[u8]) -> usize {
-    let (mut depth, mut most) = (0usize, 0);
+    let mut depth = 0usize;
+    let mut most = 0;
     for byte in tag {
         match byte {
             b'(' | b'[' | b'{' => depth += 1,

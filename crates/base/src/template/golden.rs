@@ -65,8 +65,11 @@ impl GoldenTemplate {
 
     fn of_parts(file: &str, parts: &[&str], format: TextFormat) -> Result<Self, TemplateError> {
         let mut engine = engine();
-        let (budget, mut uses) = (typed::register(&mut engine), Uses::default());
-        let (mut starts, mut lines, mut usage) = (Vec::new(), 0, Usage::default());
+        let budget = typed::register(&mut engine);
+        let mut uses = Uses::default();
+        let mut starts = Vec::new();
+        let mut lines = 0;
+        let mut usage = Usage::default();
         let mut examined = Examined::default();
         for (index, part) in parts.iter().enumerate() {
             let place = Place {
@@ -100,7 +103,9 @@ impl GoldenTemplate {
 
     /// An error that concerns the whole template.
     pub fn error(&self, what: String) -> TemplateError {
-        let (file, line, column) = (self.file.clone(), 1, 1);
+        let file = self.file.clone();
+        let line = 1;
+        let column = 1;
         TemplateError::Bad {
             file,
             line,
@@ -138,7 +143,8 @@ impl GoldenTemplate {
 
     pub fn render(&self, data: &Data) -> Result<Vec<u8>, TemplateError> {
         let render = || {
-            let (context, mut out) = (Context::from(data.to_json(&self.uses.rooted)), Limited(Vec::new()));
+            let context = Context::from(data.to_json(&self.uses.rooted));
+            let mut out = Limited(Vec::new());
             self.budget.reset();
             partials::start();
             for (index, lines) in self.parts.iter().enumerate() {
@@ -217,7 +223,8 @@ impl Uses {
                 | TemplateElement::DecoratorExpression(tag)
                 | TemplateElement::DecoratorBlock(tag) => {
                     // A partial may include itself.
-                    let (depth, is_nested) = (SHALLOW + 1, true);
+                    let depth = SHALLOW + 1;
+                    let is_nested = true;
                     let place = Place {
                         depth,
                         is_nested,
@@ -240,7 +247,8 @@ impl Uses {
     fn printed(&mut self, tag: &mut HelperTemplate, place: Place) {
         let mut value = std::mem::replace(&mut tag.name, Parameter::Name(typed::TEXT.into()));
         if !tag.params.is_empty() || !tag.hash.is_empty() {
-            let (params, hash) = (std::mem::take(&mut tag.params), std::mem::take(&mut tag.hash));
+            let params = std::mem::take(&mut tag.params);
+            let hash = std::mem::take(&mut tag.hash);
             value = Parameter::Subexpression(Subexpression::new(value, params, hash));
         }
         self.parameter(&mut value, place);

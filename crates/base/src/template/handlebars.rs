@@ -119,7 +119,8 @@ pub(super) fn render_error(file: &str, lines: usize, error: &handlebars::RenderE
 
 fn render_parts(file: &str, parts: &[&str], context: &Context) -> Result<Vec<u8>, TemplateError> {
     let mut engine = engine();
-    let (mut out, mut lines) = (String::new(), 0);
+    let mut out = String::new();
+    let mut lines = 0;
     for part in parts {
         partials::register(&mut engine, file, part, STACK_BYTES, &mut |_| {})
             .map_err(|error| syntax_error(file, lines, &error))?;

@@ -82,7 +82,8 @@ fn mistake(check: &'static str, pos: &Pos, message: String, hint: String) -> Mis
 }
 
 pub(super) fn in_call(call: &HelperTemplate, pos: &Pos) -> Option<Mistake> {
-    let (name, count) = (call.name.as_name()?, call.params.len());
+    let name = call.name.as_name()?;
+    let count = call.params.len();
     let Some(&(_, fewest, most, form, usage)) = HELPERS.iter().find(|helper| helper.0.contains(&name)) else {
         let hint = handlebars_form(name)
             .map(String::from)
@@ -172,7 +173,8 @@ fn is_plain(tag: &str) -> bool {
 
 /// The mistakes in the text of a template, which need not compile. `is_name` knows the names of values and variables.
 pub fn mistakes_in_text(file: &str, text: &str, is_name: &dyn Fn(&str) -> bool) -> Vec<Mistake> {
-    let (mut all, mut counted) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut counted = 0;
     let mut pos = Pos {
         file: file.into(),
         line: 1,

@@ -20,7 +20,9 @@ const MAX_NAME: usize = 255;
 
 pub(super) fn pieces<'a>(file: &str, template: &'a [u8]) -> Result<Vec<Part<'a>>, TemplateError> {
     let mut pieces = Vec::new();
-    let (mut at, mut line, mut line_start) = (0, 1, 0);
+    let mut at = 0;
+    let mut line = 1;
+    let mut line_start = 0;
     while let Some(found) = template[at..].find("<%") {
         let open = at + found;
         if open > at {

@@ -132,7 +132,8 @@ impl Data {
 
     /// `rooted` are the names that follow `@root`.
     pub(super) fn to_json(&self, rooted: &BTreeSet<String>) -> Value {
-        let (mut root, mut lists) = (self.values.clone(), self.lists.clone());
+        let mut root = self.values.clone();
+        let mut lists = self.lists.clone();
         for name in rooted {
             let current = || [self.values.get(name).cloned(), self.lists.get(name).cloned()];
             let [value, list] = self.replaced.get(name).map_or_else(current, Clone::clone);
@@ -262,7 +263,8 @@ impl HelperDef for Typed {
         context: &'rc Context,
         _: &mut RenderContext<'reg, 'rc>,
     ) -> Result<ScopedJson<'rc>, RenderError> {
-        let (root, budget) = (context.data(), &self.1);
+        let root = context.data();
+        let budget = &self.1;
         let value = self.0(&Call { helper, root, budget }).and_then(|value| budget.charge(value));
         // The result of a block is printed as it is.
         let value = if helper.is_block() { value.map(unmarked) } else { value };
@@ -308,7 +310,8 @@ impl Call<'_, '_> {
 
     /// Within a loop, a name of the host that the element lacks is a mistake, not an absent value.
     fn optional(&self, index: usize) -> Result<Option<Value>, Cause> {
-        let (value, path) = (self.get(index), self.path(index).unwrap_or_default());
+        let value = self.get(index);
+        let path = self.path(index).unwrap_or_default();
         let outer = path.split('.').try_fold(self.root, |value, name| value.get(name));
         if value.is_none() && outer.is_some_and(is_true) {
             return Err(format!(

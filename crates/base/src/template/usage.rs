@@ -158,7 +158,9 @@ impl Walk<'_> {
                 Vec::new()
             }
             ("eq" | "ne" | "gt" | "gte" | "lt" | "lte", _) => {
-                let (helper, operands, pos) = (helper.into(), [first, second], self.pos.clone());
+                let helper = helper.into();
+                let operands = [first, second];
+                let pos = self.pos.clone();
                 self.usage.comparisons.push(Comparison { helper, operands, pos });
                 Vec::new()
             }

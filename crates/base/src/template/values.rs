@@ -109,7 +109,8 @@ pub fn parse_json(bytes: &[u8]) -> Result<Value, ValueError> {
 
 /// Valid JSON with quotes around the numbers that serde_json would not write back as they are.
 fn with_written_numbers(json: &[u8]) -> Vec<u8> {
-    let (mut out, mut at) = (Vec::with_capacity(json.len()), 0);
+    let mut out = Vec::with_capacity(json.len());
+    let mut at = 0;
     while let Some(&byte) = json.get(at) {
         let rest = &json[at..];
         let length = match byte {

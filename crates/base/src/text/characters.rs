@@ -130,7 +130,8 @@ fn look_alikes(text: &[u8]) -> impl Iterator<Item = (usize, LookAlike)> {
 
 /// Text with each special blank as a space and without invisible characters; all others stay.
 pub fn blanks(text: &[u8]) -> Cow<'_, [u8]> {
-    let (mut plain, mut from) = (Vec::new(), 0);
+    let mut plain = Vec::new();
+    let mut from = 0;
     for (at, found) in look_alikes(text) {
         if matches!(found.kind, Kind::Blank | Kind::Invisible) {
             plain.extend_from_slice(&text[from..at]);
@@ -148,7 +149,8 @@ pub fn blanks(text: &[u8]) -> Cow<'_, [u8]> {
 /// typographic quote or dash is an error for the caller to place, unless a dash is the only reading: `n[1–3]`, `web–1`.
 /// An em dash is what programs make of `--`, so it has more than one.
 pub fn plain(text: &str) -> Result<Cow<'_, str>, LookAlike> {
-    let (mut plain, mut from) = (String::new(), 0);
+    let mut plain = String::new();
+    let mut from = 0;
     for (at, found) in look_alikes(text.as_bytes()) {
         let ambiguous = found.kind == Kind::Quote || matches!(found.char, '\u{2014}' | '\u{2015}');
         if ambiguous {

@@ -20,7 +20,8 @@ pub fn rpm(installed: &[u8], wanted: &[u8]) -> Ordering {
         };
         (epoch, version, release)
     };
-    let (a, b) = (parts(installed), parts(wanted));
+    let a = parts(installed);
+    let b = parts(wanted);
     let releases = || match (&a.2, &b.2) {
         (Some(a), Some(b)) => segments(a, b),
         _ => Ordering::Equal,
@@ -110,7 +111,8 @@ fn segments(mut a: &[u8], mut b: &[u8]) -> Ordering {
                     .copied()
                     .collect::<Vec<u8>>()
             };
-            let (x, y) = (trim(word_a), trim(word_b));
+            let x = trim(word_a);
+            let y = trim(word_b);
             x.len().cmp(&y.len()).then_with(|| x.cmp(&y))
         } else {
             word_a.cmp(word_b)

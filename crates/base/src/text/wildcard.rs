@@ -12,7 +12,8 @@ pub fn matches(pattern: &[u8], name: &[u8]) -> bool {
     {
         return false;
     }
-    let (mut p, mut n) = (0, 0);
+    let mut p = 0;
+    let mut n = 0;
     // Where to go on when the part after the last star does not fit: one character further in the name.
     let mut retry: Option<(usize, usize)> = None;
     while n < name.len() {

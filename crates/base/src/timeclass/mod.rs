@@ -32,7 +32,8 @@ pub const WEEKDAYS: [&str; 7] = [
 
 /// The time classes: weekday, `Hr07`, `Min05`, `Min05_10`, `Q1`, `Hr07_Q1`, `Day5`, `November`, `Yr2026`, `GMT_Hr6`.
 pub fn classes(now: &Zoned) -> Vec<String> {
-    let (hour, minute) = (now.hour(), now.minute());
+    let hour = now.hour();
+    let minute = now.minute();
     let five = minute / 5 * 5;
     let quarter = minute / 15 + 1;
     let gmt = now.with_time_zone(jiff::tz::TimeZone::UTC);
@@ -69,8 +70,13 @@ pub fn date_text(now: &Zoned) -> String {
 
 /// ctime(3) without the newline: `Sat Nov 21 20:48:37 2026`.
 pub fn ctime(now: &Zoned) -> String {
-    let (weekday, month) = (weekday(now), month(now));
-    let (day, hour, minute, second, year) = (now.day(), now.hour(), now.minute(), now.second(), now.year());
+    let weekday = weekday(now);
+    let month = month(now);
+    let day = now.day();
+    let hour = now.hour();
+    let minute = now.minute();
+    let second = now.second();
+    let year = now.year();
     format!(
         "{} {} {day:2} {hour:02}:{minute:02}:{second:02} {year}",
         &weekday[..3],

@@ -66,7 +66,8 @@ impl Change {
         if survey.state().is_some_and(|state| state.dc.is_some()) {
             return Vec::new();
         }
-        let (halted, removed) = (HaltedNodes::read(paths), self.removed());
+        let halted = HaltedNodes::read(paths);
+        let removed = self.removed();
         let listed = self.before.iter().flat_map(|(_, before)| &before.cluster.nodes);
         let silent = listed.filter(|node| !gone.contains(&node.name) && survey.node(&node.name).is_none());
         // A removal lets the others start without the node, so there the memory of a halt is never enough.

@@ -94,7 +94,8 @@ pub fn parse(assumed: &str, current: &str) -> Result<Scenario, ScenarioError> {
         let (key, value) = line
             .split_once('=')
             .ok_or_else(|| error("expected ATTRIBUTE=VALUE".into()))?;
-        let (key, value) = (key.trim(), value.trim());
+        let key = key.trim();
+        let value = value.trim();
         match current.get(key) {
             Some(now) if *now == value => continue,
             None if !key.ends_with("|owner") => return Err(error(format!("unknown object or attribute '{key}'"))),

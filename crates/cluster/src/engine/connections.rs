@@ -66,7 +66,8 @@ impl ServerConnection {
 
 /// From the output of `corosync-cfgtool -n`.
 fn lost_links(text: &str) -> BTreeSet<(u32, usize)> {
-    let (mut lost, mut reachable) = (BTreeSet::new(), None);
+    let mut lost = BTreeSet::new();
+    let mut reachable = None;
     for line in text.lines() {
         match Vec::from_iter(line.split_whitespace())[..] {
             ["nodeid:", id, state, ..] => reachable = id.parse().ok().filter(|_| state == "reachable"),

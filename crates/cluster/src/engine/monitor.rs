@@ -299,7 +299,8 @@ pub fn parse(xml: &str) -> Result<EngineState, XmlError> {
     let mut reader = Reader::from_str(xml);
     let mut state = EngineState::default();
     let mut open: Vec<String> = Vec::new();
-    let (mut node, mut answered) = (String::new(), false);
+    let mut node = String::new();
+    let mut answered = false;
     loop {
         let event = reader
             .read_event()

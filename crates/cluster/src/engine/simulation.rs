@@ -144,7 +144,8 @@ impl Simulation {
     }
 
     fn push(&self, package: &str, node: &str, kind: StepKind) {
-        let (package, node) = (package.to_string(), node.to_string());
+        let package = package.to_string();
+        let node = node.to_string();
         self.steps.borrow_mut().push(Step { package, node, kind });
     }
 
@@ -188,7 +189,8 @@ impl Drop for Simulation {
 impl Runner for Simulation {
     fn run(&self, tool: EngineTool, args: &[&str], stdin: &str) -> Result<ToolOutput, EngineError> {
         let value = |option: &str| args.iter().skip_while(|arg| **arg != option).nth(1).copied();
-        let (name, node) = (value("--name").unwrap_or_default(), value("--node"));
+        let name = value("--name").unwrap_or_default();
+        let node = value("--node");
         let transient = tool == EngineTool::AttrdUpdater || value("--lifetime") == Some("reboot");
         match tool {
             _ if transient => self.edit(|cib| set_attribute(cib, node.unwrap_or_default(), name, value("--update")))?,
@@ -217,7 +219,8 @@ fn parse_steps(output: &str) -> Vec<Step> {
             [resource, "stop", "on", node] => (resource, StepKind::Halting, node),
             _ => return None,
         };
-        let (package, node) = (package_of(resource).to_string(), node.to_string());
+        let package = package_of(resource).to_string();
+        let node = node.to_string();
         Some(Step { package, node, kind })
     };
     output.lines().filter_map(step).collect()

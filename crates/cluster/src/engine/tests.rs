@@ -107,10 +107,8 @@ fn every_version_of_pacemaker_shows_the_same_packages() {
 
 #[test]
 fn every_version_of_pacemaker_gives_values_as_they_were_set() {
-    let (text, xml) = (
-        "attrd_updater",
-        "attrd_updater --name sg-latest --query --all --output-as=xml",
-    );
+    let text = "attrd_updater";
+    let xml = "attrd_updater --name sg-latest --query --all --output-as=xml";
     let versions: [&[_]; 3] = [
         &[
             (xml, 64, ""),

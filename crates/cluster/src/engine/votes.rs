@@ -215,7 +215,8 @@ impl Engine<'_> {
             match change {
                 VoteChange::Expected(votes) => self.expect_votes(votes)?,
                 VoteChange::Node { id, votes } => {
-                    let (id, votes) = (id.to_string(), votes.to_string());
+                    let id = id.to_string();
+                    let votes = votes.to_string();
                     let args = ["-v", &votes, "-n", &id];
                     self.tool(EngineTool::CorosyncQuorumtool, &args, "")?;
                 }

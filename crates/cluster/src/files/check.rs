@@ -315,7 +315,8 @@ pub(super) fn package(config: &PackageConfig, start: &Pos, notes: &mut Notes) {
         ));
     }
     for dependency in &config.dependencies {
-        let (at, location) = (&dependency.package.pos, dependency.location);
+        let at = &dependency.package.pos;
+        let location = dependency.location;
         if dependency.package == config.name {
             notes.errors.push(problem(at, "a package cannot depend on itself"));
         } else if location == DependencyLocation::AllNodes
@@ -373,7 +374,8 @@ pub fn check_packages(cluster: &ClusterConfig, packages: &[&PackageConfig]) -> V
 
 /// Whether `package` needs `other`, by itself or through packages between them.
 fn depends_on(package: &PackageConfig, other: &PackageConfig, packages: &[&PackageConfig]) -> bool {
-    let (mut open, mut seen) = (vec![package], Vec::new());
+    let mut open = vec![package];
+    let mut seen = Vec::new();
     while let Some(package) = open.pop() {
         if package.name == other.name {
             return true;

@@ -239,7 +239,8 @@ impl Reader {
         // The value may be a password: no message shows it.
         let wrong = || entry.wrong("FENCE_PARAMETER is NAME=VALUE");
         let (name, value) = entry.text()?.split_once('=').ok_or_else(wrong)?;
-        let (name, value) = (name.trim(), value.trim());
+        let name = name.trim();
+        let value = value.trim();
         if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c)) {
             return Err(wrong());
         }

@@ -68,7 +68,8 @@ pub fn modular_script(package: &str, parts: &[Part], storage: &StorageSettings, 
                 restarts,
             } => {
                 let restarts = restarts.map_or("-R".to_string(), |count| format!("-r {count}"));
-                let (name, restarts) = (shell_quote(name), shell_quote(&restarts));
+                let name = shell_quote(name);
+                let restarts = shell_quote(&restarts);
                 match command {
                     ServiceCommand::Unit | ServiceCommand::Health(_) => {
                         let kind = if *command == ServiceCommand::Unit {

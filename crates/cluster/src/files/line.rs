@@ -70,7 +70,8 @@ pub(super) fn entries(file: &str, bytes: &[u8]) -> (Vec<Entry>, Vec<Problem>) {
         Ok(_) => return wrong(problem(&pos(0, 0), "not a UTF-8 text file")),
         Err(error) => return wrong(problem(&pos(error.line() - 1, 0), error.to_string())),
     };
-    let (mut entries, mut errors) = (Vec::new(), Vec::new());
+    let mut entries = Vec::new();
+    let mut errors = Vec::new();
     for (index, raw) in text.lines().enumerate() {
         let text = raw.to_str_lossy();
         let (end, unclosed) = content_end(&text);

@@ -327,7 +327,8 @@ pub(super) fn check_together(cluster: &ClusterConfig, packages: &[&PackageConfig
         for (what, at) in exclusive(package) {
             let other = owners.entry(what.clone()).or_insert(package);
             if other.name != package.name {
-                let (one, two) = (&other.name, &package.name);
+                let one = &other.name;
+                let two = &package.name;
                 errors.push(problem(
                     at,
                     format!("{what} is used by two packages, '{one}' and '{two}'"),

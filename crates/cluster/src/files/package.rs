@@ -299,7 +299,8 @@ impl Reader {
         }
         let wrong = || entry.wrong("DEPENDENCY_CONDITION must be PACKAGE = UP or PACKAGE = DOWN");
         let (package, state) = entry.text()?.split_once('=').ok_or_else(wrong)?;
-        let (package, state) = (package.trim(), state.trim());
+        let package = package.trim();
+        let state = state.trim();
         let up = state.eq_ignore_ascii_case("UP");
         if package.is_empty() || package.contains(char::is_whitespace) || !(up || state.eq_ignore_ascii_case("DOWN")) {
             return Err(wrong());

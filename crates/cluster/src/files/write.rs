@@ -363,7 +363,8 @@ fn write_modules(out: &mut Writer, modules: &Modules) {
             out.line(1, "GENERIC_RESOURCE_UP_CRITERIA", resource.criteria_text());
         }
     }
-    let (storage, default) = (&modules.storage, StorageSettings::default());
+    let storage = &modules.storage;
+    let default = StorageSettings::default();
     if storage.vgchange != default.vgchange {
         out.line(0, "VGCHANGE_CMD", quoted(&storage.vgchange));
     }

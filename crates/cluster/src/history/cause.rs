@@ -208,7 +208,8 @@ impl Facts<'_> {
     }
 
     fn halt_cause(&self, package: &PackageConfig, node: &str) -> Option<Cause> {
-        let (state, name) = (self.state, package.name.as_str());
+        let state = self.state;
+        let name = package.name.as_str();
         let here = state.instances(name).find(|one| one.nodes.iter().any(|on| on == node));
         // A start is recorded with a delay, so a command that came right after it may precede it in the history.
         let previous_halt = self.events.iter().rfind(|event| {

@@ -147,7 +147,8 @@ impl<'a> Recorder<'a> {
 
     /// Records that a service of a package is started again on this node.
     pub fn restarted(&self, package: &str, why: &str) {
-        let (kind, node) = (EventKind::Restarted, Some(self.node));
+        let kind = EventKind::Restarted;
+        let node = Some(self.node);
         self.record(Event::new(kind, Some(package), None, node, Cause::automatic(why)));
     }
 

@@ -59,10 +59,8 @@ fn build(database: &Path, certificate: &Certificate) -> io::Result<PathBuf> {
         fs::write(&path, STANDARD.decode(content).map_err(io::Error::other)?)?;
         io::Result::Ok(path.to_string_lossy().into_owned())
     };
-    let (authority, bundle) = (
-        file("ca.crt", &certificate.authority)?,
-        file("cluster.p12", &certificate.bundle)?,
-    );
+    let authority = file("ca.crt", &certificate.authority)?;
+    let bundle = file("cluster.p12", &certificate.bundle)?;
     let directory = new.to_string_lossy();
     let steps: [(&str, &[&str]); 3] = [
         ("certutil", &["-N", "--empty-password"]),

@@ -58,7 +58,8 @@ impl Change {
         self.keep();
         self.provisional = provisional;
         for (done, path) in staged.iter().enumerate() {
-            let (new, previous) = (beside(path, "staged"), beside(path, "previous"));
+            let new = beside(path, "staged");
+            let previous = beside(path, "previous");
             let replace = || -> io::Result<()> {
                 remove(&previous)?;
                 match fs::hard_link(path, &previous) {

@@ -61,7 +61,9 @@ impl Connection {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()?;
-        let (input, output, errors) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
+        let input = child.stdin.take();
+        let output = child.stdout.take();
+        let errors = child.stderr.take();
         let (requests, outgoing) = channel::<Vec<u8>>();
         std::thread::spawn(move || {
             let Some(mut input) = input else { return };

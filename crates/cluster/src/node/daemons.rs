@@ -341,7 +341,8 @@ mod tests {
     #[test]
     fn corosync_2_is_outdated() {
         let top = tempfile::tempdir().unwrap();
-        let (paths, program) = (Paths::under(top.path()), top.path().join("usr/sbin/corosync"));
+        let paths = Paths::under(top.path());
+        let program = top.path().join("usr/sbin/corosync");
         fs::create_dir_all(program.parent().unwrap()).unwrap();
         for (library, is_outdated) in [("libtotem_pg.so.5", true), ("libknet.so.1", false)] {
             fs::write(&program, format!("\x7fELF {library}")).unwrap();

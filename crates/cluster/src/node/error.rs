@@ -52,7 +52,8 @@ pub enum MemberError {
 impl MemberError {
     /// A refusal that the command has found itself.
     pub fn refused(node: &str, why: String) -> MemberError {
-        let (node, kind) = (node.to_string(), RefusalKind::Other);
+        let node = node.to_string();
+        let kind = RefusalKind::Other;
         MemberError::Refused { node, kind, why }
     }
 

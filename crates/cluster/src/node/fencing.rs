@@ -109,7 +109,8 @@ pub(super) fn check_devices(paths: &Paths, cluster: &ClusterConfig, node: &Node)
         .filter(|device| has_status(device))
         .try_for_each(|device| {
             let program = paths.at("/usr/sbin").join(&*device.agent);
-            let (begun, parameters) = (Instant::now(), device.plain_parameters());
+            let begun = Instant::now();
+            let parameters = device.plain_parameters();
             let limit = FenceTimes::of(device).query;
             let ask = |limit| query(&program, &parameters, &node.name, limit);
             let power = ask(limit).or_else(|error| {

@@ -20,8 +20,10 @@ fn is_compared(key: &str) -> bool {
 fn differs(conf: &str, cmap: &str) -> bool {
     let written = conf.lines().filter_map(|line| line.trim().split_once(": "));
     let loaded = cmap.lines().filter_map(|line| {
-        let (path, value) = (line.split_once(" (")?.0, line.split_once(") = ")?.1);
-        let (section, key) = (path.split_once('.')?.0, path.rsplit_once('.')?.1);
+        let path = line.split_once(" (")?.0;
+        let value = line.split_once(") = ")?.1;
+        let section = path.split_once('.')?.0;
+        let key = path.rsplit_once('.')?.1;
         matches!(section, "totem" | "nodelist" | "quorum").then_some((key, value))
     });
     let is_kept = |(key, _): &(&str, &str)| is_compared(key);

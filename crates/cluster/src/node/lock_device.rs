@@ -142,7 +142,8 @@ fn check_diskless_settings(settings: &Settings, timeouts: &RangeInclusive<u64>) 
 
 /// The watchdog is not opened: that would start it.
 fn check_armed(settings: &Settings) -> Result<(), SbdError> {
-    let (device, file) = (settings.watchdog.clone(), settings.file);
+    let device = settings.watchdog.clone();
+    let file = settings.file;
     if let Some(setting) = settings.disarmed {
         return Err(SbdError::Disarmed { setting, file });
     }

@@ -76,7 +76,8 @@ pub fn connect<'a>(
     ssh: &Ssh,
     paths: &Paths,
 ) -> (Vec<Member>, Vec<MemberError>) {
-    let (mut members, mut failed) = (Vec::new(), Vec::new());
+    let mut members = Vec::new();
+    let mut failed = Vec::new();
     for (name, addresses) in nodes {
         let member = if name == here {
             Ok(Member::local(name, paths.clone()))

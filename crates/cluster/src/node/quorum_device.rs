@@ -31,7 +31,8 @@ pub(crate) fn follow_quorum_server(paths: &Paths) -> Result<(), String> {
     let lock = super::lock_file::open(paths, "qdevice.lock")?;
     lock::exclusive(&lock).map_err(|error| format!("cannot lock the quorum device: {error}"))?;
     let conf = fs::read_to_string(ConfigKind::Corosync.path(paths)).unwrap_or_default();
-    let (server, requires_tls) = (quorum_server(&conf), conf.contains("tls: required"));
+    let server = quorum_server(&conf);
+    let requires_tls = conf.contains("tls: required");
     let applied = Applied::read(&ConfigKind::Applied.path(paths)).map_err(|error| error.to_string())?;
     let has_new_certificate = certificate::install(paths, applied.and_then(|applied| applied.certificate).as_ref())?;
     if runs(DAEMON) {

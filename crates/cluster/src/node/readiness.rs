@@ -151,7 +151,9 @@ pub fn check(paths: &Paths) -> io::Result<Check> {
     let read = applied.and_then(|applied| Some((Configuration::read(&applied).ok()?, applied.generation)));
     let (Configuration { cluster, packages }, generation) =
         read.ok_or_else(|| io::Error::other("this node has no configuration that it can read"))?;
-    let (engine, node, begun) = (Engine::new(&LocalRunner), this_node(), now());
+    let engine = Engine::new(&LocalRunner);
+    let node = this_node();
+    let begun = now();
     let scope = Scope::of(
         &cluster,
         generation,

@@ -270,7 +270,8 @@ struct Marked<'a> {
 impl Marked<'_> {
     fn read(text: &str) -> Option<Marked<'_>> {
         let mut lines = text.lines().skip(1);
-        let (package, subnet) = (lines.next()?, lines.next()?);
+        let package = lines.next()?;
+        let subnet = lines.next()?;
         Some(Marked { package, subnet })
     }
 }

@@ -210,7 +210,8 @@ impl StartRecord {
             return self;
         };
         let logged = Logged::since(&before.log, before.log_length);
-        let (table, automatic) = (mounts::table(), automatic(paths));
+        let table = mounts::table();
+        let automatic = automatic(paths);
         self.mounts.retain(|(mount, _)| table.contains(mount));
         for mount in &table {
             // What was there before, perhaps at the same mount point, is the package's only if the script has recognized it.

@@ -204,7 +204,8 @@ impl Inspector<'_> {
         }
         let main = unit.id();
         for unit in unit.members()?.iter().chain([&unit]) {
-            let (needs, id) = (Needs::of(unit.id())?, unit.id());
+            let needs = Needs::of(unit.id())?;
+            let id = unit.id();
             needs.programs.iter().for_each(|program| self.program(program.as_ref()));
             // A wrapper need not start all of its members.
             let checked = if id == main {

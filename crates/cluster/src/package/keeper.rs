@@ -123,7 +123,8 @@ impl Keeper {
         // What the service starts later, in order to shut down, is spared.
         let mut pending = BTreeSet::from_iter(session::descendants(daemons).iter().map(|process| process.group));
         loop {
-            let (end, left) = (self.end, session::descendants(daemons));
+            let end = self.end;
+            let left = session::descendants(daemons);
             if let (Some(end), true) = (end, left.is_empty()) {
                 return Ok(end);
             }

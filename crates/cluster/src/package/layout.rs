@@ -43,7 +43,8 @@ pub(super) fn configured(package: &PackageConfig) -> Vec<FileSystem> {
 
 /// Whether another package that is starting or up on this node has a bind mount or network file system at this mount point.
 pub fn is_shared_mount(paths: &Paths, package: &str, directory: &str) -> bool {
-    let (table, configuration) = (mounts::table(), Configuration::load(paths));
+    let table = mounts::table();
+    let configuration = Configuration::load(paths);
     let point = resolve(directory, &table);
     let has_it = |name: &String| {
         let state = StateDir::new(paths, name);

@@ -78,7 +78,8 @@ pub(super) fn automatic(fstab: &str) -> BTreeSet<String> {
 pub(super) fn automatic_entries(fstab: &str) -> Vec<(String, String)> {
     let entry = |line: &str| {
         let mut fields = line.split_whitespace();
-        let (source, point) = (fields.next()?, fields.next()?.trim_end_matches('/'));
+        let source = fields.next()?;
+        let point = fields.next()?.trim_end_matches('/');
         let options: Vec<&str> = fields.nth(1).unwrap_or_default().split(',').collect();
         let manual = options.contains(&"noauto") && !options.contains(&"x-systemd.automount");
         let unescape = |field: &str| mount_table::unescape(field.as_bytes()).to_string();

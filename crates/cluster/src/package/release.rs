@@ -201,7 +201,8 @@ impl<'a> Release<'a> {
                 break;
             };
             if !force || round == KILL_ROUNDS {
-                let (device, point) = (mount.source.clone(), point.to_string());
+                let device = mount.source.clone();
+                let point = point.to_string();
                 return Err(ReleaseError::Mounted { device, point, why });
             }
             users.kill();

@@ -166,7 +166,8 @@ impl Services {
         };
         table.services.insert(name.to_string(), service);
         drop(table);
-        let (services, name) = (Arc::clone(self), name.to_string());
+        let services = Arc::clone(self);
+        let name = name.to_string();
         std::thread::spawn(move || services.watch(&name, &command, child));
         Ok(())
     }

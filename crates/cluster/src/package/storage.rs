@@ -121,7 +121,8 @@ pub(super) fn foreign_writer(parts: &[Part], log: &Path) -> Option<String> {
         let is_below = points.iter().any(|point| path.starts_with(point)) && path != log;
         // The mode of the link is the access mode of the descriptor. The path may be that of another mount namespace.
         (is_below && fs::symlink_metadata(&link).ok()?.mode() & 0o200 != 0).then_some(())?;
-        let (open, named) = (fs::metadata(&link).ok()?, fs::metadata(&path).ok()?);
+        let open = fs::metadata(&link).ok()?;
+        let named = fs::metadata(&path).ok()?;
         (open.is_file() && (open.dev(), open.ino()) == (named.dev(), named.ino())).then_some(path)
     };
     let processes = fs::read_dir("/proc").ok().filter(|_| !points.is_empty())?.flatten();
@@ -153,7 +154,8 @@ mod tests {
             writable,
             kind: "ext4".into(),
         };
-        let (disk, other) = (mount("8:16", "/dev/sdb", true), mount("0:9", "tmpfs", true));
+        let disk = mount("8:16", "/dev/sdb", true);
+        let other = mount("0:9", "tmpfs", true);
         let read_only = mount("8:16", "/dev/sdb", false);
         let defect = |recorded: &Mount, table: &[&Mount]| {
             let table: Vec<Mount> = table.iter().copied().cloned().collect();
@@ -174,7 +176,8 @@ mod tests {
             directory: top.path().to_string_lossy().into_owned(),
             ..FileSystem::default()
         })];
-        let (file, log) = (top.path().join("data"), Path::new("/log"));
+        let file = top.path().join("data");
+        let log = Path::new("/log");
         fs::write(&file, "").unwrap();
         let _writer = fs::File::options().append(true).open(&file).unwrap();
         assert!(foreign_writer(&parts, log).unwrap().contains("/data,"));

@@ -137,7 +137,9 @@ impl Package for Supervised {
     }
 
     fn restarted(&self, why: String) {
-        let (on_restart, parameters, paths) = (self.on_restart, self.parameters.clone(), self.paths.clone());
+        let on_restart = self.on_restart;
+        let parameters = self.parameters.clone();
+        let paths = self.paths.clone();
         std::thread::spawn(move || on_restart(&parameters, &paths, &why));
     }
 
@@ -160,7 +162,9 @@ fn accept(services: &Arc<Services>, state: &StateDir, listener: &UnixListener, e
     loop {
         match listener.accept() {
             Ok((stream, _)) => {
-                let (services, state, end) = (Arc::clone(services), state.clone(), end.clone());
+                let services = Arc::clone(services);
+                let state = state.clone();
+                let end = end.clone();
                 std::thread::spawn(move || serve(&services, &state, stream, &end));
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

@@ -46,7 +46,8 @@ pub struct PackageMount {
 
 /// The file systems of all packages on this node, each from the moment at which it is mounted. None of them is accessed.
 pub fn mounted(paths: &Paths) -> Vec<PackageMount> {
-    let (mut found, table) = (Vec::new(), std::cell::LazyCell::new(mounts::table));
+    let mut found = Vec::new();
+    let table = std::cell::LazyCell::new(mounts::table);
     for package in super::present(paths) {
         let state = StateDir::new(paths, &package);
         let has_started = matches!(state.read(), Ok(Some(record)) if record.phase != Phase::Starting);
@@ -125,7 +126,8 @@ pub fn save_positions(paths: &Paths, mount: &PackageMount, text: &str) -> io::Re
     if text.len() as u64 > MAX_SIZE {
         return Err(ErrorKind::FileTooLarge.into());
     }
-    let (point, text) = (mount.point.clone(), text.to_string());
+    let point = mount.point.clone();
+    let text = text.to_string();
     let socket = StateDir::new(paths, &mount.package).socket();
     match ask(&socket, &Request::SaveLogPositions { point, text }, Some(TIMEOUT))? {
         Reply::Refused {
@@ -144,10 +146,8 @@ pub(super) fn write_positions(state: &StateDir, point: &Path, text: &str) -> io:
     let _writing = WRITING.try_lock().map_err(|_| ErrorKind::ResourceBusy)?;
     let dir = File::options().read(true).custom_flags(O_DIRECTORY).open(point)?;
     let pinned = PathBuf::from(format!("/proc/self/fd/{}", dir.as_raw_fd()));
-    let (real, record) = (
-        fs::read_link(&pinned)?,
-        StartRecord::recorded(state).unwrap_or_default(),
-    );
+    let real = fs::read_link(&pinned)?;
+    let record = StartRecord::recorded(state).unwrap_or_default();
     let is_own = |mount: &mounts::Mount| Path::new(&mount.point) == real && record.claim_on(mount).is_some();
     if !mounts::table().iter().any(is_own) {
         return Err(io::Error::other("not a file system of the package"));
@@ -175,7 +175,8 @@ mod tests {
     #[test]
     fn links_are_not_followed() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, other) = (dir.path().join(POSITIONS), dir.path().join("other"));
+        let path = dir.path().join(POSITIONS);
+        let other = dir.path().join("other");
         replace(&other, "kept").unwrap();
         for link in [path.with_extension("new"), path.clone()] {
             std::os::unix::fs::symlink(&other, link).unwrap();

@@ -133,7 +133,9 @@ pub fn guard_units(
     let lock = fs::File::open(paths.at(STAMP).with_extension("lock"))?;
     lock::exclusive(&lock)?;
     guard::revoke(&paths.at(STAMP))?;
-    let (mut drop_ins, mut strays, mut is_complete) = (BTreeMap::new(), Vec::new(), true);
+    let mut drop_ins = BTreeMap::new();
+    let mut strays = Vec::new();
+    let mut is_complete = true;
     for (package, parts) in &packages {
         let state = StateDir::new(paths, &package.name);
         let package_lock = state.try_lock()?;

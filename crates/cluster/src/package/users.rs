@@ -49,7 +49,8 @@ impl<'a> Users<'a> {
             for pid in new.filter_map(parent) {
                 if !users.contains(&pid) && !ancestors.contains(&pid) && self.suspended.insert(pid) {
                     let _ = kill(Pid::from_raw(pid), Signal::SIGSTOP);
-                    let (process, point) = (mounts::describe(pid), self.point);
+                    let process = mounts::describe(pid);
+                    let point = self.point;
                     self.log.line(&format!(
                         "Suspending process {process} during the unmount: it starts processes that use {point}"
                     ));

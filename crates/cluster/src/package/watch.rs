@@ -187,7 +187,9 @@ impl WatchedService {
             // If it fails, a later look says why.
             let _ = systemctl(&["restart", "--no-block", "--", &self.name]);
         }
-        let (mut restarts, mut warned, mut settled) = (BTreeMap::new(), None, Instant::now());
+        let mut restarts = BTreeMap::new();
+        let mut warned = None;
+        let mut settled = Instant::now();
         loop {
             // It is read before the look: a service that was repaired just before the mode ended is up.
             let was_suspended = observed.in_maintenance && is_in_maintenance(&self.package);
@@ -234,7 +236,8 @@ impl WatchedService {
             if member.is_running() {
                 observed.had_process.insert(id.clone());
             }
-            let (had_process, is_self) = (observed.had_process.contains(&id), id == unit.id());
+            let had_process = observed.had_process.contains(&id);
+            let is_self = id == unit.id();
             // A wrapper need not start all of its members.
             let mut failure = member.failure(had_process).filter(|_| is_self || had_process);
             if restarts

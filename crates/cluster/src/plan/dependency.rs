@@ -96,7 +96,8 @@ impl<'a> Relations<'a> {
     }
 
     fn direct(&self, index: usize, need: &Dependency) -> Vec<Element> {
-        let (name, other) = (self.package.name.as_str(), need.package.as_str());
+        let name = self.package.name.as_str();
+        let other = need.package.as_str();
         let part = format!("needs-{}", index + 1);
         let id = format!("sg-{name}-{part}");
         // Pacemaker places `first` before `then`.

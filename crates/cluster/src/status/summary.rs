@@ -186,7 +186,8 @@ pub fn lost(package: &str, events: &[Event]) -> Option<Trouble> {
 
 /// A package should run, and be allowed to move to each node of its list.
 fn of_package(package: &PackageStatus, details: &Details, troubles: &[Trouble]) -> Vec<Degradation> {
-    let (name, detail) = (&package.name, details.packages.get(&package.name));
+    let name = &package.name;
+    let detail = details.packages.get(&package.name);
     let reason = |what: String, hint: String| Degradation::of_state(Trouble::new(what, hint).of_package(name));
     let is_halted = package.state == "halted" && !package.auto_run;
     if is_halted && detail.is_some_and(|detail| !detail.starts_with_cluster) {

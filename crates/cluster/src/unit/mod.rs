@@ -137,7 +137,8 @@ impl Unit {
 
     /// Why it is down, if it is. `had_process`: it was seen running since the package started.
     pub fn failure(&self, had_process: bool) -> Option<String> {
-        let (code, status) = (self.get("ExecMainCode"), self.get("ExecMainStatus"));
+        let code = self.get("ExecMainCode");
+        let status = self.get("ExecMainStatus");
         // With `RemainAfterExit=`, a program that exits with 0 has done its work. A start script has left a daemon.
         let is_daemon = had_process && self.get("Type") == "forking";
         let has_died = self.has_exited() && !self.is_wrapper() && (is_daemon || !matches!(status, "" | "0"));

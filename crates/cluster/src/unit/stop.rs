@@ -40,7 +40,8 @@ pub(crate) fn stop(name: &str) -> Result<bool, SystemctlError> {
     };
     let was_running = is_queued || !left().is_empty();
     for signal in [Signal::SIGTERM, Signal::SIGKILL] {
-        let (mut signalled, begun) = (Vec::new(), Instant::now());
+        let mut signalled = Vec::new();
+        let begun = Instant::now();
         while begun.elapsed() < GRACE {
             let pids = left();
             if pids.is_empty() {

@@ -176,7 +176,8 @@ impl Child {
 
     /// Requests a session from the master. When this fails, nothing was started on the host.
     fn session(index: usize, job: &Job, attempt: u32, target: &MuxTarget) -> io::Result<Self> {
-        let ((out, their_out), (err, their_err)) = (pipe2(OFlag::O_CLOEXEC)?, pipe2(OFlag::O_CLOEXEC)?);
+        let (out, their_out) = pipe2(OFlag::O_CLOEXEC)?;
+        let (err, their_err) = pipe2(OFlag::O_CLOEXEC)?;
         let (input, held): (OwnedFd, _) = match &job.input {
             Input::Spool(spool) => (spool.reader()?.into(), None),
             Input::Nothing => (File::open("/dev/null")?.into(), None),
@@ -193,7 +194,8 @@ impl Child {
             (_, held) => (None, held),
         };
         let standard = [input.as_fd(), their_out.as_fd(), their_err.as_fd()];
-        let (stdout, stderr) = (OutputPipe::new(out)?, OutputPipe::new(err)?);
+        let stdout = OutputPipe::new(out)?;
+        let stderr = OutputPipe::new(err)?;
         let session = Session::start(target, standard, held)?;
         let mut child = Self::new(index, attempt, Step::Session(Box::new(session)), true);
         (child.stdout, child.stderr) = (Some(stdout), Some(stderr));

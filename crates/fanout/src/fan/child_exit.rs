@@ -27,7 +27,8 @@ impl ChildExitWatcher {
 
     /// Whether any child has exited since the last call.
     pub fn any_exited(&mut self) -> bool {
-        let (mut buffer, mut any) = ([0; 256], false);
+        let mut buffer = [0; 256];
+        let mut any = false;
         while matches!(self.receiver.read(&mut buffer), Ok(1..)) {
             any = true;
         }

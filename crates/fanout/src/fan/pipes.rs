@@ -63,7 +63,8 @@ pub(super) struct StdinWriter {
 impl StdinWriter {
     /// Writes a spool, or what the protocol sends.
     pub fn new(fd: OwnedFd, input: &Input, protocol: Option<&mut Box<dyn HostProtocol>>) -> io::Result<Self> {
-        let (file, mut reply) = (nonblocking(fd)?, Reply::default());
+        let file = nonblocking(fd)?;
+        let mut reply = Reply::default();
         if let Input::SpoolHeld(spool) = input {
             reply.send(Piece::Part(Arc::clone(spool), 0, spool.size()?));
         }

@@ -280,7 +280,8 @@ mod tests {
     fn send_limit_is_respected() {
         let (mut reader, writer) = io::pipe().unwrap();
         let mut pipe = File::from(std::os::fd::OwnedFd::from(writer));
-        let (mut reply, mut buffer) = (Reply::default(), [0; 64]);
+        let mut reply = Reply::default();
+        let mut buffer = [0; 64];
         let mut written = |reply: &mut Reply| {
             reply.write(&mut pipe, &mut [0; 16]).unwrap();
             pipe.write_all(b"|").unwrap();
@@ -305,7 +306,8 @@ mod tests {
 
     #[test]
     fn long_login_output_is_cut() {
-        let (mut login, mut reply) = (LoginOutput::default(), Reply::default());
+        let mut login = LoginOutput::default();
+        let mut reply = Reply::default();
         (0..100_000).for_each(|_| login.line(b"yes", &mut reply));
         let shown = reply.take_shown();
         assert_eq!(shown.len(), LOGIN_OUTPUT_LIMIT / 4 + 2);

@@ -313,7 +313,8 @@ impl EventLoop<'_> {
                 child.write_stdin(&mut self.buffer);
                 continue;
             }
-            let (job, host) = (child.job, &self.jobs[child.job].host);
+            let job = child.job;
+            let host = &self.jobs[child.job].host;
             let share = self.shares[job];
             child.read(
                 which,
@@ -337,7 +338,8 @@ impl EventLoop<'_> {
 
     /// Reports the hosts that have ended, and queues those again that may still be served.
     fn reap(&mut self) {
-        let (any_exited, now) = (self.child_exits.any_exited(), Instant::now());
+        let any_exited = self.child_exits.any_exited();
+        let now = Instant::now();
         let mut index = 0;
         while index < self.running.len() {
             let child = &mut self.running[index];
@@ -354,7 +356,8 @@ impl EventLoop<'_> {
             if self.stop.is_some_and(|stop| stop.signal().is_some()) {
                 child.cancelled_by_terminal(exit);
             }
-            let (job, host) = (child.job, &self.jobs[child.job].host);
+            let job = child.job;
+            let host = &self.jobs[child.job].host;
             child.drain(
                 self.end_marker.as_deref(),
                 &mut self.buffer,

@@ -47,7 +47,9 @@ fn job(socket: &Path) -> Job {
 /// server accepts the connection; what was written into it is the last value.
 fn held(script: &str, answer: &[u8], listens: bool) -> (State, Vec<String>, String) {
     let dir = tempfile::tempdir().unwrap();
-    let (wanted, ready, ssh) = (dir.path().join("s"), dir.path().join("o"), dir.path().join("ssh"));
+    let wanted = dir.path().join("s");
+    let ready = dir.path().join("o");
+    let ssh = dir.path().join("ssh");
     let owner = UnixListener::bind(&ready).unwrap();
     let far = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = far.local_addr().unwrap().port();

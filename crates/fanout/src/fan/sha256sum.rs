@@ -9,7 +9,8 @@ pub(super) fn parse_line(line: &[u8]) -> Option<(&[u8], Vec<u8>)> {
         Some(line) => (line, true),
         None => (line, false),
     };
-    let (digest, name) = (line.get(..64)?, line.get(66..)?);
+    let digest = line.get(..64)?;
+    let name = line.get(66..)?;
     Some((digest, if escaped { unescape(name) } else { name.to_vec() }))
 }
 

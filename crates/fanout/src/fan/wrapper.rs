@@ -84,7 +84,8 @@ impl CommandWrapper {
         if self.needs_home {
             text.extend(LOGIN_HOME.as_bytes());
         }
-        let (setting, command) = (self.setting(), self.command(words));
+        let setting = self.setting();
+        let command = self.command(words);
         match &self.user {
             None => text.extend([setting, command].concat()),
             // sudo gives the user an environment of its own, so that all of the rest is done below it.

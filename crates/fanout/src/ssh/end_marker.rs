@@ -126,7 +126,10 @@ mod tests {
 
     /// What passes of bytes that come in pieces of these sizes.
     fn filtered(bytes: &[u8], sizes: &[usize]) -> (Vec<u8>, Option<u8>) {
-        let (mark, mut filter, mut out, mut rest) = (mark().text(), EndMarkerFilter::default(), Vec::new(), bytes);
+        let mark = mark().text();
+        let mut filter = EndMarkerFilter::default();
+        let mut out = Vec::new();
+        let mut rest = bytes;
         for size in sizes.iter().copied().chain(std::iter::repeat(usize::MAX)) {
             if rest.is_empty() {
                 break;
@@ -145,7 +148,8 @@ mod tests {
 
     #[test]
     fn marker_is_random_and_not_in_the_arguments() {
-        let (one, other) = (EndMarker::new().unwrap(), EndMarker::new().unwrap());
+        let one = EndMarker::new().unwrap();
+        let other = EndMarker::new().unwrap();
         assert_ne!(one, other);
         let said = one.arguments().join(" ").into_bytes();
         assert!(!said.contains_str(one.text()));

@@ -24,7 +24,8 @@ impl PublicKey {
     /// Reads `TYPE BLOB [comment]`. None: not a public key, whose blob must begin with the same type.
     pub fn parse(text: &str) -> Option<Self> {
         let mut words = text.split_whitespace();
-        let (kind, blob) = (words.next()?, words.next()?);
+        let kind = words.next()?;
+        let blob = words.next()?;
         let bytes = from_base64(blob.as_bytes())?;
         let size = usize::try_from(u32::from_be_bytes(bytes.get(..4)?.try_into().ok()?)).ok()?;
         (bytes.get(4..4 + size)? == kind.as_bytes()).then(|| PublicKey {

@@ -210,7 +210,8 @@ fn included(word: &str, base: &Path) -> Option<Vec<PathBuf>> {
         return None;
     }
     let path = base.join(word);
-    let (dir, name) = (path.parent()?, path.file_name()?.to_str()?);
+    let dir = path.parent()?;
+    let name = path.file_name()?.to_str()?;
     if dir.to_str()?.contains(['*', '?']) {
         return None;
     }
@@ -229,8 +230,11 @@ fn included(word: &str, base: &Path) -> Option<Vec<PathBuf>> {
 
 /// Whether a name matches a pattern of `*` and `?`.
 fn fits(pattern: &str, name: &str) -> bool {
-    let (pattern, name) = (pattern.as_bytes(), name.as_bytes());
-    let (mut p, mut n, mut star) = (0, 0, None);
+    let pattern = pattern.as_bytes();
+    let name = name.as_bytes();
+    let mut p = 0;
+    let mut n = 0;
+    let mut star = None;
     while n < name.len() {
         match pattern.get(p) {
             Some(b'*') => {

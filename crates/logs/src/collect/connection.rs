@@ -157,10 +157,16 @@ impl<'a> Connection<'a> {
         let (Some(mut stdout), mut stderr) = (ssh.0.stdout.take(), ssh.0.stderr.take()) else {
             return Err(Interruption::Silent);
         };
-        let (mut ingest, mut parser) = (Ingest::new(self.host, writer), Parser::default());
-        let (mut buffer, mut messages) = (vec![0; 32 << 10], Vec::new());
-        let (start, mut next_commit, mut is_dirty) = (Instant::now(), Instant::now(), false);
-        let (mut backlog, mut last_backlog, mut last_beat) = (0usize, start, start);
+        let mut ingest = Ingest::new(self.host, writer);
+        let mut parser = Parser::default();
+        let mut buffer = vec![0; 32 << 10];
+        let mut messages = Vec::new();
+        let start = Instant::now();
+        let mut next_commit = Instant::now();
+        let mut is_dirty = false;
+        let mut backlog = 0usize;
+        let mut last_backlog = start;
+        let mut last_beat = start;
         while !self.stop.load(Ordering::Relaxed) {
             if is_dirty && Instant::now() >= next_commit {
                 ingest.writer.commit()?;
@@ -220,7 +226,9 @@ impl<'a> Connection<'a> {
                 return Err(explain(&messages));
             }
             is_dirty = true;
-            let (mut input, now, control) = (&buffer[..length], Timestamp::now(), self.shared.control());
+            let mut input = &buffer[..length];
+            let now = Timestamp::now();
+            let control = self.shared.control();
             while let Some(entry) = parser.next(&mut input) {
                 if ingest.add(entry, now, &control.collected)?.is_break() {
                     return Ok(ingest.writer.commit()?);
@@ -250,7 +258,8 @@ impl<'a> Connection<'a> {
     }
 
     fn command(&self, cursor: Option<&str>) -> Command {
-        let (store, host) = (&self.shared.store, self.host);
+        let store = &self.shared.store;
+        let host = self.host;
         let mut command = Command::new(ssh::program("DSAU_SSH", "ssh"));
         // Relative paths need no quoting in ssh's options.
         command.current_dir(store.config(""));

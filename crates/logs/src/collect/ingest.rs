@@ -73,10 +73,8 @@ impl<'a> Ingest<'a> {
         };
         let time = entry.number(Field::Time).map(Timestamp::from_microsecond);
         let time = time.and_then(Result::ok).unwrap_or(now);
-        let (namespace, is_text) = (
-            entry.get(Field::Namespace).to_str_lossy(),
-            !entry.get(Field::Text).is_empty(),
-        );
+        let namespace = entry.get(Field::Namespace).to_str_lossy();
+        let is_text = !entry.get(Field::Text).is_empty();
         let last = match &*namespace {
             "" => state.cursor.as_deref(),
             name if is_valid_namespace(name) => state.namespaces.get(name).map(String::as_str),

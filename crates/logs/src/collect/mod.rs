@@ -86,8 +86,10 @@ impl Collector {
                     sleep(COMPRESSION_INTERVAL, stop);
                 }
             });
-            let (mut list_warning, mut expiry_warning) = (Warning::default(), Warning::default());
-            let (mut next_expiry, mut paused) = (Instant::now(), HashSet::new());
+            let mut list_warning = Warning::default();
+            let mut expiry_warning = Warning::default();
+            let mut next_expiry = Instant::now();
+            let mut paused = HashSet::new();
             while !stop.load(Ordering::Relaxed) {
                 // An invalid list leaves the last valid one in force.
                 if let Some(hosts) = list_warning.check(store.hosts()) {
@@ -133,7 +135,9 @@ impl Collector {
                 continue;
             }
             let stop = Arc::new(AtomicBool::new(false));
-            let (shared, own_host, own_stop) = (Arc::clone(&self.shared), host.clone(), Arc::clone(&stop));
+            let shared = Arc::clone(&self.shared);
+            let own_host = host.clone();
+            let own_stop = Arc::clone(&stop);
             match thread::Builder::new().spawn(move || Connection::new(&shared, &own_host, &own_stop).run()) {
                 Ok(thread) => {
                     let host = host.clone();

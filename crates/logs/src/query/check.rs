@@ -169,7 +169,8 @@ pub fn server_problems(store: &Store) -> Result<Vec<ServerProblem>, Error> {
 /// The selected hosts of the list, sorted.
 pub fn settled_statuses(store: &Store, is_selected: &dyn Fn(&str) -> bool) -> Result<Vec<HostStatus>, Error> {
     let look = || {
-        let (mut hosts, is_collecting) = (store.hosts()?, store.try_is_collecting()?);
+        let mut hosts = store.hosts()?;
+        let is_collecting = store.try_is_collecting()?;
         hosts.retain(|host| is_selected(&host.name));
         hosts.sort_by(|a, b| dsau_base::hosts::natural(a.name.as_bytes(), b.name.as_bytes()));
         let status = |name| host_status(store, name, is_collecting, Timestamp::now());
@@ -243,7 +244,8 @@ pub fn host_status(store: &Store, name: &str, is_collecting: bool, now: Timestam
 
 /// With the losses that were noticed from `since` on, in seconds since the epoch.
 fn status_since(store: &Store, name: &str, is_collecting: bool, since: i64, now: Timestamp) -> HostStatus {
-    let (dir, mut problems) = (store.host_dir(name), Vec::new());
+    let dir = store.host_dir(name);
+    let mut problems = Vec::new();
     let state = State::load(&dir).map_err(|error| problems.push(Problem::Unreadable(error)));
     let state = state.ok().flatten().unwrap_or_default();
     let is_stale = |confirmed: i64| now.as_second().saturating_sub(confirmed) > MAX_SILENCE;

@@ -58,7 +58,8 @@ impl Context {
 
     /// Reads the ends of `logs` without showing them, so that a search of what is appended has its context.
     pub fn skip_to_end(&mut self, logs: &[Log]) {
-        let (surroundings, wanted) = (self.filter.surroundings(), self.before.saturating_add(self.after));
+        let surroundings = self.filter.surroundings();
+        let wanted = self.before.saturating_add(self.after);
         for log in logs {
             let mut last = Vec::new();
             // The listing before has reported unreadable files.

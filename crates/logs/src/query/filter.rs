@@ -94,7 +94,9 @@ impl Filter {
         let regex = self.pattern.as_ref().and_then(|pattern| pattern.block.as_ref());
         let next_match = |from: usize| regex.map_or(Some(from), |regex| regex.shortest_match_at(block, from));
         let next_escape = |from: usize| Some(from + block[from..].find_byte(b'\\')?);
-        let (mut start, mut matched, mut escape) = (0, next_match(0), regex.and_then(|_| next_escape(0)));
+        let mut start = 0;
+        let mut matched = next_match(0);
+        let mut escape = regex.and_then(|_| next_escape(0));
         while let Some(candidate) = matched.into_iter().chain(escape).min() {
             start += block[start..candidate].rfind_byte(b'\n').map_or(0, |end| end + 1);
             let end = block[candidate..]

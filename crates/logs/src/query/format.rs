@@ -136,7 +136,9 @@ impl Formatter {
     }
 
     fn json(&self, name: &str, record: &Record<'_>, out: &mut Vec<u8>) {
-        let (second, fraction, priority) = (&self.text.0, fraction(record)[1..].as_bstr(), record.priority);
+        let second = &self.text.0;
+        let fraction = fraction(record)[1..].as_bstr();
+        let priority = record.priority;
         let _ = write!(out, "{{\"__REALTIME_TIMESTAMP\":\"{second}{fraction}\",");
         let _ = write!(out, "\"_HOSTNAME\":\"{name}\",\"PRIORITY\":\"{priority}\"");
         if let Some(facility) = FACILITIES.iter().position(|name| name.as_bytes() == record.facility) {

@@ -50,7 +50,8 @@ pub fn logs(store: &Store) -> Result<Vec<Log>, Error> {
         // Errors show when the files are read, and in the check.
         let ends: Vec<(String, Option<Position>)> = match State::load(&dir) {
             Ok(Some(State { mut logs, .. })) => {
-                let (day, offset) = (Date::MIN, 0);
+                let day = Date::MIN;
+                let offset = 0;
                 logs.entry(OWN_LOG.to_string()).or_insert(Position { day, offset });
                 logs.retain(|log, _| log == OWN_LOG || store::is_valid_name(log));
                 logs.into_iter().map(|(log, end)| (log, Some(end))).collect()
@@ -196,11 +197,13 @@ pub fn search<'a>(
     let day = |stamp: Option<Stamp>| Some(store::day_of(record::time_of(&stamp?)?));
     let first = day(filter.since).and_then(|day| day.yesterday().ok());
     let last = day(filter.until).and_then(|day| day.tomorrow().ok());
-    let (mut errors, mut readers) = (Vec::new(), BinaryHeap::new());
+    let mut errors = Vec::new();
+    let mut readers = BinaryHeap::new();
     for (index, log) in logs.iter().enumerate() {
         let days = store::days(&log.dir).map_err(|error| errors.push(error));
         let mut days = days.unwrap_or_default();
-        let (first, end) = (first.max(log.start.map(|start| start.day)), log.end.map(|end| end.day));
+        let first = first.max(log.start.map(|start| start.day));
+        let end = log.end.map(|end| end.day);
         days.retain(|day| Some(*day) >= first && last.into_iter().chain(end).all(|last| *day <= last));
         if !reverse {
             days.reverse();
@@ -254,7 +257,8 @@ mod tests {
     }
 
     fn append(writer: &mut Writer, number: u32) {
-        let (time, mut line) = (Timestamp::UNIX_EPOCH + (10 * i64::from(number)).seconds(), Vec::new());
+        let time = Timestamp::UNIX_EPOCH + (10 * i64::from(number)).seconds();
+        let mut line = Vec::new();
         record::encode_warning(time, "h", &format!("{} {number}", "x".repeat(30)), &mut line);
         writer.append(OWN_LOG, store::day_of(time), &line).unwrap();
     }

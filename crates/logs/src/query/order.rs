@@ -11,7 +11,8 @@ const MINUTE: usize = 16;
 /// as wrong if they are later than `now`, or no more than the earlier ones after it.
 pub(super) fn level(stamps: &mut [Stamp], now: &Stamp) {
     for at in 1..stamps.len() {
-        let (high, low) = (stamps[at - 1], stamps[at]);
+        let high = stamps[at - 1];
+        let low = stamps[at];
         if high[..MINUTE] <= low[..MINUTE] {
             continue;
         }

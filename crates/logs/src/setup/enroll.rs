@@ -108,7 +108,8 @@ impl Wizard<'_> {
             Some(key) => hosts.iter().map(|_| Ok(key.to_string())).collect(),
             None => self.authorize(store, &hosts, addition.member_dir.as_deref())?,
         };
-        let (mut added, mut new_hosts): (Vec<(String, Candidate)>, _) = (Vec::new(), Vec::new());
+        let mut added: Vec<(String, Candidate)> = Vec::new();
+        let mut new_hosts = Vec::new();
         for (candidate, output) in candidates.into_iter().zip(outputs) {
             for warning in output.iter().flat_map(|output| host::warnings_in(output)) {
                 self.say(&format!("Warning: {}: {warning}", candidate.host.name))?;
@@ -155,7 +156,8 @@ impl Wizard<'_> {
         for (host, probe) in hosts.iter().cloned().zip(probes) {
             match probe {
                 Ok(probe) => {
-                    let ((address, port), name) = (self.endpoint(&host), host::stored_name(&host.name));
+                    let (address, port) = self.endpoint(&host);
+                    let name = host::stored_name(&host.name);
                     candidates.push(Candidate {
                         host,
                         name,

@@ -107,7 +107,9 @@ impl Wizard<'_> {
 
     /// Removes the hosts that are no longer clients. As for csync, one that cannot be cleaned now is not a failure.
     fn release(&mut self, roster: &mut Roster, site: &[SiteHost], visit: Visit<'_>) -> Result<(), SetupError> {
-        let (mut names, mut hosts, mut stopped) = (Vec::new(), Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut hosts = Vec::new();
+        let mut stopped = Vec::new();
         for (name, machine) in roster.records.machines.clone() {
             let login = machine.client.and_then(|login| Host::parse(&login).ok());
             let Some(mut host) = login.filter(|host| site.iter().all(|client| client.name != host.name)) else {
@@ -130,10 +132,12 @@ impl Wizard<'_> {
         }
         roster.save()?;
         if !stopped.is_empty() {
-            let (names, dir) = (fold(&stopped), roster.store.dir().display());
+            let names = fold(&stopped);
+            let dir = roster.store.dir().display();
             self.say(&format!("Stopped collecting from {names}. The logs remain in {dir}."))?;
         }
-        let (mut reached, mut failed) = (Vec::new(), Vec::new());
+        let mut reached = Vec::new();
+        let mut failed = Vec::new();
         for (host, probe) in hosts.iter().cloned().zip(self.probe(&hosts)) {
             match probe {
                 Ok(probe) => reached.push((host, probe.identity)),

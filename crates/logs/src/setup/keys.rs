@@ -15,7 +15,8 @@ type Outputs = Vec<Result<String, HostError>>;
 
 /// Creates `key` if it is missing, of the first type that ssh-keygen permits.
 pub(super) fn create_first(store: &Store) -> Result<(), SetupError> {
-    let (private, public) = (store.config("key"), store.config("key.pub"));
+    let private = store.config("key");
+    let public = store.config("key.pub");
     if private.exists() && public.exists() {
         return Ok(());
     }

@@ -192,7 +192,8 @@ fn valid_directory(dir: &str) -> Result<String, SetupError> {
     } else {
         return Ok(path.to_string_lossy().into_owned());
     };
-    let (what, value) = ("directory", dir.to_string());
+    let what = "directory";
+    let value = dir.to_string();
     Err(SetupError::Invalid { what, value, expected })
 }
 

@@ -43,7 +43,8 @@ impl Storage {
             text = match value {
                 Some(value) if is_plain(value) => text.replace(token, value),
                 Some(value) => {
-                    let (value, expected) = (value.to_string(), "expected only letters, digits and /._-:");
+                    let value = value.to_string();
+                    let expected = "expected only letters, digits and /._-:";
                     return Err(SetupError::Invalid { what, value, expected });
                 }
                 None => text
@@ -112,7 +113,8 @@ impl Wizard<'_> {
         let members = self.members()?;
         let own = members.iter().find(|member| host::is_own(&member.name));
         let own = own.ok_or(SetupError::NotMember)?;
-        let (path, text) = (self.paths.at(PACKAGE_FILE), storage.package_file(dir)?);
+        let path = self.paths.at(PACKAGE_FILE);
+        let text = storage.package_file(dir)?;
         // Each member must be able to run the package.
         for (member, output) in members.iter().zip(self.on_hosts(&members, &["server"])) {
             let host = member.name.clone();
@@ -188,7 +190,8 @@ impl Wizard<'_> {
             write_limits(store, &settings)?;
             create_store(store)?;
         }
-        let (roster, mut members) = (store.roster()?, self.members()?);
+        let roster = store.roster()?;
+        let mut members = self.members()?;
         // A member that was added as an ordinary host before it joined is not a relay yet, and lacks the package's settings.
         members.retain(|member| !host::of_member(&roster, member).is_some_and(|entry| entry.relay));
         let addition = Addition {

@@ -84,7 +84,8 @@ mod tests {
 
     #[test]
     fn only_a_new_journal_is_a_reinstallation() {
-        let (old, new) = ("a".repeat(32), "b".repeat(32));
+        let old = "a".repeat(32);
+        let new = "b".repeat(32);
         let machine = Machine {
             id: Some(old.clone()),
             ..Machine::default()

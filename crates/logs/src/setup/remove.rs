@@ -24,7 +24,8 @@ impl Wizard<'_> {
         } else {
             Vec::new()
         };
-        let (mut entries, mut names) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut names = Vec::new();
         for host in hosts {
             match find(&roster, host) {
                 Ok(entry)
@@ -131,7 +132,8 @@ impl Wizard<'_> {
                 self.fail(&host.name, HostError::Script(message));
             }
         }
-        let (names, dir) = (hosts::fold(hosts), store.dir().display());
+        let names = hosts::fold(hosts);
+        let dir = store.dir().display();
         self.say(&format!("Stopped collecting from {names}. The logs remain in {dir}."))
     }
 

@@ -87,7 +87,8 @@ impl Wizard<'_> {
             return Ok(());
         }
         let _lock = self.begin()?;
-        let (mut roster, mut targets) = (store.roster()?, BTreeMap::new());
+        let mut roster = store.roster()?;
+        let mut targets = BTreeMap::new();
         for (list, logs) in roster.records.group_logs.clone() {
             // A group that no longer exists has no members.
             for host in expand(&list).unwrap_or_default() {
@@ -136,14 +137,12 @@ impl Wizard<'_> {
             }
         }
         for ((add, from_end), targets) in batches {
-            let (paths, logs) = (
-                add.join(", "),
-                TextLogs {
-                    add,
-                    from_end,
-                    ..TextLogs::default()
-                },
-            );
+            let paths = add.join(", ");
+            let logs = TextLogs {
+                add,
+                from_end,
+                ..TextLogs::default()
+            };
             for ((name, host), result) in targets.iter().zip(self.send_text_logs(roster, &targets, &logs)) {
                 match result {
                     Ok(problems) => {

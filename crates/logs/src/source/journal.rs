@@ -56,11 +56,14 @@ impl Journal {
         dsau_base::sys::parent_exit::kill_on_parent_exit(&mut command);
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
         let mut output = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
-        let ((sender, receiver), consumer) = (sync_channel(2), std::thread::current());
+        let (sender, receiver) = sync_channel(2);
+        let consumer = std::thread::current();
         std::thread::Builder::new().spawn(move || {
-            let (mut parser, mut buffer) = (Parser::default(), vec![0; 64 << 10]);
+            let mut parser = Parser::default();
+            let mut buffer = vec![0; 64 << 10];
             while let Ok(length @ 1..) = output.read(&mut buffer) {
-                let (mut input, mut items) = (&buffer[..length], Vec::new());
+                let mut input = &buffer[..length];
+                let mut items = Vec::new();
                 while let Some(entry) = parser.next(&mut input) {
                     items.push(Item {
                         cursor: entry.get(Field::Cursor).to_str_lossy().into_owned(),

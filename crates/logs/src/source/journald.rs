@@ -49,12 +49,14 @@ pub fn place(paths: &Paths) -> Option<(u64, u64, Option<SystemTime>)> {
 
 impl Journals {
     pub fn inspect(paths: &Paths) -> Self {
-        let (mut journals, id) = (Journals::default(), machine_id(paths));
+        let mut journals = Journals::default();
+        let id = machine_id(paths);
         journals.check_settings(paths, None);
         journals.problems.extend(deafness(paths));
         for path in [PERSISTENT, VOLATILE].map(|dir| paths.at(dir).join(&id).join("system.journal")) {
             if let Err(error) = optional(File::open(&path)) {
-                let (path, cause) = (path.display(), error_text(&error));
+                let path = path.display();
+                let cause = error_text(&error);
                 (journals.problems).push(format!("cannot read {path}: {cause}; run 'systemd-tmpfiles --create'"));
             }
         }
@@ -84,13 +86,15 @@ impl Journals {
 
     fn check_settings(&mut self, paths: &Paths, namespace: Option<&str>) {
         let file = namespace.map_or("journald.conf".to_string(), |name| format!("journald@{name}.conf"));
-        let (mut storage, mut level) = (None, None);
+        let mut storage = None;
+        let mut level = None;
         for path in config_files(paths, &file) {
             let text = fs::read(&path).unwrap_or_else(|error| {
                 (self.problems).push(format!("cannot read {}: {}", path.display(), error_text(&error)));
                 Vec::new()
             });
-            let (text, mut is_journal) = (String::from_utf8_lossy(&text), false);
+            let text = String::from_utf8_lossy(&text);
+            let mut is_journal = false;
             for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
                 let place = || path.display().to_string();
                 match line.split_once('=').map(|(key, value)| (key.trim(), value.trim())) {

@@ -114,10 +114,12 @@ pub fn serve(paths: &Paths, cursor: &str, input: impl Read, output: impl Write +
 
 impl<W: Write + AsFd> Source<'_, W> {
     fn run(&mut self) -> io::Result<()> {
-        let (mut next_report, mut noted) = (Instant::now(), None);
+        let mut next_report = Instant::now();
+        let mut noted = None;
         let place = journald::place(self.paths);
         loop {
-            let (mut result, mut has_new_lines) = (Ok(()), false);
+            let mut result = Ok(());
+            let mut has_new_lines = false;
             if self.lines.is_empty() {
                 result = self.spool.read().map(|lines| self.lines = lines.into());
                 has_new_lines = !self.lines.is_empty();

@@ -119,7 +119,8 @@ impl Source {
                 Source::ForwardCompressed(Box::new(reader.take(range.end.saturating_sub(range.start))))
             }
             (true, true) => {
-                let (mut file, mut offsets) = (BufReader::new(file), Vec::new());
+                let mut file = BufReader::new(file);
+                let mut offsets = Vec::new();
                 while !file.fill_buf()?.is_empty() {
                     offsets.push(file.stream_position()?);
                     io::copy(&mut GzDecoder::new(&mut file), &mut io::sink())?;
@@ -132,7 +133,9 @@ impl Source {
 
 /// The length of the whole lines of a day, and the time of the last one.
 pub(crate) fn end_of_day(dir: &Path, day: Date) -> Result<(u64, Option<Timestamp>), Error> {
-    let (mut length, mut newest, mut block) = (0, None, Vec::new());
+    let mut length = 0;
+    let mut newest = None;
+    let mut block = Vec::new();
     if let Some(mut file) = Blocks::open(dir, day, 0..u64::MAX, false)? {
         while file.next(&mut block)? {
             let lines = &block[..block.rfind_byte(b'\n').map_or(0, |end| end + 1)];

@@ -42,7 +42,8 @@ impl Store {
         let (Ok(roster), Ok(stored)) = (self.roster(), self.stored_hosts()) else {
             return found;
         };
-        let (site, mut lookups) = (&roster.site, 0);
+        let site = &roster.site;
+        let mut lookups = 0;
         for host in typed {
             let is_alike = |name: &String| HostName::new(&host.name).is_alike(name);
             let mut names = Vec::from_iter(stored.iter().filter(|name| roster.aliases(name).any(is_alike)));
@@ -152,7 +153,8 @@ impl Roster {
                 is_excluded,
             }
         };
-        let (mut listed, mut missing) = (HashMap::new(), Vec::new());
+        let mut listed = HashMap::new();
+        let mut missing = Vec::new();
         for (host, entry) in site.hosts.iter().zip(self.entries_of(&site.hosts)) {
             match entry {
                 Some(entry) => drop(listed.insert(host.name.clone(), entry.name.clone())),

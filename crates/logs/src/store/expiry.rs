@@ -51,12 +51,15 @@ pub fn compress_finished(store: &Store, now: Timestamp, stop: &AtomicBool) -> Re
 }
 
 fn compress(dir: &Path, day: Date, stop: &AtomicBool) -> Result<(), Error> {
-    let (plain, new) = (plain_file(dir, day), dir.join("compressed.new"));
+    let plain = plain_file(dir, day);
+    let new = dir.join("compressed.new");
     let Some(input) = optional(File::open(&plain)).map_err(Error::io("read", &plain))? else {
         return Ok(());
     };
     let write = || {
-        let (mut output, mut reader, mut lines) = (File::create(&new)?, BufReader::new(&input), Vec::new());
+        let mut output = File::create(&new)?;
+        let mut reader = BufReader::new(&input);
+        let mut lines = Vec::new();
         while reader.by_ref().take(MEMBER_BYTES).read_to_end(&mut lines)? > 0 {
             if stop.load(Ordering::Relaxed) {
                 return Err(io::ErrorKind::Interrupted.into());
@@ -133,7 +136,8 @@ pub fn expire(store: &Store, settings: &Settings, now: Timestamp) -> Result<Hash
             host.bytes -= bytes;
         }
     }
-    let (total, others) = (total(&hosts), hosts.len().saturating_sub(1) as u64);
+    let total = total(&hosts);
+    let others = hosts.len().saturating_sub(1) as u64;
     let is_low = store.space()?.is_low();
     let is_flood = |host: &Usage| host.bytes.saturating_mul(others) > 10 * (total - host.bytes);
     hosts.retain(|host| (total > limit && host.bytes > share) || (is_low && is_flood(host)));

@@ -90,7 +90,10 @@ impl Store {
     pub fn save_hosts(&self, hosts: &[HostEntry]) -> Result<(), Error> {
         let mut text = String::from("# The hosts that clogd(8) collects from; clog_wizard(1) maintains this file.\n");
         for host in hosts {
-            let (name, key, address, port) = (&host.name, &host.key, &host.address, host.port);
+            let name = &host.name;
+            let key = &host.key;
+            let address = &host.address;
+            let port = host.port;
             let relay = if host.relay { " relay" } else { "" };
             text.push_str(&format!("{name} {key} address={address} port={port}{relay}\n"));
         }

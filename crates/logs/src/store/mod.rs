@@ -139,7 +139,8 @@ impl Store {
     pub(crate) fn prepare_for(&self, hosts: &[HostEntry]) -> Result<User, Error> {
         let user = User::from_name(USER).ok().flatten().ok_or(Error::NoUser(USER))?;
         let readers = Group::from_name(READERS).ok().flatten();
-        let (uid, gid) = (user.uid.as_raw(), readers.map_or(user.gid, |group| group.gid).as_raw());
+        let uid = user.uid.as_raw();
+        let gid = readers.map_or(user.gid, |group| group.gid).as_raw();
         let set = |path: &Path, uid, gid, mode| {
             lchown(path, Some(uid), Some(gid))
                 .and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(mode)))

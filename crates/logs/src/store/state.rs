@@ -122,7 +122,8 @@ impl State {
 
     /// The directory is not synced: an earlier state is consistent too, and the entries since then are fetched again.
     pub(super) fn save(&self, dir: &Path) -> Result<(), Error> {
-        let (new, path) = (dir.join("state.new"), dir.join("state"));
+        let new = dir.join("state.new");
+        let path = dir.join("state");
         let save = || {
             let mut file = File::create(&new)?;
             file.write_all(&serde_json::to_vec(self)?)?;

@@ -91,7 +91,8 @@ impl Writer {
 
 /// Creates a day file. If an administrator has compressed it already, it gets that content back.
 fn create(dir: &Path, day: Date) -> Result<(), Error> {
-    let (path, new) = (plain_file(dir, day), dir.join("day.new"));
+    let path = plain_file(dir, day);
+    let new = dir.join("day.new");
     let create = || {
         fs::create_dir_all(dir)?;
         let mut file = File::create(&new)?;

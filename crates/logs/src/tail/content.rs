@@ -156,7 +156,8 @@ impl Content {
 
     /// The view of `offset` with up to `length` bytes after it.
     pub fn view(&mut self, offset: u64, length: usize) -> io::Result<View> {
-        let (base, end) = (offset.saturating_sub(WINDOW), offset + length as u64);
+        let base = offset.saturating_sub(WINDOW);
+        let end = offset + length as u64;
         if let Some((stream, kept)) = &mut self.packed {
             let skipped = base.saturating_sub(kept.base);
             let buffered = skipped.min(kept.bytes.len() as u64);

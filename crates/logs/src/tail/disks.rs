@@ -378,7 +378,8 @@ impl Tailer {
                     (disk.saved, disk.problem) = (Some(positions), None);
                 }
                 Err(error) => {
-                    let (path, why) = (point.join(POSITIONS), error_text(&error));
+                    let path = point.join(POSITIONS);
+                    let why = error_text(&error);
                     disk.problem = Some(format!(
                         "cannot write {}, so another node would repeat lines: {why}",
                         path.display()

@@ -245,7 +245,9 @@ impl Followed {
         let Some(content) = &mut self.content else {
             return Ok(false);
         };
-        let (metadata, progress, is_packed) = (content.metadata()?, &mut self.progress, content.is_packed());
+        let metadata = content.metadata()?;
+        let progress = &mut self.progress;
+        let is_packed = content.is_packed();
         self.is_idle = progress.stamp == Some(stamp(&metadata));
         let is_last = is_last || (self.is_idle && !self.unfinished.is_empty() && Instant::now() >= self.unfinished_due);
         if !self.is_idle || is_last {
@@ -256,7 +258,8 @@ impl Followed {
                 return Ok(false);
             };
             let is_end = bytes.len() < CHUNK;
-            let (mut rest, mut count) = (bytes, 0);
+            let mut rest = bytes;
+            let mut count = 0;
             while count < CHUNK_LINES
                 && let Some(line) = next_line(&mut rest, is_end && (is_last || is_packed))
             {

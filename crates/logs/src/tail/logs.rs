@@ -102,7 +102,8 @@ impl Found {
         let mut links = Vec::new();
         let is_syslog = |path: &Path| is_syslog(paths, path);
         for setting in settings {
-            let (before, mut files) = (self.problems.len(), Vec::new());
+            let before = self.problems.len();
+            let mut files = Vec::new();
             for path in self.expand(&setting.path) {
                 files.extend(if path.is_dir() { self.logs_in(&path) } else { vec![path] });
             }
@@ -235,9 +236,11 @@ impl Found {
 
     /// The existing paths that a pattern matches, as in the shell. A name that exists stands for itself.
     fn expand(&mut self, pattern: &Path) -> Vec<PathBuf> {
-        let (mut paths, mut is_matched) = (vec![PathBuf::new()], false);
+        let mut paths = vec![PathBuf::new()];
+        let mut is_matched = false;
         for part in pattern {
-            let (bytes, mut next) = (part.as_bytes(), Vec::new());
+            let bytes = part.as_bytes();
+            let mut next = Vec::new();
             let is_match = |path: &PathBuf| {
                 let name = path.file_name().unwrap_or_default().as_bytes();
                 wildcard::matches(bytes, name) && (bytes.starts_with(b".") || !name.starts_with(b"."))

@@ -60,7 +60,8 @@ pub struct Tailer {
 
 impl Tailer {
     pub fn new(paths: &Paths) -> Result<Self, Error> {
-        let (dir, mut state_file) = (paths.at(spool::DIR), StateFile::new(paths.at(STATE_FILE)));
+        let dir = paths.at(spool::DIR);
+        let mut state_file = StateFile::new(paths.at(STATE_FILE));
         let published = spool::Writer::published(&dir).map_err(Error::io("read", &dir))?;
         let loaded = state_file.load(published)?;
         let is_state_lost = loaded.is_none();
@@ -141,7 +142,8 @@ impl Tailer {
                 (file.progress.stamp, file.progress.complete) = (None, false);
             }
             if file.content.is_some() && file.caught_up.elapsed() > MAX_DELAY {
-                let (path, seconds) = (file.progress.log.path.display(), MAX_DELAY.as_secs());
+                let path = file.progress.log.path.display();
+                let seconds = MAX_DELAY.as_secs();
                 problems.push(format!("{path} is more than {seconds} s behind"));
             }
         }

@@ -116,7 +116,8 @@ impl Scan<'_> {
         self.claimed.extend(open.map(|metadata| identity(&metadata)));
         // First, because a copy may have the inode of a file that is gone.
         self.postpone_copies(&entries)?;
-        let (mut lost, mut result) = (Vec::new(), Ok(()));
+        let mut lost = Vec::new();
+        let mut result = Ok(());
         for index in 0..self.files.len() {
             let progress = &mut self.files[index].progress;
             let same_inode = by_inode.get(&progress.inode).map_or(&[][..], Vec::as_slice);
@@ -164,7 +165,8 @@ impl Scan<'_> {
 
     /// The files of the logs' directories, oldest first and current files last, and the directories that cannot be read.
     fn list(&mut self, logs: &BTreeMap<PathBuf, TextLog>) -> Result<(Vec<Entry>, HashSet<PathBuf>), Changed> {
-        let (mut entries, mut unlisted) = (Vec::new(), HashSet::new());
+        let mut entries = Vec::new();
+        let mut unlisted = HashSet::new();
         let named = |entries: &[Entry]| -> BTreeSet<(PathBuf, u64)> {
             let named = entries.iter().filter(|entry| entry.log.is_some());
             named.map(|entry| (entry.path.clone(), entry.metadata.ino())).collect()
@@ -344,12 +346,15 @@ impl Scan<'_> {
 
     /// Forgets a file that is gone, and reports it unless it is known to have been read to its end.
     fn give_up(&mut self, index: usize, entries: &[Entry]) -> Result<(), Changed> {
-        let (progress, start) = (self.files[index].progress.clone(), self.files[index].start.clone());
-        let (log, mark) = (&progress.log, &progress.mark);
+        let progress = self.files[index].progress.clone();
+        let start = self.files[index].start.clone();
+        let log = &progress.log;
+        let mark = &progress.mark;
         if !log.path.exists() && progress.mount.is_some_and(|depth| depth > mount_depth(&log.path)) {
             return Ok(());
         }
-        let (mut is_complete, mut copy) = (progress.complete, None);
+        let mut is_complete = progress.complete;
+        let mut copy = None;
         for entry in entries {
             let is_renamed = || mark.offset == 0 && former_names(&entry.path, true).contains(&log.path);
             if !self.is_free(entry) || entry.log.as_ref() != Some(log) && !is_renamed() || entry.is_second_form(entries)
@@ -425,7 +430,8 @@ impl Scan<'_> {
                 .filter(|mark| mark.offset > 0 && content.has(mark))?
         };
         mark.head = start[..start.len().min(HEAD).min(mark.offset as usize)].to_vec();
-        let (path, cause) = (entry.path.display(), "its end has changed, as after a power cut");
+        let path = entry.path.display();
+        let cause = "its end has changed, as after a power cut";
         put_loss(
             &format!("lines of {path} may be missing or repeated: {cause}"),
             self.out,

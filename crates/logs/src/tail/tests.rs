@@ -250,7 +250,8 @@ fn start_in_the_middle_of_a_rotation_doubles_nothing() {
         host.append("app.log", "one\n");
         host.collect();
         host.tailer = None;
-        let (log, rotation) = (host.path("app.log"), host.path("app.log.1"));
+        let log = host.path("app.log");
+        let rotation = host.path("app.log.1");
         host.append("app.log", "two\n");
         fs::copy(&log, host.path(".new")).unwrap();
         host.rename(".new", "app.log");
@@ -425,7 +426,8 @@ fn rotations_that_begin_with_zero_bytes_are_no_copies() {
         let rotate = |name: &str| format!("cp app.log {name}; {compress} {name}; : >app.log");
         host.after(&rotate("app.log.1"));
         host.tailer = None;
-        let (second, third) = (rotate("app.log.2"), rotate("app.log.3"));
+        let second = rotate("app.log.2");
+        let third = rotate("app.log.3");
         let steps = [
             write(40_000, "two"),
             second,
@@ -548,7 +550,8 @@ fn state_of_0_3_0_is_continued() {
     use std::os::unix::fs::MetadataExt;
     let mut host = Host::new("logs");
     host.append("app.log", "one\ntwo\n");
-    let (log, state) = (host.path("app.log"), Paths::under(host.root.path()).at(STATE_FILE));
+    let log = host.path("app.log");
+    let state = Paths::under(host.root.path()).at(STATE_FILE);
     let old = serde_json::json!([{
         "id": "test-0", "log": {"path": log, "package": null}, "inode": log.metadata().unwrap().ino(),
         "head": b"one\n", "offset": 4, "since": {"secs_since_epoch": 1, "nanos_since_epoch": 0},
@@ -574,7 +577,8 @@ fn copies_of_the_journal_are_skipped() {
 
 #[test]
 fn lines_are_whole_and_links_are_reported() {
-    let (mut host, long) = (Host::new("logs"), "x".repeat(MAX_MESSAGE - 1));
+    let mut host = Host::new("logs");
+    let long = "x".repeat(MAX_MESSAGE - 1);
     host.append("private", "secret\n");
     std::os::unix::fs::symlink("private", host.path("link.log")).unwrap();
     std::os::unix::fs::symlink("app.log", host.path("current.log")).unwrap();

@@ -125,7 +125,8 @@ impl Repository {
 
     /// Root runs git as the owner of the repository, whose configuration can name programs.
     fn command(&self, query: &[impl AsRef<[u8]>]) -> io::Result<Command> {
-        let (owner, is_root) = (self.owner()?, geteuid().is_root());
+        let owner = self.owner()?;
+        let is_root = geteuid().is_root();
         let options = ["git", "--no-optional-locks", "-c", "core.fsmonitor=false", "-C"];
         let mut words = Vec::from(options.map(BString::from));
         words.push(self.top.as_os_str().as_encoded_bytes().into());

@@ -110,7 +110,8 @@ impl WorkTree {
 
 /// Their paths are below the top of the repository.
 fn find_gaps(repository: &Repository, config: &Config, index: &[IndexEntry<'_>]) -> Result<Vec<Gap>, GitError> {
-    let (mut gaps, mut files) = (Vec::new(), Vec::new());
+    let mut gaps = Vec::new();
+    let mut files = Vec::new();
     for entry in index {
         let path = repository.top().join(entry.path.to_path_lossy());
         let kind = match (entry.mode, path.symlink_metadata()) {

@@ -109,7 +109,9 @@ pub fn alert<E>(
     deliver: impl FnOnce(&Alert) -> Result<(), E>,
 ) -> io::Result<Result<(), E>> {
     let mut result = Ok(());
-    let (store, mut saved, mut noted) = (Store::open(records)?, Ok(None), Ok(()));
+    let store = Store::open(records)?;
+    let mut saved = Ok(None);
+    let mut noted = Ok(());
     store.update(FILE, |reported: &mut Reported| {
         let told_pauses: BTreeSet<String> = Store::peek(&records.join(PAUSES_FILE))
             .ok()
@@ -180,7 +182,8 @@ fn describe(note: &PromiseNote) -> String {
 
 /// A host with only what it did not have before, or `None`.
 fn new_failures(host: &HostView, known: Option<&Failures>) -> Option<HostView> {
-    let (now, known) = (Failures::of(host), known.cloned().unwrap_or_default());
+    let now = Failures::of(host);
+    let known = known.cloned().unwrap_or_default();
     let has_news = !now.described.is_subset(&known.described)
         || now.undescribed > known.undescribed
         || host.failures.iter().any(|note| known.lacks(note));

@@ -234,7 +234,8 @@ impl Archive {
     /// Copies the reports that have changed to the records of the master, where the next owner of its package finds them.
     /// `node` is the name of this machine.
     pub fn publish(&self, records: &Path, node: &str) -> io::Result<()> {
-        let (own, shared) = (Store::reading(&self.dir), Store::open(records)?);
+        let own = Store::reading(&self.dir);
+        let shared = Store::open(records)?;
         sequence::publish(&self.dir, records, jiff::Timestamp::now().as_millisecond(), highest)?;
         for file in self.files()? {
             let copy = format!("{file}.{}", HostName::new(node).short());
@@ -256,7 +257,8 @@ impl Archive {
     /// All reports; a host may have several. Damaged files are left out.
     pub fn all(&self) -> io::Result<Vec<StoredReport>> {
         const SHARE: usize = 500;
-        let (store, files) = (Store::reading(&self.dir), self.files()?);
+        let store = Store::reading(&self.dir);
+        let files = self.files()?;
         let read_all = |files: &[String]| Vec::from_iter(files.iter().filter_map(|file| read(&store, file)));
         let threads = thread::available_parallelism().map_or(1, usize::from);
         let mut shares = files.chunks(files.len().div_ceil(threads).max(SHARE));
@@ -375,7 +377,8 @@ fn is_name_of(recorded: &str, host: &str, reports: &[&StoredReport]) -> bool {
         let own = reports.iter().filter(|stored| same_host(&stored.name, name));
         Vec::from_iter(own.map(|stored| stored.address.as_str()))
     };
-    let (theirs, own) = (addresses(recorded), addresses(host));
+    let theirs = addresses(recorded);
+    let own = addresses(host);
     let pairs = || theirs.iter().flat_map(|their| own.iter().map(move |own| (their, own)));
     let shares_address = pairs().any(|(their, own)| their == own && !own.is_empty());
     // Two names are two hosts if they report from different addresses, or if both answer pushes, which leave no address.
@@ -516,7 +519,8 @@ mod tests {
     #[test]
     fn published_copies_follow_their_reports() {
         let dir = tempfile::tempdir().unwrap();
-        let (archive, records) = (Archive::below(&dir.path().join("state")), dir.path().join("records"));
+        let archive = Archive::below(&dir.path().join("state"));
+        let records = dir.path().join("records");
         for (failed, now) in [(0, 100), (1, 200)] {
             archive.file(b"key", "10.0.0.1", "c1", report(failed, 0), now).unwrap();
             let file = fs::File::open(archive.dir.join(&archive.files().unwrap()[0])).unwrap();

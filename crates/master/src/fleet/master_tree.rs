@@ -227,7 +227,8 @@ mod tests {
 
     #[test]
     fn paths_outside_of_the_tree_are_not_read() {
-        let (dir, other) = (tree(), tree());
+        let dir = tree();
+        let other = tree();
         let report = RunReport {
             sources: Some(vec![listed(other.path(), 9, None)]),
             ..RunReport::default()

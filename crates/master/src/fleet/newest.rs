@@ -90,7 +90,8 @@ mod tests {
     #[test]
     fn last_run_is_found_after_steps_of_both_clocks() {
         let site = Site::new();
-        let (own, records) = (Archive::of_node(site.master.paths()), Archive::of_master(&site.master));
+        let own = Archive::of_node(site.master.paths());
+        let records = Archive::of_master(&site.master);
         let last = |host: &str| {
             NewestReports::read(&site.master)
                 .unwrap()

@@ -448,7 +448,8 @@ fn merged_runs(records: &[&StoredReport], now: i64) -> (Vec<PastRun>, Option<Las
             .is_empty()
             .then(|| PastRun::of(&stored.report, stored.received));
         // The runs of one record are in order, whatever their times.
-        let (mut place, mut changed) = (i64::MIN, None);
+        let mut place = i64::MIN;
+        let mut changed = None;
         for run in stored.runs.iter().chain(&newest) {
             place = place.max(position(run.sequence, run.at.saturating_mul(1000), now));
             if stored.last_change.as_ref().is_some_and(|last| last.at == run.at) {

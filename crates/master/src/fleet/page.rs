@@ -45,7 +45,8 @@ pub fn page(overview: &Overview, fold: Fold) -> Result<String, PageError> {
     let problems: Vec<Value> = problems
         .iter()
         .map(|problem| {
-            let (names, count) = (fold(&problem.names()), problem.hosts.len());
+            let names = fold(&problem.names());
+            let count = problem.hosts.len();
             json!({"state": state(problem.state), "cause": problem.cause, "hosts": names, "count": count})
         })
         .collect();
@@ -254,10 +255,8 @@ mod tests {
     #[test]
     fn text_of_hosts_stays_text() {
         let with = |text: &str| page_with(text, &PromiseNote::new(text, text, text).about(text, text, Vec::new()));
-        let (plain, page) = (
-            with("x"),
-            with("<b>x</b>\"'><script>alert(1)</script>&lt;\u{1b}[2J{{master}}"),
-        );
+        let plain = with("x");
+        let page = with("<b>x</b>\"'><script>alert(1)</script>&lt;\u{1b}[2J{{master}}");
         for sign in ["<", ">", "\"", "'"] {
             assert_eq!(page.matches(sign).count(), plain.matches(sign).count(), "{sign}");
         }
@@ -301,7 +300,8 @@ mod tests {
             };
             0.2126 * part(0) + 0.7152 * part(1) + 0.0722 * part(2) + 0.05
         };
-        let (one, other) = (luminance(one), luminance(other));
+        let one = luminance(one);
+        let other = luminance(other);
         (one / other).max(other / one)
     }
 

@@ -194,7 +194,8 @@ impl RunReport {
 
     /// Those that do not fit are only counted; failures and new ones fit first.
     pub fn set_leftovers(&mut self, all: impl IntoIterator<Item = Leftover>) {
-        let (mut all, mut room) = (Vec::from_iter(all), MAX_LEFTOVER_BYTES);
+        let mut all = Vec::from_iter(all);
+        let mut room = MAX_LEFTOVER_BYTES;
         self.leftover_count = self.leftover_count.max(all.len() as u64);
         all.sort_by_key(|leftover| (!leftover.is_failure, !leftover.is_new));
         all.iter_mut().for_each(|leftover| shorten(&mut leftover.text));

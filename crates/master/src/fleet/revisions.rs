@@ -54,7 +54,8 @@ impl Revisions {
         if report.files.is_empty() {
             return Ok(None);
         }
-        let (state, tops) = (&self.tree(revision)?, &self.tops);
+        let state = &self.tree(revision)?;
+        let tops = &self.tops;
         Ok(stale_file(&Frozen { state, tops }, report))
     }
 
@@ -152,8 +153,10 @@ mod tests {
         site.write("inputs/cf.main.orig", "old");
         site.write("master_files/web1/cf.main", "own");
         std::os::unix::fs::symlink("./cf.main", site.master.tree().join("inputs/cf.link")).unwrap();
-        let (number, revisions) = (site.record(), Revisions::of(&site.master));
-        let (policy, own) = (("inputs", ""), ("master_files/web1/cf.main", "cf.main"));
+        let number = site.record();
+        let revisions = Revisions::of(&site.master);
+        let policy = ("inputs", "");
+        let own = ("master_files/web1/cf.main", "cf.main");
         for (name, content, copies, is_stale) in [
             ("cf.main", "new", Some(vec![policy]), false),
             ("cf.main", "old", Some(vec![policy]), true),

@@ -108,7 +108,8 @@ mod tests {
     #[test]
     fn numbers_grow_whatever_the_clock_says() {
         let top = tempfile::tempdir().unwrap();
-        let (state, records) = (top.path().join("state"), top.path().join("records"));
+        let state = top.path().join("state");
+        let records = top.path().join("records");
         let steps = [
             (&state, &records, 500),
             (&records, &state, 9000),

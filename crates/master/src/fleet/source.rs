@@ -124,7 +124,9 @@ pub(super) fn digest<'e>(
     entries: impl IntoIterator<Item = impl Into<EntryRef<'e>> + Copy>,
     classes: Option<&[String]>,
 ) -> (u64, String) {
-    let (mut objects, mut bytes, mut hasher) = (0, Vec::new(), blake3::Hasher::new());
+    let mut objects = 0;
+    let mut bytes = Vec::new();
+    let mut hasher = blake3::Hasher::new();
     for entry in relevant(entries, classes).map(Into::<EntryRef<'e>>::into) {
         if bytes.len() >= PIECE {
             hasher.update(&bytes[..PIECE]);

@@ -183,7 +183,8 @@ impl Evidence<'_> {
 
     /// Without staging: why the run did not apply the working tree.
     fn lacks_tree(&self, tree: &MasterTree, stored: &StoredReport) -> Option<String> {
-        let (report, arrival) = (&stored.report, stored.arrival());
+        let report = &stored.report;
+        let arrival = stored.arrival();
         let changed = |path| format!("{path} has changed on the master");
         // What a host copied with staging is named only by its revision.
         let staged = report
@@ -226,7 +227,8 @@ impl Evidence<'_> {
 
     /// Why the master has refused the host since its last report.
     fn refusal(&self) -> Option<&str> {
-        let (contact, stored) = (self.contact?, self.stored?);
+        let contact = self.contact?;
+        let stored = self.stored?;
         let (at, reason) = contact.refused.as_ref()?;
         let place = |seconds: i64| position(0, seconds.saturating_mul(1000), self.now);
         (place(*at) >= place(stored.received).max(place(contact.at))).then_some(reason)

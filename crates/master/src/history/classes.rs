@@ -30,7 +30,8 @@ pub(crate) fn top_names(tree: &TreeState) -> impl Iterator<Item = BString> {
 /// The class that decides who gets a path: a name in `master_files`, or one in `values`.
 pub(crate) fn class_of(path: &BStr) -> Option<&BStr> {
     let mut names = path.split(|byte| *byte == b'/');
-    let (top, name) = (names.next()?, names.next().filter(|name| !name.is_empty())?);
+    let top = names.next()?;
+    let name = names.next().filter(|name| !name.is_empty())?;
     if top == VALUES.as_bytes() && name != MEMBERS_FILE.as_bytes() {
         return Some(name.strip_suffix(b".toml").unwrap_or(name).as_bstr());
     }

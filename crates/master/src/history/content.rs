@@ -102,7 +102,8 @@ impl Contents {
         let space = nix::sys::statvfs::statvfs(&self.dir)?;
         let free = space.blocks_available().saturating_mul(space.fragment_size());
         if size > 0 && space.blocks() > 0 && free < size.saturating_add(RESERVE) {
-            let (needed, free) = (size.saturating_add(RESERVE) >> 10, free >> 10);
+            let needed = size.saturating_add(RESERVE) >> 10;
+            let free = free >> 10;
             let text = format!(
                 "not enough space in {}: {needed} KiB needed, {free} KiB free",
                 self.dir.display()
@@ -148,7 +149,8 @@ impl Contents {
         let cached = cache
             .cached(SIZE)
             .and_then(|(text, _)| serde_json::from_slice::<(FileStamp, u64)>(&text).ok());
-        let (now, added) = (stamp_of(&self.dir).ok(), locked(&self.added));
+        let now = stamp_of(&self.dir).ok();
+        let added = locked(&self.added);
         let size = match cached {
             Some((stamp, size)) if Some(stamp) == now => return size,
             Some((stamp, size)) if Some(stamp) == added.stamp => {

@@ -43,7 +43,8 @@ pub(super) fn influences(tree: &TreeState, contents: &Contents, path: &[u8]) -> 
     };
     let outlines = ["update.conf", "cfagent.conf"].map(|entry| tree.outline(entry, contents));
     // A rule may read other files of the host, which the site manages too.
-    let (mut pending, mut seen) = (vec![BString::from(path)], BTreeSet::new());
+    let mut pending = vec![BString::from(path)];
+    let mut seen = BTreeSet::new();
     while let Some(path) = pending.pop() {
         if seen.insert(path.clone()) {
             pending.extend(search.add_path(path, &outlines));

@@ -116,7 +116,8 @@ impl PolicyFiles for Inputs<'_> {
     }
 
     fn names(&mut self) -> Vec<BString> {
-        let (mut files, mut directories) = (Vec::new(), 0);
+        let mut files = Vec::new();
+        let mut directories = 0;
         let mut queue = VecDeque::from([(BString::default(), 0)]);
         while let Some((name, depth)) = queue.pop_front() {
             match self.children(&name) {
@@ -141,7 +142,9 @@ fn resolve(tree: &TreeState, name: &[u8]) -> Option<BString> {
         return None;
     }
     let reversed = |path: &[u8]| path.rsplit_str("/").map(BString::from).collect::<Vec<_>>();
-    let (mut here, mut rest, mut links) = (vec![BString::from("inputs")], reversed(name), 0);
+    let mut here = vec![BString::from("inputs")];
+    let mut rest = reversed(name);
+    let mut links = 0;
     while let Some(part) = rest.pop() {
         match part.as_slice() {
             b"" | b"." => continue,

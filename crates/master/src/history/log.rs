@@ -361,7 +361,8 @@ impl PushLog {
     /// Without staging, the push whose tree a rollback restores. The pushes that changed something are a stack, from which each
     /// rollback has taken one; a saved draft was never on it.
     pub fn before_last(&self) -> io::Result<Option<u64>> {
-        let (pushes, mut stack) = (self.pushes()?, Vec::<&Push>::new());
+        let pushes = self.pushes()?;
+        let mut stack = Vec::<&Push>::new();
         for push in pushes
             .iter()
             .filter(|push| push.outcome != Outcome::Draft && !push.stopped)
@@ -403,10 +404,8 @@ impl PushLog {
 
     /// The working tree, and what a restore makes of it.
     fn restoration(&self, wanted: &TreeState) -> io::Result<(TreeState, TreeState)> {
-        let (now, mut wanted) = (
-            TreeState::read(&self.tree, &self.newest()?)?,
-            wanted.clone().without_clients(),
-        );
+        let now = TreeState::read(&self.tree, &self.newest()?)?;
+        let mut wanted = wanted.clone().without_clients();
         let kept = MASTER_ONLY
             .iter()
             .chain([&MEMBERS])
@@ -444,7 +443,8 @@ impl PushLog {
     /// The differences that a push made, as unified diffs below a line that names their hosts. Private files are only named, unless
     /// `show_private` is set.
     pub fn diff(&self, number: u64, show_private: bool) -> io::Result<Vec<BString>> {
-        let (pushes, mut lines) = (self.pushes()?, Vec::new());
+        let pushes = self.pushes()?;
+        let mut lines = Vec::new();
         let push = pushes
             .iter()
             .find(|push| push.number == number)

@@ -74,7 +74,8 @@ impl PushLog {
 
 /// The push with the moves that have changes, and with only these; `None` if there are none.
 fn narrowed(push: &Push, moves: &[HostMove], mut changes_of: impl FnMut(&HostMove) -> Changes) -> Option<Push> {
-    let (mut changes, mut moves) = (BTreeMap::new(), moves.to_vec());
+    let mut changes = BTreeMap::new();
+    let mut moves = moves.to_vec();
     moves.retain(|step| {
         let own = changes_of(step);
         changes.extend(own.iter().map(|(letter, path)| (path.clone(), *letter)));

@@ -57,7 +57,8 @@ fn replace_value(
     variable: &str,
     (old, new): (&str, &str),
 ) -> io::Result<bool> {
-    let (batch, mut found) = (contents.batch(0)?, false);
+    let batch = contents.batch(0)?;
+    let mut found = false;
     for (_, object) in tree.objects.iter_mut().filter(|(key, _)| key.starts_with("inputs/")) {
         let Some(text) = contents.text(&object.digest, MAX_POLICY) else {
             continue;
@@ -136,7 +137,8 @@ fn check_contents(path: &BString, now: &TreeState, wanted: &TreeState, contents:
             .filter(|object| object.kind == ObjectKind::File);
         object.map(|object| object.digest.clone())
     };
-    let (current, old) = (file(now), file(wanted));
+    let current = file(now);
+    let old = file(wanted);
     if let Some(current) = current.filter(|current| old.as_ref() != Some(current))
         && contents.open(&current).is_err()
     {

@@ -27,7 +27,8 @@ impl Scan {
             ignore: WORK_FILES.map(BString::from).to_vec(),
             ..Select::default()
         };
-        let (began, mut trouble) = (clock::now(), None);
+        let began = clock::now();
+        let mut trouble = None;
         // With the dot, a tree that is a link is followed.
         let entries = fsx::scan_encoded(&tree.join("."), &select, &mut |path, error| {
             trouble.get_or_insert_with(|| in_path(path, &error));
@@ -110,7 +111,8 @@ impl TreeState {
         before: &TreeState,
         reuse: impl Fn(&TreeObject) -> bool,
     ) -> (Self, Vec<Entry>) {
-        let (mut objects, mut unknown) = (Vec::with_capacity(entries.len()), Vec::new());
+        let mut objects = Vec::with_capacity(entries.len());
+        let mut unknown = Vec::new();
         let members = before.objects.get(MEMBERS).filter(|object| reuse(object));
         objects.extend(members.map(|object| (MEMBERS.into(), object.clone())));
         for entry in entries.iter().filter(|entry| !entry.path.is_empty()) {
@@ -142,7 +144,8 @@ impl TreeState {
     fn fill(&mut self, tree: &Path, files: Vec<Entry>, strict: bool, read: &ReadFile<'_>) -> io::Result<()> {
         let top = Dir::open(tree)?;
         let one = |entry: &Entry, dir: &mut Option<Dir>| {
-            let (began, path) = (clock::now(), entry.path.as_bstr());
+            let began = clock::now();
+            let path = entry.path.as_bstr();
             let (parent, name) = split_name(path);
             let file = match dir {
                 Some(dir) => dir.read(name)?,
@@ -157,7 +160,9 @@ impl TreeState {
             Ok(object)
         };
         let parts = map_parts(files.chunks(FILES_PER_PART), |files| {
-            let (mut objects, mut dir, mut parent) = (Vec::new(), None, BStr::new(""));
+            let mut objects = Vec::new();
+            let mut dir = None;
+            let mut parent = BStr::new("");
             for entry in *files {
                 if split_name(&entry.path).0 != parent {
                     (dir, parent) = (None, split_name(&entry.path).0);

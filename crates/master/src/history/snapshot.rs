@@ -105,7 +105,8 @@ impl Snapshot {
     /// Adds and replaces objects, and sets all modes. `contents` has the files that are new to the snapshot.
     pub fn update(&mut self, wanted: TreeState, contents: Option<&Contents>) -> io::Result<()> {
         for (key, object) in &wanted.objects {
-            let (path, old) = (self.path(key), self.tree.objects.get(key));
+            let path = self.path(key);
+            let old = self.tree.objects.get(key);
             if old.is_none_or(|old| !old.has_content_of(object)) {
                 old.map(|_| fs::remove_file(&path)).transpose()?;
                 match object.kind {

@@ -15,7 +15,8 @@ fn diff_of(site: &Site, number: u64, show_private: bool) -> String {
 #[test]
 fn earlier_tree_is_restored() {
     let site = Site::new();
-    let (tree, log) = (site.master.tree(), || site.master.push_log().unwrap());
+    let tree = site.master.tree();
+    let log = || site.master.push_log().unwrap();
     site.write("inputs/cf.main", "one\n");
     site.write("motd", "hello\n");
     symlink("motd", tree.join("link")).unwrap();
@@ -242,12 +243,14 @@ fn lost_or_damaged_contents_are_stored_again() {
 #[test]
 fn only_new_contents_are_counted_and_taken_back() {
     let dir = tempfile::tempdir().unwrap();
-    let (cache, large) = (Store::open(dir.path()).unwrap(), "x".repeat(200_000));
+    let cache = Store::open(dir.path()).unwrap();
+    let large = "x".repeat(200_000);
     let push = |texts: &[&str]| {
         // The directory gets another stamp.
         std::thread::sleep(std::time::Duration::from_millis(20));
         let contents = Contents::of(dir.path());
-        let (mark, batch) = (contents.mark(), contents.batch(0).unwrap());
+        let mark = contents.mark();
+        let batch = contents.batch(0).unwrap();
         texts
             .iter()
             .for_each(|text| drop(batch.add(&mut text.as_bytes()).unwrap()));

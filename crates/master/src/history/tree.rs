@@ -93,7 +93,8 @@ impl Change {
 
 impl TreeObject {
     pub(super) fn same_file(&self, entry: &EntryRef<'_>) -> bool {
-        let (ctime, mtime) = (nanos(entry.ctime), nanos(entry.mtime));
+        let ctime = nanos(entry.ctime);
+        let mtime = nanos(entry.mtime);
         self.kind == ObjectKind::File
             && !self.recheck
             && (self.inode, self.size, self.ctime, self.mtime) == (entry.inode.1, entry.size, ctime, mtime)
@@ -294,7 +295,8 @@ impl TreeState {
 
     /// A digest of all that a client can see of the tree except times, in hexadecimal.
     pub fn id(&self) -> String {
-        let (mut hasher, mut buffer) = (blake3::Hasher::new(), Vec::new());
+        let mut hasher = blake3::Hasher::new();
+        let mut buffer = Vec::new();
         for (key, object) in &self.objects {
             // Stored IDs depend on these words.
             let kind = match object.kind {
@@ -324,7 +326,8 @@ impl TreeState {
 
     /// The paths that differ, and how `newer` differs there.
     pub fn changes(&self, newer: &TreeState) -> Vec<(BString, Change)> {
-        let (mut all, mut older) = (Vec::new(), self.objects.iter().peekable());
+        let mut all = Vec::new();
+        let mut older = self.objects.iter().peekable();
         for (key, object) in &newer.objects {
             while let Some((gone, _)) = older.next_if(|(old, _)| *old < key) {
                 all.push((path_of(gone), Change::Removed));

@@ -139,7 +139,8 @@ impl<'a> Deployed<'a> {
 
     /// Test hosts go from branch to branch, so this only warns.
     fn compare_checkout(&self, source: &Source, operator: &mut dyn Operator) -> Comparison {
-        let (replaced, mut comparison) = (self.replaced(), Comparison::default());
+        let replaced = self.replaced();
+        let mut comparison = Comparison::default();
         for revision in self.staging.targets().in_use() {
             let Some(commit) = self.commit_of(revision) else {
                 continue;

@@ -39,7 +39,8 @@ impl Prepared<'_> {
 
     fn record_live(&mut self, entry: Push, operator: &mut dyn Operator) -> io::Result<()> {
         let log = self.master.push_log()?;
-        let (before, frozen) = (log.newest()?, log.freeze(Retention::History)?);
+        let before = log.newest()?;
+        let frozen = log.freeze(Retention::History)?;
         drop(log);
         let mut review = Review::of_modes(&before, &frozen, &PrivateFiles::read(self.master)?);
         review.opened(|paths| operator.stay_private(paths));

@@ -385,7 +385,8 @@ impl<'a> Prepared<'a> {
         observe: &mut dyn FnMut(Event<'_>),
     ) -> Result<Option<Stopped>, RolloutError> {
         if let (Some(batches), Some(plan), Some(staging)) = (batches, &self.plan, &mut self.staging) {
-            let (rules, mut withheld) = (self.rules, HashSet::<usize>::new());
+            let rules = self.rules;
+            let mut withheld = HashSet::<usize>::new();
             let ended = Rollout {
                 run,
                 plan,

@@ -19,7 +19,8 @@ pub(super) fn check(
     request: &Request<'_>,
     operator: &dyn Operator,
 ) -> Result<(), PushError> {
-    let (master, outline) = (staging.master(), staging.outline(frozen));
+    let master = staging.master();
+    let outline = staging.outline(frozen);
     let needs_new_master = !outline.roles().is_empty() || !downloads::of_tree(master, frozen, &outline).is_empty();
     if !needs_new_master && !outline.has_attribute("drain") {
         return Ok(());
@@ -40,7 +41,8 @@ pub(super) fn check(
             return Err(PushError::OldNodes(nodes));
         }
     }
-    let (groups, registry) = (outline.groups(), &staging.targets().registry);
+    let groups = outline.groups();
+    let registry = &staging.targets().registry;
     let site = Site::new(&outline, &groups, registry);
     let gets_role = |host: &str| {
         site.role_of_old_agent(registry.known_host(&normalized_host_name(host)))

@@ -47,7 +47,8 @@ fn is_plain(key: &str) -> bool {
 }
 
 fn digest_of(parts: impl FnOnce(&mut dyn FnMut(&[u8]))) -> String {
-    let (mut hasher, mut bytes) = (blake3::Hasher::new(), Vec::new());
+    let mut hasher = blake3::Hasher::new();
+    let mut bytes = Vec::new();
     parts(&mut |part| {
         bytes.extend_from_slice(part);
         bytes.push(0);
@@ -167,7 +168,8 @@ mod tests {
             let number = site.record();
             site.master.push_log().unwrap().tree_at(number).unwrap()
         };
-        let (old, closed) = (pushed(), ClosedByRules::from([(b"a\xff"[..].into(), true)]));
+        let old = pushed();
+        let closed = ClosedByRules::from([(b"a\xff"[..].into(), true)]);
         let input = CheckInput::new(&old, &["web1"], [old.clone()].into_iter());
         input.remember(&site.master, &closed).unwrap();
         edit(&site);

@@ -60,10 +60,8 @@ impl<'a> Replaced<'a> {
             return None;
         }
         let read = |number| log.as_ref()?.tree(number).ok()?;
-        let (trees, mut values) = (
-            Vec::from_iter(revisions.into_iter().filter_map(read)),
-            ValueNames::new(),
-        );
+        let trees = Vec::from_iter(revisions.into_iter().filter_map(read));
+        let mut values = ValueNames::new();
         for tree in &trees {
             tree.add_value_names(&master.contents(), &mut values);
         }

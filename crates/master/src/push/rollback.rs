@@ -12,7 +12,8 @@ use crate::staging::{Plan, Rollback, RollbackError, Staging, StagingError};
 fn moves<'a>(plan: &Plan, hosts: &[&'a str]) -> Vec<Move<'a>> {
     let mut moves = BTreeMap::<(u64, u64), Vec<&str>>::new();
     for host in hosts {
-        let (from, to) = (plan.revision_before(host).number, plan.revision_of(host).number);
+        let from = plan.revision_before(host).number;
+        let to = plan.revision_of(host).number;
         moves.entry((from, to)).or_default().push(host);
     }
     let moves = moves.into_iter().filter(|((from, to), _)| from != to);

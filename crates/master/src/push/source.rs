@@ -101,7 +101,8 @@ impl Source {
     /// `tree` is that of the push, perhaps with other settings of the wizard.
     pub(super) fn of_tree(master: &Master, push: u64, tree: TreeState) -> Result<Source, SourceError> {
         let export = || {
-            let (mut source, log) = (Source::described(master, push)?, master.push_log()?);
+            let mut source = Source::described(master, push)?;
+            let log = master.push_log()?;
             source
                 .snapshot
                 .insert(Snapshot::empty(master.records())?)

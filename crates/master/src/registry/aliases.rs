@@ -128,7 +128,8 @@ impl Registry {
                 .iter()
                 .filter(|alias| declared.contains(alias) || !record.conflicts.contains(*alias))
             {
-                let (host, alias) = (name.clone(), alias.clone());
+                let host = name.clone();
+                let alias = alias.clone();
                 findings.conflicts.push(if declared.contains(&alias) {
                     Conflict::Declared { host, alias }
                 } else {
@@ -196,7 +197,8 @@ impl Registry {
                 && let Some(record) = self.identities.get_mut(name)
             {
                 record.lacks_short_name = true;
-                let (host, owner) = (name.clone(), owner.clone());
+                let host = name.clone();
+                let owner = owner.clone();
                 findings.conflicts.push(Conflict::ShortName { host, owner });
             }
         }

@@ -112,7 +112,8 @@ impl Registry {
             let hosts = self.identities.iter();
             BTreeMap::from_iter(hosts.flat_map(|(name, known)| known.keys.iter().map(move |key| (key, name))))
         });
-        let (mut renamed, mut pending) = (BTreeSet::new(), Vec::from_iter(names.iter().cloned()));
+        let mut renamed = BTreeSet::new();
+        let mut pending = Vec::from_iter(names.iter().cloned());
         while let Some(name) = pending.pop() {
             let is_new = |key: &String| self.identities.get(&name).is_none_or(|known| !known.keys.contains(key));
             if let Some(key) = key_of(&name).filter(is_new)
@@ -179,7 +180,8 @@ fn by_name(paths: &Paths, named: &NamedKey, resolved: &[IpAddr], known: Option<&
     if addresses.is_empty() && !resolved.is_empty() {
         addresses.extend(proved_address(paths, &named.name).filter(|address| resolved.contains(address)));
         if addresses.is_empty() {
-            let (name, address) = (&named.name, resolved[0]);
+            let name = &named.name;
+            let address = resolved[0];
             ::log::warn!(
                 "{name} resolves to {address}, where its key has not been seen; it keeps its recorded address"
             );

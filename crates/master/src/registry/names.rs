@@ -66,7 +66,8 @@ pub(super) fn names(host: KnownHost<'_>) -> impl Iterator<Item = &str> {
 
 /// Does work that waits for name servers, for several hosts at a time.
 pub(super) fn look_up<T>(hosts: impl ExactSizeIterator<Item = T> + Send, work: impl Fn(T) + Sync) {
-    let (threads, pending) = (hosts.len().min(LOOKUP_THREADS), Mutex::new(hosts));
+    let threads = hosts.len().min(LOOKUP_THREADS);
+    let pending = Mutex::new(hosts);
     let next = || pending.lock().unwrap_or_else(PoisonError::into_inner).next();
     let work = || std::iter::from_fn(next).for_each(&work);
     thread::scope(|scope| {

@@ -53,7 +53,8 @@ impl Registry {
 
     /// The hosts of `cfrun.hosts`, and the master itself.
     pub(crate) fn listed_hosts(&self, master: &Master) -> Result<Listed, FileError> {
-        let (mut listed, machine) = (lines(master)?, this_machine(&HostFacts::detect()));
+        let mut listed = lines(master)?;
+        let machine = this_machine(&HostFacts::detect());
         if !listed.keys().any(|name| self.is_own(name, &machine)) {
             // Under the name that cfrun has given it.
             let known = self.identities.keys().find(|name| self.is_own(name, &machine));

@@ -7,7 +7,8 @@ use dsau_transfer::dns;
 /// aliases are those in DNS; `@ALIAS` is declared. `?` follows an incomplete answer, and `!` a host that is added again. `+NAME` makes
 /// a directory private after the step.
 fn names_after(steps: &str) -> (String, Findings) {
-    let (mut registry, mut findings) = (Registry::default(), Findings::default());
+    let mut registry = Registry::default();
+    let mut findings = Findings::default();
     for step in steps.split(';') {
         let (private, hosts): (Vec<_>, Vec<_>) = step.split_whitespace().partition(|word| word.starts_with('+'));
         let fields = |host: &str| {
@@ -18,9 +19,11 @@ fn names_after(steps: &str) -> (String, Findings) {
             )
         };
         let address = |host: &str| IpAddr::from([192, 0, 2, host.as_bytes()[0]]);
-        let (mut listed, mut observed) = (Listed::new(), Observed::default());
+        let mut listed = Listed::new();
+        let mut observed = Observed::default();
         for host in &hosts {
-            let (fields, addresses) = (fields(host), vec![address(host)]);
+            let fields = fields(host);
+            let addresses = vec![address(host)];
             let declared = fields.iter().filter_map(|field| field.strip_prefix('@'));
             listed.insert(fields[1].clone(), declared.map(String::from).collect());
             let keys = [fields[0].clone()].into();
@@ -110,9 +113,11 @@ fn recorded_names_cost_a_bounded_number_of_lookups() {
     let listed = Listed::from_iter((0..=255).map(|number| (format!("h{number:03}"), Vec::new())));
     let mut registry = Registry::default();
     let mut lookups = || {
-        let (mut observed, count) = (Observed::default(), std::sync::Mutex::new(0));
+        let mut observed = Observed::default();
+        let count = std::sync::Mutex::new(0);
         for (name, number) in listed.keys().zip(0..=255) {
-            let (keys, addresses) = ([name.clone()].into(), vec![IpAddr::from([192, 0, 2, number])]);
+            let keys = [name.clone()].into();
+            let addresses = vec![IpAddr::from([192, 0, 2, number])];
             observed.hosts.insert(name.clone(), Found { keys, addresses });
         }
         registry.enter(&listed, observed, &|_| {

@@ -85,7 +85,8 @@ impl<'a> Canaries<'a> {
         self.open
             .iter_mut()
             .for_each(|open| open.retain(|subject| !self.proved.contains(subject)));
-        let (mut tried, mut batch) = (HashMap::<Subject, usize>::new(), Vec::new());
+        let mut tried = HashMap::<Subject, usize>::new();
+        let mut batch = Vec::new();
         rest.retain(|host| {
             let open = &self.open[self.kinds[*host]];
             let has_room = |subject: &Subject| {
@@ -127,9 +128,11 @@ impl<'a> Canaries<'a> {
         skipped: &[usize],
         revision_before: &dyn Fn(usize) -> u64,
     ) -> BTreeMap<String, Vec<usize>> {
-        let (mut untested, mut known) = (BTreeMap::<String, Vec<usize>>::new(), HashMap::new());
+        let mut untested = BTreeMap::<String, Vec<usize>>::new();
+        let mut known = HashMap::new();
         for host in skipped {
-            let (model, own) = (self.names[*host], self.changes.kinds[self.kinds[*host]].clone());
+            let model = self.names[*host];
+            let own = self.changes.kinds[self.kinds[*host]].clone();
             let mut open = own
                 .into_iter()
                 .filter(|number| !self.proved.contains(&Subject::Change(*number)))

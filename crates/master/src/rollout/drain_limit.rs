@@ -14,7 +14,8 @@ use dsau_policy::Membership;
 
 /// The hosts that have or get each rule with `drain=`, by its service, its file and its class as they are written.
 fn hosts_of_rules(staging: &Staging<'_>, plan: &Plan, names: &[&str]) -> BTreeMap<[String; 3], BTreeSet<usize>> {
-    let (mut pools, mut outlines) = (BTreeMap::<_, BTreeSet<usize>>::new(), HashMap::new());
+    let mut pools = BTreeMap::<_, BTreeSet<usize>>::new();
+    let mut outlines = HashMap::new();
     for (host, name) in names.iter().enumerate() {
         for number in [plan.revision_before(name).number, plan.revision_of(name).number] {
             let read = || {
@@ -63,7 +64,8 @@ impl DrainLimit {
         let others = run.list.hosts.iter().filter(|host| !called.contains(&host.name));
         let hosts = Vec::from_iter(run.hosts.iter().copied().chain(others));
         let names = Vec::from_iter(hosts.iter().map(|host| host.name.as_str()));
-        let (mut limit, rules) = (DrainLimit::default(), hosts_of_rules(staging, plan, &names));
+        let mut limit = DrainLimit::default();
+        let rules = hosts_of_rules(staging, plan, &names);
         if rules.is_empty() {
             return limit;
         }
@@ -283,7 +285,9 @@ mod tests {
 
     /// The batches of five hosts, of which those that are out stay so.
     fn batches(pools: &[&[usize]], out: &[usize]) -> String {
-        let (limit, mut rest, mut batches) = (limit(pools, out), Vec::from_iter(0..5), Vec::new());
+        let limit = limit(pools, out);
+        let mut rest = Vec::from_iter(0..5);
+        let mut batches = Vec::new();
         while !rest.is_empty() {
             batches.push(String::from_iter(
                 limit.next_batch(&mut rest).iter().map(usize::to_string),

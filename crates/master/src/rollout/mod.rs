@@ -112,7 +112,9 @@ impl Rollout<'_> {
     ) -> Result<Option<Stopped>, RolloutError> {
         let mut drains = DrainLimit::new(staging, self.plan, self.run);
         let (mut rest, mut master) = self.probe(&mut drains, observe)?;
-        let (own, sizes, clients) = (staging.master().clone(), &self.batches.sizes, rest.len());
+        let own = staging.master().clone();
+        let sizes = &self.batches.sizes;
+        let clients = rest.len();
         let all = Vec::from_iter(0..self.run.hosts.len());
         let last = Vec::from_iter(
             rest.iter()
@@ -127,7 +129,8 @@ impl Rollout<'_> {
             sizes.size(0, clients)
         };
         let mut canaries = Canaries::new(Changes::new(&own, self.plan, MAX_NOTES), self.names(&all), limit);
-        let (mut proofs, mut standbys) = (Proofs::new(self, &own), BTreeSet::new());
+        let mut proofs = Proofs::new(self, &own);
+        let mut standbys = BTreeSet::new();
         // Without the reports no failure is excused.
         let newest = NewestReports::read(&own).unwrap_or_default();
         for (host, report) in all
@@ -143,7 +146,8 @@ impl Rollout<'_> {
         release_free_heap();
         // A standby cannot try the change of a package's unit.
         rest.sort_by_key(|host| standbys.contains(host));
-        let (mut touched, mut index) = (Vec::new(), 0);
+        let mut touched = Vec::new();
+        let mut index = 0;
         while !(rest.is_empty() && master.is_none()) {
             let count = index + sizes.count(index, rest.len(), clients) + master.iter().len();
             let mut batch = if rest.is_empty() {

@@ -89,7 +89,9 @@ impl<'a> Proofs<'a> {
         canaries: &mut Canaries<'_>,
         observe: &mut dyn FnMut(Event<'_>),
     ) -> (Vec<usize>, Vec<usize>) {
-        let (mut good, mut bad, mut paused) = (Vec::new(), Vec::new(), Vec::new());
+        let mut good = Vec::new();
+        let mut bad = Vec::new();
+        let mut paused = Vec::new();
         self.rollout
             .run
             .each(batch, &|host| self.prove(host), &mut |progress| match progress {
@@ -111,7 +113,8 @@ impl<'a> Proofs<'a> {
     }
 
     fn prove(&self, host: usize) -> (bool, CallResult) {
-        let (run, revision) = (self.rollout.run, self.rollout.plan.revision_of(self.rollout.name(host)));
+        let run = self.rollout.run;
+        let revision = self.rollout.plan.revision_of(self.rollout.name(host));
         let is_master = Some(host) == self.rollout.batches.master && self.rollout.moves(host);
         let witnesses =
             is_master.then(|| Witnesses::find(self.rollout, &self.master, host, self.good.keys().next().copied()));
@@ -146,7 +149,8 @@ impl<'a> Proofs<'a> {
 
     /// Checks the services of hosts that were good; returns those that no longer are.
     pub fn check_again(&self, hosts: &[usize], observe: &mut dyn FnMut(Event<'_>)) -> Vec<usize> {
-        let (rollout, mut bad) = (self.rollout, Vec::new());
+        let rollout = self.rollout;
+        let mut bad = Vec::new();
         // After a wait a host may also have become unreachable.
         let is_due = |good: &Good| good.has_services || good.has_effect && !rollout.batches.wait.is_zero();
         let hosts: Vec<usize> = hosts

@@ -78,7 +78,9 @@ impl Rollout<'_> {
         observe: &mut dyn FnMut(Event<'_>),
     ) {
         let patience = self.batches.confirm_timeout + REVERT_TIME;
-        let (began, mut is_first, targets) = (Instant::now(), true, staging.targets());
+        let began = Instant::now();
+        let mut is_first = true;
+        let targets = staging.targets();
         let previous = |host: usize| targets.revision_of(self.name(host));
         while !waiting.is_empty() {
             let is_last = began.elapsed() > patience;

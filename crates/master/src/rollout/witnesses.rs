@@ -35,7 +35,8 @@ fn rehearse(clients: &Run<'_>, hosts: &[usize]) -> BTreeMap<usize, CallResult> {
 impl<'a> Witnesses<'a> {
     /// Before the run of the master, which is the host `own`. One `good` host is enough, unless the access rules change.
     pub fn find(rollout: &'a Rollout<'a>, master: &Master, own: usize, good: Option<usize>) -> Self {
-        let (clients, name) = (rollout.batches.clients, rollout.name(own));
+        let clients = rollout.batches.clients;
+        let name = rollout.name(own);
         let rules = |number: u64| {
             let tree = master.push_log().ok()?.tree(number).ok()??;
             Some(tree.get(b"inputs/cfservd.conf")?.digest.clone())

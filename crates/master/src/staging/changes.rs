@@ -206,12 +206,14 @@ impl Difference {
                 .map(|log| log.tree_or_empty(number))
                 .unwrap_or_default()
         };
-        let (trees, contents) = ([load(from), load(to)], master.contents());
+        let trees = [load(from), load(to)];
+        let contents = master.contents();
         let [old, new] = trees.each_ref().map(|tree| Side::of(tree, &contents));
         let variables = old.outline.changed_variables(&new.outline).into_iter();
         let mut shared = Vec::from_iter(variables.map(|name| format!("the variable {name}")));
-        let (mut by_class, mut public_classes, mut copiers) =
-            (HashMap::<_, ClassChanges>::new(), BTreeSet::new(), HashSet::new());
+        let mut by_class = HashMap::<_, ClassChanges>::new();
+        let mut public_classes = BTreeSet::new();
+        let mut copiers = HashSet::new();
         let watched = new.paths(|rule| Vec::from_iter(rule.attrs.all("watch").map(|watch| &watch.value)));
         let copied = new.paths(|rule| {
             let is_plain_copy = rule.section == Section::Copy && rule.attrs.get("classdirs").is_none();
@@ -377,11 +379,10 @@ impl<'a> Changes<'a> {
 
     /// The kind of a host. It has the changes that the host would get in the place of `model`, which is usually the host itself.
     pub fn kind_of(&mut self, host: &str, model: &str) -> usize {
-        let (from, to) = (
-            self.plan.revision_before(model).number,
-            self.plan.revision_of(model).number,
-        );
-        let (targets, name) = (&self.plan.wanted, dsau_base::text::normalized_host_name(host));
+        let from = self.plan.revision_before(model).number;
+        let to = self.plan.revision_of(model).number;
+        let targets = &self.plan.wanted;
+        let name = dsau_base::text::normalized_host_name(host);
         let compare = || Difference::of(self.master, targets, from, to);
         let difference = self.differences.entry((from, to)).or_insert_with(compare);
         let host = targets.registry.known_host(&name);
@@ -432,7 +433,8 @@ impl<'a> Changes<'a> {
 
     /// The listed hosts that had the revision of `model` before the plan.
     pub fn holders(&self, model: &str) -> impl Iterator<Item = &'a str> + use<'a> {
-        let (before, wanted) = (&self.plan.before, self.plan.wanted.target_of(model).origin());
+        let before = &self.plan.before;
+        let wanted = self.plan.wanted.target_of(model).origin();
         before
             .registry
             .identities

@@ -24,7 +24,8 @@ fn is_other_branch(pushes: &[Push], revision: u64, earlier: u64) -> bool {
 impl Targets {
     /// For the overview: the hosts that have left a group, each with the group and the revision that says so.
     pub fn unfinished_departures(&self, master: &Master) -> BTreeMap<String, (String, u64)> {
-        let (by_revision, mut found) = (self.hosts_by_revision(), BTreeMap::new());
+        let by_revision = self.hosts_by_revision();
+        let mut found = BTreeMap::new();
         let pushes = LazyCell::new(|| master.push_log().and_then(|log| log.pushes()).unwrap_or_default());
         for ((origin, revision), members) in by_revision.iter().skip(1) {
             let tree = master.push_log().map(|log| log.tree_or_empty(*revision));
@@ -129,10 +130,8 @@ impl Targets {
             }
             let old = old.outline("cfagent.conf", &contents);
             for name in others {
-                let (had, has) = (
-                    groups_of(&old, &self.registry, self.registry.known_host(name)),
-                    groups_now(name),
-                );
+                let had = groups_of(&old, &self.registry, self.registry.known_host(name));
+                let has = groups_now(name);
                 for group in had
                     .into_iter()
                     .filter(|group| !has.contains(group) && served.contains(group))

@@ -52,7 +52,8 @@ impl FrozenTree {
             return Err(StagingError::Withdrawn);
         }
         let outline = state.outline("cfagent.conf", &Contents::of(&pushes));
-        let (mut entries, secrets) = (entries(&state).map_err(unreadable)?, Decrypted::of(master, &state));
+        let mut entries = entries(&state).map_err(unreadable)?;
+        let secrets = Decrypted::of(master, &state);
         let rules = outline.site_rules();
         if rules.owners_by_name {
             persons::anonymize(&mut entries, &PersonalIds::read(master.paths()));

@@ -69,11 +69,9 @@ impl Master {
         let (Some(targets), name) = (Targets::read(self)?, normalized_host_name(name)) else {
             return Ok(Vec::new());
         };
-        let (log, target, host) = (
-            self.push_log()?,
-            targets.target_of(&name),
-            targets.registry.known_host(&name),
-        );
+        let log = self.push_log()?;
+        let target = targets.target_of(&name);
+        let host = targets.registry.known_host(&name);
         let earlier = target.earlier.iter().map(|(revision, _)| *revision);
         let stacked = target.stack.iter().map(|entry| entry.revision);
         let mut secrets = BTreeSet::new();
@@ -101,7 +99,8 @@ impl Master {
             return Vec::new();
         };
         let sentence = |(listed, own): (&str, &str)| {
-            let (listed, own) = (normalized_host_name(listed), dsau_base::log::clean(own));
+            let listed = normalized_host_name(listed);
+            let own = dsau_base::log::clean(own);
             let outline = Some(outlines.of(self, targets.target_of(&listed).revision))
                 .filter(|outline| !outline.site_rules().names_from_master)?;
             let host = targets.registry.known_host(&listed);

@@ -101,7 +101,8 @@ impl Source for LocalRevision {
         for entry in wanted {
             match self.view.open(inside.as_bstr(), entry.path.as_bstr()) {
                 Ok((file, stored)) => {
-                    let (hasher, entry_digest) = (blake3::Hasher::new(), stored.digest);
+                    let hasher = blake3::Hasher::new();
+                    let entry_digest = stored.digest;
                     deliver(entry, Ok(&mut Verified(file, hasher, stored.size, entry_digest)))?;
                 }
                 Err(error) => deliver(entry, Err(source_error(root, error)))?,

@@ -107,7 +107,8 @@ impl Staging<'_> {
 
     /// The new hosts by the hosts whose revision they follow. The groups are those of the newest revision that puts a host in one.
     fn by_peers(&self, new: &[String]) -> Result<BTreeMap<Vec<String>, Vec<String>>, StagingError> {
-        let (targets, masters) = (&self.targets, self.targets.registry.masters());
+        let targets = &self.targets;
+        let masters = self.targets.registry.masters();
         let is_new = BTreeSet::from_iter(new.iter().map(String::as_str));
         let known = targets.registry.identities.keys().map(String::as_str);
         let known = known.filter(|name| !is_new.contains(name) && !targets.is_waiting(name));

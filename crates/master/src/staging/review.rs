@@ -167,7 +167,8 @@ fn mass_deletion(old: &TreeState, new: &TreeState, gone: &BTreeSet<BString>) -> 
     if gone.is_empty() {
         return None;
     }
-    let (before, after) = (golden_files(old), golden_files(new));
+    let before = golden_files(old);
+    let after = golden_files(new);
     // A file that has moved is not lost.
     let kept: BTreeSet<&str> = after.values().copied().collect();
     let digests = gone.iter().filter_map(|path| before.get(path));
@@ -207,7 +208,8 @@ impl Review {
     fn of_change(old: &TreeState, new: &TreeState, targets: &Targets, known: &PrivateFiles) -> Review {
         let mut review = Review::of_modes(old, new, known);
         // The files that have a new content, and the paths that are no longer files.
-        let (mut written, mut gone) = (Vec::new(), BTreeSet::new());
+        let mut written = Vec::new();
+        let mut gone = BTreeSet::new();
         for (path, _) in old
             .changes(new)
             .into_iter()
@@ -249,7 +251,8 @@ impl Review {
                     .filter(|_| digest_at(old, path).is_none())
             };
             if let Some(from) = by_digest.get(digest).or_else(moved) {
-                let (from, to) = ((*from).clone(), path.clone());
+                let from = (*from).clone();
+                let to = path.clone();
                 review.warnings.push(if by_digest.contains_key(digest) {
                     Warning::Published { from, to }
                 } else {
@@ -293,10 +296,8 @@ impl Staging<'_> {
                     .hosts()
                     .iter()
                     .filter(|(host, access)| access.is_entrusted(class, *host));
-                let (path, hosts) = (
-                    format!("{path}{SECRET_SUFFIX}").into(),
-                    hosts.map(|(host, _)| host.name.into()).collect(),
-                );
+                let path = format!("{path}{SECRET_SUFFIX}").into();
+                let hosts = hosts.map(|(host, _)| host.name.into()).collect();
                 return Err(StagingError::Secret { path, cause, hosts });
             }
         }
@@ -331,11 +332,13 @@ impl Staging<'_> {
             revisions.insert(targets.revision_of("").number);
         }
         let log = self.master.push_log()?;
-        let (mut review, known) = (Review::default(), PrivateFiles::read(self.master)?);
+        let mut review = Review::default();
+        let known = PrivateFiles::read(self.master)?;
         let contents = self.master.contents();
         let mut inputs = Inputs::frozen(frozen, &contents);
         let outline = inputs.outline("cfagent.conf");
-        let (mut seen, persons) = (BTreeSet::new(), PersonalIds::read(self.master.paths()));
+        let mut seen = BTreeSet::new();
+        let persons = PersonalIds::read(self.master.paths());
         let groups = outline.groups();
         let new = losses::Side::new(frozen, Site::new(&outline, &groups, &targets.registry));
         let rules = outline.site_rules();

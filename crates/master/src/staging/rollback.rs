@@ -72,7 +72,8 @@ impl Staging<'_> {
 
     /// A tree with the wizard's settings of the revision `current`, and whether that has changed it.
     fn with_settings(&self, revision: u64, current: u64) -> Result<(TreeState, bool), RollbackError> {
-        let (old, current) = (self.tree_of(revision)?, self.tree_of(current)?);
+        let old = self.tree_of(revision)?;
+        let current = self.tree_of(current)?;
         let mut tree = old.clone();
         let kept = self
             .master
@@ -118,7 +119,8 @@ impl Staging<'_> {
             None => newest_of(&mut self.targets.registry.identities.keys().map(String::as_str))
                 .or_else(|| newest_of(&mut [""].into_iter())),
         };
-        let (withdrawn, mut plan) = (unfinished.or(newest).ok_or(RollbackError::NoEarlier)?, self.plan());
+        let withdrawn = unfinished.or(newest).ok_or(RollbackError::NoEarlier)?;
+        let mut plan = self.plan();
         plan.note_rolled_back([withdrawn]);
         let wanted = &mut plan.wanted;
         if hosts.is_none() {
@@ -187,7 +189,9 @@ impl Staging<'_> {
             is_checkout: pushes.iter().any(|push| push.number == to && !push.from.is_empty()),
             ..Entry::new(next, revision)
         };
-        let (mut plan, mut withdrawn, mut is_new) = (self.plan(), Vec::new(), false);
+        let mut plan = self.plan();
+        let mut withdrawn = Vec::new();
+        let mut is_new = false;
         let mut is_beyond_stack = false;
         let is_wanted =
             |old: &Entry| old.push == to || old.origin == revision || self.targets.ids.get(&old.revision) == Some(&id);
@@ -229,8 +233,10 @@ impl Staging<'_> {
 
     /// Checks that the revisions which hosts return to are still kept, and gives them the current settings of the wizard.
     fn update_settings(&self, plan: &mut Plan, is_dry: bool) -> Result<(), RollbackError> {
-        let (before, mut amended) = (&plan.before, BTreeMap::new());
-        let (wanted, mut ids) = (&mut plan.wanted, BTreeMap::new());
+        let before = &plan.before;
+        let mut amended = BTreeMap::new();
+        let wanted = &mut plan.wanted;
+        let mut ids = BTreeMap::new();
         let own = wanted
             .hosts
             .iter_mut()

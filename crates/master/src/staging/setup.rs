@@ -141,7 +141,8 @@ pub fn amend(master: &Master, what: &str, paths: &[&str], edit: &mut Edit<'_>) -
 fn edited(master: &Master, number: u64, paths: &[&str], edit: &mut Edit<'_>) -> std::io::Result<Option<TreeState>> {
     let log = master.push_log()?;
     let mut tree = log.tree(number)?.ok_or_else(|| lost("the tree", number))?;
-    let (batch, mut changed) = (log.contents.batch(0)?, false);
+    let batch = log.contents.batch(0)?;
+    let mut changed = false;
     for path in paths {
         let object = tree.objects.get_mut(&key_of(path.as_bytes()));
         let Some(object) = object.filter(|object| object.kind == ObjectKind::File) else {

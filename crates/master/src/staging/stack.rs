@@ -241,7 +241,8 @@ mod tests {
 
     #[test]
     fn expired_trial_is_withdrawn() {
-        let (mut target, entries) = (Target::default(), [Entry::new(1, 1), Entry::new(2, 2)]);
+        let mut target = Target::default();
+        let entries = [Entry::new(1, 1), Entry::new(2, 2)];
         entries.into_iter().for_each(|entry| target.push(entry));
         let tried = target.stack[1].generation;
         target.trial = Some(60);
@@ -251,7 +252,8 @@ mod tests {
 
     #[test]
     fn generations_rise_although_the_clock_goes_back() {
-        let (mut target, mut entries) = (Target::default(), [Entry::new(1, 1), Entry::new(2, 2)]);
+        let mut target = Target::default();
+        let mut entries = [Entry::new(1, 1), Entry::new(2, 2)];
         entries[0].generation += 1_000_000_000;
         entries.into_iter().for_each(|entry| target.push(entry));
         assert!(target.stack[0].generation < target.stack[1].generation);

@@ -84,7 +84,8 @@ fn has_change([old, new, now]: [Option<&TreeObject>; 3], contents: &Contents) ->
 impl Stopped {
     /// `None` if the tree has nothing of it, or the revisions are no longer kept.
     fn found_in(&self, tree: &TreeState, log: &PushLog) -> Option<StoppedChange> {
-        let (base, stopped) = (log.tree(self.base).ok()??, log.tree(self.revision).ok()??);
+        let base = log.tree(self.base).ok()??;
+        let stopped = log.tree(self.revision).ok()??;
         let mut paths: Vec<BString> = base.changes(&stopped).into_iter().map(|(path, _)| path).collect();
         paths.retain(|path| MASTER_ONLY.iter().chain([&MEMBERS]).all(|own| path != own));
         let is_directory = |path: &BString| {

@@ -19,7 +19,8 @@ pub(super) struct Unpacked(BTreeMap<BString, Result<bool, String>>);
 
 impl Unpacked {
     pub fn apply(master: &Master, tree: &TreeState, outline: &Outline, entries: &mut Manifest) -> io::Result<Unpacked> {
-        let (store, mut unpacked) = (DownloadStore::of(master), Unpacked::default());
+        let store = DownloadStore::of(master);
+        let mut unpacked = Unpacked::default();
         // What is there first wins, so a download within another one comes first.
         for (path, pinned) in downloads::of_tree(master, tree, outline).into_iter().rev() {
             let name = [&path, DOWNLOAD_SUFFIX.as_bytes()].concat();
@@ -74,7 +75,8 @@ fn add(entries: &mut Manifest, file: &Entry, members: &Index, is_program: bool) 
         let mut above = path.find_iter("/").filter_map(|end| of_site.get(path[..end].as_bstr()));
         above.any(|entry| entry.kind != Kind::Dir || entry.download_depth().is_some())
     };
-    let (uid, gid) = (nix::unistd::geteuid().as_raw(), nix::unistd::getegid().as_raw());
+    let uid = nix::unistd::geteuid().as_raw();
+    let gid = nix::unistd::getegid().as_raw();
     let mut added = Vec::with_capacity(members.len());
     for (key, member) in members {
         let mut entry = Entry {

@@ -205,7 +205,8 @@ impl<'a> Staging<'a> {
     pub fn try_out(&mut self, plan: &Plan, hosts: &[&str], confirm_timeout: Duration) -> Result<(), StagingError> {
         self.targets.ids.extend(plan.wanted.ids.clone());
         for host in hosts {
-            let (target, wanted) = (self.targets.target_mut(host), plan.wanted.target_of(host));
+            let target = self.targets.target_mut(host);
+            let wanted = plan.wanted.target_of(host);
             let is_first = target.is_waiting() && !wanted.is_waiting();
             let is_new = is_first || wanted.stack.iter().rev().nth(1) == target.stack.last();
             target.adopt(wanted);

@@ -21,7 +21,8 @@ pub(super) struct ValueIndex {
 
 impl ValueIndex {
     pub fn of(tree: &FrozenTree, site: &Site<'_>) -> ValueIndex {
-        let (mut index, identity) = (ValueIndex::default(), identity_path());
+        let mut index = ValueIndex::default();
+        let identity = identity_path();
         let paths = tree.subtree(VALUES.into()).map(|number| tree.entries.at(number).path);
         for path in paths.filter(|path| path.find_iter("/").count() == 1) {
             match class_of(path).filter(|class| path != identity && site.is_for_owners(class)) {

@@ -65,10 +65,8 @@ pub struct RevisionView {
 impl RevisionView {
     pub(super) fn new(assignment: Assignment, tree: Arc<FrozenTree>, earlier: Vec<(Arc<FrozenTree>, i64)>) -> Self {
         let targets = &assignment.snapshot.targets;
-        let (site, host) = (
-            Site::new(&tree.outline, &tree.groups, &targets.registry),
-            targets.registry.known_host(&assignment.host),
-        );
+        let site = Site::new(&tree.outline, &tree.groups, &targets.registry);
+        let host = targets.registry.known_host(&assignment.host);
         let rules = tree.outline.site_rules();
         let place = if rules.names_from_master && !host.name.is_empty() {
             tree.get(identity_path().as_bstr())
@@ -78,7 +76,8 @@ impl RevisionView {
         let access = site.access(host);
         let identity = place.map(|place| {
             let text = site.identity(host, &access).to_string();
-            let (size, digest) = (text.len() as u64, Some(dsau_base::digest::blake3(text.as_bytes())));
+            let size = text.len() as u64;
+            let digest = Some(dsau_base::digest::blake3(text.as_bytes()));
             (
                 Entry {
                     size,

@@ -150,10 +150,12 @@ impl Context {
     /// Iterates over the source and destination of a copy. A list that both name advances in step; so do lists of equal
     /// length. Other lists in the destination multiply.
     pub fn iterate_tied(&self, a: &BStr, b: &BStr) -> Vec<(BString, BString)> {
-        let (left, right) = (self.fragments(a), self.fragments(b));
+        let left = self.fragments(a);
+        let right = self.fragments(b);
         let lists = |fragments: &[Fragment]| fragments.iter().filter(|f| f.choices.len() > 1).count();
         if lists(&left) == 0 || lists(&right) == 0 {
-            let (left, right) = (product(&left, MAX_PRODUCTS), product(&right, MAX_PRODUCTS));
+            let left = product(&left, MAX_PRODUCTS);
+            let right = product(&right, MAX_PRODUCTS);
             let pairs = left
                 .iter()
                 .flat_map(|a| right.iter().map(move |b| (a.clone(), b.clone())));
@@ -213,7 +215,9 @@ impl Context {
             return command.into();
         }
         let arguments = command.find_byteset(b" \t\n").unwrap_or(command.len());
-        let (mut escaped, mut has_url, mut at) = (BString::default(), false, 0);
+        let mut escaped = BString::default();
+        let mut has_url = false;
+        let mut at = 0;
         while at < command.len() {
             let rest = &command.as_bytes()[at..];
             let len = match rest {

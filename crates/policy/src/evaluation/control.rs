@@ -130,7 +130,8 @@ impl Evaluation<'_> {
                     self.program.context.may_set(suffixes);
                 }
                 let class = class.clone();
-                let (text, pos) = (word.clone(), pos.clone());
+                let text = word.clone();
+                let pos = pos.clone();
                 self.program.sequence.push(SequenceEntry::new(class, text, pos));
             }
             self.program.context.push_list(own, class, word, &pos);

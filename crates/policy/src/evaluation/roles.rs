@@ -37,7 +37,9 @@ impl RoleFiles {
     }
 
     fn error(&self, message: String) -> PolicyError {
-        let (file, line, col) = (self.dir.to_string_lossy().as_ref().into(), 1, 1);
+        let file = self.dir.to_string_lossy().as_ref().into();
+        let line = 1;
+        let col = 1;
         PolicyError::new(&Pos { file, line, col }, message)
     }
 

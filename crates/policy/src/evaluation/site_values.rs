@@ -55,21 +55,25 @@ fn read_layers(
     world: &mut dyn World,
 ) -> Result<Layers, Vec<PolicyError>> {
     let unreadable = |path: &Path, cause: io::Error| {
-        let (file, line, col) = (path.to_string_lossy().as_ref().into(), 1, 1);
+        let file = path.to_string_lossy().as_ref().into();
+        let line = 1;
+        let col = 1;
         PolicyError::new(
             &Pos { file, line, col },
             format!("cannot read values: {}", error_text(&cause)),
         )
     };
     let names = world.files_below(dir).map_err(|cause| vec![unreadable(dir, cause)])?;
-    let (mut layers, mut errors) = (Vec::new(), Vec::new());
+    let mut layers = Vec::new();
+    let mut errors = Vec::new();
     for name in &names {
         let Some(file) = ValueFile::of(name) else { continue };
         let Some(rank) = Rank::of(file.class().into(), |class| context.has(class), &world.host_facts()) else {
             continue;
         };
         let path = dir.join(name.to_path_lossy());
-        let (shown, bytes) = (path.to_string_lossy(), path.as_os_str().as_encoded_bytes().as_bstr());
+        let shown = path.to_string_lossy();
+        let bytes = path.as_os_str().as_encoded_bytes().as_bstr();
         let layer = match &file {
             ValueFile::Secret {
                 name,

@@ -97,7 +97,8 @@ impl<'a> Evaluation<'a> {
 
     /// On a strict site, a function runs no command that has an unknown name.
     fn refuses_command(&mut self, assignment: &Assignment) -> bool {
-        let (context, mut found) = (&self.program.context, Vec::new());
+        let context = &self.program.context;
+        let mut found = Vec::new();
         if context.site_rules().refuses_unknown_names && context.holds(&assignment.class) {
             uses::assignment_texts(assignment, &mut |used| {
                 if used.reader == uses::Reader::Shell {

@@ -97,10 +97,8 @@ pub fn class_dirs(program: &Program) -> Vec<(&crate::Rule, BString, BString)> {
         .filter(|rule| rule.attrs.get("classdirs").is_some() && program.context.holds(&rule.class))
         .filter_map(|rule| {
             let dest = &rule.attrs.get("destination")?.value;
-            let (from, to) = (
-                program.context.expand(rule.promiser.as_ref()),
-                program.context.expand(dest.as_ref()),
-            );
+            let from = program.context.expand(rule.promiser.as_ref());
+            let to = program.context.expand(dest.as_ref());
             Some((rule, from, to))
         })
         .collect()

@@ -94,7 +94,8 @@ fn last_words(mentions: &mut [Mention]) -> Vec<String> {
             }
         }
         if let [.., before, last] = live.as_slice() {
-            let (before, last) = (&mentions[*before], &mentions[*last]);
+            let before = &mentions[*before];
+            let last = &mentions[*last];
             facts.push(format!(
                 "{aspect}: {} at {} takes precedence over {} at {}",
                 last.section, last.pos, before.section, before.pos

@@ -17,7 +17,8 @@ pub(super) enum Reach {
 
 /// Matches a path name by name: no wildcard matches `/`.
 pub(super) fn matches(pattern: &[u8], path: &[u8]) -> bool {
-    let (patterns, names) = (pattern.split_str("/"), path.split_str("/"));
+    let patterns = pattern.split_str("/");
+    let names = path.split_str("/");
     pattern.find_iter("/").count() == path.find_iter("/").count()
         && patterns
             .zip(names)

@@ -33,7 +33,8 @@ mod tests {
 
     #[test]
     fn local_time_uses_the_system_zone() {
-        let (ours, theirs) = (now(), Zoned::now());
+        let ours = now();
+        let theirs = Zoned::now();
         assert_eq!(ours.offset(), theirs.offset());
         assert_eq!(ours.strftime("%Z").to_string(), theirs.strftime("%Z").to_string());
         assert!(ours.duration_until(&theirs).as_secs() < 10);

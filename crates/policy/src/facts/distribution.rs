@@ -39,10 +39,8 @@ fn from_os_release(get: impl Fn(&str) -> Option<String>) -> Vec<String> {
         out.extend(get("VERSION_CODENAME").map(|codename| canonify(format!("{name}_{codename}")).to_string()));
     }
 
-    let (like, platform) = (
-        get("ID_LIKE").unwrap_or_default(),
-        get("PLATFORM_ID").unwrap_or_default(),
-    );
+    let like = get("ID_LIKE").unwrap_or_default();
+    let platform = get("PLATFORM_ID").unwrap_or_default();
     let mut relatives: Vec<&str> = like.split_whitespace().flat_map(names).collect();
     let is_redhat = names(&id).contains(&"redhat") || relatives.contains(&"redhat");
     let platform_major = platform.strip_prefix("platform:el");

@@ -131,7 +131,8 @@ impl HostFacts {
     /// The hard classes without those of time: cfagent.conf(5), "Hard classes".
     pub fn classes(&self) -> Vec<String> {
         let hard = self.hard_class();
-        let (machine, release) = (canonify(&self.machine), canonify(&self.release));
+        let machine = canonify(&self.machine);
+        let release = canonify(&self.release);
         let mut out = vec!["any".into(), hard.clone(), format!("compiled_on_{hard}_gnu")];
         out.extend(
             [
@@ -258,7 +259,8 @@ fn has_domain(name: &str) -> bool {
 /// The full name that the wizard or an earlier run has recorded, unless the host has been renamed since.
 fn known_name(paths: &Paths, name: &str) -> Option<String> {
     let text = std::fs::read_to_string(paths.host_name()).ok()?;
-    let (short, known) = (HostName::new(name).short(), text.trim());
+    let short = HostName::new(name).short();
+    let known = text.trim();
     let domain = HostName::new(known).domain()?;
     HostName::new(known)
         .short()

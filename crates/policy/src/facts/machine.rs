@@ -114,7 +114,8 @@ impl Machine {
         if before == self.host {
             return;
         }
-        let (old, new) = (before.classes(), self.host.classes());
+        let old = before.classes();
+        let new = self.host.classes();
         old.iter()
             .filter(|class| !new.contains(class))
             .for_each(|class| context.undefine(class));
@@ -341,7 +342,8 @@ fn collect(argv: Argv, env: Vec<(OsString, OsString)>) -> io::Result<CommandOutp
         line_limit: OUTPUT_LIMIT + 1,
         ..Command::new(argv)
     };
-    let (mut text, mut cut) = (BString::default(), false);
+    let mut text = BString::default();
+    let mut cut = false;
     let outcome = process::run(&command, &mut |line| {
         let room = OUTPUT_LIMIT.saturating_sub(text.len());
         cut |= line.len() > room;

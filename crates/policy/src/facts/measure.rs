@@ -48,7 +48,8 @@ const MIN_SAMPLES: u32 = 10;
 /// The current values of [`MEASURES`], in their order; 0 for one that cannot be read.
 pub fn measure() -> [f64; MEASURES.len()] {
     let mut users = HashSet::new();
-    let (mut of_root, mut of_others) = (0_u32, 0_u32);
+    let mut of_root = 0_u32;
+    let mut of_others = 0_u32;
     for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
         let is_process = entry.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit);
         // Processes may end meanwhile.

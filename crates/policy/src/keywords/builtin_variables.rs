@@ -194,7 +194,8 @@ pub(crate) fn is_list(own: &str) -> bool {
 }
 
 static ASCII: [u8; 128] = {
-    let (mut all, mut code) = ([0; 128], 0);
+    let mut all = [0; 128];
+    let mut code = 0;
     while code < all.len() {
         all[code] = code as u8;
         code += 1;

@@ -52,7 +52,8 @@ fn compare(lint: &mut Lint<'_>, name: &BString, first: &AccountRule<'_>, second:
         let purges = purges_keys_of(first, second) || purges_keys_of(second, first);
         purges.then(|| "purgekeys= of one removes the keys of the other".into())
     });
-    let (a, b) = (&first.rule.class, &second.rule.class);
+    let a = &first.rule.class;
+    let b = &second.rule.class;
     let Some(why) = why.filter(|_| satisfy::together(a, b)) else {
         return;
     };

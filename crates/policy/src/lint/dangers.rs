@@ -108,7 +108,8 @@ fn writable(lint: &mut Lint<'_>, rule: &Rule) {
 
 /// Whether a mode is world-writable without the sticky bit.
 fn open_to_all(mode: &BString) -> bool {
-    let (mut open, mut sticky) = (false, false);
+    let mut open = false;
+    let mut sticky = false;
     for part in mode.split(|byte| *byte == b',') {
         let (digits, takes) = match part.first() {
             Some(b'-') => (&part[1..], true),

@@ -62,7 +62,8 @@ fn severity(a: &ClassExpr, b: &ClassExpr) -> Severity {
 }
 
 fn compare(lint: &mut Lint<'_>, object: &BString, first: &DesiredState<'_>, second: &DesiredState<'_>) {
-    let (a, b) = (first.rule, second.rule);
+    let a = first.rule;
+    let b = second.rule;
     let severity = severity(&a.class, &b.class);
     let both = if a.class == b.class {
         String::new()
@@ -126,7 +127,8 @@ fn compare(lint: &mut Lint<'_>, object: &BString, first: &DesiredState<'_>, seco
 
 /// A copy and an edit of one file, or one rule that creates and another that removes it.
 fn meets(lint: &mut Lint<'_>, object: &BString, one: &DesiredState<'_>, other: &DesiredState<'_>, severity: Severity) {
-    let (a, b) = (one.rule, other.rule);
+    let a = one.rule;
+    let b = other.rule;
     if b.section == Section::EditFiles && one.copied.is_some() && compares_content(a) {
         let message = format!(
             "{object} is edited here, but the copy rule at {} compares its content",

@@ -16,7 +16,8 @@ pub(super) fn check(lint: &mut Lint<'_>) {
     }
     let is_name =
         |name: &str| lint.site.has_value(name) || lint.site.sets_variable(name) || ["host", "fqhost"].contains(&name);
-    let (mut found, mut special) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut special = Vec::new();
     uses::texts(lint.program, &mut |used| {
         special.extend(special_variable(&used, &is_name));
         for (_, name) in template_tags(used.text).filter(|(_, name)| {
@@ -25,7 +26,8 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             found.push((used.pos, format!("{{{{{name}}}}}"), name));
         }
         for at in used.text.find_iter("$").filter(|_| used.reader != Reader::Other) {
-            let (name, before) = (leading_name(&used.text[at + 1..], b"_"), &used.text[..at]);
+            let name = leading_name(&used.text[at + 1..], b"_");
+            let before = &used.text[..at];
             let is_quoted = before.find_iter("'").count() % 2 == 1 || before.ends_with(b"\\");
             if is_name(name) && !is_quoted && !shell_sets(used.text, name) {
                 found.push((used.pos, format!("${name}"), name));
@@ -46,7 +48,8 @@ pub(super) fn check(lint: &mut Lint<'_>) {
 /// Special variables ignore case, so the agent replaces the `${VERSION}` of a shell.
 fn special_variable(used: &Used<'_>, is_name: &dyn Fn(&str) -> bool) -> Option<Finding> {
     let written = uses::references(used.text).into_iter().find_map(|reference| {
-        let (name, own) = (reference.name, builtin_variables::own(reference.name)?);
+        let name = reference.name;
+        let own = builtin_variables::own(reference.name)?;
         let is_foreign = used.reader != Reader::Agent && reference.written.starts_with(b"${") && name != own;
         (is_foreign && builtin_variables::FACTS.contains(&own) && !is_name(&name.to_str_lossy()))
             .then_some(reference.written)

@@ -36,7 +36,8 @@ pub struct PathRule {
 
 /// A text with `*` in the place of each reference.
 fn pattern_of(text: &BStr) -> BString {
-    let (mut pattern, mut rest) = (BString::default(), text.as_bytes());
+    let mut pattern = BString::default();
+    let mut rest = text.as_bytes();
     while let Some(&byte) = rest.first() {
         let reference = Cursor::reference_len(rest);
         if reference > 0 {
@@ -112,7 +113,8 @@ impl Outline {
             may_be_within(pattern, path) || is_recursive && matches(&[pattern, &b"/*"[..]].concat(), path)
         };
         let of_rule = |(rule, guards): &(Rule, Vec<Guard>)| {
-            let (promiser, has) = (rule.promiser.as_bstr(), |name| rule.attrs.get(name).is_some());
+            let promiser = rule.promiser.as_bstr();
+            let has = |name| rule.attrs.get(name).is_some();
             let is_recursive = has("recurse")
                 || has("classdirs")
                 || rule.section == Section::Tidy
@@ -167,7 +169,8 @@ impl Outline {
             let name = name.rsplit_str(".").next().unwrap_or_default().to_str_lossy();
             by_name.entry(name.into()).or_default().push((assignment, guards));
         }
-        let (mut pending, mut found) = (Vec::from_iter(names.iter().cloned()), Vec::new());
+        let mut pending = Vec::from_iter(names.iter().cloned());
+        let mut found = Vec::new();
         while let Some(name) = pending.pop() {
             for (assignment, guards) in by_name.remove(&name).unwrap_or_default() {
                 let statement = Statement::of_assignment(assignment, guards);

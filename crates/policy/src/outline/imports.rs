@@ -76,7 +76,8 @@ pub fn relative_import(name: &BStr) -> &BStr {
 
 /// Whether some values of its variables turn the name of an import into that of a file in `inputs`.
 pub(super) fn matches_import(name: &BStr, file: &BStr) -> bool {
-    let (mut pattern, mut rest) = (Vec::new(), name.as_bytes());
+    let mut pattern = Vec::new();
+    let mut rest = name.as_bytes();
     while let Some(&byte) = rest.first() {
         let reference = Cursor::reference_len(rest);
         pattern.push(if reference > 0 { b'*' } else { byte });
@@ -89,7 +90,8 @@ pub(super) fn matches_import(name: &BStr, file: &BStr) -> bool {
 impl Outline {
     /// Reads `entry` and its imports. Statements with errors are left out; see also [`Outline::unread_imports`].
     pub fn read(entry: &str, files: &mut dyn PolicyFiles) -> Outline {
-        let (mut outline, mut cache) = (Outline::default(), ClassCache::new());
+        let mut outline = Outline::default();
+        let mut cache = ClassCache::new();
         let mut queue = VecDeque::from([Import {
             name: entry.into(),
             place: entry.into(),
@@ -161,7 +163,8 @@ impl Outline {
                             common.insert(name.clone());
                         }
                         if !importers.contains(&name) {
-                            let (place, importers) = (format!("{}:{}", import.name, pos.line), importers.clone());
+                            let place = format!("{}:{}", import.name, pos.line);
+                            let importers = importers.clone();
                             queue.push_back(Import {
                                 name,
                                 place,
@@ -202,7 +205,8 @@ impl Outline {
     }
 
     fn add_unread(&mut self, import: &Import) {
-        let (name, place) = (import.name.clone(), import.place.clone());
+        let name = import.name.clone();
+        let place = import.place.clone();
         self.unread.push(UnreadImport { name, place });
     }
 }

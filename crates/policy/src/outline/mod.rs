@@ -331,7 +331,8 @@ mod tests {
 
     #[test]
     fn membership_follows_names_and_addresses() {
-        let (outline, address) = (outline(), ["10.0.0.1".parse().unwrap()]);
+        let outline = outline();
+        let address = ["10.0.0.1".parse().unwrap()];
         let hosts = [
             ("web1.a.b", &address[..]),
             ("web2.a.b", &[]),

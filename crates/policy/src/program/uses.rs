@@ -45,7 +45,8 @@ pub(crate) fn texts<'a>(program: &'a Program, look: &mut dyn FnMut(Used<'a>)) {
 
 pub(crate) fn assignment_texts<'a>(assignment: &'a Assignment, look: &mut dyn FnMut(Used<'a>)) {
     let mut say = |text: &'a BString, pos: &'a Pos, is_command: bool| {
-        let (text, reader) = (text.as_bstr(), if is_command { Reader::Shell } else { Reader::Agent });
+        let text = text.as_bstr();
+        let reader = if is_command { Reader::Shell } else { Reader::Agent };
         look(Used { text, pos, reader });
     };
     for value in &assignment.values {

@@ -47,7 +47,8 @@ pub(super) fn quote(value: &str, syntax: Syntax, before: &[u8], after: &[u8]) ->
 }
 
 fn path(value: &str, before: &[u8], after: &[u8]) -> Result<(), &'static str> {
-    let (start, end) = (before.rsplit_str("/").next(), after.split_str("/").next());
+    let start = before.rsplit_str("/").next();
+    let end = after.split_str("/").next();
     // The components to which the value contributes.
     let names = [start.unwrap_or_default(), value.as_bytes(), end.unwrap_or_default()].concat();
     if names.split_str("/").any(|name| name == b"." || name == b"..") {
@@ -88,7 +89,10 @@ fn expects_code(words: &[impl AsRef<[u8]>]) -> bool {
 /// The quote that is open at the end of a command line, and the index at which its last word begins.
 fn open_quote(line: &[u8]) -> Result<(Option<char>, usize), &'static str> {
     const UNSAFE: &str = "at this place of a command: it would have to be quoted within a substitution";
-    let (mut open, mut at, mut substitutions, mut in_backquotes) = (None, 0, 0, false);
+    let mut open = None;
+    let mut at = 0;
+    let mut substitutions = 0;
+    let mut in_backquotes = false;
     let mut word = 0;
     while at < line.len() {
         match (open, &line[at..]) {

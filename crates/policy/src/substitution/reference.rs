@@ -49,7 +49,10 @@ struct Segment<'t> {
 }
 
 fn segments(name: &[u8]) -> Vec<Segment<'_>> {
-    let (mut all, mut start, mut at, mut is_index) = (Vec::new(), 0, 0, false);
+    let mut all = Vec::new();
+    let mut start = 0;
+    let mut at = 0;
+    let mut is_index = false;
     while at <= name.len() {
         let byte = name.get(at);
         if byte.is_none() || byte == Some(&b']') || !is_index && matches!(byte, Some(b'.' | b'[')) {
@@ -88,7 +91,9 @@ pub(crate) fn steps(reference: &[u8]) -> Vec<Step> {
 
 /// A text as its literal parts and its references, which are marked.
 pub(crate) fn pieces(text: &[u8]) -> Vec<(&[u8], bool)> {
-    let (mut all, mut start, mut at) = (Vec::new(), 0, 0);
+    let mut all = Vec::new();
+    let mut start = 0;
+    let mut at = 0;
     while let Some(dollar) = text[at..].find_byte(b'$').map(|found| at + found) {
         let length = Cursor::reference_len(&text[dollar..]);
         at = dollar + length.max(1);

@@ -119,7 +119,8 @@ pub(super) fn names_value(text: &[u8], context: &Context, depth: usize) -> bool 
 
 /// Replaces the variables that refer to values by their texts, and the values in the names of variables.
 pub(super) fn inline_variables<'v>(text: &[u8], resolver: &Resolver<'v, '_>) -> Result<BString, Stop<'v>> {
-    let (context, mut text) = (resolver.context, BString::from(text));
+    let context = resolver.context;
+    let mut text = BString::from(text);
     for _ in 0..MAX_DEPTH {
         let mut out = BString::default();
         for (piece, is_reference) in pieces(&text) {

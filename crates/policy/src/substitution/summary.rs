@@ -113,7 +113,8 @@ mod tests {
         let text =
             format!("t = {{ v = {value}, list = [{value}], rows = [{{ f = {value} }}], long = [{long}], map.a = 1 }}");
         let layer = Layer::parse("", text.as_bytes()).unwrap();
-        let (node, mut data) = (&layer.table["t"], Data::default());
+        let node = &layer.table["t"];
+        let mut data = Data::default();
         data.set("t", node.to_json(&|_| String::new(), decimal));
         (
             ValueDigests::default().of("t", node, template.examined(), Likeness::Shape),
@@ -153,7 +154,8 @@ mod tests {
         let mut failures = 0;
         for ((frame, name), usage) in ways.iter().flat_map(|way| uses.map(|usage| (way, usage))) {
             let text = frame.replace("USE", &usage.replace('X', name));
-            let (template, mut results) = (GoldenTemplate::compile("", text.as_bytes()).unwrap(), HashMap::new());
+            let template = GoldenTemplate::compile("", text.as_bytes()).unwrap();
+            let mut results = HashMap::new();
             for value in VALUES {
                 let (shape, renders) = judge(&template, value);
                 assert_eq!(*results.entry(shape).or_insert(renders), renders, "{text} with {value}");

@@ -111,7 +111,8 @@ impl TemplateInput<'_> {
         template: &GoldenTemplate,
         json: &mut dyn FnMut(&str, &Node) -> Result<Value, String>,
     ) -> Result<Data, String> {
-        let (context, mut data) = (self.context, Data::default());
+        let context = self.context;
+        let mut data = Data::default();
         for written in template.names() {
             let local = self.local_name(template, written);
             let name = local.as_deref().unwrap_or(written);
@@ -151,7 +152,8 @@ impl TemplateInput<'_> {
 
     /// In the template of a role, the role's own variables and classes come first.
     fn local_name(&self, template: &GoldenTemplate, name: &str) -> Option<String> {
-        let (context, local) = (self.context, local_name_in(template.file(), name)?);
+        let context = self.context;
+        let local = local_name_in(template.file(), name)?;
         let is_known = |name: &str| {
             context.is_set(name)
                 || context.has(name)

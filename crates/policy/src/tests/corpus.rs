@@ -24,7 +24,8 @@ fn check(dir: &Path, file: &str) -> Result<Program, Vec<PolicyError>> {
 fn corpus_policies_load_as_in_cfengine_2() {
     let Some(dir) = testkit::corpus("cf2") else { return };
     let table = std::fs::read_to_string(dir.join("ORACLE.tsv")).unwrap();
-    let (mut accepted, mut refused) = (0, Vec::new());
+    let mut accepted = 0;
+    let mut refused = Vec::new();
     for row in table.lines().skip(1) {
         let columns: Vec<&str> = row.split('\t').collect();
         let result = check(&dir, columns[0]);

@@ -80,7 +80,8 @@ fn members_join_calls_and_classes() {
     let mut world = Table::default();
     world.outputs.insert("/bin/yes".into(), (String::new(), 0));
     world.outputs.insert("/bin/no".into(), (String::new(), 1));
-    let (yes, no) = ("ReturnsZero(/bin/yes)", "ReturnsZero(/bin/no)");
+    let yes = "ReturnsZero(/bin/yes)";
+    let no = "ReturnsZero(/bin/no)";
     let policy = format!(
         "classes:\n a = ( linux.{yes} )\n b = ( {yes}.{no} )\n c = ( hpux.{yes} )\n d = ( {no}|{yes} )\n e = ( {no},{yes} )\n \
          f = ( !({no}.linux) )\n g = ( any -{yes} )\n h = ( linux.!{no} )\n"

@@ -21,7 +21,8 @@ fn parsed(text: &[u8]) -> Vec<Rule> {
 }
 
 fn nowhere() -> Pos {
-    let (line, col) = (1, 1);
+    let line = 1;
+    let col = 1;
     Pos {
         file: "".into(),
         line,

@@ -241,7 +241,8 @@ fn kind(section: Section, value: &BStr) -> Result<(), ValueError> {
 /// A mode: comma separated parts, all numeric or all symbolic.
 fn mode(value: &BStr) -> Result<(), String> {
     let wrong = || format!("Invalid mode string ({value})");
-    let (mut numeric, mut symbolic) = (false, false);
+    let mut numeric = false;
+    let mut symbolic = false;
     for part in value.split(|byte| *byte == b',') {
         let digits = part
             .strip_prefix(b"+")
@@ -261,7 +262,8 @@ fn mode(value: &BStr) -> Result<(), String> {
         }
         symbolic = true;
         let at = part.find_byteset(b"+-=").ok_or_else(wrong)?;
-        let (who, what) = (&part[..at], &part[at + 1..]);
+        let who = &part[..at];
+        let what = &part[at + 1..];
         let fine = who.iter().all(|byte| b"ugoa".contains(byte)) && what.iter().all(|byte| b"rwxst".contains(byte));
         if !fine {
             return Err(wrong());

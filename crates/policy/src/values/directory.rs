@@ -69,7 +69,8 @@ type List<'a> = &'a dyn Fn(&Path) -> io::Result<Vec<(BString, bool)>>;
 
 /// [`crate::World::files_below`], sorted.
 pub fn files_below(top: &Path, list: List<'_>) -> io::Result<Vec<BString>> {
-    let (mut files, mut pending) = (Vec::new(), vec![BString::default()]);
+    let mut files = Vec::new();
+    let mut pending = vec![BString::default()];
     while let Some(dir) = pending.pop() {
         let names = match list(&top.join(dir.to_path_lossy())) {
             Err(error)

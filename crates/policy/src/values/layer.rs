@@ -179,7 +179,8 @@ impl Layer {
         let mut layer = Layer::default();
         // A rule would take an empty table for a list without elements, and be skipped instead of asking for its value.
         if !table.is_empty() {
-            let (kind, pos) = (Kind::Table(Arc::new(table)), start_of(file));
+            let kind = Kind::Table(Arc::new(table));
+            let pos = start_of(file);
             layer.table.insert(role.into(), Node { kind, pos });
         }
         Ok(layer)
@@ -196,7 +197,8 @@ impl Layer {
         if name.len() > MAX_DEPTH {
             return Err(too_deep(&pos));
         }
-        let (mut table, mut kind) = (Table::new(), Kind::Secret(text.map(Secret)));
+        let mut table = Table::new();
+        let mut kind = Kind::Secret(text.map(Secret));
         for key in name.iter().rev() {
             let pos = pos.clone();
             table = Table::from([(key.to_string(), Node { kind, pos })]);

@@ -21,7 +21,8 @@ fn uses(text: &[u8], is_template: bool) -> Vec<Option<String>> {
     let is_name = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
     let mut found = Vec::new();
     for at in text.find_iter("members") {
-        let (before, rest) = (&text[..at], &text[at + "members".len()..]);
+        let before = &text[..at];
+        let rest = &text[at + "members".len()..];
         let is_used = if is_template {
             before.rfind("{{") > before.rfind("}}") && !before.last().is_some_and(is_name)
         } else {
@@ -52,7 +53,8 @@ pub fn looks_up_members(text: &[u8], is_template: bool) -> bool {
 impl Layer {
     /// The strings at and below a name at its top.
     pub fn texts_below(&self, name: &str) -> Vec<String> {
-        let (mut texts, mut pending) = (Vec::new(), Vec::from_iter(self.table.get(name)));
+        let mut texts = Vec::new();
+        let mut pending = Vec::from_iter(self.table.get(name));
         while let Some(node) = pending.pop() {
             match &node.kind {
                 Kind::Single(Value::String(text)) => texts.push(text.clone()),

@@ -177,7 +177,8 @@ fn merge_nodes(
         let hint = if rival.class == winner.class {
             "remove one of them".into()
         } else {
-            let (one, other) = (rival.class, winner.class);
+            let one = rival.class;
+            let other = winner.class;
             let nesting = if precedence.site_rules().subgroups_win && winner.rank == Rank::Group {
                 "make one a member of the other, "
             } else {

@@ -50,7 +50,8 @@ impl Subgroups {
     }
 
     fn is_below(&self, member: &BString, group: &BString) -> bool {
-        let (mut seen, mut pending) = (BTreeSet::new(), vec![group]);
+        let mut seen = BTreeSet::new();
+        let mut pending = vec![group];
         while let Some(group) = pending.pop() {
             let members = self
                 .0

@@ -79,7 +79,8 @@ mod tests {
 
     #[test]
     fn inherited_keys_are_dropped() {
-        let (set, unset) = ("admins.ann = 3", "dsau_unset = ['admins.ann']");
+        let set = "admins.ann = 3";
+        let unset = "dsau_unset = ['admins.ann']";
         for (files, expected) in [
             (&[("host", "dsau_unset = ['admins.b.c']")][..], r#"{"ann":1}"#),
             (&[("host", "dsau_unset = ['admins']")], ""),

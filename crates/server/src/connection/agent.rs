@@ -39,7 +39,8 @@ impl Connection<'_> {
             let log = format!("cfrunCommand {}", refusal.log);
             return self.refuse(id, Refusal::request(Code::Refused, exec::REFUSED, log));
         }
-        let (state, mut started) = (Paths::from_env().state(), SystemTime::now());
+        let state = Paths::from_env().state();
+        let mut started = SystemTime::now();
         let is_earlier = matches!(run, RunName::Earlier(_));
         // The agent marks the lines of its report with this word, which no command that it runs can know.
         let mark = match run {

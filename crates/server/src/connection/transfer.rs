@@ -26,7 +26,9 @@ impl Connection<'_> {
         known: Option<[u8; 32]>,
         select: &Select,
     ) -> io::Result<()> {
-        let (peer, user, context) = (self.peer.clone(), self.session.user().to_string(), self.context);
+        let peer = self.peer.clone();
+        let user = self.session.user().to_string();
+        let context = self.context;
         let revision = match self.revision_view() {
             Ok(revision) => revision,
             Err(refusal) => return self.refuse(id, refusal),

@@ -109,7 +109,8 @@ impl OpenedPath {
             .collect();
         let shared = Mutex::new(&mut *entries);
         let read = |group: usize, tick: &mut Tick<'_>| self.read_group(&shared, groups[group], digests, tick);
-        let (mut settled, mut corrections) = (true, Corrections::new());
+        let mut settled = true;
+        let mut corrections = Corrections::new();
         for (is_settled, more) in for_each(groups.len(), &read, tick)? {
             settled &= is_settled;
             corrections.extend(more);
@@ -141,7 +142,9 @@ impl OpenedPath {
         tick: &mut Tick<'_>,
     ) -> io::Result<(bool, Corrections)> {
         let entries = || entries.lock().unwrap_or_else(PoisonError::into_inner);
-        let (mut dir, mut settled, mut corrections) = (None, true, Corrections::new());
+        let mut dir = None;
+        let mut settled = true;
+        let mut corrections = Corrections::new();
         for &number in numbers {
             tick()?;
             let Some(listed) = entries().get(number).map(EntryRef::to_entry) else {

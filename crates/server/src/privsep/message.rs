@@ -91,7 +91,10 @@ impl StartParameters {
             body = rest;
             Some(u32::from_be_bytes(*first))
         };
-        let (uid, gid, max_connections, level) = (number()?, number()?, number()?, number()?);
+        let uid = number()?;
+        let gid = number()?;
+        let max_connections = number()?;
+        let level = number()?;
         Some(StartParameters {
             uid,
             gid,

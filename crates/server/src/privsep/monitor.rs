@@ -45,7 +45,8 @@ impl UnprivilegedUser {
     pub fn first_of(names: &[&str]) -> Option<UnprivilegedUser> {
         names.iter().find_map(|name| {
             let user = nix::unistd::User::from_name(name).ok().flatten()?;
-            let (uid, gid) = (user.uid.as_raw(), user.gid.as_raw());
+            let uid = user.uid.as_raw();
+            let gid = user.gid.as_raw();
             (uid != 0 && gid != 0).then_some(UnprivilegedUser {
                 name: user.name,
                 uid,

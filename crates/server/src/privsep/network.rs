@@ -325,7 +325,8 @@ impl ClientProxy<'_> {
         let [a, b, c, d, size @ .., with_digest] = monitor.body.as_slice() else {
             return Err(malformed());
         };
-        let (id, with_digest) = (u32::from_be_bytes([*a, *b, *c, *d]), *with_digest != 0);
+        let id = u32::from_be_bytes([*a, *b, *c, *d]);
+        let with_digest = *with_digest != 0;
         let size = size.try_into().map(u64::from_be_bytes).map_err(|_| malformed())?;
         let mut file = File::from(monitor.fds.borrow_mut().pop_front().ok_or_else(malformed)?);
         // One frame, read in place. With its header it fills whole TLS records.

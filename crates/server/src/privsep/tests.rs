@@ -33,7 +33,8 @@ impl Monitor {
         let dir = tempfile::tempdir().unwrap();
         let store = KeyStore::at(dir.path().join("keys"));
         store.prepare().unwrap();
-        let (key, client) = (PrivateKey::generate().unwrap(), PrivateKey::generate().unwrap());
+        let key = PrivateKey::generate().unwrap();
+        let client = PrivateKey::generate().unwrap();
         store.trust("root", [127, 0, 0, 1].into(), &client.public()).unwrap();
         std::fs::create_dir(dir.path().join("srv")).unwrap();
         std::fs::write(dir.path().join("srv/one"), "one").unwrap();
@@ -92,7 +93,8 @@ impl Monitor {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let tcp = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let wait = || Deadline::after(Duration::from_secs(5));
-        let (identity, known) = (Identity::new(client).unwrap(), self.key.public());
+        let identity = Identity::new(client).unwrap();
+        let known = self.key.public();
         let at_client = thread::spawn(move || identity.connect(tcp, Some(known), wait()).map(|done| done.0));
         let mut monitor = ours.try_clone().unwrap();
         let sign: SignFn = Box::new(move |message| {

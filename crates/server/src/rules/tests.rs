@@ -169,7 +169,8 @@ fn first_covering_admit_rule_decides() {
         admit: vec![rule("/srv/secret", "10.0.0.1"), rule("/srv", "10.0.0.")],
         deny: Vec::new(),
     };
-    let (parse_pattern, two) = (peer("10.0.0.1", &[]), peer("10.0.0.2", &[]));
+    let parse_pattern = peer("10.0.0.1", &[]);
+    let two = peer("10.0.0.2", &[]);
     assert!(granted(&access, "/srv/secret/x", &parse_pattern));
     assert!(!granted(&access, "/srv/secret/x", &two));
     assert!(!granted(&access, "/srv/secret", &two));

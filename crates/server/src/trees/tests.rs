@@ -18,7 +18,8 @@ fn all() -> Select {
 }
 
 fn walk(top: &Path) -> TreeSnapshot {
-    let (clock, digests) = (Moment::now(), Digests::default());
+    let clock = Moment::now();
+    let digests = Digests::default();
     let mut stable = true;
     let bounds = Bounds {
         limit: 1000,
@@ -106,7 +107,9 @@ fn request_shares_only_later_scans() {
     let trees = Arc::new(TreeCache::default());
     let looks = Arc::new(AtomicUsize::new(0));
     let ask = || {
-        let (trees, looks, path) = (trees.clone(), looks.clone(), top.path().to_path_buf());
+        let trees = trees.clone();
+        let looks = looks.clone();
+        let path = top.path().to_path_buf();
         std::thread::spawn(move || {
             let look = |tree: Option<&TreeSnapshot>| {
                 looks.fetch_add(1, Ordering::SeqCst);

@@ -23,7 +23,8 @@ pub(super) struct SshCall<'a> {
 
 impl SshCall<'_> {
     fn is_like(&self, other: &SshCall<'_>) -> bool {
-        let (own, its) = (self.call, other.call);
+        let own = self.call;
+        let its = other.call;
         (own.script, &own.args, self.password) == (its.script, &its.args, other.password)
             && self.host.user.is_some() == other.host.user.is_some()
             && (Arc::ptr_eq(&own.stdin, &its.stdin) || own.stdin == its.stdin)

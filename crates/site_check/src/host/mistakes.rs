@@ -40,7 +40,8 @@ impl Host<'_> {
             .filter(|rule| self.holds(&rule.class) == Membership::Yes);
         verdict.findings.extend(contradictions(certain, &prepared.context));
         for rule in prepared.valid_rules() {
-            let (membership, subject) = (self.holds_at_times(&rule.class), |check| (rule.pos.clone(), check));
+            let membership = self.holds_at_times(&rule.class);
+            let subject = |check| (rule.pos.clone(), check);
             verdict.add(subject("unset-variable"), membership, self.unset_name(rule, prepared));
             if rule.section == Section::Copy {
                 verdict.add(
@@ -142,7 +143,8 @@ impl Host<'_> {
     }
 
     fn missing_source(&self, rule: &Rule, prepared: &Prepared) -> Option<Finding> {
-        let (tree, promiser) = (&self.site.tree, rule.promiser.as_bstr());
+        let tree = &self.site.tree;
+        let promiser = rule.promiser.as_bstr();
         let is_fact = |reference: &&BStr| FACTS.iter().any(|fact| reference[2..reference.len() - 1] == **fact);
         if rule.attrs.get("server").is_none()
             || rule.attrs.get("failover").is_some()

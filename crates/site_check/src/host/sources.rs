@@ -52,9 +52,11 @@ impl Host<'_> {
 
     /// In the order of the rules; class directories with the least specific one first.
     pub fn sources<'r>(&self, prepared: &'r Prepared) -> Vec<Source<'r>> {
-        let (context, mut all) = (&prepared.context, Vec::new());
+        let context = &prepared.context;
+        let mut all = Vec::new();
         for rule in prepared.valid_rules().filter(|rule| rule.section == Section::Copy) {
-            let (membership, to) = (self.holds(&rule.class), rule.attrs.get("destination"));
+            let membership = self.holds(&rule.class);
+            let to = rule.attrs.get("destination");
             let switch = rule
                 .attrs
                 .get("classdirs")
@@ -85,7 +87,8 @@ impl Host<'_> {
                 }
                 self.precedence().sort(&mut dirs, |(rank, name)| (*rank, name));
                 for (rank, name) in dirs {
-                    let (class, is_of_role) = (canonify(name), RolePath::of(name).is_some());
+                    let class = canonify(name);
+                    let is_of_role = RolePath::of(name).is_some();
                     // Any other name may be that of a host that is not listed yet, or of no class at all.
                     let is_class = is_of_role || self.classes.has(class.as_bstr()) == Membership::Unknown;
                     if rank != Rank::Possible || is_class {

@@ -64,7 +64,8 @@ impl<'s> Host<'s> {
     }
 
     pub(super) fn template_error(&self, path: &BStr, source: &Source<'_>, prepared: &Prepared) -> Option<PolicyError> {
-        let (tree, template) = (&self.site.tree, self.template(path, source.rule).transpose()?);
+        let tree = &self.site.tree;
+        let template = self.template(path, source.rule).transpose()?;
         let template = match template {
             Ok(template) => template,
             Err(error) => return Some(error),

@@ -35,7 +35,8 @@ impl Host<'_> {
         sources: &'a [Source<'_>],
         prepared: &Prepared,
     ) -> BTreeMap<PathBuf, Vec<Candidate<'a>>> {
-        let (tree, mut by_path) = (&self.site.tree, BTreeMap::<_, Vec<_>>::new());
+        let tree = &self.site.tree;
+        let mut by_path = BTreeMap::<_, Vec<_>>::new();
         for source in sources {
             let Some(rank) = source.rank else { continue };
             let class = match rank {
@@ -67,7 +68,8 @@ impl Host<'_> {
 
     /// The golden files that differ from that of a class over which they take no precedence.
     pub fn ties(&self, prepared: &Prepared) -> Vec<PolicyError> {
-        let (precedence, mut errors) = (self.precedence(), Vec::new());
+        let precedence = self.precedence();
+        let mut errors = Vec::new();
         let mut sources = self.sources(prepared);
         // `all` ties with nothing, but it settles the ties of roles.
         let has_roles = sources.iter().any(|source| source.rank == Some(Rank::Role));
@@ -82,7 +84,8 @@ impl Host<'_> {
                 else {
                     continue;
                 };
-                let (one, other) = (rival.class.as_bstr(), winner.class.as_bstr());
+                let one = rival.class.as_bstr();
+                let other = winner.class.as_bstr();
                 errors.push(PolicyError {
                     pos: self.site.tree.pos(&winner.entry.path, 1),
                     message: format!("{} differs between {one} and {other}, and neither takes precedence", path.display()),
@@ -116,7 +119,8 @@ impl Host<'_> {
         for candidates in self.candidates_by_path(&sources, prepared).values() {
             let Some(winner) = candidates.last() else { continue };
             for of_role in candidates.iter().filter(is_checked) {
-                let (path, hidden) = (&winner.entry.path, &of_role.entry.path);
+                let path = &winner.entry.path;
+                let hidden = &of_role.entry.path;
                 let finding = (winner.rank > Rank::Role).then(|| {
                     let message = format!("this file replaces {hidden}, which no host gets");
                     let hint =
@@ -165,9 +169,11 @@ impl Host<'_> {
     /// As [`crate::Site::explain`], for the golden files at or below a path.
     pub fn explain_path(&self, top: &Path) -> Result<Vec<(String, String, String)>, Vec<PolicyError>> {
         let prepared = self.prepare()?;
-        let (sources, mut lines) = (self.sources(&prepared), Vec::new());
+        let sources = self.sources(&prepared);
+        let mut lines = Vec::new();
         for sources in sources.chunk_by(is_same_copy) {
-            let (pos, to) = (&sources[0].rule.pos, sources[0].destination.as_path());
+            let pos = &sources[0].rule.pos;
+            let to = sources[0].destination.as_path();
             let rule = format!("{}:{}", pos.file, pos.line);
             if !sources[0].is_class_directory && to.starts_with(top) {
                 lines.push((to.display().to_string(), sources[0].path.to_string(), rule.clone()));

@@ -115,7 +115,9 @@ impl Host<'_> {
             return Some(error).filter(|error| !error.message.contains(UNKNOWN));
         }
         if let Some(message) = dsau_agent::account_error(rule, &prepared.context) {
-            let (pos, hint, excerpt) = (rule.pos.clone(), None, None);
+            let pos = rule.pos.clone();
+            let hint = None;
+            let excerpt = None;
             return Some(PolicyError {
                 pos,
                 message,

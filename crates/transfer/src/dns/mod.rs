@@ -84,7 +84,8 @@ pub fn service_port(name: &str) -> Option<u16> {
 fn port_in(services: &str, name: &str) -> Option<u16> {
     services.lines().filter(|line| line.contains(name)).find_map(|line| {
         let mut words = line.split('#').next()?.split_whitespace();
-        let (first, port) = (words.next()?, words.next()?.strip_suffix("/tcp")?);
+        let first = words.next()?;
+        let port = words.next()?.strip_suffix("/tcp")?;
         (first == name || words.any(|alias| alias == name)).then(|| port.parse().ok())?
     })
 }

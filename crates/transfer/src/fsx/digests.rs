@@ -370,7 +370,8 @@ fn key_of((device, inode): (u64, u64)) -> [u8; KEY] {
 }
 
 fn record_of(known: &Known) -> Record {
-    let (mut record, stamp) = ([0; RECORD], known.stamp());
+    let mut record = [0; RECORD];
+    let stamp = known.stamp();
     let size = stamp.size.to_be_bytes();
     let [mtime, ctime] = [stamp.mtime, stamp.ctime].map(i128::to_be_bytes);
     let parts: [&[u8]; 5] = [&key_of(known.inode), &size, &mtime, &ctime, &known.digest];

@@ -116,7 +116,8 @@ impl Manifest {
 
     /// Removes entries, in place.
     pub fn retain(&mut self, mut is_kept: impl FnMut(EntryRef<'_>) -> bool) {
-        let (mut count, mut end) = (0, 0);
+        let mut count = 0;
+        let mut end = 0;
         for number in 0..self.len() {
             if !is_kept(self.at(number)) {
                 continue;
@@ -134,13 +135,15 @@ impl Manifest {
 
     /// Inserts entries, in place. If both lists are in [`manifest_order`], so is the result; of equal paths the added one is last.
     pub fn merge(&mut self, added: &Manifest) -> io::Result<()> {
-        let (mut old, mut old_end) = (self.len(), self.bytes.len());
+        let mut old = self.len();
+        let mut old_end = self.bytes.len();
         let mut end = offset(old_end + added.bytes.len())? as usize;
         self.bytes.resize(end, 0);
         self.starts.resize(old + added.len(), 0);
         // From the end, so that each entry moves once, and overwrites none that has yet to move.
         for number in (0..added.len()).rev() {
-            let (new, path) = (added.encoded(number), added.at(number).path);
+            let new = added.encoded(number);
+            let path = added.at(number).path;
             while old > 0 && manifest_order(self.at(old - 1).path, path).is_gt() {
                 let start = self.starts[old - 1] as usize;
                 end -= old_end - start;

@@ -108,7 +108,8 @@ mod tests {
     /// Writes bytes in pieces of different sizes; the reader fails after `fail` bytes.
     fn write_all(bytes: &[u8], fail: Option<usize>) -> (Vec<u8>, u64, io::Result<()>) {
         let mut file = tempfile::tempfile().unwrap();
-        let (mut at, mut step) = (0, 1);
+        let mut at = 0;
+        let mut step = 1;
         let mut hasher = Blake3::new();
         let (written, result) = write_all_from(&file, Some(&mut hasher), &mut |buffer| {
             if fail.is_some_and(|fail| at >= fail) {

@@ -61,7 +61,10 @@ pub fn split_name(path: &[u8]) -> (&BStr, &BStr) {
 
 /// How many of these files, each with its path and size, make the next batch.
 pub fn batch_len<'p>(files: impl Iterator<Item = (&'p BStr, u64)>) -> usize {
-    let (mut count, mut bytes, mut dirs, mut last) = (0, 0, 0, None);
+    let mut count = 0;
+    let mut bytes = 0;
+    let mut dirs = 0;
+    let mut last = None;
     for (path, size) in files.take(MAX_FILES) {
         let parent = split_name(path).0;
         dirs += usize::from(last.replace(parent) != Some(parent));

@@ -138,7 +138,8 @@ impl<'a> StagedFile<'a> {
             return Ok(total);
         }
         let handed = content.take_hasher();
-        let (verifies, digests) = (handed.is_some(), self.hasher.is_some());
+        let verifies = handed.is_some();
+        let digests = self.hasher.is_some();
         // Both have the same bytes.
         self.hasher = self.hasher.take().or(handed);
         let more = self.fill_pipelined(content)?;
@@ -151,7 +152,8 @@ impl<'a> StagedFile<'a> {
 
     /// Has the content written in pieces; `None` where it must be read.
     fn fill_in_pieces(&mut self, content: &mut dyn ContentReader) -> Option<io::Result<u64>> {
-        let (written, disk_failed) = (AtomicU64::new(0), AtomicBool::new(false));
+        let written = AtomicU64::new(0);
+        let disk_failed = AtomicBool::new(false);
         let write_at = |bytes: &[u8], at: u64| {
             written.fetch_add(bytes.len() as u64, Ordering::Relaxed);
             let result = write_sparse_at(&self.file, bytes, at);

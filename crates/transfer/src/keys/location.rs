@@ -95,7 +95,8 @@ impl Location {
 
     /// One clause, if there are [alternations](Location::alternations).
     pub fn suspicion(&self, now: i64) -> Option<String> {
-        let (one, other) = (self.address.min(self.previous), self.address.max(self.previous));
+        let one = self.address.min(self.previous);
+        let other = self.address.max(self.previous);
         let text = format!("its key is in use at both {one} and {other}, and may have been copied");
         (self.alternations(now) > 0).then_some(text)
     }

@@ -37,7 +37,8 @@ impl Machine {
     /// Whether this is the machine of a host. The first one that uses a key is recorded.
     pub fn claim(self, paths: &Paths, host: &str, key: &PublicKey) -> io::Result<bool> {
         let Some(file) = path(paths, host) else { return Ok(true) };
-        let (key, machine) = (key.fingerprint(), blake3::Hash::from_bytes(self.0).to_hex());
+        let key = key.fingerprint();
+        let machine = blake3::Hash::from_bytes(self.0).to_hex();
         let stored = fs::read_to_string(&file).unwrap_or_default();
         if let Some((_, first)) = stored.trim_end().split_once(' ').filter(|(old, _)| *old == key) {
             return Ok(first == machine.as_str());

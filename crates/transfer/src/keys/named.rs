@@ -94,7 +94,8 @@ mod tests {
     #[test]
     fn key_ends_with_the_file_of_its_address() {
         let dir = tempfile::tempdir().unwrap();
-        let (store, address) = (KeyStore::at(dir.path()), IpAddr::from([10, 0, 0, 1]));
+        let store = KeyStore::at(dir.path());
+        let address = IpAddr::from([10, 0, 0, 1]);
         let [key, other] = [(); 2].map(|()| PrivateKey::generate().unwrap().public());
         let named = NamedKey {
             name: "web-10.0.0.2".into(),

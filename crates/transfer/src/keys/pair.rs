@@ -145,7 +145,8 @@ mod tests {
 
     #[test]
     fn generated_keys_differ_and_round_trip() {
-        let (a, b) = (PrivateKey::generate().unwrap(), PrivateKey::generate().unwrap());
+        let a = PrivateKey::generate().unwrap();
+        let b = PrivateKey::generate().unwrap();
         assert_ne!(a.public(), b.public());
         assert_eq!(PrivateKey::from_pem(a.pem().as_bytes()).unwrap().public(), a.public());
     }

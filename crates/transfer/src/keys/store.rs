@@ -364,10 +364,8 @@ mod tests {
     #[test]
     fn trusted_key_is_never_replaced() {
         let (_dir, store) = store();
-        let (a, b) = (
-            PrivateKey::generate().unwrap().public(),
-            PrivateKey::generate().unwrap().public(),
-        );
+        let a = PrivateKey::generate().unwrap().public();
+        let b = PrivateKey::generate().unwrap().public();
         let at: IpAddr = "10.77.0.2".parse().unwrap();
         assert_eq!(store.trusted("root", at).unwrap(), None);
         store.trust("root", at, &a).unwrap();
@@ -388,7 +386,8 @@ mod tests {
     fn other_address_spellings_are_found() {
         let (_dir, store) = store();
         let key = || PrivateKey::generate().unwrap().public();
-        let (a, b) = (key(), key());
+        let a = key();
+        let b = key();
         for (written, address) in [("2001:DB8:0::1", "2001:db8::1"), ("::ffff:10.0.0.1", "10.0.0.1")] {
             fs::write(store.dir().join(format!("root-{written}.pub")), a.pem()).unwrap();
             let address = address.parse().unwrap();

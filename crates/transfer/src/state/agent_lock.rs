@@ -55,7 +55,8 @@ pub fn lock_holder(path: &Path) -> io::Result<Option<LockHolder>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     };
-    let (holder, meta) = (read_holder(&mut file, 0)?, file.metadata()?);
+    let holder = read_holder(&mut file, 0)?;
+    let meta = file.metadata()?;
     // Otherwise this process could find itself.
     drop(file);
     Ok((holder.pid > 0 && has_open(holder.pid, &meta)?).then_some(holder))

@@ -130,7 +130,8 @@ pub(super) fn write(dir: &Dir, dir_path: &Path, name: &str, content: &[u8], dura
             if unsynced.as_deref().or(synced.as_deref()) == Some(content) {
                 return Ok(());
             }
-            let (name, header) = (format!("{name}{SUFFIX}"), header(synced.as_deref(), content));
+            let name = format!("{name}{SUFFIX}");
+            let header = header(synced.as_deref(), content);
             install(dir, name.as_str().into(), &[header.as_bytes(), content], Sync::Off)
         }
     }
@@ -144,7 +145,8 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
 
 /// The names of the files that a checkpoint syncs.
 pub(super) fn due(dir: &Path, max_age: Duration) -> io::Result<Vec<String>> {
-    let (dir, mut due) = (Dir::open(dir)?, Vec::new());
+    let dir = Dir::open(dir)?;
+    let mut due = Vec::new();
     for file_name in dir.names()? {
         if let Some(name) = file_name.to_str().ok().and_then(|name| name.strip_suffix(SUFFIX)) {
             due.push((dir.look(name.into())?.map(|meta| meta.mtime()), name.to_string()));
@@ -188,7 +190,8 @@ mod tests {
     #[test]
     fn torn_unsynced_version_gives_the_synced_one() {
         let top = tempfile::tempdir().unwrap();
-        let (store, path) = (Store::open(top.path()).unwrap(), top.path().join("a.unsynced"));
+        let store = Store::open(top.path()).unwrap();
+        let path = top.path().join("a.unsynced");
         set(&store, "a", 1, Synced);
         set(&store, "a", 2, Unsynced);
         assert_eq!(get(&store, "a"), 2);
@@ -205,7 +208,8 @@ mod tests {
     #[test]
     fn unsynced_version_ends_with_the_synced_one() {
         let top = tempfile::tempdir().unwrap();
-        let (store, path) = (Store::open(top.path()).unwrap(), top.path().join("a"));
+        let store = Store::open(top.path()).unwrap();
+        let path = top.path().join("a");
         set(&store, "other", 3, Synced);
         let changes: [(&dyn Fn(), u32); 4] = [
             (&|| set(&store, "a", 1, Synced), 1),
@@ -236,7 +240,8 @@ mod tests {
     fn checkpoint_takes_new_files_or_the_oldest() {
         let top = tempfile::tempdir().unwrap();
         let store = Store::open(top.path()).unwrap();
-        let (names, hour) = (["a", "b", "c"], Duration::from_secs(3600));
+        let names = ["a", "b", "c"];
+        let hour = Duration::from_secs(3600);
         let checkpoint = || {
             store.checkpoint(hour).unwrap();
             names.map(|name| unsynced_path(&top.path().join(name)).exists())

@@ -139,7 +139,8 @@ mod tests {
     #[test]
     fn pause_ends_only_at_its_time() {
         let dir = tempfile::tempdir().unwrap();
-        let (state, until) = (dir.path(), Some(100));
+        let state = dir.path();
+        let until = Some(100);
         assert_eq!(Pause::read(state, 0), None);
         let pause = |until| Pause {
             until,

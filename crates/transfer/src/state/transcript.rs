@@ -84,7 +84,8 @@ impl Transcript {
     }
 
     pub fn open(state: &Path, mark: &str) -> io::Result<Transcript> {
-        let (file, mark) = (File::open(path_of(state, mark))?, mark.into());
+        let file = File::open(path_of(state, mark))?;
+        let mark = mark.into();
         Ok(Transcript { file, mark, size: 0 })
     }
 
@@ -96,7 +97,8 @@ impl Transcript {
     /// Waits for the end of the agent, and passes on its lines. Returns its exit status; `None` if it was killed.
     pub fn replay(self, each: &mut dyn FnMut(&[u8])) -> io::Result<Option<i32>> {
         lock::shared(&self.file)?;
-        let (mut text, end) = (Vec::new(), format!("{}=", self.mark));
+        let mut text = Vec::new();
+        let end = format!("{}=", self.mark);
         (&self.file).take(3 * MAX_OUTPUT as u64).read_to_end(&mut text)?;
         for line in text.lines() {
             match line.strip_prefix(end.as_bytes()) {

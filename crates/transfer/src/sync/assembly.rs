@@ -85,7 +85,9 @@ impl<'a, O: Old, A: RangeSource> Assembly<'a, O, A> {
     fn write_rest(&mut self, write_at: &WriteAt<'_>) -> io::Result<()> {
         let mut whole = Vec::new();
         while let Some(Piece { chunk, written, .. }) = self.plan.pieces.get(self.at) {
-            let (chunk, number, at) = (*chunk, self.at, self.plan.size - self.left);
+            let chunk = *chunk;
+            let number = self.at;
+            let at = self.plan.size - self.left;
             if *written {
                 self.at += 1;
                 self.left -= u64::from(chunk.len);

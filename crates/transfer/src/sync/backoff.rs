@@ -38,7 +38,8 @@ mod tests {
         for attempts in [0, 3, u32::MAX] {
             for said in [0, 7, 3600] {
                 let again = Duration::from_secs(said);
-                let (least, most) = (backoff(attempts, Some(again), 0.0), backoff(attempts, Some(again), 1.0));
+                let least = backoff(attempts, Some(again), 0.0);
+                let most = backoff(attempts, Some(again), 1.0);
                 assert_eq!(least, again.min(MAX_REQUESTED));
                 assert!(most > least && most <= MAX_REQUESTED + LONGEST);
             }

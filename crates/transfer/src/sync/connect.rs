@@ -39,7 +39,8 @@ pub fn addresses_of_server(server: &str, port: u16, paths: &Paths) -> Result<Vec
     let Some(recorded) = MasterAddress::of(paths, server).map(|address| SocketAddr::new(address, port)) else {
         return resolved;
     };
-    let (store, mut found) = (KeyStore::at(paths.ppkeys()), resolved.unwrap_or_default());
+    let store = KeyStore::at(paths.ppkeys());
+    let mut found = resolved.unwrap_or_default();
     let key_at = |address: &SocketAddr| store.trusted("root", address.ip()).ok().flatten();
     if !found.contains(&recorded)
         && found
@@ -112,7 +113,8 @@ fn connect_once(server: &str, options: &Options) -> Result<Remote, SourceError> 
         found.map_err(|error| unresolved = Some(error)).unwrap_or_default()
     });
     let others = resolved.flatten().filter(|address| !known.contains(address));
-    let (mut last, mut stranger) = (None, None);
+    let mut last = None;
+    let mut stranger = None;
     for address in known.iter().copied().chain(others) {
         if options.ipv4_only && !address.is_ipv4() {
             continue;

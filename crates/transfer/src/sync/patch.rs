@@ -104,7 +104,8 @@ impl Remote {
             root: root.clone(),
             file: want_of(entry.as_ref()),
         })?;
-        let (mut chunks, mut sum) = (Vec::new(), 0);
+        let mut chunks = Vec::new();
+        let mut sum = 0;
         loop {
             match self.reply(id)? {
                 Reply::Alive => {}

@@ -159,7 +159,8 @@ impl Plan {
     /// Searches basis files for the chunks. `write_at` gets those that are in their own place in the first one.
     pub(super) fn search(&mut self, olds: &[impl Old], write_at: Option<&WriteAt<'_>>) -> io::Result<()> {
         self.searched = true;
-        let (size, chunks): (_, Vec<Chunk>) = (self.size, self.pieces.iter().map(|piece| piece.chunk).collect());
+        let size = self.size;
+        let chunks: Vec<Chunk> = self.pieces.iter().map(|piece| piece.chunk).collect();
         let (first, hits) = match olds.first() {
             Some(old) => find_in(old, size, &chunks, write_at)?,
             None => Default::default(),
@@ -195,7 +196,9 @@ impl Plan {
 fn look_through(file: &impl Old, size: u64, found: &mut dyn FnMut(Chunk, u64) -> bool) -> io::Result<()> {
     let mut chunker = Chunker::new(size);
     let mut buffer = vec![0; PIECE];
-    let (mut read, mut at, mut more) = (0, 0, true);
+    let mut read = 0;
+    let mut at = 0;
+    let mut more = true;
     while more && read < size.saturating_mul(2) {
         let count = match file.read_at(&mut buffer, read) {
             Ok(0) => break,

@@ -531,7 +531,8 @@ impl Source for Remote {
             return Ok(OwnerNames::default());
         }
         let some = |ids: &[u32]| ids.iter().copied().take(wire::MAX_OWNERS).collect::<Vec<u32>>();
-        let (users, groups) = (some(users), some(groups));
+        let users = some(users);
+        let groups = some(groups);
         let id = self.send(Request::Owners {
             users: users.clone(),
             groups: groups.clone(),

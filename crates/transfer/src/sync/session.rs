@@ -171,7 +171,8 @@ impl ConnectParams {
     }
 
     fn tls(&self, error: TlsError) -> SourceError {
-        let (server, address) = (&self.server, self.address.ip());
+        let server = &self.server;
+        let address = self.address.ip();
         let file = match &self.named {
             Some(named) if !named.addresses.contains(&address) => format!("host-key@{}.pub", named.name),
             _ => format!("root-{address}.pub"),

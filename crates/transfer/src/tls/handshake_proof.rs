@@ -191,10 +191,8 @@ fn key_in_certificate(body: &[u8]) -> Result<&[u8], &'static str> {
     let [d, e, f, entry @ ..] = list else {
         return Err(malformed);
     };
-    let (list_len, key_len) = (
-        u32::from_be_bytes([0, *a, *b, *c]) as usize,
-        u32::from_be_bytes([0, *d, *e, *f]) as usize,
-    );
+    let list_len = u32::from_be_bytes([0, *a, *b, *c]) as usize;
+    let key_len = u32::from_be_bytes([0, *d, *e, *f]) as usize;
     if list_len != list.len() || entry.len() != key_len + 2 || entry.get(key_len..) != Some(&[0, 0]) {
         return Err(malformed);
     }

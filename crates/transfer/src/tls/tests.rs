@@ -17,7 +17,8 @@ fn pair() -> (TcpStream, TcpStream) {
 
 #[test]
 fn both_sides_learn_the_peer_key() {
-    let (server_key, client_key) = (PrivateKey::generate().unwrap(), PrivateKey::generate().unwrap());
+    let server_key = PrivateKey::generate().unwrap();
+    let client_key = PrivateKey::generate().unwrap();
     let (client, server) = pair();
     let identity = Identity::new(&server_key).unwrap();
     let at_server = thread::spawn(move || {
@@ -43,7 +44,8 @@ fn both_sides_learn_the_peer_key() {
 
 #[test]
 fn other_server_key_ends_handshake() {
-    let (real, false_key) = (PrivateKey::generate().unwrap(), PrivateKey::generate().unwrap());
+    let real = PrivateKey::generate().unwrap();
+    let false_key = PrivateKey::generate().unwrap();
     let (client, server) = pair();
     let identity = Identity::new(&false_key).unwrap();
     let at_server = thread::spawn(move || identity.accept(server, wait()).map(|_| ()));
@@ -98,7 +100,8 @@ fn refusal_alerts_are_understood() {
 
 /// A handshake whose key is elsewhere. `shown` may alter the proof before it is verified.
 fn handshake_with_remote_key(shown: fn(&mut ClientProof)) -> (PublicKey, Result<PublicKey, &'static str>) {
-    let (server_key, client_key) = (PrivateKey::generate().unwrap(), PrivateKey::generate().unwrap());
+    let server_key = PrivateKey::generate().unwrap();
+    let client_key = PrivateKey::generate().unwrap();
     let (client, server) = pair();
     let known = Some(server_key.public());
     let at_client = {

@@ -70,7 +70,8 @@ impl<'a> PayloadReader<'a> {
 
     /// Nanoseconds since the epoch.
     pub fn time(&mut self) -> Result<i128, WireError> {
-        let (seconds, nanos) = (self.i64()?, self.u32()?);
+        let seconds = self.i64()?;
+        let nanos = self.u32()?;
         if nanos >= 1_000_000_000 {
             return Err(WireError::Value("a time"));
         }

@@ -18,7 +18,8 @@ pub struct Delta {
 impl Delta {
     /// `None` if there are more than `limit` changes.
     pub fn between(old: &Manifest, new: &Manifest, limit: usize) -> Option<Delta> {
-        let (mut delta, mut old) = (Delta::default(), old.iter().peekable());
+        let mut delta = Delta::default();
+        let mut old = old.iter().peekable();
         for entry in new.iter() {
             while let Some(gone) =
                 old.next_if(|old| old.path != entry.path && manifest_order(old.path, entry.path).is_lt())

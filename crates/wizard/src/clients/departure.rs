@@ -50,14 +50,17 @@ pub(crate) fn own_clients(
     master: &ResolvedHost,
     fleet: &mut Fleet<'_>,
 ) -> Result<BTreeMap<String, bool>, WizardError> {
-    let (site, trust) = (CurrentConfig::read(paths)?, Trust::read(paths));
+    let site = CurrentConfig::read(paths)?;
+    let trust = Trust::read(paths);
     let mut interfaces = names.interfaces();
     interfaces.retain(|address| !address.is_loopback());
     let master_key = KeyStore::at(paths.ppkeys()).load_local().ok();
     let master_key = master_key.map(|key| key.public().pem()).unwrap_or_default();
     let leaving: Vec<String> = fleet.members.iter().map(|member| member.host.name.clone()).collect();
     let stays = |name: &&str| !leaving.iter().any(|one| one == name) && site.clients.iter().any(|one| one == name);
-    let (mut own, mut notes, mut gone) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
+    let mut own = BTreeMap::new();
+    let mut notes = Vec::new();
+    let mut gone = BTreeMap::new();
     fleet.each(
         |member| Ok(client::standing(&member.host.name, master, &interfaces, &master_key)),
         |member, (standing, key)| {
@@ -112,10 +115,8 @@ pub(crate) fn report_removed(
             dialog.line(&line)?;
         }
     }
-    let (file, logins) = (
-        uncleaned_file(env.paths),
-        uncleaned.iter().map(|name| format!("{}\n", env.remote.login(name))),
-    );
+    let file = uncleaned_file(env.paths);
+    let logins = uncleaned.iter().map(|name| format!("{}\n", env.remote.login(name)));
     if uncleaned.is_empty() {
         local::remove(&file)
     } else {

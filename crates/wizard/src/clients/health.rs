@@ -163,7 +163,9 @@ pub(crate) fn evaluate(name: &str, output: &ScriptOutput, here: &MasterState, kn
         ..ClientHealth::default()
     };
     let mut is_broken = false;
-    let (mut key, mut trusts, mut policy) = (None, Vec::new(), BTreeMap::new());
+    let mut key = None;
+    let mut trusts = Vec::new();
+    let mut policy = BTreeMap::new();
     for line in output.stdout.lines() {
         let line = line.to_str_lossy();
         let (word, rest) = line.split_once(' ').unwrap_or((&line, ""));

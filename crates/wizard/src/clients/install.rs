@@ -102,7 +102,8 @@ fn install_programs(
     let mut programs = read("bin/dsau")?;
     let first = programs.len();
     programs.extend(read("sbin/cfservd")?);
-    let (programs, mut installed): (Arc<[u8]>, _) = (programs.into(), Vec::new());
+    let programs: Arc<[u8]> = programs.into();
+    let mut installed = Vec::new();
     fleet.some(
         |member| match outdated(member) {
             None => Ok(None),

@@ -139,7 +139,8 @@ mod tests {
     #[test]
     fn files_have_their_installed_names() {
         for name in ["shop.cfdownload", "shop.cftemplate.age"] {
-            let (dir, mut files) = (tempfile::tempdir().unwrap(), Vec::new());
+            let dir = tempfile::tempdir().unwrap();
+            let mut files = Vec::new();
             fs::write(dir.path().join(name), "").unwrap();
             collect_files(dir.path(), Path::new("/opt"), &mut files);
             assert_eq!(files, [Path::new("/opt/shop")]);

@@ -62,7 +62,8 @@ pub(crate) fn free_host<'a>(
 /// With roaming, a name that only ssh_config(5) knows is enough: cfrun finds the host by the addresses of its key.
 pub(super) fn resolve_client(env: Environment<'_>, name: &str) -> Result<ResolvedHost, NameError> {
     if let Some(address) = logins::moved_to(env.paths, name) {
-        let (name, addresses) = (name.to_string(), vec![address]);
+        let name = name.to_string();
+        let addresses = vec![address];
         return Ok(ResolvedHost { name, addresses });
     }
     let found = names::find(env.names, name, false);
@@ -86,7 +87,8 @@ pub(crate) fn listed_name(env: Environment<'_>, clients: &[String], name: &str) 
     if let Some(client) = clients.iter().find(|client| client.parse() == Ok(address)) {
         return Ok(client.clone());
     }
-    let (mut found, mut is_certain) = (Vec::new(), true);
+    let mut found = Vec::new();
+    let mut is_certain = true;
     for client in clients {
         let host = resolve_client(env, client).ok().filter(|_| names::is_name(client));
         let addresses = host.map(|host| host.addresses).unwrap_or_default();
@@ -125,7 +127,8 @@ fn host_to_add(
     if listed != name && names::is_name(&listed) {
         let own = client::host_name(&host.name).run(env.remote);
         if !own.is_ok_and(|own| HostName::new(&own).is_alike(&host.name)) {
-            let (address, clients) = (name.to_string(), vec![listed]);
+            let address = name.to_string();
+            let clients = vec![listed];
             return Err(NameError::MaybeClient { address, clients }.into());
         }
     }
@@ -172,7 +175,8 @@ pub(crate) fn client_host(
     }
     // One that is listed already must still get new keys.
     if host.is_mistakable_for(master) && !CurrentConfig::read(env.paths)?.clients.contains(&host.name) {
-        let (client, master) = (host.name, master.name.clone());
+        let client = host.name;
+        let master = master.name.clone();
         return Err(NameError::LikeMaster { client, master }.into());
     }
     Ok(host)

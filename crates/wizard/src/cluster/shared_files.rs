@@ -46,7 +46,8 @@ pub(crate) fn renew_member_keys(env: Environment<'_>, dialog: &mut dyn Dialog) -
 pub fn member_files(paths: &Paths) -> Result<Vec<u8>, WizardError> {
     // With staging, this node's copy is a revision; the working tree may hold a draft.
     let policy = staging::staged_master(paths).map_or_else(|| paths.master(), |_| paths.work());
-    let (work, package) = (paths.work(), paths.at("/etc/cmcluster"));
+    let work = paths.work();
+    let package = paths.at("/etc/cmcluster");
     let is_excluded = |name: &[u8]| name.starts_with(b".") || name.starts_with(b"next.") || name.ends_with(b".old");
     bundle::pack(
         &[(&work, "ppkeys"), (&policy, "inputs"), (&package, "csync")],

@@ -129,7 +129,8 @@ fn ask_master(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Option<An
         return Ok(None);
     }
     dialog.say(text::CLIENTS)?;
-    let (mut clients, mut named) = (Vec::new(), Vec::new());
+    let mut clients = Vec::new();
+    let mut named = Vec::new();
     if dialog.ask_yes(&question::CLIENTS)? {
         loop {
             let hosts = ask_clients(env, dialog, &master, &named)?;

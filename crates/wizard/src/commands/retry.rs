@@ -27,14 +27,16 @@ impl Wizard<'_> {
         if clients.is_empty() {
             self.dialog.say("All requested clients are configured.")?;
         }
-        let (mut stored, mut groups) = (retry_list::retry_options(self.paths), BTreeMap::<_, Vec<String>>::new());
+        let mut stored = retry_list::retry_options(self.paths);
+        let mut groups = BTreeMap::<_, Vec<String>>::new();
         for name in clients {
             groups
                 .entry(stored.remove(&name).unwrap_or_default())
                 .or_default()
                 .push(name);
         }
-        let (given, mut exit) = (self.options.clone(), before);
+        let given = self.options.clone();
+        let mut exit = before;
         for (stored, clients) in groups {
             self.options = given.clone();
             self.options.no_run |= stored.no_run;

@@ -118,7 +118,8 @@ fn enable_secrets(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<(), W
         require_of_members(env, client::supports_secrets)?;
     }
     let recipients = dsau_master::secrets::enable(&master).map_err(WizardError::io("cannot enable secrets"))?;
-    let (recipients, identity) = (recipients.display(), dsau_master::secrets::identity_file(&master));
+    let recipients = recipients.display();
+    let identity = dsau_master::secrets::identity_file(&master);
     dialog.line(&format!(
         "Secrets are enabled: encrypt them with 'age -R {recipients}', and add your own public key to that file."
     ))?;

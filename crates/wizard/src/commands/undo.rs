@@ -74,7 +74,8 @@ impl Wizard<'_> {
         let without = |all: &[String], some: &[String]| -> Vec<String> {
             all.iter().filter(|name| !some.contains(name)).cloned().collect()
         };
-        let (left, back) = (without(&site.clients, &then), without(&then, &site.clients));
+        let left = without(&site.clients, &then);
+        let back = without(&then, &site.clients);
         refuse_other_master(self.paths, self.names, &saved)?;
         let made = backups
             .created(version)

@@ -22,7 +22,8 @@ const HALT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Keeps clogd(8) running during `serve`, whenever the package's file system has a log directory with hosts.
 pub fn with_collector<T>(paths: &Paths, mount: &Path, serve: impl FnOnce() -> T) -> T {
-    let (store, stop) = (Store::at(mount.join(PACKAGE_DIR)), AtomicBool::new(false));
+    let store = Store::at(mount.join(PACKAGE_DIR));
+    let stop = AtomicBool::new(false);
     let halts_within = |time| wait::until(time, Duration::from_millis(100), || stop.load(Ordering::Relaxed));
     thread::scope(|scope| {
         scope.spawn(|| {

@@ -105,8 +105,10 @@ mod tests {
 
     #[test]
     fn member_is_looked_at_once_each_time_it_comes_up() {
-        let (mut members, now) = (BTreeMap::new(), Instant::now());
-        let (both, one) = (["a".to_string(), "b".to_string()], ["a".to_string()]);
+        let mut members = BTreeMap::new();
+        let now = Instant::now();
+        let both = ["a".to_string(), "b".to_string()];
+        let one = ["a".to_string()];
         assert_eq!(due(&mut members, &one, now), [""; 0]);
         assert_eq!(due(&mut members, &both, now), ["a"]);
         members.insert("a".to_string(), Member::Complete);

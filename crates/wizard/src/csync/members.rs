@@ -95,7 +95,8 @@ impl Members<'_> {
         // The policy that is handed over must be that of the last change.
         errors.extend(local::run_agent(self.paths).err().map(MemberError::from));
         let read = |name| staging::served_policy(self.paths, None, name);
-        let (update, server) = (read("update.conf")?, read("cfservd.conf")?);
+        let update = read("update.conf")?;
+        let server = read("cfservd.conf")?;
         self.list(host, true)?;
         let (_, warning) = client::set_up(host, &self.listed_name(host), [&update, &server], &rc, false)
             .and_then(|step| step.run(self.remote))
@@ -111,10 +112,10 @@ impl Members<'_> {
             return Vec::new();
         }
         logins::load_logins(self.paths, self.names, self.remote);
-        let (names, mut messages) = ([self.listed_name(host)], Vec::new());
-        let (dialog, hosts) = (&mut ReplayDialog::new(&mut messages), || {
-            Ok(clog::log_site(self.paths)?.hosts)
-        });
+        let names = [self.listed_name(host)];
+        let mut messages = Vec::new();
+        let dialog = &mut ReplayDialog::new(&mut messages);
+        let hosts = || Ok(clog::log_site(self.paths)?.hosts);
         let errors = logs::update(self.paths, self.remote, dialog, Visit::Named(&names), hosts);
         for line in String::from_utf8_lossy(&messages).lines() {
             ::log::info!("{line}");

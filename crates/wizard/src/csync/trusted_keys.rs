@@ -58,7 +58,8 @@ impl TrustedKeys {
     /// Brings the local keys up to date with the copy.
     pub fn take_over(&self) -> io::Result<()> {
         private_dir(&self.shared)?;
-        let (local, shared) = (keys(&self.local)?, keys(&self.shared)?);
+        let local = keys(&self.local)?;
+        let shared = keys(&self.shared)?;
         for (name, key) in shared.iter().filter(|(name, key)| local.get(*name) != Some(key)) {
             sys::replace(&self.local.join(name), key, 0o600)?;
         }
@@ -90,7 +91,8 @@ impl TrustedKeys {
             return Ok(());
         }
         private_dir(&self.shared)?;
-        let (local, shared) = (keys(&self.local)?, keys(&self.shared)?);
+        let local = keys(&self.local)?;
+        let shared = keys(&self.shared)?;
         for (name, own) in &local {
             if shared.get(name) != Some(own) {
                 sys::replace(&self.shared.join(name), own, 0o600)?;
@@ -165,7 +167,9 @@ mod tests {
     #[test]
     fn next_master_learns_of_added_and_removed_clients() {
         let top = tempfile::tempdir().unwrap();
-        let (first, next, shared) = (top.path().join("a"), top.path().join("b"), top.path().join("s"));
+        let first = top.path().join("a");
+        let next = top.path().join("b");
+        let shared = top.path().join("s");
         for dir in [&first, &next] {
             fs::create_dir(dir).unwrap();
             fs::write(dir.join("root-10.0.0.1.pub"), "one").unwrap();
@@ -193,7 +197,8 @@ mod tests {
 
     #[test]
     fn key_that_is_written_in_place_is_published() {
-        let (local, shared) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let local = tempfile::tempdir().unwrap();
+        let shared = tempfile::tempdir().unwrap();
         let mut keys = TrustedKeys::new(local.path().into(), shared.path().into());
         for content in ["", "key"] {
             fs::write(local.path().join("root-10.0.0.1.pub"), content).unwrap();
@@ -205,7 +210,9 @@ mod tests {
     #[test]
     fn key_of_an_earlier_package_is_dropped() {
         let top = tempfile::tempdir().unwrap();
-        let (first, next, shared) = (top.path().join("a"), top.path().join("b"), top.path().join("s"));
+        let first = top.path().join("a");
+        let next = top.path().join("b");
+        let shared = top.path().join("s");
         for (dir, name) in [(&first, "root-10.0.0.1.pub"), (&next, "root-10.0.0.2.pub")] {
             fs::create_dir(dir).unwrap();
             fs::write(dir.join(name), "").unwrap();
@@ -222,7 +229,8 @@ mod tests {
     #[test]
     fn copy_counts_whatever_the_clocks_say() {
         let top = tempfile::tempdir().unwrap();
-        let (local, shared) = (top.path().join("a"), top.path().join("s"));
+        let local = top.path().join("a");
+        let shared = top.path().join("s");
         for dir in [&shared, &local] {
             fs::create_dir(dir).unwrap();
             fs::write(dir.join("root-10.0.0.1.pub"), dir.as_os_str().as_encoded_bytes()).unwrap();

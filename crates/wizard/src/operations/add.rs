@@ -73,7 +73,8 @@ pub(crate) fn add_again(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exi
     let mut own = departure::own_clients(wizard.paths, wizard.names, wizard.dialog, &master, &mut fleet)?;
     // The addition reports them, and records them for a retry.
     own.extend(fleet.failed().map(|(member, _)| (member.host.name.clone(), false)));
-    let (no_run, mut exit) = (wizard.options.no_run, Ok(Exit::Done));
+    let no_run = wizard.options.no_run;
+    let mut exit = Ok(Exit::Done);
     for was_scheduled in [true, false] {
         let names = own
             .iter()

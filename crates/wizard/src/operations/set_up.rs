@@ -38,7 +38,8 @@ pub(crate) fn set_up(wizard: &mut Wizard<'_>, answers: &Answers) -> Result<Exit,
     hold.release();
     let inherited = configure_inherited(wizard, &mut run, &mut lost)?;
 
-    let (fleet, nodes) = (&run.clients, &run.nodes);
+    let fleet = &run.clients;
+    let nodes = &run.nodes;
     let mut exit = worst_exit(fleet.exit(), if lost.is_empty() { inherited } else { Exit::Failed });
     for line in fleet.report().into_iter().chain(nodes.report()) {
         wizard.dialog.say(&format!("\n{line}"))?;

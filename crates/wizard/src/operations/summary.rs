@@ -16,7 +16,8 @@ use crate::transaction::run::Run;
 /// The closing lines: connections that do not work, and what the first runs have changed. A host that only cannot be pushed to
 /// can still fetch, so that does not change the exit status.
 pub(super) fn report_first_runs(wizard: &mut Wizard<'_>, run: &Run<'_>) -> Result<(), WizardError> {
-    let (mut lines, mut has_replaced) = (Vec::new(), false);
+    let mut lines = Vec::new();
+    let mut has_replaced = false;
     if let Some((own, _)) = &run.agent {
         lines.extend(own.report("this system", None));
         has_replaced |= own.has_replaced();

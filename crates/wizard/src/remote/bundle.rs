@@ -19,7 +19,8 @@ pub(crate) fn pack(parts: &[(&Path, &str)], is_excluded: &dyn Fn(&[u8]) -> bool)
 }
 
 fn add(out: &mut Vec<u8>, top: &Path, name: &Path, is_excluded: &dyn Fn(&[u8]) -> bool) -> io::Result<()> {
-    let (path, bytes) = (top.join(name), name.as_os_str().as_bytes());
+    let path = top.join(name);
+    let bytes = name.as_os_str().as_bytes();
     let meta = fs::symlink_metadata(&path)?;
     if bytes.contains(&b'\n') {
         return Err(io::Error::other(format!("{name:?} has a newline in its name")));

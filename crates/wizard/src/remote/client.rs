@@ -156,7 +156,8 @@ pub(crate) fn stop_schedule(host: &str) -> ClientStep<()> {
 pub fn prepare(host: &str, run: &str, master: &ResolvedHost, key: &PublicKey) -> ClientStep<(PublicKey, Vec<u8>)> {
     const END: &[u8] = b"-----END PUBLIC KEY-----\n";
     let addresses = to_words(&master.addresses);
-    let (name, here) = (master.name.clone(), addresses.join(", "));
+    let name = master.name.clone();
+    let here = addresses.join(", ");
     let mut args = vec![run.to_string(), name.clone(), master.short().to_string()];
     args.extend(addresses);
     ClientStep {

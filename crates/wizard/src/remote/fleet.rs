@@ -77,7 +77,9 @@ impl<'a> Fleet<'a> {
         step: &dyn Fn(&Member) -> Result<Option<ClientStep<R>>, ClientError>,
         keep: &mut dyn FnMut(&mut Member, R),
     ) {
-        let (mut at, mut steps, mut calls) = (Vec::new(), Vec::new(), Vec::new());
+        let mut at = Vec::new();
+        let mut steps = Vec::new();
+        let mut calls = Vec::new();
         for (n, member) in self.members.iter_mut().enumerate() {
             if member.fault.is_some() {
                 continue;

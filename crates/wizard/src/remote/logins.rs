@@ -51,10 +51,8 @@ fn parse_line(line: &[u8]) -> Option<(&str, Login)> {
         port: port.map(str::parse).transpose().ok()?,
         ..parse(rest.split_whitespace().next()?)?
     };
-    let (host, alias) = (
-        parse(&host.to_string())?,
-        alias.filter(|alias| is_name(alias)).map(String::from),
-    );
+    let host = parse(&host.to_string())?;
+    let alias = alias.filter(|alias| is_name(alias)).map(String::from);
     Some((rest, Login { host, alias }))
 }
 
@@ -63,7 +61,8 @@ fn annotate(text: &[u8], login_of: impl Fn(&str) -> Option<Login>) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len());
     for line in text.lines_with_terminator() {
         let changed = parse_line(line).and_then(|(rest, old)| {
-            let (new, mut text) = (login_of(&old.host.name).filter(|new| *new != old)?, rest.to_string());
+            let new = login_of(&old.host.name).filter(|new| *new != old)?;
+            let mut text = rest.to_string();
             let port = new.host.port.map(|port| port.to_string());
             for (comment, value) in [
                 (HOST_COMMENT, new.alias),
@@ -97,7 +96,8 @@ pub fn remembered_logins(paths: &Paths) -> Vec<Host> {
 
 /// For a client that is named by an address: the other one from which it has last connected, unless that may be a copy's.
 pub(crate) fn moved_to(paths: &Paths, name: &str) -> Option<IpAddr> {
-    let (own, location) = (name.parse::<IpAddr>().ok()?, Location::read(paths, name)?);
+    let own = name.parse::<IpAddr>().ok()?;
+    let location = Location::read(paths, name)?;
     let is_certain = location.alternations(jiff::Timestamp::now().as_second()) == 0;
     Some(location.address).filter(|address| is_certain && *address != own)
 }

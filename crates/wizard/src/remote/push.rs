@@ -39,7 +39,8 @@ pub(crate) fn try_push(paths: &Paths, names: &[String]) -> BTreeMap<String, Push
         on_old_host: &|_, _| {},
         note: &|_, _| {},
     };
-    let (mut failures, all) = (BTreeMap::new(), Vec::from_iter(0..hosts.len()));
+    let mut failures = BTreeMap::new();
+    let all = Vec::from_iter(0..hosts.len());
     run.each(&all, &|number| run.call(number, None).failure, &mut |progress| {
         // A server that is busy with another push has accepted the key of this master.
         if let Progress::Ended(number, Some((kind, why))) = progress

@@ -84,7 +84,9 @@ impl Answers {
     /// [`RcError::Line`] for unknown names, invalid values and contradictions.
     pub fn parse(file: &RcFile) -> Result<Self, RcError> {
         let mut answers = Answers::default();
-        let (mut action, mut wanted, mut available) = (None, None, None);
+        let mut action = None;
+        let mut wanted = None;
+        let mut available = None;
         let mut package = BTreeMap::new();
         let mut known = HashSet::new();
         for setting in file.settings() {

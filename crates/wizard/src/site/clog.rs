@@ -86,7 +86,8 @@ pub fn log_site(paths: &Paths) -> Result<Site, WizardError> {
         name: host.name,
         aliases: host.aliases,
     }));
-    let (own, is_followed) = (own_host(), is_clog_enabled(paths));
+    let own = own_host();
+    let is_followed = is_clog_enabled(paths);
     if is_followed
         && !hosts
             .iter()

@@ -29,7 +29,8 @@ pub(crate) struct Example<'t> {
 
 pub(crate) fn parse(text: &[u8]) -> Vec<Example<'_>> {
     let mut found: Vec<Example<'_>> = Vec::new();
-    let (mut at, mut inside) = (0, false);
+    let mut at = 0;
+    let mut inside = false;
     for line in text.lines_with_terminator() {
         at += line.len();
         let head = line

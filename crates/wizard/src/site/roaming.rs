@@ -55,7 +55,8 @@ pub(crate) fn switch_roaming(
         return if on { Ok(()) } else { Err(WizardError::NotMaster) };
     }
     set_roaming(paths, on)?;
-    let (mut trust, mut problems) = (Trust::read(paths), Vec::new());
+    let mut trust = Trust::read(paths);
+    let mut problems = Vec::new();
     if on {
         problems = name_keys(names, &mut trust, &site.clients)?;
     } else {
@@ -79,7 +80,9 @@ pub(crate) fn switch_roaming(
 
 /// Names the keys that are stored for the addresses of clients. Returns a sentence for each client that is left out.
 fn name_keys(names: &dyn NameService, trust: &mut Trust<'_>, clients: &[String]) -> Result<Vec<String>, WizardError> {
-    let (own, mut found, mut problems) = (trust.store.load_local()?.public(), Vec::new(), Vec::new());
+    let own = trust.store.load_local()?.public();
+    let mut found = Vec::new();
+    let mut problems = Vec::new();
     for name in clients.iter().filter(|name| !trust.has_name(name)) {
         let mut addresses = names.addresses(name);
         let key = trust.store.key_of(name, &addresses);

@@ -177,7 +177,8 @@ impl<'a> Trust<'a> {
 
     /// The files that may change when hosts with these names and addresses are added or removed: name in a backup, path.
     pub fn files(&self, names: &[String], addresses: &[IpAddr]) -> Result<Vec<(String, PathBuf)>, WizardError> {
-        let (mut all_names, mut all_addresses) = (names.to_vec(), addresses.to_vec());
+        let mut all_names = names.to_vec();
+        let mut all_addresses = addresses.to_vec();
         for named in &self.named {
             if names.iter().any(|name| same_host(name, &named.name)) {
                 all_addresses.extend(self.addresses_of(&named.name));

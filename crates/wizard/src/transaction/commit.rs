@@ -25,7 +25,8 @@ pub(crate) fn set_up_run(
     options: &Options,
     run: &mut Run<'_>,
 ) -> Result<(), WizardError> {
-    let (journal, keys) = (run.journal.clone(), run.keys());
+    let journal = run.journal.clone();
+    let keys = run.keys();
     let stop = run.answers().action == Action::Master && run.answers().package.is_none();
     transact(env, dialog, options, &journal, &keys, stop, |dialog| {
         steps::run_all(env, dialog, options, run)

@@ -53,7 +53,8 @@ pub(super) fn prepare_members(
     dialog.note(package_text::CONFIGURING);
     let key = local::ensure_own_key(&KeyStore::at(env.paths.ppkeys()), &[])?;
     let files = package.files(env.paths)?;
-    let (id, master) = (&run.journal.run, &run.master);
+    let id = &run.journal.run;
+    let master = &run.master;
     let here = own_short_name(env.names)?;
     let this = ThisNode::new(env.host, env.paths);
     let prepared = client::prepare(&here, id, master, &key).run(&this);
@@ -161,7 +162,8 @@ pub(super) fn bring_edits_back(
         return Ok(());
     };
     let paths = env.paths;
-    let (master, aside) = (paths.master(), paths.master().with_extension("standalone"));
+    let master = paths.master();
+    let aside = paths.master().with_extension("standalone");
     if fs::symlink_metadata(&master).is_ok_and(|found| found.is_symlink()) {
         fs::remove_file(&master).map_err(WizardError::io(format!("cannot remove {}", master.display())))?;
     }
@@ -199,7 +201,8 @@ pub(super) fn bring_edits_back(
     if fs::read(place.join(FILLED_BY)).is_ok_and(|id| id == run.journal.run.as_bytes()) {
         for name in files::NAMES {
             let read = |dir: &Path| fs::read(dir.join("inputs").join(name)).ok();
-            let (old, now) = (read(&master), read(&place));
+            let old = read(&master);
+            let now = read(&place);
             let versions = Versions {
                 old: old.as_deref(),
                 written: None,
@@ -213,7 +216,8 @@ pub(super) fn bring_edits_back(
             }
         }
         for name in ["master_files", "roles", "values"] {
-            let (edited, own) = (place.join(name), master.join(name));
+            let edited = place.join(name);
+            let own = master.join(name);
             if edited.exists() && local::trees_differ(paths, &edited, &own) {
                 local::replace_tree(paths, &edited, &own)?;
             }

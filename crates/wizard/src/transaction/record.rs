@@ -25,7 +25,8 @@ pub(crate) fn record(env: Environment<'_>, master: &ResolvedHost) -> Result<(), 
 
 /// The answers to record: existing clients and all named ones, so that a replay tries failed ones again.
 pub(super) fn answers_of_run(env: Environment<'_>, run: &Run<'_>) -> Answers {
-    let (answers, master) = (run.answers(), &run.master);
+    let answers = run.answers();
+    let master = &run.master;
     if answers.package.is_some() {
         return answers.clone();
     }

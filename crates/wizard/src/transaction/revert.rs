@@ -74,7 +74,8 @@ pub(super) fn revert(name: &str, file: Versions<'_>, clients: &[String], templat
 }
 
 fn with_old_hosts(old: &[u8], now: &[u8], clients: &[String]) -> Vec<u8> {
-    let (old, mut file) = (CfrunHostsFile::from_bytes(old), CfrunHostsFile::from_bytes(now));
+    let old = CfrunHostsFile::from_bytes(old);
+    let mut file = CfrunHostsFile::from_bytes(now);
     for client in clients {
         if old.contains(client) {
             // Fails for no name that was in the file.

@@ -77,7 +77,8 @@ fn restore_policy(
     saved: &SavedFile,
     place: &PolicyPlace,
 ) -> Result<(), WizardError> {
-    let (name, old) = (&saved.name, saved.content.as_ref().map(|(_, bytes)| bytes.as_slice()));
+    let name = &saved.name;
+    let old = saved.content.as_ref().map(|(_, bytes)| bytes.as_slice());
     let now = policy_place::read_policy(paths, remote, place, name)?;
     let written = run.backups.written(name);
     let versions = Versions {

@@ -81,7 +81,8 @@ fn exchange_keys(
     dialog.progress(text::KEYS_MADE);
     let store = KeyStore::at(paths.ppkeys());
     let key = local::ensure_own_key(&store, &run.master.addresses)?;
-    let (master, id) = (&run.master, &run.journal.run);
+    let master = &run.master;
+    let id = &run.journal.run;
     // A package is reached at its own address, which is the first.
     let is_package = run.answers().package.is_some() || package_of(paths, master).is_some();
     let seen_from = |client: &ResolvedHost| {
@@ -99,7 +100,8 @@ fn exchange_keys(
         },
     );
     dialog.progress(text::KEYS_SENT);
-    let (mut trust, mut listed) = (Trust::read(paths), run.site.clients.clone());
+    let mut trust = Trust::read(paths);
+    let mut listed = run.site.clients.clone();
     for member in run.clients.members.iter_mut().filter(|member| member.fault.is_none()) {
         let Some(key) = &member.key else { continue };
         match trust.other_owner(&member.host.name, key).map(String::from) {
@@ -246,7 +248,8 @@ fn roll_out(fleet: &mut Fleet<'_>, members: &[String], made: &[PolicyFile], no_r
         let found = made.iter().find(|made| made.name == name);
         found.map_or(&[][..], |made| &made.bytes)
     };
-    let (update, server) = (file("update.conf"), file("cfservd.conf"));
+    let update = file("update.conf");
+    let server = file("cfservd.conf");
     fleet.each(
         |member| {
             let name = &member.host.name;

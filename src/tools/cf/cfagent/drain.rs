@@ -45,7 +45,8 @@ fn execute(paths: &Paths, drains: bool) -> Result<Exit, Fail> {
     } else {
         (drain::release(paths), "undrain", "Undrained")
     };
-    let (mut lines, mut failures) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut failures = Vec::new();
     for (service, result) in results.map_err(|error| cannot_update(paths, error))? {
         match result {
             Ok(()) => lines.push(format!("{done} service {service}")),

@@ -74,7 +74,8 @@ fn cannot_write(paths: &Paths, error: io::Error) -> Fail {
 }
 
 fn pause(paths: &Paths, reason: &str, seconds: Option<i64>) -> Result<Exit, Fail> {
-    let (state, now) = (paths.state(), clock::seconds());
+    let state = paths.state();
+    let now = clock::seconds();
     let pause = Pause {
         reason: reason.into(),
         user: accounts::caller(),
@@ -121,7 +122,8 @@ fn pause(paths: &Paths, reason: &str, seconds: Option<i64>) -> Result<Exit, Fail
 }
 
 fn resume(paths: &Paths) -> Result<Exit, Fail> {
-    let (state, now) = (paths.state(), clock::seconds());
+    let state = paths.state();
+    let now = clock::seconds();
     let Some(record) = Pause::current(&state, now) else {
         say("this host is not paused");
         return Ok(Exit::Done);
@@ -168,7 +170,8 @@ fn resume(paths: &Paths) -> Result<Exit, Fail> {
 
 /// Tells the master at once.
 fn report(paths: &Paths, pause: Pause) {
-    let (host, options) = (HostFacts::identified(paths), RunOptions::default());
+    let host = HostFacts::identified(paths);
+    let options = RunOptions::default();
     let ending = Ending {
         pause: Some(pause),
         leftovers: dsau_agent::read_leftovers(&paths.state()),

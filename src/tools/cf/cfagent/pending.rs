@@ -121,7 +121,8 @@ fn try_fetch(paths: &Paths) -> Fetch {
         no_preconf: true,
         ..RunOptions::default()
     };
-    let (host, mut messages) = (HostFacts::identified(paths), Messages::default());
+    let host = HostFacts::identified(paths);
+    let mut messages = Messages::default();
     let mut fetch = dsau_agent::try_fetch(Setup {
         options: &options,
         paths,

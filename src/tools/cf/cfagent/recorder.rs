@@ -160,7 +160,8 @@ impl Recorder {
         }
         let encoded = self.notes.report.encode();
         print_for_cfservd(&encoded);
-        let (is_dry, is_whole) = (self.notes.report.dry, !self.notes.report.partial);
+        let is_dry = self.notes.report.dry;
+        let is_whole = !self.notes.report.partial;
         if !is_dry && !is_paused && (is_whole || !did_nothing) {
             // What a lock depends on was stored before the lock.
             let _ = self.store_results(is_whole && !ending.is_aborted);

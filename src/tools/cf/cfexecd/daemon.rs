@@ -23,7 +23,8 @@ const MAX_SLEEP: Duration = Duration::from_secs(1);
 
 /// The main loop: starts a run in each minute of the schedule.
 pub(super) fn run(scheduler: &Scheduler, pid_file: &PidFile, foreground: bool) -> Result<Exit, Fail> {
-    let (stop, reread) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
+    let stop = Arc::new(AtomicBool::new(false));
+    let reread = Arc::new(AtomicBool::new(false));
     for (signal, flag) in [
         (signal_hook::consts::SIGTERM, &stop),
         (signal_hook::consts::SIGINT, &stop),
@@ -221,7 +222,8 @@ mod tests {
         fs::create_dir_all(&inputs).unwrap();
         fs::write(inputs.join("cfagent.conf"), "import:\n cf.main\n").unwrap();
         fs::write(inputs.join("cf.main"), "control:\n schedule = ( Min30\n").unwrap();
-        let (mut policy, now) = (Policy::default(), Zoned::now());
+        let mut policy = Policy::default();
+        let now = Zoned::now();
         let mut schedule = || -> Vec<String> {
             let settings = policy.settings(&scheduler, &now);
             settings.schedule.iter().map(|class| class.text().to_string()).collect()

@@ -51,7 +51,8 @@ impl<'a> Call<'a> {
         mut options: Vec<BString>,
         mut classes: Vec<BString>,
     ) -> Result<Exit, Fail> {
-        let (given, paths) = (&self.given, &self.paths);
+        let given = &self.given;
+        let paths = &self.paths;
         let file = hosts_file(given.file.as_ref(), paths)?;
         let mut list = CfrunHosts::read(&file).map_err(|e| Fail::new(Exit::Policy, e))?;
         permitted(&list)?;
@@ -64,7 +65,8 @@ impl<'a> Call<'a> {
             .transpose()
             .map_err(|error| operator::failed(error.into()))?
             .flatten();
-        let (is_staged, is_dry) = (self.action.is_staged(), self.pace == Pace::Preview);
+        let is_staged = self.action.is_staged();
+        let is_dry = self.pace == Pace::Preview;
         if given.batch.is_some() && (!is_staged || is_dry) {
             let fail = Fail::usage("--batch needs a master with staging, and cannot be a dry run");
             return Err(fail.hint("'csync_wizard --enable staging' on the master enables it"));
@@ -99,7 +101,8 @@ impl<'a> Call<'a> {
             is_staged && io::stdout().is_terminal() && options.is_empty() && !(given.verbose || given.debug);
         let form = self.form(&mut options, output_dir, is_readable);
         let at_once = given.parallel.or_else(|| u16::try_from(list.max_child?).ok());
-        let (new_rule, old_hosts) = (OnceLock::new(), Mutex::new(Vec::new()));
+        let new_rule = OnceLock::new();
+        let old_hosts = Mutex::new(Vec::new());
         let warn_of_old_host = |host: &CfrunHost, lacks: Lacks| {
             let find = || policy_check::rule_for_new_agents(paths, tree.as_ref()?);
             if lacks == Lacks::Services
@@ -169,7 +172,8 @@ impl<'a> Call<'a> {
 
     /// How the output is shown. Adds the options of the agents that this needs.
     fn form(&self, options: &mut Vec<BString>, output_dir: Option<PathBuf>, is_readable: bool) -> Form {
-        let (given, has_json) = (&self.given, options.iter().any(|option| option == "--json"));
+        let given = &self.given;
+        let has_json = options.iter().any(|option| option == "--json");
         let form = match output_dir {
             Some(dir) => Form::Files(dir),
             None if given.json || has_json => Form::Json,
@@ -242,7 +246,8 @@ impl<'a> Call<'a> {
         hosts: &[&CfrunHost],
         is_for_all: bool,
     ) -> Result<Option<Prepared<'a>>, Fail> {
-        let (given, names) = (&self.given, host_names(hosts));
+        let given = &self.given;
+        let names = host_names(hosts);
         let Some((master, source)) = self.master.zip(source) else {
             if matches!(self.action, Action::Rollback { .. }) {
                 role::master(&self.paths)?;

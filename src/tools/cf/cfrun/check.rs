@@ -86,7 +86,8 @@ fn write_files(site: &Site, hosts: &[String], output: &Path) -> io::Result<()> {
 }
 
 fn explain(site: &Site, name: &str, hosts: &[String]) -> Result<Exit, Fail> {
-    let (mut out, mut is_found) = (Out::stdout(), false);
+    let mut out = Out::stdout();
+    let mut is_found = false;
     for host in hosts {
         let values = site.explain(name, host).map_err(|errors| {
             site::print_errors(&errors);

@@ -22,7 +22,8 @@ pub fn watch(master: Option<&Master>, hosts: &[&CfrunHost], finished: Arc<[Atomi
     let Ok(mut signals) = signal_hook::iterator::Signals::new(signals) else {
         return;
     };
-    let (master, names): (_, Vec<String>) = (master.cloned(), hosts.iter().map(|host| host.name.clone()).collect());
+    let master = master.cloned();
+    let names: Vec<String> = hosts.iter().map(|host| host.name.clone()).collect();
     std::thread::spawn(move || {
         if let Some(signal) = signals.forever().next() {
             audit.log(format_args!("interrupted by signal {signal}"));

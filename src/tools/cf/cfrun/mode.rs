@@ -21,7 +21,8 @@ pub enum Action {
 impl Action {
     /// `master` is this machine if it holds the push lock, without which staging may be switched at any time.
     pub fn of(kind: Kind, master: Option<&Master>) -> Action {
-        let (is_staged, is_rerun) = (master.is_some_and(staging::is_enabled), kind == Kind::Rerun);
+        let is_staged = master.is_some_and(staging::is_enabled);
+        let is_rerun = kind == Kind::Rerun;
         match kind {
             Kind::Rollback(to) => Action::Rollback { to, is_staged },
             _ if is_staged => Action::Staged { is_rerun },

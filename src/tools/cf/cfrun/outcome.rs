@@ -48,7 +48,8 @@ impl Outcome {
     /// Counts a result; `true` if the host did what was asked.
     pub fn add(&mut self, number: usize, host: &CfrunHost, result: &CallResult) -> bool {
         let report = result.run();
-        let (failed, has_changed) = (report.failed + report.owed.len() as u64, report.has_changed());
+        let failed = report.failed + report.owed.len() as u64;
+        let has_changed = report.has_changed();
         self.changed += usize::from(has_changed);
         self.note_pause(number, result);
         if let Some(ran) = result.ran.as_ref().filter(|ran| !ran.policy.is_empty()) {

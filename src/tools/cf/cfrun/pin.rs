@@ -84,11 +84,13 @@ fn unpinned_below(dir: &Path) -> Result<Vec<PathBuf>, Fail> {
 
 fn pin(path: &Path) -> Result<(), Fail> {
     let (download, text) = read(path)?;
-    let (key, mut fetching) = (download.transport.pin_key(), Fetching::begin(&download));
+    let key = download.transport.pin_key();
+    let mut fetching = Fetching::begin(&download);
     let fetched = dsau_download::fetch(&download, None, &|_| true, &mut |progress| fetching.report(progress));
     let fetched =
         fetched.map_err(|error| failed(&PolicyError::new(&download.pos, error.message).with_hint(error.hint)))?;
-    let (line, old) = (format!("{key} = \"{}\"", fetched.pin), download.pin().ok());
+    let line = format!("{key} = \"{}\"", fetched.pin);
+    let old = download.pin().ok();
     if old.as_ref() != Some(&fetched.pin) {
         if read(path)?.1 != text {
             return Err(

@@ -167,7 +167,8 @@ impl<'a> Results<'a> {
                 change,
                 is_withheld,
             } => {
-                let (hosts, change) = (names(self.hosts, hosts), dsau_base::log::clean(change));
+                let hosts = names(self.hosts, hosts);
+                let change = dsau_base::log::clean(change);
                 self.unproved.0.push(if is_withheld {
                     format!("cfrun: revision not released to {hosts}: no host has tested {change}")
                 } else {

@@ -68,7 +68,8 @@ impl<'a> Revisions<'a> {
         let newest = LazyCell::new(|| NewestReports::read(self.master).unwrap_or_default());
         let archive = Archive::of_master(self.master);
         let is_old = |host: &usize| {
-            let ((before, after), name) = (&self.moves[*host], &self.hosts[*host].name);
+            let (before, after) = &self.moves[*host];
+            let name = &self.hosts[*host].name;
             // Only the report of a push can be found without looking through those of all hosts.
             before.id != after.id
                 && archive

@@ -78,7 +78,8 @@ pub fn show(options: &FleetOptions, regex: Option<&regex::Regex>, as_json: bool)
         overview.retain(|name| name == host.name);
         overview.hosts = vec![host];
     }
-    let (page, metrics) = (options.page.as_deref(), options.metrics.as_deref());
+    let page = options.page.as_deref();
+    let metrics = options.metrics.as_deref();
     if let Some(file) = page {
         let page = fleet::page(&overview, folded);
         let page = page.map_err(|error| Fail::new(Exit::Internal, "cannot render the page").because(error))?;

@@ -232,7 +232,8 @@ fn performance(query: &Query) -> io::Result<Vec<Row>> {
     let history: History = query.read(History::FILE)?;
     let line = |(promise, timing): (&String, &state::Timing)| {
         let promise = &plain(promise);
-        let (average, deviation) = (timing.seconds.average, timing.seconds.deviation());
+        let average = timing.seconds.average;
+        let deviation = timing.seconds.deviation();
         Row {
             name: promise.clone(),
             text: format!(
@@ -257,7 +258,8 @@ fn last_seen(query: &Query) -> io::Result<Vec<Row>> {
         let sign: String = key.chars().take(1).collect();
         let address = key.get(1..).unwrap_or_default();
         let silent = hours((query.now() - contact.at) as f64);
-        let (average, deviation) = (hours(contact.interval.average), hours(contact.interval.deviation()));
+        let average = hours(contact.interval.average);
+        let deviation = hours(contact.interval.deviation());
         let policy = contact.policy.as_ref().map_or(String::new(), |policy| {
             format!(", policy {} since {}", policy.id, query.minute(policy.since))
         });

@@ -115,7 +115,8 @@ fn main(args: &cm::Args) -> Result<Exit, Fail> {
         mount_options: options.mount_options,
     };
     let member = site.running_member()?;
-    let (warn, say) = (cm::warner(&TOOL), cm::progress_printer(&TOOL, options.verbose));
+    let warn = cm::warner(&TOOL);
+    let say = cm::progress_printer(&TOOL, options.verbose);
     let deployment =
         Deployment::check(&specification, &site.cluster, &site.paths, options.unfenced, &warn).map_err(fail)?;
     if options.test {

@@ -28,7 +28,8 @@ fn print(verdict: &Verdict) -> Result<Exit, Fail> {
 }
 
 pub(super) fn ask_owner(package: &str) -> Result<Exit, Fail> {
-    let (question, site) = (read_question()?, Site::open(None)?);
+    let question = read_question()?;
+    let site = Site::open(None)?;
     let failed = |why: &dyn std::fmt::Display| Fail::new(Exit::Failed, why.to_string());
     let owners = match site.find_running() {
         Ok((_, state)) => running_on(&state, package),

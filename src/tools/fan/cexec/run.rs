@@ -65,7 +65,8 @@ impl Invocation<'_> {
         let written = history::write(&self.reports_dir, &self.report(targets, words, started, &results));
         let halted = sink.halted() || (sink.draining() && results.iter().any(|result| result.attempts == 0));
         let shown = sink.finish();
-        let (typed_ahead, output_closed) = (sink.typed_ahead(), sink.output_closed());
+        let typed_ahead = sink.typed_ahead();
+        let output_closed = sink.output_closed();
         // It holds the lock on standard output, which messages below need.
         drop(sink);
         reports::announce(self.prog, &self.options.reports, &self.reports_dir, written);

@@ -115,7 +115,8 @@ fn internal(error: io::Error) -> Fail {
 
 /// The hosts, and whether all entries of the lists could be read.
 fn hosts_from_args(given: &options::Options) -> Result<(Vec<Host>, bool), Fail> {
-    let (mut set, mut groups) = (HostSet::new(), SystemSources::default());
+    let mut set = HostSet::new();
+    let mut groups = SystemSources::default();
     for text in &given.lists {
         set.add(&hosts::expand_with(text, &mut groups).map_err(Fail::usage)?);
     }

@@ -54,7 +54,8 @@ pub fn print_gathered(
     options: &OutputOptions,
     out: &mut Out,
 ) -> io::Result<()> {
-    let (headers, diff) = (&options.headers, options.diff);
+    let headers = &options.headers;
+    let diff = options.diff;
     let Some(common) = groups.first() else {
         return Ok(());
     };

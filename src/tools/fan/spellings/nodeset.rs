@@ -92,7 +92,9 @@ struct Request {
 
 impl Request {
     fn parse(items: Vec<ParsedArg>) -> Result<Self, Fail> {
-        let (mut options, mut steps, mut command) = (Vec::new(), Vec::new(), None);
+        let mut options = Vec::new();
+        let mut steps = Vec::new();
+        let mut command = None;
         for item in items {
             let (name, value) = match item {
                 ParsedArg::Word(word) => {

@@ -9,7 +9,9 @@ pub enum Value<'a> {
 
 /// Fills the one place of a format. The error is one clause.
 pub(crate) fn format(format: &str, value: Value<'_>) -> Result<String, String> {
-    let (mut out, mut rest, mut used) = (String::new(), format, 0);
+    let mut out = String::new();
+    let mut rest = format;
+    let mut used = 0;
     while let Some((before, after)) = rest.split_once('%') {
         out.push_str(before);
         if let Some(after) = after.strip_prefix('%') {
@@ -21,7 +23,8 @@ pub(crate) fn format(format: &str, value: Value<'_>) -> Result<String, String> {
         let Some(end) = end.filter(|&end| after[..end].bytes().all(|b| b"-+ #0123456789.".contains(&b))) else {
             return Err(format!("'%{after}' is not a conversion such as %s"));
         };
-        let (spec, kind) = (&after[..end], &after[end..=end]);
+        let spec = &after[..end];
+        let kind = &after[end..=end];
         let text = match (value, kind) {
             (Value::Text(text), "s") => text.to_string(),
             (Value::Number(number), "s" | "d" | "i" | "u") => number.to_string(),

@@ -82,7 +82,8 @@ pub fn translate(source: &str, text: &str) -> Result<Vec<String>, Fail> {
 fn option(text: &str) -> Option<String> {
     let text = text.trim();
     let end = text.find(|c: char| c == '=' || c.is_whitespace()).unwrap_or(text.len());
-    let (key, value) = (&text[..end], &text[end..]);
+    let key = &text[..end];
+    let value = &text[end..];
     let value = value.trim_start_matches(|c: char| c == '=' || c.is_whitespace());
     match key.to_ascii_lowercase().as_str() {
         // Set by the fan-out itself.

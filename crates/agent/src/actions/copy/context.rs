@@ -293,7 +293,8 @@ impl<'c> CopyContext<'c> {
 
     /// Whether a dry run reads the content as the policy of its main phase.
     pub fn previews_policy(&self, run: &Run<'_>) -> bool {
-        let (inputs, path) = (run.query.machine.inputs(), self.destination.path());
+        let inputs = run.query.machine.inputs();
+        let path = self.destination.path();
         run.effects.dry && run.query.phase == Phase::Update && (path.starts_with(inputs) || inputs.starts_with(path))
     }
 
@@ -337,7 +338,8 @@ impl<'c> CopyContext<'c> {
         backup.stamp = self.options.backup_stamp.clone();
         backup.made = run.effects.backups_made.clone();
         self.destination.close();
-        let (at, backup) = (At::of(place), &backup);
+        let at = At::of(place);
+        let backup = &backup;
         let done = format!("Moving {} to {}", at.path.display(), at.aside(backup).display());
         run.effects.say(Notice::Done(done));
         let is_dir = self.files.look_at(place)?.ok_or(nix::Error::ENOENT)?.is_dir();

@@ -111,7 +111,8 @@ fn drop_where(entries: &mut Manifest, dropped: &mut HashSet<BString>, loses: imp
 /// The most specific listing comes first. Drops the members of each download whose path a more specific download has, and returns their
 /// paths.
 pub(super) fn drop_replaced(listings: &mut [Result<Listing, SourceError>]) -> HashSet<BString> {
-    let (mut tops, mut dropped) = (HashSet::<BString>::new(), HashSet::new());
+    let mut tops = HashSet::<BString>::new();
+    let mut dropped = HashSet::new();
     for listing in listings.iter_mut().flatten() {
         let own = Vec::from_iter(tops_in(listing));
         if own.iter().any(|top| tops.contains(top)) {

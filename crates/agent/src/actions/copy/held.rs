@@ -15,7 +15,8 @@ use dsau_transfer::fsx::{Kind, any_matches};
 
 /// Calls `ask` with the intent to install an item. `None` for an item that the copy omits.
 fn with_intent<T>(copy: &CopyContext<'_>, item: &Item<'_>, ask: impl FnOnce(Intent<'_>) -> T) -> Option<T> {
-    let (entry, desired) = (&item.entry, copy.desired_perms(&item.entry));
+    let entry = &item.entry;
+    let desired = copy.desired_perms(&item.entry);
     let mode = desired.mode_for(entry.mode, entry.kind == Kind::Dir);
     Some(match entry.kind {
         Kind::File if any_matches(&copy.options.symlink, copy.source_name(item)) => {
@@ -54,7 +55,8 @@ pub(super) fn is_dir_held(run: &mut Run<'_>, copy: &CopyContext<'_>, dir: &Item<
         }
         let is_below = |item: &Item<'_>| item.rel.as_path().starts_with(dir.rel.as_path());
         for item in items.after(dir).take_while(is_below) {
-            let (services, path) = (&mut run.effects.state.services, copy.target_path(item.rel));
+            let services = &mut run.effects.state.services;
+            let path = copy.target_path(item.rel);
             with_intent(copy, &item, |intent| services.announce_below(&top, &path, intent));
         }
     }

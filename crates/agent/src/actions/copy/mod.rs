@@ -215,7 +215,8 @@ fn local_source(run: &mut Run<'_>, stealth: bool) -> PlannedSource {
 
 /// Copies from one server. An error means that there is no connection; later failures are reported here.
 fn from_server(run: &mut Run<'_>, job: &Job, options: &CopyOptions, server: &BStr) -> Result<(), SourceError> {
-    let (from, to) = (job.path(), job.other.as_path());
+    let from = job.path();
+    let to = job.other.as_path();
     if run.query.options.copies_locally(server) {
         let mut local = local_source(run, options.stealth);
         copy_from(run, job, options, &mut local, from, to);
@@ -239,9 +240,12 @@ fn from_server(run: &mut Run<'_>, job: &Job, options: &CopyOptions, server: &BSt
 
 /// Begins the generation of a revision, before anything is copied from it.
 fn may_copy(run: &mut Run<'_>, job: &Job, revision: &Revision) -> bool {
-    let (options, effects, number) = (run.query.options, &mut run.effects, revision.number);
+    let options = run.query.options;
+    let effects = &mut run.effects;
+    let number = revision.number;
     let is_first_in_main = effects.state.trial.revision().is_none() && run.query.phase == Phase::Main;
-    let (trial, state) = (&mut effects.state.trial, run.query.paths.state());
+    let trial = &mut effects.state.trial;
+    let state = run.query.paths.state();
     if trial.is_ahead() {
         return false;
     }

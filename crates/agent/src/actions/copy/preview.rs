@@ -36,7 +36,8 @@ pub(super) fn preview(
     let is_policy = copy.previews_policy(run) && shown.starts_with(run.query.machine.inputs());
     let is_needed = is_policy || copy.options.is_values || run.query.is_edited(shown);
     let limit = if is_needed { CONTENT_LIMIT } else { diff::MAX_SIZE };
-    let (mut new, is_read) = (Vec::new(), item.entry.size <= limit);
+    let mut new = Vec::new();
+    let is_read = item.entry.size <= limit;
     if is_read {
         (&mut *reader).take(limit + 1).read_to_end(&mut new)?;
         if is_policy {
@@ -81,7 +82,8 @@ pub(super) fn diff_with_old(
     place: Option<&Place>,
     new: &[u8],
 ) -> ShownDiff {
-    let (files, shown) = (&run.effects.files, copy.target_path(item.rel));
+    let files = &run.effects.files;
+    let shown = copy.target_path(item.rel);
     let old = place.and_then(|place| files.look_at(place).ok()?.filter(Meta::is_file));
     let content = place
         .filter(|_| old.is_some())

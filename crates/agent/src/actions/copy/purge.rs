@@ -33,7 +33,8 @@ pub(super) fn purge(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items, un
         && !run.query.is_on_by_default("PurgeEmptySource")
         && has_files(open.top(), 0)
     {
-        let (from, to) = (copy.roots[0].display(), copy.destination.path().display());
+        let from = copy.roots[0].display();
+        let to = copy.destination.path().display();
         let cause = format!("not purged: its source {from} has no files");
         run.effects
             .report
@@ -146,7 +147,8 @@ fn level(run: &mut Run<'_>, copy: &CopyContext<'_>, source: &SourcePaths<'_>, di
             run.effects.report.inform(text);
             Ok(())
         } else {
-            let (name, path) = (name.as_bstr(), &path);
+            let name = name.as_bstr();
+            let path = &path;
             remove(run, copy, At { dir, name, path })
         };
         if let Err(error) = result {

@@ -124,7 +124,8 @@ pub(super) fn list(
     (from, to): (&Path, &Path),
 ) -> Result<Listing, SourceError> {
     let to: PathBuf = to.components().collect();
-    let (mut early, mut prefetched) = (None, PrefetchedMetadata::default());
+    let mut early = None;
+    let mut prefetched = PrefetchedMetadata::default();
     let mut select = options.select.clone();
     select.digest |= source.revision().is_some() || run.effects.state.services.has_reverted_below(&to);
     let mut entries = source.manifest_while(from, &select, &mut |entries| {
@@ -217,7 +218,8 @@ pub(super) fn apply(
     if is_tree && matches!(copy.destination, Destination::Missing(_)) {
         copy.report_missing(run, top, &copy.target_path("".into()));
     }
-    let (inputs, to) = (run.query.paths.inputs(), copy.destination.path());
+    let inputs = run.query.paths.inputs();
+    let to = copy.destination.path();
     if run.query.phase == Phase::Update && (to.starts_with(&inputs) || inputs.starts_with(to)) {
         let paths = items.iter().map(|item| join(to, item.rel));
         for path in paths.filter(|path| path.starts_with(&inputs)) {
@@ -295,7 +297,8 @@ fn note_secrets(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) -> io:
 fn note_downloads(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) {
     let downloads = &mut run.effects.report.downloads;
     for item in items.iter() {
-        let (depth, path) = (item.entry.download_depth(), || copy.target_path(item.rel));
+        let depth = item.entry.download_depth();
+        let path = || copy.target_path(item.rel);
         if item.entry.kind != Kind::Dir && !downloads.is_empty() {
             downloads.note_file(&path().to_string_lossy(), depth.is_some());
         } else if item.entry.kind == Kind::Dir && depth.is_some_and(|depth| depth == 0 || item.rel.is_empty()) {
@@ -426,7 +429,8 @@ fn follow_links(
     if links.is_empty() {
         return Ok(Vec::new());
     }
-    let (mut replaced, mut unread) = (Vec::new(), Vec::new());
+    let mut replaced = Vec::new();
+    let mut unread = Vec::new();
     for item in links {
         let mut path = copy.source_path(&item);
         let mut target = item.entry.target.to_owned();

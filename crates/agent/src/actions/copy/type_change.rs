@@ -52,7 +52,8 @@ fn obstacle(
     place: &Place,
     old: &Meta,
 ) -> io::Result<Option<String>> {
-    let (entry, needs_dir) = (ledger.get(&copy.target_path(item.rel))?, item.entry.kind == Kind::Dir);
+    let entry = ledger.get(&copy.target_path(item.rel))?;
+    let needs_dir = item.entry.kind == Kind::Dir;
     if old.is_link() {
         let target = copy.files.read_link(place)?;
         let is_own_link = entry.is_some_and(|entry| is_own(&entry, item) && entry.has_target(&target));

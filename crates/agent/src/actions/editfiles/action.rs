@@ -84,7 +84,8 @@ fn group(run: &mut Run<'_>, file: &BString, jobs: &[Job]) -> Option<Outcome> {
             .is_some()
     };
     if let Some(job) = jobs.iter().find(|job| empty(job)) {
-        let (pos, written) = (&job.rule.pos, &job.rule.promiser);
+        let pos = &job.rule.pos;
+        let written = &job.rule.promiser;
         run.effects.report.error(format_args!(
             "{pos}: a variable in {written} is empty: refusing to edit the files in {file}"
         ));

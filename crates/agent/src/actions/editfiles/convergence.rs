@@ -63,7 +63,8 @@ pub fn converges(blocks: &[Block<'_>], world: &dyn EditWorld) -> bool {
             _ => return false,
         };
     }
-    let (adds, takes) = (whole == Effect::Adds, whole == Effect::Takes);
+    let adds = whole == Effect::Adds;
+    let takes = whole == Effect::Takes;
     whole == Effect::None
         || whole != Effect::Never
             && commands.iter().enumerate().all(|(at, (_, op))| match op {

@@ -145,7 +145,8 @@ fn command() -> impl Strategy<Value = EditCommand> {
             table::Op::Setting(_) => "on",
             _ => line,
         };
-        let (line, col) = (1, 1);
+        let line = 1;
+        let col = 1;
         EditCommand {
             name,
             arg: BString::from(arg),

@@ -77,7 +77,8 @@ impl OnDisk<'_> {
         if self.secret_mode.is_none() {
             return Ok(());
         }
-        let (path, store) = (&self.place.path, run.effects.state.writable_store());
+        let path = &self.place.path;
+        let store = run.effects.state.writable_store();
         let noted = run.effects.report.redaction.add_file(path, store);
         noted.map_err(|error| format!("Cannot record that {} has a secret: {error}", path.display()))
     }
@@ -250,7 +251,8 @@ impl EditWorld for Machine<'_, '_, '_> {
     }
 
     fn read_lines_from(&mut self, path: &BStr) -> io::Result<Vec<u8>> {
-        let (real, effects) = (self.real_path(path), &self.run.effects);
+        let real = self.real_path(path);
+        let effects = &self.run.effects;
         let is_secret = [path.as_path(), &real]
             .iter()
             .any(|path| effects.report.redaction.has_file(path));

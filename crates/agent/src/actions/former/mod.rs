@@ -34,7 +34,8 @@ pub static ACTION: Action = Action {
 const NO_RULE: &str = "no rule names it any more";
 
 fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
-    let (state, ledger) = (&run.effects.state, run.effects.ledger.clone());
+    let state = &run.effects.state;
+    let ledger = run.effects.ledger.clone();
     let Some(revision) = state.trial.revision().filter(|_| state.store().is_some()).cloned() else {
         return;
     };
@@ -117,7 +118,8 @@ fn sweep(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Prom
 
 /// The copies whose class holds, and that did not run: they lack a value, or are in no action sequence.
 fn add_skipped_copies(run: &Run<'_>, outlook: &mut Outlook) {
-    let (query, observed) = (&run.query, run.effects.ledger.observed.borrow());
+    let query = &run.query;
+    let observed = run.effects.ledger.observed.borrow();
     for (number, rule) in query.all_rules().iter().enumerate() {
         if let Some(to) = rule.attrs.get("destination").filter(|_| rule.section == Section::Copy)
             && query.holds(&rule.class)
@@ -170,14 +172,16 @@ fn remove_all(run: &mut Run<'_>, job: &Job, remover: &mut Remover, files: Vec<(P
         } else {
             reader.map(|name| format!("it configures the service {name}, which still runs"))
         };
-        let (place, cause) = (run.effects.files.place(&path), Cause::Former { obstacle });
+        let place = run.effects.files.place(&path);
+        let cause = Cause::Former { obstacle };
         remover.remove(run, job, &Candidate { path, entry, cause }, place);
     }
 }
 
 /// Drops the leftovers that are gone or apply again, and reports the new ones.
 fn list(run: &mut Run<'_>, current: &BTreeSet<Promised>) {
-    let (ledger, state) = (run.effects.ledger.clone(), run.query.paths.state());
+    let ledger = run.effects.ledger.clone();
+    let state = run.query.paths.state();
     let stays = |leftover: &Leftover| match leftover.subject.path() {
         Some(path) => {
             !ledger.observed.borrow().provided.contains(&path) && matches!(run.effects.files.node(&path), Ok(Some(_)))

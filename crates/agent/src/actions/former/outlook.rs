@@ -61,8 +61,10 @@ pub(super) struct Outlook(Vec<Pattern>);
 impl Outlook {
     /// Adds the present groups and names of the host to `named`.
     pub fn read(run: &Run<'_>, named: &mut BTreeSet<String>) -> Outlook {
-        let (query, mut outlook) = (&run.query, Outlook::default());
-        let (facts, mut inputs) = (query.machine.host(), Inputs(query.machine.inputs(), &run.effects.files));
+        let query = &run.query;
+        let mut outlook = Outlook::default();
+        let facts = query.machine.host();
+        let mut inputs = Inputs(query.machine.inputs(), &run.effects.files);
         let outline = Outline::read("cfagent.conf", &mut inputs);
         let list = inputs.read("cfrun.hosts".into()).unwrap_or_default();
         let list = CfrunHosts::parse(Path::new("cfrun.hosts"), &list, &mut |_, _| Ok(Vec::new())).unwrap_or_default();
@@ -71,7 +73,8 @@ impl Outlook {
             .iter()
             .flat_map(|host| [&host.name].into_iter().chain(&host.aliases));
         let hosts = BTreeSet::from_iter(names.flat_map(|name| [canonify(name), canonify(HostName::new(name).short())]));
-        let ([short, full], addresses) = (facts.policy_names(), Vec::from_iter(facts.addresses()));
+        let [short, full] = facts.policy_names();
+        let addresses = Vec::from_iter(facts.addresses());
         let host = match &facts.identity {
             Some(identity) => KnownHost {
                 name: &identity.name,

@@ -37,7 +37,8 @@ pub(super) fn current(query: &Query<'_>) -> BTreeSet<Promised> {
                 .map(|path| path.as_path().to_path_buf()),
         );
         for name in query.iterate(rule.promiser.as_bstr()) {
-            let (subject, watch) = (subject(name.to_string()), watch.clone());
+            let subject = subject(name.to_string());
+            let watch = watch.clone();
             all.insert(Promised { subject, watch });
         }
     }

@@ -93,8 +93,10 @@ fn all(run: &mut Run<'_>, promises: &mut dyn Promises) {
 
 /// The checks of a call whose arguments were corrected must not judge the changes that it has left.
 fn forget_old_arguments(run: &mut Run<'_>) {
-    let (own, rules) = (run.agent_id(), run.query.rules(Section::Methods));
-    let (mut calls, mut unknown) = (BTreeSet::new(), Vec::new());
+    let own = run.agent_id();
+    let rules = run.query.rules(Section::Methods);
+    let mut calls = BTreeSet::new();
+    let mut unknown = Vec::new();
     for (name, args) in rules.iter().flat_map(|rule| expand(&run.query, rule)) {
         // Another method may set that variable.
         unknown.extend(args.contains(&b'$').then(|| own.call(&name, &[])));

@@ -69,7 +69,9 @@ impl Fstab {
         self.lines.iter().enumerate().filter_map(|(at, line)| {
             let mut fields = line.fields();
             let mut next = || fields.next();
-            let (source, target, kind) = (next()?, next()?, next()?);
+            let source = next()?;
+            let target = next()?;
+            let kind = next()?;
             if source.starts_with(b"#") {
                 return None;
             }
@@ -92,7 +94,8 @@ impl Fstab {
     pub fn change(&mut self, at: usize, kind: &[u8], options: &[u8]) {
         let Some(line) = self.lines.get_mut(at) else { return };
         let mut changed = BString::default();
-        let (mut rest, mut field) = (line.as_slice(), 0);
+        let mut rest = line.as_slice();
+        let mut field = 0;
         while !rest.is_empty() {
             let blank = rest
                 .iter()

@@ -200,7 +200,8 @@ fn look_through(run: &mut Run<'_>, path: &Path, care: &FileChecks) -> Result<Out
         .unwrap_or_else(|| Err(time_limit::no_answer()))
         .map_err(|error| format!("cannot list {shown}: {error}"))?;
     let mut known = 0;
-    let (mut nobodys, mut others) = (Vec::new(), Vec::new());
+    let mut nobodys = Vec::new();
+    let mut others = Vec::new();
     for name in names.iter().map(|name| name.as_bstr()).filter(|name| is_box(name)) {
         let meta = dir
             .look(name)
@@ -248,7 +249,8 @@ fn look_through(run: &mut Run<'_>, path: &Path, care: &FileChecks) -> Result<Out
             } else if delete {
                 tell(run, "delete", "Deleting", format_args!("{shown}/{name}, which {what}"));
                 outcome = Outcome::Repaired;
-                let (dir, path) = (&dir, &path.join(name.as_path()));
+                let dir = &dir;
+                let path = &path.join(name.as_path());
                 let at = At { dir, name, path };
                 run.effects
                     .change(FileChange::step(Operation::Discard { at, is_dir: false }))

@@ -31,7 +31,8 @@ pub fn sides(query: &Query<'_>, rule: &Rule) -> (BString, BString) {
 /// Splits `host:/path`; an IPv6 address is in brackets.
 pub fn split(source: &[u8]) -> Option<(&BStr, &BStr)> {
     let at = source.find(":/")?;
-    let (host, path) = (&source[..at], &source[at + 1..]);
+    let host = &source[..at];
+    let path = &source[at + 1..];
     let named = host
         .first()
         .is_some_and(|byte| byte.is_ascii_alphanumeric() || *byte == b'[');
@@ -43,7 +44,8 @@ pub fn split(source: &[u8]) -> Option<(&BStr, &BStr)> {
 
 /// The file system of a rule; `None`: it is our own, or that of a server we do not use.
 pub(crate) fn want(query: &Query<'_>, job: &Job) -> Result<Option<WantedMount>, String> {
-    let (source, target) = (&job.object, &job.other);
+    let source = &job.object;
+    let target = &job.other;
     let (host, path) = split(source).ok_or_else(|| format!("{source} is not of the form host:/path"))?;
     let whole = target.starts_with(b"/") && target.as_path().components().all(|part| part.as_os_str() != "..");
     if !whole || target == "/" {

@@ -165,7 +165,8 @@ pub fn mount_one(run: &mut Run<'_>, entry: &FstabEntry, dead: &mut HashSet<BStri
 
 /// Reports whether a file system is mounted now.
 fn arrived(run: &mut Run<'_>, entry: &FstabEntry, mounts: &Mounts) -> Outcome {
-    let (source, target) = (&entry.source, &entry.target);
+    let source = &entry.source;
+    let target = &entry.target;
     if find(entry, mounts) == MountState::Mounted {
         run.effects.report.inform(format_args!("Mounted {source} on {target}"));
         return Outcome::Repaired;

@@ -35,7 +35,8 @@ impl Address {
     }
 
     fn add(&self) -> Result<(), String> {
-        let (form, cast) = (self.form(), self.broadcast.map(|cast| cast.to_string()));
+        let form = self.form();
+        let cast = self.broadcast.map(|cast| cast.to_string());
         let mut words = vec!["address", "add", form.as_str()];
         if let Some(cast) = &cast {
             words.extend(["broadcast", cast]);

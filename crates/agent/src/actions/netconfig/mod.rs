@@ -108,7 +108,8 @@ fn usual_interface(run: &mut Run<'_>, addresses: &[Address], broadcast: Option<&
 }
 
 fn interface(run: &mut Run<'_>, job: &Job, addresses: &[Address]) -> Result<Option<bool>, String> {
-    let (mask, cast) = (run.query.value(job, "netmask"), run.query.value(job, "broadcast"));
+    let mask = run.query.value(job, "netmask");
+    let cast = run.query.value(job, "broadcast");
     set(run, job.object.as_bstr(), mask.as_ref(), cast.as_ref(), addresses).map(Some)
 }
 
@@ -251,7 +252,8 @@ mod tests {
 
     #[test]
     fn broadcast_address_of_a_network() {
-        let (ip, mask) = ("10.1.2.3".parse().unwrap(), "255.255.254.0".parse().unwrap());
+        let ip = "10.1.2.3".parse().unwrap();
+        let mask = "255.255.254.0".parse().unwrap();
         let made = |word: &str| broadcast(&word.into(), ip, mask).map(|cast| cast.to_string());
         assert_eq!(made("ones").unwrap(), "10.1.3.255");
         assert_eq!(made("zeroes").unwrap(), "10.1.2.0");

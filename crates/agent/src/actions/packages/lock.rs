@@ -30,7 +30,8 @@ impl LockWait {
         mut attempt: impl FnMut(&mut Run<'_>) -> Result<Output, PackageError>,
     ) -> Result<Output, PackageError> {
         loop {
-            let (start, waited) = (Instant::now(), self.0.get());
+            let start = Instant::now();
+            let waited = self.0.get();
             let output = attempt(run)?;
             if output.status == 0 || !MESSAGES.iter().any(|text| output.contains(text)) {
                 return Ok(output);

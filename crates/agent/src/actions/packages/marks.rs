@@ -149,7 +149,8 @@ fn locked_name(line: &[u8]) -> Option<BString> {
 }
 
 fn remove_line(path: &Path, unwanted: &[u8]) -> io::Result<()> {
-    let (place, old) = (Place::of(path)?, fs::read(path)?);
+    let place = Place::of(path)?;
+    let old = fs::read(path)?;
     let new = bstr::concat(old.lines_with_terminator().filter(|line| line.trim() != unwanted));
     let mut staged = StagedFile::new(&place.dir)?;
     staged.fill(&mut new.as_slice())?;

@@ -131,7 +131,8 @@ impl Planner<'_, '_> {
         rules: &[&PackageRule],
         names: &[BString],
     ) -> Result<Prepared, PackageError> {
-        let (mut request, mut arguments) = (self.request(rules), names.to_vec());
+        let mut request = self.request(rules);
+        let mut arguments = names.to_vec();
         let mut steps = match self.simulate(tool, request, names) {
             Ok(Some(steps)) => steps,
             Ok(None) => {

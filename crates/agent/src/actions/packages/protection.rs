@@ -136,7 +136,8 @@ impl<'a> Protection<'a> {
                 marks.set_manual(entry.as_bstr())?;
             }
         }
-        let (object, state) = (format!("package {name}"), "as manually installed");
+        let object = format!("package {name}");
+        let state = "as manually installed";
         run.effects.say_change(
             format_args!("Marked {object} {state}"),
             format_args!("mark {object} {state}"),
@@ -154,7 +155,8 @@ impl<'a> Protection<'a> {
         rule: &PackageRule,
         hold: bool,
     ) -> Result<bool, PackageError> {
-        let (lock, is_dry) = (self.lock, run.effects.dry);
+        let lock = self.lock;
+        let is_dry = run.effects.dry;
         let mut marks = Tool::find(database.manager).map(|tool| Marks { run, lock, tool });
         let read = || marks.as_mut().ok_or(PackageError::NoHolds)?.held();
         let held = match cached(&mut self.held, database.manager, read) {

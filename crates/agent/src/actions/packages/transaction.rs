@@ -192,7 +192,8 @@ impl Transaction<'_, '_> {
             };
             let object = format!("package {}", step.name);
             let text = format!("{object} {detail}");
-            let (effects, text) = (&mut self.run.effects, text.trim_end());
+            let effects = &mut self.run.effects;
+            let text = text.trim_end();
             effects.say_change(format_args!("{done} {text}"), format_args!("{needed} {text}"));
             effects.changed(object, step.kind, detail);
         }

@@ -162,7 +162,8 @@ fn execute(run: &mut Run<'_>, job: &Job, table: &Table) -> Result<(), String> {
         );
     }
     let act = !warn && (!by_match || wrong.is_some());
-    let (mut failed, mut did) = (false, false);
+    let mut failed = false;
+    let mut did = false;
     if warn {
         if wrong.is_some() {
             run.effects.left(job);
@@ -206,7 +207,8 @@ fn execute(run: &mut Run<'_>, job: &Job, table: &Table) -> Result<(), String> {
 
 /// The expression may match anywhere in the line; `include=` and `exclude=` are parts of it.
 fn matching(run: &mut Run<'_>, job: &Job, ere: &Ere, table: &Table) -> Result<Vec<(i32, BString)>, String> {
-    let (include, exclude) = (run.query.values(job, "include"), run.query.values(job, "exclude"));
+    let include = run.query.values(job, "include");
+    let exclude = run.query.values(job, "exclude");
     let filters = filters::named_strictly(&run.query, job)?;
     let containers = run.query.flag(job, "containers", false);
     let mut found = Vec::new();
@@ -230,7 +232,8 @@ fn send(run: &mut Run<'_>, job: &Job, signal: Signal, pid: i32, line: &BString) 
             .verbose(format_args!("Process {pid} is protected and was not signaled"));
         return true;
     }
-    let (object, change) = (format!("process {}", job.object), format!("signalled with {signal}"));
+    let object = format!("process {}", job.object);
+    let change = format!("signalled with {signal}");
     if run.effects.dry {
         run.effects.changed(object, ChangeKind::Changed, change);
         run.effects.report.say(

@@ -123,7 +123,8 @@ impl Remover {
     }
 
     fn update_ledger(&mut self, run: &Run<'_>, candidate: &Candidate, verdict: Verdict) -> io::Result<()> {
-        let (Candidate { path, entry, cause }, ledger) = (candidate, &run.effects.ledger);
+        let Candidate { path, entry, cause } = candidate;
+        let ledger = &run.effects.ledger;
         match (verdict, cause) {
             // The entry stays until a later run finds the object gone: a service may still revert the removal.
             (Verdict::Remove { .. } | Verdict::Pending, _) => self.has_pending = true,

@@ -142,7 +142,8 @@ impl Units {
             (status.enabled == Some(true), Step::Disable),
         ];
         for (_, step) in steps.into_iter().filter(|(is_due, _)| *is_due) {
-            let (verb, name) = (step.verb(), &spec.name);
+            let verb = step.verb();
+            let name = &spec.name;
             if !run.effects.dry {
                 run.effects.state.trial.note_status(spec, status, paths)?;
                 manager.perform(step).map_err(|error| failed(verb, error))?;

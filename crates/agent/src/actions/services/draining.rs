@@ -73,7 +73,8 @@ pub(super) fn finish(run: &mut Run<'_>) {
 }
 
 fn forecast(run: &mut Run<'_>) {
-    let (state, states) = (&run.effects.state, drain::states(&run.query.paths.state()));
+    let state = &run.effects.state;
+    let states = drain::states(&run.query.paths.state());
     if states.values().any(|state| *state == DrainState::Held) {
         return;
     }
@@ -103,7 +104,8 @@ fn forecast(run: &mut Run<'_>) {
 }
 
 fn undrain(run: &mut Run<'_>) -> io::Result<()> {
-    let (paths, state) = (run.query.paths, run.query.paths.state());
+    let paths = run.query.paths;
+    let state = run.query.paths.state();
     let mut specs = rules::applying(run);
     specs.retain(|_, spec| spec.drains());
     if specs.is_empty() && Record::read(&state).is_ok_and(|record| record == Record::default()) {

@@ -16,10 +16,8 @@ pub(super) fn commit_all(run: &mut Run<'_>) {
             .iter_mut()
             .filter(|(_, watch)| watch.is_loaded() && !watch.journal.is_touched()),
     );
-    let (state, keys) = (
-        run.query.paths.state(),
-        BTreeSet::from_iter(loaded.iter().map(|(key, _)| key.to_string())),
-    );
+    let state = run.query.paths.state();
+    let keys = BTreeSet::from_iter(loaded.iter().map(|(key, _)| key.to_string()));
     // On a full disk the journals are still cleared, which frees space.
     let is_listed = keys.len() > 1 && commit::begin(&state, &keys).is_ok();
     for (key, watch) in loaded {

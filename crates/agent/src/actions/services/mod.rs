@@ -44,7 +44,8 @@ pub static ACTION: Action = Action {
 /// Attaches the journals of the watched paths. Called before the first change of a phase, and again after a module, which may
 /// have set classes and variables, and after packages and commands, which may have installed units.
 pub fn watch(run: &mut Run<'_>) {
-    let (paths, mut specs) = (run.query.paths, Vec::new());
+    let paths = run.query.paths;
+    let mut specs = Vec::new();
     for (key, spec) in rules::candidates(&run.query) {
         let watch = run.effects.state.services.by_key.remove(&key);
         let watch = watch.or_else(|| {
@@ -108,7 +109,8 @@ fn other_rules(run: &Run<'_>, watch: &Watch) -> OtherRules {
 }
 
 fn open(run: &Run<'_>, spec: &Spec) -> Watch {
-    let (state, scope) = (run.query.paths.state(), spec.scope(run.query.paths));
+    let state = run.query.paths.state();
+    let scope = spec.scope(run.query.paths);
     match &run.effects.called {
         Some(called) => {
             let lent = run.effects.state.undo().service_journals();
@@ -120,7 +122,8 @@ fn open(run: &Run<'_>, spec: &Spec) -> Watch {
 
 /// What a rejection depends on, besides the files. A file that has turned out to have login keys must not be held any longer.
 fn digest_of_causes(run: &Run<'_>, spec: &Spec, others: &OtherRules) -> String {
-    let (mut digest, scope) = (rules::digest_of_changers(&run.query, spec), spec.scope(run.query.paths));
+    let mut digest = rules::digest_of_changers(&run.query, spec);
+    let scope = spec.scope(run.query.paths);
     for file in users::recorded_key_files(run)
         .iter()
         .filter(|file| scope.contains(file))
@@ -179,7 +182,8 @@ fn forget_unused(run: &Run<'_>) -> io::Result<()> {
             .collect()
     };
     // A call that depends on a change is made only after it, when its paths must be watched already.
-    let (own, methods) = (run.agent_id(), run.query.rules(Section::Methods));
+    let own = run.agent_id();
+    let methods = run.query.rules(Section::Methods);
     let named = Vec::from_iter(
         methods
             .iter()
@@ -333,7 +337,8 @@ fn keep(
     if !warns {
         run.effects.state.trial.note_service(spec);
     }
-    let (mut result, mut postponed) = (None, None);
+    let mut result = None;
+    let mut postponed = None;
     for (index, job) in jobs.iter().enumerate() {
         let has_begun = if index == 0 && service.is_postponed {
             promises.resume(run, job);

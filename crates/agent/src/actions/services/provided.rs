@@ -19,7 +19,8 @@ use dsau_policy::{Section, canonify};
 const CLUSTER_CONFIGURATION: &str = "/etc/cmcluster/cmclconfig";
 
 pub fn record(run: &Run<'_>) -> io::Result<()> {
-    let (paths, services) = (run.query.paths, &run.effects.state.services);
+    let paths = run.query.paths;
+    let services = &run.effects.state.services;
     if services.by_key.is_empty() || !paths.at(CLUSTER_CONFIGURATION).exists() {
         return Ok(());
     }
@@ -61,11 +62,10 @@ pub fn record(run: &Run<'_>) -> io::Result<()> {
         let Some(watch) = services.by_key.get(&key) else {
             continue;
         };
-        let (now, took) = (
-            clock::seconds().unsigned_abs(),
-            monotonic_now().saturating_sub(watch.since),
-        );
-        let (begun, earlier) = (SystemTime::now() - took, Provisions::read(watch.journal.dir()));
+        let now = clock::seconds().unsigned_abs();
+        let took = monotonic_now().saturating_sub(watch.since);
+        let begun = SystemTime::now() - took;
+        let earlier = Provisions::read(watch.journal.dir());
         let files = files_in(&common_trees(paths, &spec, &watch.journal.scope()), &BTreeSet::new());
         Provisions::record(watch.journal.dir(), &files, |path| {
             Some(Provision {

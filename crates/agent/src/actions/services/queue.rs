@@ -48,12 +48,14 @@ pub(super) fn order(run: &Run<'_>, services: &mut [Service]) {
 
 /// The services that this run is sure to stop, whichever classes it goes on to define. The last rule of a service counts.
 pub(super) fn retiring(run: &Run<'_>) -> Vec<Retiring> {
-    let (query, mut specs) = (&run.query, rules::applying(run));
+    let query = &run.query;
+    let mut specs = rules::applying(run);
     specs.retain(|_, spec| !spec.running);
     if specs.is_empty() || run.effects.dry || query.options.excludes(ACTION.name) {
         return Vec::new();
     }
-    let (installable, mut keys) = (query.current_context().installable(), Vec::new());
+    let installable = query.current_context().installable();
+    let mut keys = Vec::new();
     let may_be_defined = |name: &BStr| installable.iter().any(|class| class == name);
     for job in rules::all_jobs(query)
         .iter()

@@ -8,7 +8,8 @@ use crate::{Level, Outcome, Run};
 
 /// Returns the outcome of the promise, if the report decides it.
 pub(super) fn say(run: &mut Run<'_>, spec: &Spec, watch: &Watch, report: Report) -> Option<Outcome> {
-    let (name, effects) = (&spec.name, &mut run.effects);
+    let name = &spec.name;
+    let effects = &mut run.effects;
     match report {
         Report::Success { is_repaired, warning } => {
             if let Some(warning) = warning {

@@ -125,7 +125,8 @@ impl Promise<'_, '_> {
             Action::Revert => return Ok(Some(Event::Reverted(self.revert(Level::Error)?))),
             Action::PutBack => return Ok(Some(Event::Reverted(self.revert(Level::Inform)?))),
             Action::Consult(permit) => {
-                let (paths, revision) = (self.run.query.paths, self.run.effects.state.trial.revision());
+                let paths = self.run.query.paths;
+                let revision = self.run.effects.state.trial.revision();
                 let verdict = cluster::consult(paths, (self.spec.key(), &permit), &self.changed, revision, self.watch);
                 if matches!(verdict, cluster::Verdict::Untried(_)) {
                     cluster::mark(self.watch, &permit);

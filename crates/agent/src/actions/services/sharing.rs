@@ -25,7 +25,8 @@ pub fn publish_rules(run: &mut Run<'_>) {
     if !records_rules(run) {
         return;
     }
-    let (specs, own) = (rules::applying(run), run.agent_id());
+    let specs = rules::applying(run);
+    let own = run.agent_id();
     let result = state_dirs(&run.query.paths.state(), specs.keys()).and_then(|dirs| {
         let mut dirs = dirs.iter();
         dirs.try_for_each(|(key, dir)| OtherRules::new(dir, &own).publish(specs.get(key)))
@@ -47,7 +48,8 @@ pub fn forget_calls(run: &Run<'_>, is_obsolete: &dyn Fn(&AgentId) -> bool) -> io
     if !records_rules(run) {
         return Ok(());
     }
-    let (dirs, own) = (state_dirs(&run.query.paths.state(), [])?, run.agent_id());
+    let dirs = state_dirs(&run.query.paths.state(), [])?;
+    let own = run.agent_id();
     dirs.values()
         .try_for_each(|dir| OtherRules::new(dir, &own).forget_calls(is_obsolete))
 }
@@ -92,7 +94,8 @@ pub(super) fn owe_reverted(run: &Run<'_>, reverter: &Watch, restored: &BTreeSet<
     if !run.has_other_agents() || restored.is_empty() {
         return Ok(());
     }
-    let (paths, own) = (run.query.paths, run.agent_id());
+    let paths = run.query.paths;
+    let own = run.agent_id();
     let journals = run.effects.state.undo().service_journals();
     for (key, dir) in state_dirs(&paths.state(), [])? {
         // A journal has recorded the revert.
@@ -121,11 +124,9 @@ pub(super) fn owe_reverted(run: &Run<'_>, reverter: &Watch, restored: &BTreeSet<
 /// After a method that began at `start`. The journal did not have the environment files of a unit that the method has installed,
 /// nor the paths that its rule has begun to watch, so the service may lack their last change.
 pub fn watch_after_method(run: &mut Run<'_>, start: SystemTime) {
-    let (paths, own, run_start) = (
-        run.query.paths,
-        run.agent_id(),
-        SystemTime::from(run.query.now.timestamp()),
-    );
+    let paths = run.query.paths;
+    let own = run.agent_id();
+    let run_start = SystemTime::from(run.query.now.timestamp());
     for (key, spec) in rules::candidates(&run.query) {
         let Some(watch) = run.effects.state.services.by_key.get_mut(&key) else {
             continue;
@@ -173,6 +174,7 @@ fn has_changed(path: &Path, period: &Range<SystemTime>) -> bool {
 }
 
 fn changed_at(meta: &Metadata) -> SystemTime {
-    let (seconds, nanoseconds) = (meta.ctime().try_into(), meta.ctime_nsec().try_into());
+    let seconds = meta.ctime().try_into();
+    let nanoseconds = meta.ctime_nsec().try_into();
     SystemTime::UNIX_EPOCH + Duration::new(seconds.unwrap_or(0), nanoseconds.unwrap_or(0))
 }

@@ -272,7 +272,8 @@ impl Sweep<'_, '_> {
         words.push(crate::objects::selection::name_argument(path));
         let mut command = process::Command::new(process::Argv::Direct(words));
         command.chdir = Some(dir.proc_path());
-        let (effects, shown) = (&mut self.run.effects, path.display());
+        let effects = &mut self.run.effects;
+        let shown = path.display();
         if effects.is_held(path, Intent::Remove) {
             return;
         }
@@ -319,7 +320,8 @@ impl Sweep<'_, '_> {
             Kind::Directory => ("Deleting", "delete", "directory"),
             Kind::DeadLink => ("Removing dead", "remove dead", "link"),
         };
-        let (effects, is_dir) = (&mut self.run.effects, object == Kind::Directory);
+        let effects = &mut self.run.effects;
+        let is_dir = object == Kind::Directory;
         match effects.change(FileChange::new(Operation::Discard { at, is_dir })) {
             Ok(true) => {}
             Ok(false) => return,

@@ -130,7 +130,8 @@ impl User<'_, '_> {
         leftovers::not_undone(&self.run.query.paths.state())
             .iter()
             .find(|leftover| leftover.subject == subject)?;
-        let (uid, database) = (home.symlink_metadata().ok()?.uid(), self.database().ok()?);
+        let uid = home.symlink_metadata().ok()?.uid();
+        let database = self.database().ok()?;
         (!database.has_uid(uid) && database.directory_account(uid).ok()?.is_none()).then_some(uid)
     }
 
@@ -246,7 +247,8 @@ impl User<'_, '_> {
 
     /// For `purgegroups=` in a rule that has failed: leaves the groups that no rule names.
     pub(super) fn revoke_groups(&mut self) -> Result<(), UserError> {
-        let (query, name) = (&self.run.query, &self.job.object);
+        let query = &self.run.query;
+        let name = &self.job.object;
         if !self.changes()
             || !query.flag(self.job, "purgegroups", false)
             || rule::check_action(query, self.job).is_err()

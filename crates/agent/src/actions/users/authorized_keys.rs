@@ -173,7 +173,9 @@ mod tests {
 
     #[test]
     fn merging_converges_and_keeps_other_lines() {
-        let (one, two, three) = (sample(1), sample(2), sample(3));
+        let one = sample(1);
+        let two = sample(2);
+        let three = sample(3);
         let restricted = format!("from=\"192.0.2.1\" {one}");
         let old = format!("# mine\n{one} old\n{three}\nnot a key");
         for (purge, kept, removed) in [(false, format!("{three}\nnot a key\n"), 1), (true, String::new(), 3)] {

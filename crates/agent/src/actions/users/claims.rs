@@ -89,11 +89,9 @@ fn is_reached(claim: &Claim, call: &AgentId) -> bool {
 
 /// The accounts for which other agents have had a rule in this run.
 pub(super) fn claimed_by_others(run: &Run<'_>) -> BTreeSet<String> {
-    let (mut claims, id, agent) = (
-        Claims::read(run).unwrap_or_default(),
-        run.id(),
-        run.agent_id().to_string(),
-    );
+    let mut claims = Claims::read(run).unwrap_or_default();
+    let id = run.id();
+    let agent = run.agent_id().to_string();
     claims
         .by_account
         .retain(|_, all| all.iter().any(|claim| claim.run == id && claim.agent != agent));
@@ -103,7 +101,8 @@ pub(super) fn claimed_by_others(run: &Run<'_>) -> BTreeSet<String> {
 /// Whether a method must be called although it is not due: it shares an account with another agent, and its keys have changed or a
 /// rule of this run contradicts it.
 pub fn needs_call(run: &Run<'_>, call: &AgentId) -> bool {
-    let (claims, id) = (Claims::read(run).unwrap_or_default(), run.id());
+    let claims = Claims::read(run).unwrap_or_default();
+    let id = run.id();
     claims.by_account.values().any(|all| {
         let (own, others): (Vec<&Claim>, Vec<&Claim>) = all.iter().partition(|claim| is_reached(claim, call));
         let is_outdated = |claim: &Claim| claim.sources.iter().any(|(path, digest)| digest_of(path) != *digest);
@@ -119,7 +118,8 @@ pub fn needs_call(run: &Run<'_>, call: &AgentId) -> bool {
 /// The claims of a method hold while it is not due, and end with its next call.
 pub fn note_call(run: &mut Run<'_>, call: &AgentId, is_due: bool) {
     let Some(mut claims) = Claims::read(run) else { return };
-    let (before, id) = (claims.by_account.clone(), run.id());
+    let before = claims.by_account.clone();
+    let id = run.id();
     for all in claims.by_account.values_mut() {
         all.retain(|claim| !is_due || claim.agent != call.to_string());
         for claim in all.iter_mut().filter(|claim| !is_due && is_reached(claim, call)) {
@@ -134,7 +134,8 @@ pub fn note_call(run: &mut Run<'_>, call: &AgentId, is_due: bool) {
 impl User<'_, '_> {
     /// Fails the rule if another agent names one of its keys with other options.
     pub(super) fn spare_claimed(&mut self, keys: &mut Keys) {
-        let (run, agent) = (self.run.id(), self.run.agent_id().to_string());
+        let run = self.run.id();
+        let agent = self.run.agent_id().to_string();
         let claims = self.shared.claims.as_ref().filter(|_| !self.warns);
         let all = claims.and_then(|claims| claims.by_account.get(&self.job.object.to_string()));
         for other in all
@@ -159,7 +160,8 @@ impl User<'_, '_> {
         };
         // The rule reports itself why its keys are unknown.
         let keys = Keys::of(self.run, self.job).unwrap_or_default();
-        let (rule, context) = (&self.job.rule, &self.run.query.context());
+        let rule = &self.job.rule;
+        let context = &self.run.query.context();
         let own = Claim {
             run: self.run.id(),
             purges_groups: self.run.query.flag(self.job, "purgegroups", false),
@@ -190,7 +192,8 @@ impl User<'_, '_> {
             .filter(|other| other.run == own.run && other.agent != own.agent)
         {
             if let Some(why) = own.conflict(other) {
-                let (place, why) = (other.place.clone(), why.into());
+                let place = other.place.clone();
+                let why = why.into();
                 self.errors.push(UserError::Conflict { place, why });
             }
         }

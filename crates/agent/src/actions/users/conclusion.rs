@@ -42,7 +42,8 @@ pub fn is_outdated(run: &mut Run<'_>) -> bool {
         }
         run.effects.accounts.sshd = Some(sshd);
     }
-    let (database, activity) = (Database::read(run.query.paths).ok(), activity(run));
+    let database = Database::read(run.query.paths).ok();
+    let activity = activity(run);
     let accounts = &mut run.effects.accounts;
     let settings = accounts.sshd.as_ref().map(Sshd::digest);
     for applied in accounts.applied.values_mut() {
@@ -119,8 +120,10 @@ fn report(
         job, differs, errors, ..
     }: &Applied,
 ) {
-    let (object, warns) = (format!("user {}", job.object), warns(run, job));
-    let (mut seen, mut has_failed) = (HashSet::new(), false);
+    let object = format!("user {}", job.object);
+    let warns = warns(run, job);
+    let mut seen = HashSet::new();
+    let mut has_failed = false;
     for error in errors.iter().filter(|error| seen.insert(error.to_string())) {
         if warns && matches!(error, UserError::Blocked(_) | UserError::OtherKeys(_)) {
             run.effects.report.say(Level::Silent, format_args!("{object}: {error}"));

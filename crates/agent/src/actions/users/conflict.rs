@@ -58,7 +58,8 @@ impl User<'_, '_> {
                 Err(_) => std::mem::take(&mut keys.purge).then_some("purgekeys= may remove its keys"),
             };
             if let Some(why) = why {
-                let (place, why) = (other.rule.pos.to_string(), why.into());
+                let place = other.rule.pos.to_string();
+                let why = why.into();
                 self.fail(UserError::Conflict { place, why });
             }
         }

@@ -53,7 +53,8 @@ fn doubt(name: &BString, why: String) -> Result<(), UserError> {
 
 impl Directory {
     pub fn new(run: &Run<'_>) -> Directory {
-        let (paths, store) = (run.query.paths, run.effects.state.store());
+        let paths = run.query.paths;
+        let store = run.effects.state.store();
         let path = store
             .map_or_else(|| paths.state(), |store| store.dir().into())
             .join(FILE);

@@ -26,13 +26,12 @@ impl User<'_, '_> {
     }
 
     fn create_missing(&mut self, part: Part) -> Result<(), UserError> {
-        let (query, name) = (&self.run.query, &self.job.object);
+        let query = &self.run.query;
+        let name = &self.job.object;
         rule::check_action(query, self.job)?;
         rule::check_switches(query, self.job)?;
-        let (state, mut wanted) = (
-            State::of(query, self.job)?,
-            Attributes::without_password(query, self.job)?,
-        );
+        let state = State::of(query, self.job)?;
+        let mut wanted = Attributes::without_password(query, self.job)?;
         if part == Part::UserId {
             wanted.groups.clear();
         }

@@ -45,7 +45,8 @@ impl User<'_, '_> {
     /// Gives a new account the home directory that existed before it, as a mount point or the parent of a golden file does. useradd
     /// leaves that to root. A directory that may have another purpose is only reported.
     pub(super) fn adopt_home(&mut self, database: &Database, account: &Account) -> io::Result<()> {
-        let (home, query) = (account.home.as_path(), &self.run.query);
+        let home = account.home.as_path();
+        let query = &self.run.query;
         let Ok(dir) = Dir::open(&account.home_below(query.paths)) else {
             return Ok(());
         };
@@ -97,7 +98,8 @@ fn copy_tree(from: Option<&Dir>, parent: &Dir, name: &BStr, mode: u32, owner: (u
     if to.self_meta()?.uid() != nix::unistd::geteuid().as_raw() || !to.names()?.is_empty() {
         return Err(io::Error::other("the directory was replaced"));
     }
-    let (uid, gid) = (Some(owner.0), Some(owner.1));
+    let uid = Some(owner.0);
+    let gid = Some(owner.1);
     if let Some(from) = from {
         for name in from.names()? {
             let name = name.as_bstr();
@@ -137,7 +139,8 @@ mod tests {
         fs::create_dir_all(at("skel/.config")).unwrap();
         fs::write(at("skel/.config/rc"), "text").unwrap();
         symlink("/etc/passwd", at("skel/link")).unwrap();
-        let (skeleton, parent) = (Dir::open(&at("skel")).unwrap(), Dir::open(top.path()).unwrap());
+        let skeleton = Dir::open(&at("skel")).unwrap();
+        let parent = Dir::open(top.path()).unwrap();
         let meta = parent.self_meta().unwrap();
         let copy = || copy_tree(Some(&skeleton), &parent, "app".into(), 0o750, (meta.uid(), meta.gid()));
         copy().unwrap();

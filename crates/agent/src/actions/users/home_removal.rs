@@ -95,7 +95,8 @@ impl User<'_, '_> {
 /// Also by way of links, or of a bind mount above the directory.
 fn is_within(path: &Path, directory: &Path) -> bool {
     let identity = |path: &Path| fs::metadata(path).ok().map(|meta| (meta.dev(), meta.ino()));
-    let (path, wanted) = (path.canonicalize().unwrap_or_else(|_| path.into()), identity(directory));
+    let path = path.canonicalize().unwrap_or_else(|_| path.into());
+    let wanted = identity(directory);
     path.ancestors().any(|above| identity(above) == wanted)
 }
 
@@ -112,7 +113,8 @@ fn mount_of_part<'a>(mounts: &'a Mounts, directory: &Path) -> Option<&'a Mount> 
 
 /// A directory service may not list its accounts, so those with a home in the tree are found by its owner.
 fn directory_owners(top: &Path) -> HashSet<u32> {
-    let (mut owners, mut pending) = (HashSet::new(), vec![top.to_path_buf()]);
+    let mut owners = HashSet::new();
+    let mut pending = vec![top.to_path_buf()];
     while let Some(directory) = pending.pop() {
         owners.extend(fs::symlink_metadata(&directory).map(|meta| meta.uid()));
         let entries = fs::read_dir(directory).into_iter().flatten().flatten();

@@ -48,7 +48,8 @@ fn refusal(name: &BStr, why: &str) -> io::Error {
 impl<'a> KeyFile<'a> {
     /// `path` is below `DSAU_ROOT`.
     pub fn new(paths: &Paths, account: &'a Account, path: PathBuf) -> KeyFile<'a> {
-        let (home, root) = (account.home_below(paths), paths.at("/"));
+        let home = account.home_below(paths);
+        let root = paths.at("/");
         let is_in_home = path.starts_with(&home) && home != root;
         let base = if is_in_home { home } else { root };
         let names = path.strip_prefix(&base).unwrap_or(Path::new("")).iter();
@@ -204,7 +205,9 @@ impl<'a> KeyFile<'a> {
             gid: Some(gid),
             ..Wanted::default()
         };
-        let (dir, name, path) = (&dir, self.name.as_bstr(), &self.path);
+        let dir = &dir;
+        let name = self.name.as_bstr();
+        let path = &self.path;
         let write = Operation::write(At { dir, name, path }, content, &wanted, None);
         let written = run.effects.change(FileChange::step(write)).map(drop);
         if let (Err(error), Some(old)) = (&written, old)

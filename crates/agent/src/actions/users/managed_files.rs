@@ -107,7 +107,8 @@ pub fn managed_files(run: &Run<'_>, journal: &Journal) -> Scope {
             }
         }
     }
-    let (old_links, moves) = (journal.old_links(), journal.moves());
+    let old_links = journal.old_links();
+    let moves = journal.moves();
     let protected = |file: &PathBuf| [protected(file, &old_links), protected_moves(file, &moves)].concat();
     Scope::below(files.iter().flat_map(protected))
 }
@@ -173,7 +174,8 @@ fn protected_moves(file: &Path, moves: &[(PathBuf, PathBuf)]) -> Vec<PathBuf> {
 
 /// What has to stay so that a path keeps its content.
 fn protected(path: &Path, old_links: &BTreeMap<PathBuf, Option<PathBuf>>) -> Vec<PathBuf> {
-    let (now, before) = (Route::of(path), Route::with(path, old_links));
+    let now = Route::of(path);
+    let before = Route::with(path, old_links);
     // Where a link has replaced a directory, the old file is no longer at its path.
     let old = state(&before.end).filter(|_| Route::of(&before.end).links.is_empty());
     if now.end == before.end || old.is_some() && old == state(&now.end) {

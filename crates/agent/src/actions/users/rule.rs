@@ -214,7 +214,8 @@ impl Attributes {
         edit: &mut Edit,
     ) -> Result<(), UserError> {
         let current = account.map_or_else(BTreeSet::new, |_| database.groups_of(name));
-        let (mut wanted, mut missing) = (BTreeSet::new(), BTreeSet::new());
+        let mut wanted = BTreeSet::new();
+        let mut missing = BTreeSet::new();
         for group in &self.groups {
             let found = database
                 .group(group)?

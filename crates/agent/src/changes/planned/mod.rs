@@ -153,8 +153,10 @@ impl Overlay {
             parts.map(|part| part.as_os_str().to_owned()).collect()
         };
         let root = Node::on_disk("/".into())?.ok_or_else(|| error(ENOENT))?;
-        let (mut key, mut nodes) = (PathBuf::from("/"), Vec::new());
-        let (mut rest, mut links) = (parts(&std::path::absolute(path)?), 0);
+        let mut key = PathBuf::from("/");
+        let mut nodes = Vec::new();
+        let mut rest = parts(&std::path::absolute(path)?);
+        let mut links = 0;
         while let Some(name) = rest.pop() {
             if name == "/" {
                 (key, nodes) = ("/".into(), Vec::new());
@@ -408,7 +410,8 @@ impl Planned {
             .and_then(|dir| self.names(&dir, to))
             .is_ok_and(|names| !names.is_empty());
         let mut overlay = self.0.borrow_mut();
-        let ((from, node), (to, old)) = (overlay.find(from)?, overlay.find(to)?);
+        let (from, node) = overlay.find(from)?;
+        let (to, old) = overlay.find(to)?;
         let is_dir = |node: &Option<Node>| node.as_ref().map(|node| node.meta.is_dir());
         match (is_dir(&node), is_dir(&old)) {
             (None, _) => return Err(error(ENOENT)),

@@ -61,7 +61,8 @@ pub fn undo_run(
         (Undo::below(state, now), Some(lock))
     };
     let restore = Restore::open(state, run, undo.clone())?.ok_or(UndoError::NoRecord(run))?;
-    let (mut wanted, mut failed) = (Vec::new(), 0);
+    let mut wanted = Vec::new();
+    let mut failed = 0;
     for change in restore.changes() {
         let refusal = match restore.look(change) {
             Ok(Verdict::Already) => continue,

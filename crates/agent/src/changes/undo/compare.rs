@@ -28,7 +28,8 @@ pub fn judge_rights(change: &ObjectChange, now: Option<&Meta>) -> Verdict {
     if kind(meta) != change.was.word() {
         return Verdict::Changed(format!("it is now a {}", kind(meta)));
     }
-    let (is, was) = (Perms::of(meta), change.was.rights());
+    let is = Perms::of(meta);
+    let was = change.was.rights();
     if was == Some(is) {
         return Verdict::Already;
     }

@@ -87,7 +87,8 @@ pub struct Reverted {
 impl Journal {
     /// The journal in a directory, which is created when it is first needed.
     pub fn new(dir: PathBuf, scope: Scope) -> Journal {
-        let (scope, state) = (RefCell::new(Rc::new(scope)), RefCell::default());
+        let scope = RefCell::new(Rc::new(scope));
+        let state = RefCell::default();
         Journal(Rc::new(Shared { dir, scope, state }))
     }
 
@@ -246,7 +247,8 @@ impl Journal {
         if matches!(*self.scope(), Scope::Everything) {
             state.recent.push(path.to_path_buf());
         }
-        let (is_for_revision, is_optional) = (matches!(*self.scope(), Scope::Everything), state.is_optional);
+        let is_for_revision = matches!(*self.scope(), Scope::Everything);
+        let is_optional = state.is_optional;
         let log = state
             .log
             .get_or_insert_with(|| Undo::durable(self.dir(), is_for_revision, is_optional));
@@ -317,7 +319,8 @@ impl Journal {
 
     /// The paths that differ from what they were before their first change.
     pub fn changed(&self) -> io::Result<BTreeSet<PathBuf>> {
-        let (mut seen, mut changed) = (BTreeSet::<BString>::new(), BTreeSet::new());
+        let mut seen = BTreeSet::<BString>::new();
+        let mut changed = BTreeSet::new();
         for log in self.logs(&Undo::default())? {
             for change in log.changes() {
                 // An entry for mode and owner says nothing about the content, which a later log may have.

@@ -64,7 +64,8 @@ impl PackagedFiles {
     }
 
     fn add(&mut self, path: &[u8], package: &str, installed_at: i64) {
-        let (path, package) = (path.as_bstr().as_path().to_path_buf(), package.into());
+        let path = path.as_bstr().as_path().to_path_buf();
+        let package = package.into();
         let name = path.file_name().unwrap_or_default().into();
         self.0.entry(name).or_default().push(Entry {
             path,

@@ -251,7 +251,8 @@ impl RunRecord {
                     keep,
                     will,
                 } => {
-                    let (path, real) = (bytes(&path), real.as_deref().map(bytes));
+                    let path = bytes(&path);
+                    let real = real.as_deref().map(bytes);
                     let next = record.changes.len();
                     match was {
                         ObjectState::Dir(_) if !rights => record.retyped.note_removed_directory(&path, next),

@@ -337,7 +337,8 @@ impl Undo {
         will: Option<ExpectedFile>,
         at_once: bool,
     ) -> PendingChange {
-        let (at, is_linked) = ((dir, name, path), OnceCell::new());
+        let at = (dir, name, path);
+        let is_linked = OnceCell::new();
         let journaled = self.journal(path, way, |log| log.save(at, way, will.clone(), at_once, &is_linked).n);
         PendingChange {
             journaled,
@@ -435,7 +436,8 @@ mod tests {
             (QuotaExceeded, QuotaExceeded),
             (NotFound, Other),
         ] {
-            let (top, undo) = (tempfile::tempdir().unwrap(), Undo::default());
+            let top = tempfile::tempdir().unwrap();
+            let undo = Undo::default();
             attach_journal(&undo, top.path());
             let change = record(&undo, top.path(), "f");
             change.journaled[0].0.failed(&cause.into());
@@ -447,7 +449,8 @@ mod tests {
 
     #[test]
     fn failed_stat_is_a_gap_once_applied() {
-        let (top, too_long) = (tempfile::tempdir().unwrap(), "f".repeat(300));
+        let top = tempfile::tempdir().unwrap();
+        let too_long = "f".repeat(300);
         let undo = Undo::below(top.path(), 0);
         assert!(!undo.note_applied(&record(&undo, top.path(), &too_long)));
         let journal = attach_journal(&undo, top.path());
@@ -470,7 +473,8 @@ mod tests {
 
     #[test]
     fn attempts_and_journaled_changes_are_not_gaps() {
-        let (top, undo) = (tempfile::tempdir().unwrap(), Undo::default());
+        let top = tempfile::tempdir().unwrap();
+        let undo = Undo::default();
         undo.set_unavailable();
         let _attempt = record(&undo, top.path(), "f");
         attach_journal(&undo, top.path());
@@ -480,7 +484,8 @@ mod tests {
 
     #[test]
     fn first_change_marks_a_missing_journal() {
-        let (top, undo) = (tempfile::tempdir().unwrap(), Undo::default());
+        let top = tempfile::tempdir().unwrap();
+        let undo = Undo::default();
         let marker = top.path().join("marker");
         undo.set_missing(Some(MissingJournal::Optional { marker: marker.clone() }));
         assert!(!marker.exists());

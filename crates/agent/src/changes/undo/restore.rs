@@ -142,7 +142,8 @@ impl Restore {
         place: &Place,
         now: Option<&Meta>,
     ) -> io::Result<Restored> {
-        let (dir, name) = (&place.dir, place.name());
+        let dir = &place.dir;
+        let name = place.name();
         let in_the_way = now.is_some_and(Meta::is_dir);
         let needs_name = matches!(change.was, ObjectState::File(_) | ObjectState::Link { .. })
             || matches!(change.keep, OldContent::Moved(_));

@@ -33,7 +33,8 @@ impl Retyped {
 
     /// At the end of the log, with the paths of its objects in order.
     pub fn finish<'p>(&mut self, paths: impl Iterator<Item = &'p BString>) {
-        let (mut directories, links) = (std::mem::take(&mut self.directories), std::mem::take(&mut self.links));
+        let mut directories = std::mem::take(&mut self.directories);
+        let links = std::mem::take(&mut self.links);
         directories.retain(|path, _| links.contains(path));
         for (at, path) in paths.enumerate().filter(|_| !directories.is_empty()) {
             let mut above = path.find_iter("/").map(|end| path[..end].as_bstr());

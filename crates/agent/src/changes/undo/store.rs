@@ -160,7 +160,8 @@ impl UndoStore {
     /// Removes runs that are too old, then the oldest ones beyond the limits. `newest` stays.
     pub(super) fn prune(&self, newest: u32, now: i64, limits: Limits) -> io::Result<()> {
         let oldest = now.saturating_sub(i64::from(limits.days) * 24 * 3600);
-        let (mut bytes, mut count) = (0u64, 0);
+        let mut bytes = 0u64;
+        let mut count = 0;
         for run in self.runs()?.into_iter().rev().filter(|run| *run != newest) {
             let Some(dir) = self.run(run)? else { continue };
             count += 1;

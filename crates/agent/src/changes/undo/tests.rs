@@ -90,7 +90,8 @@ fn undo_restores_every_change_and_can_be_undone() {
     fixture.put("f", "old", 0o640);
     fixture.put("gone", "was here", 0o604);
     std::os::unix::fs::symlink("a", fixture.path("l")).unwrap();
-    let (dir, undo) = (fixture.dir(), fixture.pen());
+    let dir = fixture.dir();
+    let undo = fixture.pen();
     fixture.replace(&undo, "f", "new");
     fixture.replace(&undo, "made", "fresh");
     let begun = undo.record_replacement(&dir, "gone".into(), &fixture.path("gone"));
@@ -213,7 +214,8 @@ fn killed_run_can_be_undone() {
 fn batch_is_logged_before_its_first_file() {
     let fixture = UndoFixture::new();
     fixture.put("a", "old", 0o640);
-    let (dir, undo) = (fixture.dir(), fixture.pen());
+    let dir = fixture.dir();
+    let undo = fixture.pen();
     let wanted = Wanted {
         mode: 0o600,
         ..Wanted::default()
@@ -262,7 +264,8 @@ fn new_directory_with_other_files_stays() {
 fn mode_is_restored_whatever_the_content() {
     let fixture = UndoFixture::new();
     fixture.put("f", "text", 0o644);
-    let (dir, undo) = (fixture.dir(), fixture.pen());
+    let dir = fixture.dir();
+    let undo = fixture.pen();
     let held = dir.object("f".into()).unwrap();
     let begun = undo.record_perms(&held.meta().unwrap(), &fixture.path("f"));
     held.chmod(0o600).unwrap();
@@ -283,7 +286,8 @@ fn renamed_directory_gets_its_name_back() {
     let fixture = UndoFixture::new();
     fs::create_dir(fixture.path("d")).unwrap();
     fixture.put("d/f", "inside", 0o600);
-    let (dir, undo) = (fixture.dir(), fixture.pen());
+    let dir = fixture.dir();
+    let undo = fixture.pen();
     let begun = undo.record_move(&dir, "d".into(), &fixture.path("d"), &fixture.path("d.cfsaved"));
     dir.rename("d".into(), &dir, "d.cfsaved".into()).unwrap();
     undo.finish(&begun, &dir, "d".into(), None);
@@ -302,7 +306,8 @@ fn renamed_directory_gets_its_name_back() {
 fn set_id_bit_needs_unchanged_content() {
     let fixture = UndoFixture::new();
     fixture.put("f", "program", 0o4755);
-    let (dir, undo) = (fixture.dir(), fixture.pen());
+    let dir = fixture.dir();
+    let undo = fixture.pen();
     let held = dir.object("f".into()).unwrap();
     let begun = undo.record_perms(&held.meta().unwrap(), &fixture.path("f"));
     held.chmod(0o755).unwrap();

@@ -86,7 +86,8 @@ pub(crate) fn by_name(query: &Query<'_>, names: &[BString]) -> Result<Filters, S
 fn read<'a>(pairs: impl Iterator<Item = (&'a BStr, BString)>, now: &jiff::Zoned) -> Result<Filter, String> {
     let mut criteria: Vec<(&'static str, Test)> = Vec::new();
     let mut result = None;
-    let (mut define, mut else_define) = (Vec::new(), Vec::new());
+    let mut define = Vec::new();
+    let mut else_define = Vec::new();
     for (key, value) in pairs {
         let key = key.trim_end_with(|c| c == ':');
         let (name, criterion) = Criterion::find(key).ok_or_else(|| format!("unknown criterion {}", key.as_bstr()))?;

@@ -171,9 +171,13 @@ fn check(
 ) -> io::Result<bool> {
     // `/dir/.` in messages is `/dir` everywhere else.
     let whole: PathBuf = path.components().collect();
-    let (written, shown, path) = (path, path.display(), whole.as_path());
-    let (uid, gid) = (desired.uid_for(meta.uid()), desired.gid_for(meta.gid()));
-    let (new_uid, new_gid) = (uid.unwrap_or(meta.uid()), gid.unwrap_or(meta.gid()));
+    let written = path;
+    let shown = path.display();
+    let path = whole.as_path();
+    let uid = desired.uid_for(meta.uid());
+    let gid = desired.gid_for(meta.gid());
+    let new_uid = uid.unwrap_or(meta.uid());
+    let new_gid = gid.unwrap_or(meta.gid());
     // A set-id program of one user must not become one of another, unless the rule says so.
     let mut lost_bits = 0;
     if meta.is_file() && uid.is_some() {
@@ -221,7 +225,8 @@ fn check(
 fn warn(effects: &mut Effects<'_>, path: &Path, old: &Meta, new: Perms) {
     let report = &mut effects.report;
     if (old.uid(), old.gid()) != (new.uid, new.gid) {
-        let (user, group) = (owner::user_name(old.uid()), owner::group_name(old.gid()));
+        let user = owner::user_name(old.uid());
+        let group = owner::group_name(old.gid());
         let whole: PathBuf = path.components().collect();
         let text = format!("File {} is owned by [{user}], group [{group}]", whole.display());
         report.say(Level::Silent, text);
@@ -234,7 +239,8 @@ fn warn(effects: &mut Effects<'_>, path: &Path, old: &Meta, new: Perms) {
 
 /// Announces a new owner or group, and the loss of a set-id bit of root.
 fn with_notices<'a>(mut change: FileChange<'a>, path: &Path, old: &Meta, new: Perms) -> FileChange<'a> {
-    let (shown, mut lines) = (path.display(), Vec::new());
+    let shown = path.display();
+    let mut lines = Vec::new();
     for (what, old, new, name) in [
         ("Owner", old.uid(), new.uid, owner::user_name as fn(u32) -> String),
         ("Group", old.gid(), new.gid, owner::group_name),

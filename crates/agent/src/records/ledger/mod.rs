@@ -269,7 +269,8 @@ impl Ledger {
 
     /// Whether copies have created files whose entries are not saved. No later run can tell that their paths were free.
     pub fn lacks_created_files(&self) -> bool {
-        let (loaded, observed) = (self.loaded.borrow(), self.observed.borrow());
+        let loaded = self.loaded.borrow();
+        let observed = self.observed.borrow();
         let is_unsaved = |path: &Path| {
             loaded
                 .as_ref()
@@ -285,7 +286,8 @@ impl Ledger {
     pub fn save(&self) -> io::Result<()> {
         self.save_entries()?;
         if let Some((old, new)) = self.progress.borrow().as_ref().filter(|(old, new)| old != new) {
-            let (store, lasting) = (Store::open(self.dir())?, new.without_revision());
+            let store = Store::open(self.dir())?;
+            let lasting = new.without_revision();
             if lasting != old.without_revision() {
                 store.update(Progress::FILE, |stored| *stored = lasting)?;
             }
@@ -340,7 +342,8 @@ pub(crate) fn read_remains(state: &Path) -> Vec<Leftover> {
 
 /// Empties that list, and returns it. The files in it are no longer dsau's.
 pub fn dismiss_leftovers(state: &Path) -> io::Result<Vec<Leftover>> {
-    let (all, ledger) = (read_leftovers(state), Ledger::of(state));
+    let all = read_leftovers(state);
+    let ledger = Ledger::of(state);
     let former = std::mem::take(&mut ledger.progress().leftovers);
     for Leftover { subject, .. } in &former {
         ledger

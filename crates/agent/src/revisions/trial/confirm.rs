@@ -130,7 +130,8 @@ pub fn await_confirmation(paths: &Paths) -> Result<Option<Withdrawal>, ConfirmEr
         let Some(top) = stack.generations.last_mut().filter(|top| top.state != State::Kept) else {
             return Ok(None);
         };
-        let (before, mut time) = (top.state, clock::milliseconds());
+        let before = top.state;
+        let mut time = clock::milliseconds();
         if let State::Waiting { timeout, deadline } = before {
             seen = seen.filter(|(known, _)| *known == deadline);
             if seen.get_or_insert((deadline, Instant::now())).1.elapsed() >= timeout {

@@ -30,7 +30,8 @@ type Pending = (NetChange, Option<String>);
 
 /// The next update phase fetches the policy, its values and its roles in any case.
 pub(super) fn is_shown(paths: &Paths, change: &NetChange) -> bool {
-    let (path, inputs) = (change.path(), paths.inputs());
+    let path = change.path();
+    let inputs = paths.inputs();
     !change.is_backup()
         && !path.starts_with(&inputs)
         && !["values", "roles"]

@@ -85,7 +85,8 @@ impl Open {
         if stack.clone().mark(&[], Some(revision)) > 0 {
             return Ok(None);
         }
-        let (before, mut is_amended) = (stack.clone(), false);
+        let before = stack.clone();
+        let mut is_amended = false;
         let generation = match stack.generations.last_mut().filter(|top| top.is(revision)) {
             Some(top) => {
                 is_amended = top.id != revision.id;
@@ -101,7 +102,8 @@ impl Open {
         if stack != before {
             generations.save(&stack)?;
         }
-        let (record, journal) = (generations.record(&generation), generations.journal(&generation));
+        let record = generations.record(&generation);
+        let journal = generations.journal(&generation);
         if generation.state.is_on_trial() {
             start_watchdog(&options.program)?;
         } else {
@@ -227,7 +229,8 @@ impl Open {
             self.generations.set_incomplete(Some(&self.generation));
             self.record.is_closed = true;
         }
-        let (inputs, record) = (paths.inputs(), &mut self.record);
+        let inputs = paths.inputs();
+        let record = &mut self.record;
         let is_effective = |path: &Path| EFFECTIVE_POLICY.iter().any(|name| path == inputs.join(name));
         record.has_effect |= self.journal.has_touched(is_effective);
         record.is_applied |= is_whole;

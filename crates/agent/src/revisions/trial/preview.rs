@@ -26,8 +26,10 @@ pub fn preview(
     let generations = Generations::of(&paths.state());
     let mut stack = generations.peek();
     stack.mark(withdrawn, served);
-    let (mut marked, mut withdrawal) = (Marked::of(&generations, &stack), Withdrawal::default());
-    let (mut files, mut restored) = (Vec::new(), BTreeSet::new());
+    let mut marked = Marked::of(&generations, &stack);
+    let mut withdrawal = Withdrawal::default();
+    let mut files = Vec::new();
+    let mut restored = BTreeSet::new();
 
     shortcut.inspect(|shortcut| drop(shortcut.take_services(&mut marked)));
     for (generation, record) in &mut marked.generations {
@@ -37,7 +39,8 @@ pub fn preview(
             .unwrap_or_default();
         shortcut.inspect(|shortcut| shortcut.spare(paths, &mut changes));
         let loads = Loads::of(paths, &marked.goals, record, &changes);
-        let (mut staying, mut remains) = (BTreeSet::new(), Vec::new());
+        let mut staying = BTreeSet::new();
+        let mut remains = Vec::new();
         for change in changes.into_iter().filter(|change| is_shown(paths, change)) {
             // What a later generation has changed too is as that one found it by the time it is reverted.
             let is_again = restored.contains(&change.path());

@@ -68,7 +68,8 @@ fn names_path(text: &BStr, path: &Path) -> bool {
 impl Open {
     /// Records which files have defined the classes of a promise: its own, and those behind its triggers.
     fn note_sources(&mut self, end: &PromiseEnd<'_>) {
-        let (recent, sources) = (self.journal.take_recent(), &mut self.record.sources);
+        let recent = self.journal.take_recent();
+        let sources = &mut self.record.sources;
         if end.defined.is_empty() || recent.is_empty() && end.triggers.is_empty() {
             return;
         }
@@ -174,7 +175,8 @@ impl Trial {
     }
 
     pub fn end_promise(&mut self, end: &PromiseEnd<'_>) {
-        let (promise, title) = (digest(end.key.as_bytes()), || format!("{} {}", end.action, end.name));
+        let promise = digest(end.key.as_bytes());
+        let title = || format!("{} {}", end.action, end.name);
         let has_failed = end.outcome == PromiseOutcome::Failed;
         if has_failed {
             self.failures.push((promise, title()));
@@ -184,7 +186,8 @@ impl Trial {
             promised.has_failed_copy |= has_failed && end.action == "copy";
         }
         let Some(open) = &mut self.open else { return };
-        let (is_new, is_triggered) = (!open.record.inherited.contains(&promise), !end.triggers.is_empty());
+        let is_new = !open.record.inherited.contains(&promise);
+        let is_triggered = !end.triggers.is_empty();
         let records = open.records(promise, end.is_routine);
         open.durability = open.durability.max(end.durability);
         open.note_sources(end);
@@ -256,7 +259,8 @@ impl Trial {
     /// A module has run. Most only define classes, and their status means nothing, so only a new or changed one counts.
     pub fn note_module(&mut self, name: &BStr, program: PathBuf, status: i32) {
         let Some(open) = &mut self.open else { return };
-        let (module, program) = (digest(name), Scope::below([program]));
+        let module = digest(name);
+        let program = Scope::below([program]);
         let is_new = open.record.settled.insert(module) && !open.record.inherited.contains(&module);
         let title = format!("module {name}");
         if is_new

@@ -99,7 +99,8 @@ impl<'a> Restorer<'a> {
         reverted: &BTreeSet<PathBuf>,
         out: &mut Withdrawal,
     ) -> Option<Failure> {
-        let (spec, paths) = (goal.spec_after(self.paths, reverted), self.paths);
+        let spec = goal.spec_after(self.paths, reverted);
+        let paths = self.paths;
         if goal.service.was_on_demand && spec.running {
             let is_installed = |socket: &Spec| {
                 services::manager_of(socket, paths)
@@ -130,7 +131,10 @@ impl<'a> Restorer<'a> {
 
     /// A reload that fails stays owed.
     fn activate(&mut self, goal: &Goal, spec: &Spec, change: Option<Change>, out: &mut Withdrawal) -> Option<Failure> {
-        let (paths, mut survey, mut failure, mut recorded) = (self.paths, None, None, Ok(()));
+        let paths = self.paths;
+        let mut survey = None;
+        let mut failure = None;
+        let mut recorded = Ok(());
         // Without the record of what the revision has started, stopping that would look like a side effect.
         let is_stop_safe = spec.running || goal.service.has_neighbours || goal.service.before.is_none();
         let mut begin = |_| survey = survey.take().or_else(|| is_stop_safe.then(|| Survey::take(paths)));

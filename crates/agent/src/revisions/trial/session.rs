@@ -394,7 +394,8 @@ impl Trial {
         if record.is_none() && asked.is_empty() && !self.is_ahead() {
             return None;
         }
-        let (generations, record) = (Generations::of(state), record.unwrap_or_default());
+        let generations = Generations::of(state);
+        let record = record.unwrap_or_default();
         let mut leftovers = generations.peek().leftovers;
         leftovers.retain(|left| !left.is_reported || asked.contains(&left.generation));
         if is_reported

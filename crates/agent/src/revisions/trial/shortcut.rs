@@ -116,7 +116,8 @@ pub fn way(paths: &Paths, undo: &Undo, withdrawn: &[u64], served: Option<&Revisi
 
 /// Reverts `update.conf` alone: that of a withdrawn revision may be the reason why the host cannot fetch.
 pub fn revert_update_conf(paths: &Paths, undo: &Undo, withdrawn: &[u64]) {
-    let (generations, path) = (Generations::of(&paths.state()), paths.inputs().join("update.conf"));
+    let generations = Generations::of(&paths.state());
+    let path = paths.inputs().join("update.conf");
     let mut stack = generations.peek();
     stack.mark(withdrawn, None);
     for generation in stack
@@ -252,11 +253,13 @@ impl Shortcut {
         let generations = Generations::of(&paths.state());
         let mut stack = generations.open()?;
         stack.mark(withdrawn, Some(&self.revision));
-        let (mut marked, mut withdrawal) = (Marked::of(&generations, &stack), Withdrawal::default());
+        let mut marked = Marked::of(&generations, &stack);
+        let mut withdrawal = Withdrawal::default();
         let (Some((top, _)), Some((first, _))) = (marked.generations.first(), marked.generations.last()) else {
             return Ok(withdrawal);
         };
-        let (top, first) = (top.clone(), generations.dir_of(first));
+        let top = top.clone();
+        let first = generations.dir_of(first);
         let own = self.take_services(&mut marked);
         let watches = watch_all(paths, &own)?;
         let mut restorer = Restorer::new(paths, marked.neighbours(), marked.goals.values());
@@ -275,7 +278,8 @@ impl Shortcut {
         if journal.finish(false).is_err() {
             generations.set_incomplete(Some(&top));
         }
-        let (restored, saved) = (restored?, Ledger::of(&first));
+        let restored = restored?;
+        let saved = Ledger::of(&first);
         for path in &restored {
             // A service may bring a removed file back, and a later run must then know whose it is.
             let is_watched = watches.values().any(|watch| watch.journal.has_touched_path(path));

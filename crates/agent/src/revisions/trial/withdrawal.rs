@@ -225,7 +225,8 @@ impl Withdrawal {
             .iter()
             .map(|(object, cause)| format!("{object}, with the previous files: {cause}"));
         let failures = failures.chain(self.remains.iter().map(Remnant::to_string));
-        let (mut failures, at): (Vec<String>, _) = (failures.collect(), stack.leftovers.len());
+        let mut failures: Vec<String> = failures.collect();
+        let at = stack.leftovers.len();
         for (generation, record) in &marked.generations {
             let remnants = record.reverted.clone().unwrap_or_default().remains;
             let mut remains = Vec::from_iter(remnants.iter().map(Remnant::to_string));

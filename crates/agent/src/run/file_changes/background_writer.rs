@@ -115,7 +115,8 @@ fn write(orders: &Receiver<Vec<WriteJob>>) -> Failed {
 }
 
 fn execute(order: WriteJob, failed: &mut Failed) {
-    let (temp, name) = (order.temp.as_bstr(), order.name.as_bstr());
+    let temp = order.temp.as_bstr();
+    let name = order.name.as_bstr();
     if let Err(error) = write_staged(&order.dir, temp, name, &order.content, &order.wanted) {
         failed.push((order.number, error));
     }

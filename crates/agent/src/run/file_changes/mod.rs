@@ -43,7 +43,8 @@ impl Effects<'_> {
     /// Changes a file, or plans the change in a dry run, and reports it. Returns false if a service holds the change back; the
     /// action must not count it then.
     pub fn change(&mut self, change: FileChange<'_>) -> io::Result<bool> {
-        let (operation, path) = (change.operation, change.operation.path());
+        let operation = change.operation;
+        let path = change.operation.path();
         if change.may_be_held && self.holds_back(operation) {
             return Ok(false);
         }
@@ -133,7 +134,8 @@ impl Effects<'_> {
 
     /// A change that cannot be recorded is refused under a trial, or if a service watches its path. Otherwise it is applied and listed.
     fn apply_or_plan(&mut self, operation: Operation<'_>, reports_backup: bool) -> io::Result<()> {
-        let (undo, path) = (self.undo(), operation.path());
+        let undo = self.undo();
+        let path = operation.path();
         if self.dry {
             return operation.plan(&self.files, &undo);
         }
@@ -184,7 +186,8 @@ impl Effects<'_> {
         if is_recorded {
             return;
         }
-        let (count, shown) = (undo.count_unrecorded(), path.display());
+        let count = undo.count_unrecorded();
+        let shown = path.display();
         let error = entries.iter().find_map(PendingChange::error);
         let reason = error.map(|error| format!(": {error}")).unwrap_or_default();
         let text = format_args!("The change of {shown} was not recorded{reason}");

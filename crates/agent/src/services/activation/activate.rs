@@ -127,7 +127,8 @@ impl Activation<'_> {
             {
                 self.validate()?;
                 let text = "its generator makes no unit of the changed files";
-                let (exit, output) = (Exit::Status(1), vec![text.to_string()]);
+                let exit = Exit::Status(1);
+                let output = vec![text.to_string()];
                 return Err(Failure::Validate(Failed { exit, output }));
             }
             return Ok(after);
@@ -274,7 +275,8 @@ impl Activation<'_> {
 
     /// Makes a step, and waits until the service has proved to run.
     fn perform(&mut self, step: Step, before: Status, probation: Duration) -> Result<(), Failure> {
-        let (spec, manager) = (self.spec, &mut *self.manager);
+        let spec = self.spec;
+        let manager = &mut *self.manager;
         if let Err(mut failed) = manager.perform(step) {
             // systemctl itself only refers to the journal.
             let log = manager.log();
@@ -308,7 +310,8 @@ impl Activation<'_> {
             (has_enabled || enables_again) && self.spec.running && before.is_up && self.manager.has_alias();
         if is_at_risk && !self.status()?.is_up {
             let text = "systemd no longer lists it as active; its process may still be running";
-            let (exit, output) = (Exit::Status(1), vec![text.to_string()]);
+            let exit = Exit::Status(1);
+            let output = vec![text.to_string()];
             return Err(Failure::Step(Step::Enable, Failed { exit, output }));
         }
         Ok(())

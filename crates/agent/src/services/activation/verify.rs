@@ -89,7 +89,8 @@ pub fn after_step(
 /// Checks a service that was found running. It waits only for a failing health check, or after an automatic restart, and at
 /// most for the health timeout.
 pub fn running(spec: &Spec, manager: &mut dyn Manager, status: Status) -> Result<(), Failure> {
-    let (start, mut counter) = (manager.now(), status.restart_counter);
+    let start = manager.now();
+    let mut counter = status.restart_counter;
     let unproven = status.restarts.map_or(Duration::ZERO, |restarts| {
         let needed = restarts.interval.map_or(spec.health_timeout, outliving);
         needed.min(spec.health_timeout).saturating_sub(restarts.uptime)

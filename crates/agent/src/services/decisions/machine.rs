@@ -403,7 +403,8 @@ fn loaded(turn: Turn, facts: Facts, mut result: Activated) -> Next {
     {
         return (State::Consulting(turn, facts, result), vec![Action::Consult(permit)]);
     }
-    let (load, may_wait) = (facts.whole_load(), turn == Turn::Early && facts.change.is_some());
+    let load = facts.whole_load();
+    let may_wait = turn == Turn::Early && facts.change.is_some();
     let (passed, report) = match result.failure {
         // It may have loaded files that another service reverts.
         Some(failure) if failure.blames_files() && may_wait && !failure.precedes_load() => {
@@ -416,7 +417,8 @@ fn loaded(turn: Turn, facts: Facts, mut result: Activated) -> Next {
         }
         Some(failure) => (None, Action::Report(Report::Failure(failure))),
         None => {
-            let (validate, health) = (facts.change.is_some(), result.is_healthy);
+            let validate = facts.change.is_some();
+            let health = result.is_healthy;
             (Some(Passed { validate, health }), facts.success(result))
         }
     };

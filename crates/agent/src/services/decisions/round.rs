@@ -61,7 +61,8 @@ pub fn run_round(members: &[Member], mut take_turn: impl FnMut(usize, Turn) -> O
         postponed: None,
     };
     let mut queue: VecDeque<Entry> = members.iter().enumerate().map(entry).collect();
-    let (mut settled, mut given_up) = (0, Vec::new());
+    let mut settled = 0;
+    let mut given_up = Vec::new();
     while let Some(mut entry) = queue.pop_front() {
         if let Some(turn) = entry.turn(&queue, settled) {
             entry.postponed = take_turn(entry.index, turn).map(|failure| (settled, failure));

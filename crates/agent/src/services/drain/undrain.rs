@@ -43,7 +43,8 @@ pub(crate) fn undrain_all(
     paths: &Paths,
     watches: &mut BTreeMap<String, Watch>,
 ) -> io::Result<BTreeMap<String, Result<(), DrainError>>> {
-    let (state, mut results) = (paths.state(), BTreeMap::new());
+    let state = paths.state();
+    let mut results = BTreeMap::new();
     note_retired(paths)?;
     let record = Record::read(&state)?;
     for (key, drained) in &record.drained {

@@ -83,7 +83,8 @@ fn existing(lines: &[String]) -> Vec<Unit> {
 /// A oneshot without `RemainAfterExit=` is a job, and no part.
 fn parts_of(group: &Unit, timeout: Duration) -> Result<Vec<Unit>, Failed> {
     const LINKS: &[&str] = &["ConsistsOf", "PropagatesReloadTo"];
-    let (mut parts, mut names) = (Vec::new(), group.names(LINKS));
+    let mut parts = Vec::new();
+    let mut names = group.names(LINKS);
     let mut seen = BTreeSet::from([group.id().to_string()]);
     while !names.is_empty() {
         names.sort();
@@ -196,7 +197,8 @@ impl Family {
     /// The running units outside of the family that a stop of the service would stop.
     pub fn dependents(&self, timeout: Duration) -> Result<BTreeSet<String>, Failed> {
         let mut seen: BTreeSet<String> = self.all().map(|unit| unit.id().into()).collect();
-        let (mut found, mut level) = (BTreeSet::new(), self.stoppable().cloned().collect::<Vec<_>>());
+        let mut found = BTreeSet::new();
+        let mut level = self.stoppable().cloned().collect::<Vec<_>>();
         while !level.is_empty() {
             let names = level
                 .iter()

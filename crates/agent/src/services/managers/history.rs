@@ -80,7 +80,8 @@ impl History {
     }
 
     pub fn restarts_of(&self, unit: &Unit, now: Duration) -> Option<Restarts> {
-        let (counter, since) = (self.counters.get(unit.id()), unit.active_since()?);
+        let counter = self.counters.get(unit.id());
+        let since = unit.active_since()?;
         let count = match counter {
             Some(old) if old.invocation == unit.invocation() => 0,
             Some(old) if old.restarts < unit.restarts() => unit.restarts() - old.restarts,

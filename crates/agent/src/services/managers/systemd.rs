@@ -141,7 +141,8 @@ impl Systemd {
     }
 
     fn is_up(&self) -> bool {
-        let (main, leader) = (&self.family.main, self.family.leader());
+        let main = &self.family.main;
+        let leader = self.family.leader();
         if self.family.activating_socket().is_some() {
             return leader.is_active() && !main.has_crashed();
         }
@@ -187,12 +188,15 @@ impl Manager for Systemd {
         self.family.ask_scripts(self.timeout);
         self.history.has_forked_daemon |= self.family.main.has_forked_daemon();
         self.family.main.had_process = self.history.has_forked_daemon;
-        let (family, main, now) = (&self.family, &self.family.main, monotonic_now());
+        let family = &self.family;
+        let main = &self.family.main;
+        let now = monotonic_now();
         let has_socket = family.socket.as_ref().is_some_and(Unit::is_active);
         let daemons = || self.workers().filter(|unit| unit.is_daemon());
         let restarts = daemons().filter(|unit| unit.is_active());
         let restarts = restarts.filter_map(|unit| self.history.restarts_of(unit, now));
-        let (is_up, stopped) = (self.is_up(), family.stoppable().all(Unit::is_stopped));
+        let is_up = self.is_up();
+        let stopped = family.stoppable().all(Unit::is_stopped);
         Ok(Status {
             installed: family.leader().exists(),
             running: is_up || !stopped,
@@ -224,7 +228,8 @@ impl Manager for Systemd {
     }
 
     fn obstacle(&self, step: Step) -> Option<Obstacle> {
-        let (main, leader) = (&self.family.main, self.family.leader());
+        let main = &self.family.main;
+        let leader = self.family.leader();
         // An idle service behind a socket is not touched.
         let unit = if main.state() == State::Inactive { leader } else { main };
         let (starts, stops) = match step {
@@ -379,7 +384,8 @@ impl Manager for Systemd {
     }
 
     fn remember(&mut self, finding: Finding) -> io::Result<()> {
-        let (mut history, now) = (self.history.clone(), monotonic_now());
+        let mut history = self.history.clone();
+        let now = monotonic_now();
         match finding {
             Finding::Loaded | Finding::Running => {
                 let counter = |unit: &Unit| {

@@ -73,7 +73,8 @@ pub fn unit_files<'a>(paths: &Paths, units: impl IntoIterator<Item = &'a str>) -
 /// The files and drop-in directories from which Quadlet would generate a unit. `source` is the file of one that exists; a new one
 /// may come from a subdirectory.
 pub fn quadlet_files(paths: &Paths, unit: &str, source: Option<&Path>) -> Vec<PathBuf> {
-    let (mut names, mut dirs) = (quadlet::file_names(unit), quadlet::dirs(paths).to_vec());
+    let mut names = quadlet::file_names(unit);
+    let mut dirs = quadlet::dirs(paths).to_vec();
     if let Some(source) = source {
         names.retain(|name| Path::new(name).extension() == source.extension());
         names.extend(source.file_name().map(|name| name.to_string_lossy().into_owned()));

@@ -120,7 +120,9 @@ impl Watches {
     /// Announces a change below a new directory. If it is not among the rejected ones, the directory is not held, so that the
     /// change is made at its place in the action sequence.
     pub fn announce_below(&mut self, dir: &Path, path: &Path, intent: Intent<'_>) {
-        let (dir, path, intent) = (key_of_path(dir), key_of_path(path), intent.text());
+        let dir = key_of_path(dir);
+        let path = key_of_path(path);
+        let intent = intent.text();
         for watch in self.by_key.values_mut().filter(|watch| watch.hold.is_active) {
             let is_new = |old: &Rejection| old.files.contains_key(&dir) && !old.has_intent(&path, &intent);
             watch.hold.held.has_new_change |= watch.record.rejection.as_ref().is_some_and(is_new);

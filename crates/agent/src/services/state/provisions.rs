@@ -102,7 +102,8 @@ impl Provisions {
 
     /// `None` if the file has changed since.
     pub fn get(&self, path: &Path) -> Option<Provision> {
-        let (versions, state) = (self.0.get(&key_of_path(path))?, state_of(path));
+        let versions = self.0.get(&key_of_path(path))?;
+        let state = state_of(path);
         versions
             .iter()
             .find(|(known, _)| *known == state)
@@ -166,7 +167,8 @@ pub fn files_in(trees: &BTreeSet<PathBuf>, excluded: &BTreeSet<PathBuf>) -> Vec<
     let is_ignored =
         |name: &[u8]| fsx::is_work_file(name) || IGNORED.iter().any(|pattern| fsx::matches(pattern.as_bytes(), name));
     let tops = BTreeSet::from_iter(trees.iter().flat_map(|tree| expand(tree)));
-    let (mut queue, mut files) = (tops.clone(), BTreeSet::new());
+    let mut queue = tops.clone();
+    let mut files = BTreeSet::new();
     while let Some(path) = queue.pop_first().filter(|_| files.len() <= MAX_FILES) {
         let resolved = resolve_parent(&path).unwrap_or_default();
         if is_ignored(path.file_name().unwrap_or_default().as_bytes()) && !trees.contains(&path)

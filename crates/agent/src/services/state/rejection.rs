@@ -211,7 +211,9 @@ pub fn state_of(path: &Path) -> String {
     let Ok(meta) = path.symlink_metadata() else {
         return MISSING.into();
     };
-    let (mode, uid, gid) = (meta.mode() & 0o7777, meta.uid(), meta.gid());
+    let mode = meta.mode() & 0o7777;
+    let uid = meta.uid();
+    let gid = meta.gid();
     let digest = if meta.is_file() {
         dsau_base::sys::at::open_plain(path).and_then(fsx::digest_of).ok()
     } else {

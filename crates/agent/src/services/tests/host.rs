@@ -204,7 +204,8 @@ impl Host {
     }
 
     fn perform(&mut self, index: usize, action: Action) -> Option<Event> {
-        let (changed, config) = (self.changed(index), config(index, &self.disk));
+        let changed = self.changed(index);
+        let config = config(index, &self.disk);
         let provided = self.services[2].daemon.loaded.as_deref().and_then(number);
         let service = &mut self.services[index];
         match action {

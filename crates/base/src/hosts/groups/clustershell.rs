@@ -252,7 +252,8 @@ fn dictionaries(path: &Path) -> Result<Vec<Dictionary>, FileError> {
 
 /// A comment begins with `#` at the start or after a blank, outside quotes.
 fn without_comment(line: &str) -> &str {
-    let (mut quote, mut before) = (None, ' ');
+    let mut quote = None;
+    let mut before = ' ';
     for (at, c) in line.char_indices() {
         match quote {
             Some(open) if c == open => quote = None,
@@ -289,7 +290,10 @@ fn scalars(value: &str) -> Result<String, &'static str> {
         let inside = inside
             .strip_suffix(']')
             .ok_or("a bracketed list must end on the same line")?;
-        let (mut texts, mut depth, mut quote, mut from) = (Vec::new(), 0, None, 0);
+        let mut texts = Vec::new();
+        let mut depth = 0;
+        let mut quote = None;
+        let mut from = 0;
         for (at, c) in inside.char_indices() {
             match (quote, c) {
                 (Some(open), c) if c == open => quote = None,

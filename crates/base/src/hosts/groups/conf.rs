@@ -139,7 +139,8 @@ fn parse(path: &Path, bytes: &[u8]) -> Result<Conf, FileError> {
             let line = crate::text::visible(line.as_bytes());
             return Err(at(&format!("'{line}' is not of the form 'key: value'")));
         };
-        let (key, value) = (key.trim(), value.trim());
+        let key = key.trim();
+        let value = value.trim();
         let section = section.as_mut().ok_or_else(|| at("key outside of a [section]"))?;
         let known: &[&str] = match section.name.to_ascii_lowercase().as_str() {
             "main" => &["default"],

@@ -80,7 +80,8 @@ impl FileContexts {
     }
 
     fn label(&self, path: &Path, format: libc::mode_t) -> io::Result<Option<Label>> {
-        let (path, mut context) = (CString::new(path.as_os_str().as_bytes())?, ptr::null_mut());
+        let path = CString::new(path.as_os_str().as_bytes())?;
+        let mut context = ptr::null_mut();
         // SAFETY: the handle is open, and `path` ends with NUL.
         if unsafe {
             (self.lookup)(

@@ -35,7 +35,8 @@ pub fn apply(nodes: &ClusterNodes, survey: &Survey, change: &Change, say: Progre
     let (applied, configuration) = &change.after;
     let running = survey.member(nodes).zip(survey.state());
     let staying = |member: &&Member| configuration.cluster.node(&member.name).is_some();
-    let (mut added, removed) = (change.added(), change.removed());
+    let mut added = change.added();
+    let removed = change.removed();
     if let Some((_, state)) = &running {
         added.extend(never_joined(nodes, change, state));
     }
@@ -207,7 +208,8 @@ fn tell_csync(
         return;
     };
     for host in hosts {
-        let (command, host) = (command(host), host.to_string());
+        let command = command(host);
+        let host = host.to_string();
         say(&format!(
             "Notifying the configuration master on {} about {host}.",
             master.name

@@ -323,7 +323,9 @@ impl Proposal {
             let before = self.change.before.as_ref().map(|(applied, _)| applied);
             let now = newest(&survey.nodes, &self.nodes.name).map(|(applied, _)| applied);
             if now.as_ref() == before {
-                let (change, down, moved) = (&self.change, &self.texts.down[..], &self.moved[..]);
+                let change = &self.change;
+                let down = &self.texts.down[..];
+                let moved = &self.moved[..];
                 let in_doubt = change.in_doubt(&survey, &[down, moved].concat(), &self.paths);
                 survey.ask_about(&in_doubt, &self.paths);
                 permit(Operation::Apply { change, down, moved }, &survey)?;

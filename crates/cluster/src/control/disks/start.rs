@@ -66,7 +66,8 @@ pub(crate) fn taken_elsewhere(paths: &Paths, package: &str, node: &str) -> Start
     check.unchecked = start.nodes_to_ask();
     let (sender, receiver) = mpsc::channel();
     for other in check.unchecked.clone() {
-        let (start, sender) = (start.clone(), sender.clone());
+        let start = start.clone();
+        let sender = sender.clone();
         std::thread::spawn(move || sender.send(start.ask(&other).map(|conflict| (other, conflict))));
     }
     drop(sender);

@@ -36,7 +36,8 @@ fn published(state: &EngineState) -> impl Iterator<Item = (&str, Option<u64>)> {
 
 /// Fetches newer files and publishes the generation of this node. The DC also brings the CIB up to date.
 pub(crate) fn keep_current(paths: &Paths, state: &EngineState) -> Result<(), ControlError> {
-    let (engine, here) = (Engine::new(&LocalRunner), this_node());
+    let engine = Engine::new(&LocalRunner);
+    let here = this_node();
     let running = engine.generation();
     let fetched = fetch_newer(paths, state, running);
     let own = own_generation(paths);
@@ -85,7 +86,8 @@ pub(crate) fn forget_removed(paths: &Paths, state: &EngineState) -> Result<(), C
 /// With old timeouts a node could keep its packages after the others have taken them over. Each file is tried once, because a reload
 /// resets the votes.
 fn load_corosync_conf(paths: &Paths, engine: &Engine<'_>, here: &str) -> Result<(), ControlError> {
-    let (conf, checked) = (fs::read(ConfigKind::Corosync.path(paths)).ok(), paths.at(CHECKED_CONF));
+    let conf = fs::read(ConfigKind::Corosync.path(paths)).ok();
+    let checked = paths.at(CHECKED_CONF);
     if conf == fs::read(&checked).ok() {
         return Ok(());
     }
@@ -136,7 +138,8 @@ fn update_cib(paths: &Paths, engine: &Engine<'_>, here: &str) -> Result<(), Cont
 
 /// `running`: the generation of the CIB.
 fn fetch_newer(paths: &Paths, state: &EngineState, running: Option<u64>) -> Result<(), ControlError> {
-    let (own, here) = (own_generation(paths), this_node());
+    let own = own_generation(paths);
+    let here = this_node();
     let others = published(state).filter(|(node, generation)| *node != here && (*generation > own || running > own));
     let sources: Vec<&str> = others.map(|(node, _)| node).collect();
     if own.is_none() || sources.is_empty() && running <= own {

@@ -48,7 +48,8 @@ pub(crate) fn align(name: &str, present: &[&Node], paths: &Paths) -> Result<bool
         name: name.into(),
         members,
     };
-    let (probed, mut infos) = (probe::probe(&nodes), Vec::new());
+    let probed = probe::probe(&nodes);
+    let mut infos = Vec::new();
     for (member, info) in std::mem::take(&mut nodes.members).into_iter().zip(probed) {
         if let Some(info) = info.ok().filter(|info| Standing::of(info, paths) == Standing::Member) {
             nodes.members.push(member);

@@ -49,7 +49,8 @@ pub fn detach_node(
     packages: &[PackageConfig],
     say: Progress<'_>,
 ) -> Result<Option<halt::LostRedundancy>, ControlError> {
-    let (engine, node) = (Engine::new(member), member.name.as_str());
+    let engine = Engine::new(member);
+    let node = member.name.as_str();
     let state = engine.state()?;
     if state.quorate {
         formation::require_accounted(&engine, &state, &Absent::Awaited, &Paths::from_env())?;
@@ -83,7 +84,8 @@ pub fn detach_cluster(
 ) -> Result<(), ControlError> {
     permit(Operation::DetachCluster, survey)?;
     if let Some((member, Running { state, is_formed, .. })) = survey.member(nodes).zip(survey.running.as_ref()) {
-        let (engine, packages) = (Engine::new(member), state.packages_on(None));
+        let engine = Engine::new(member);
+        let packages = state.packages_on(None);
         say("Detaching all packages.");
         // The next start resets this, because it begins with the applied configuration.
         engine.set_cluster_maintenance(true)?;

@@ -107,7 +107,8 @@ pub(super) fn require_accounted(
 
 /// For the start of a package: fails if it may be running on a node that Pacemaker had not probed when it planned the start.
 pub(crate) fn ensure_accounted(paths: &Paths, package: &str, recent: &RecentState) -> Result<(), ControlError> {
-    let (engine, end) = (Engine::new(&LocalRunner), Instant::now() + JOINING);
+    let engine = Engine::new(&LocalRunner);
+    let end = Instant::now() + JOINING;
     let mut doubted = BTreeSet::new();
     let state = loop {
         let state = match recent.get() {

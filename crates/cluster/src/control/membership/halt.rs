@@ -75,7 +75,8 @@ pub fn halt_node(member: &Member, force: bool, say: Progress<'_>) -> Result<Opti
 
 /// Stops Pacemaker on a node that is in standby.
 pub(super) fn leave(member: &Member, state: &EngineState) -> Result<Option<LostRedundancy>, ControlError> {
-    let (engine, node) = (Engine::new(member), member.name.as_str());
+    let engine = Engine::new(member);
+    let node = member.name.as_str();
     engine.set_left(node, true)?;
     member.ask(&Request::StopPacemaker)?;
     // Extra votes must not leave with the node. They cannot be changed while another node joins or leaves.

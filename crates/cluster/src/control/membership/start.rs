@@ -40,7 +40,8 @@ fn begin(
     absent: &Absent,
     patience: &Patience,
 ) -> Result<(), ControlError> {
-    let (engine, paths) = (Engine::new(first), Paths::from_env());
+    let engine = Engine::new(first);
+    let paths = Paths::from_env();
     let Some(configuration) = Configuration::load(&paths) else {
         return Ok(());
     };
@@ -369,7 +370,8 @@ pub fn preview_start(simulation: &Simulation, nodes: &[&str]) -> Result<(), Cont
 
 /// Nodes that are up and wait for others, and the command that starts the cluster without these.
 pub fn waiting(state: &EngineState) -> Option<(String, String)> {
-    let (present, missing) = (names(state, true), names(state, false));
+    let present = names(state, true);
+    let missing = names(state, false);
     if state.quorate || state.dc.is_none() || missing.is_empty() {
         return None;
     }

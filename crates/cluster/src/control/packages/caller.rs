@@ -66,7 +66,8 @@ pub struct Caller {
 impl Caller {
     /// Reads it from `/proc`. The outermost process comes first: it is the one that has to change its directory.
     pub fn current() -> Caller {
-        let (mut files, mut addresses) = (Vec::new(), Vec::new());
+        let mut files = Vec::new();
+        let mut addresses = Vec::new();
         for pid in lineage().into_iter().rev() {
             let directory = PathBuf::from(format!("/proc/{pid}"));
             let name = fs::read_to_string(directory.join("comm")).unwrap_or_default();

@@ -20,7 +20,8 @@ pub(crate) fn await_halt(
     say: Progress<'_>,
 ) -> Result<EngineState, EngineError> {
     let begun = Instant::now();
-    let (mut told, mut busy) = (begun, begun);
+    let mut told = begun;
+    let mut busy = begun;
     loop {
         let settled = engine.settle(REPORT)?;
         let state = engine.state()?;

@@ -26,7 +26,8 @@ impl Packages<'_> {
         node: Option<&str>,
         here: &str,
     ) -> Result<(), ControlError> {
-        let (running, name) = (Running::of(&self.engine)?, package.name.as_str());
+        let running = Running::of(&self.engine)?;
+        let name = package.name.as_str();
         let owner = running_on(&running.state, name).pop();
         let node = node.or(owner.as_deref()).unwrap_or(here).to_string();
         self.permit(&running, package, PackageAction::BeginMaintenance(&node))?;

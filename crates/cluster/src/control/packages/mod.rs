@@ -105,7 +105,9 @@ impl Packages<'_> {
     }
 
     fn run_managed(&self, package: &PackageConfig, node: &str, running: &Running) -> Result<(), ControlError> {
-        let (engine, state, name) = (&self.engine, &running.state, package.name.as_str());
+        let engine = &self.engine;
+        let state = &running.state;
+        let name = package.name.as_str();
         let several = package.kind != PackageType::Failover;
         // If a single instance was halted, the package is disabled on that node.
         if several {
@@ -133,7 +135,8 @@ impl Packages<'_> {
     }
 
     fn start(&self, package: &PackageConfig, node: &str) -> Result<(), ControlError> {
-        let (engine, name) = (&self.engine, package.name.as_str());
+        let engine = &self.engine;
+        let name = package.name.as_str();
         engine.permit_start(name, node, true)?;
         engine.forget_failures(name, None)?;
         engine.set_halted(name, false)?;
@@ -257,7 +260,8 @@ impl Packages<'_> {
     /// Halts a running package and disables its switching, so that it does not start on another node. With `nodes`, only if it runs
     /// there; of a package that runs on several nodes, only those instances.
     pub fn halt(&self, package: &PackageConfig, nodes: &[String]) -> Result<(), ControlError> {
-        let (engine, name) = (&self.engine, package.name.as_str());
+        let engine = &self.engine;
+        let name = package.name.as_str();
         let running = Running::of(engine)?;
         self.permit(&running, package, PackageAction::Halt(nodes))?;
         let some = package.kind != PackageType::Failover && !nodes.is_empty();
@@ -282,7 +286,8 @@ impl Packages<'_> {
     /// Enables or disables the switching of a package, in the whole cluster or on some nodes. Enabling also retries what failed: the
     /// start of a package that is down, or the halt of a blocked one.
     pub fn switch(&self, package: &PackageConfig, nodes: &[String], enabled: bool) -> Result<(), ControlError> {
-        let (engine, name) = (&self.engine, package.name.as_str());
+        let engine = &self.engine;
+        let name = package.name.as_str();
         let running = Running::of(engine)?;
         self.permit(&running, package, PackageAction::Switch { nodes, enabled })?;
         let state = running.state;

@@ -38,7 +38,8 @@ pub enum Outcome {
 
 /// The state of a package now.
 pub fn outcome(packages: &Packages<'_>, running: &Running, package: &PackageConfig) -> Outcome {
-    let (state, name) = (&running.state, package.name.as_str());
+    let state = &running.state;
+    let name = package.name.as_str();
     let view = ClusterView {
         cluster: packages.config,
         packages: packages.packages,
@@ -91,7 +92,8 @@ impl Packages<'_> {
         before: &Running,
         limit: Duration,
     ) -> Result<Vec<Outcome>, ControlError> {
-        let (begun, mut last) = (Instant::now(), (Vec::new(), Instant::now()));
+        let begun = Instant::now();
+        let mut last = (Vec::new(), Instant::now());
         loop {
             let is_idle = self.engine.settle(Duration::ZERO)?;
             let running = Running::of(&self.engine)?;

@@ -106,12 +106,14 @@ fn while_running(state: &EngineState, change: &Change, before: &Configuration) -
             return Err(must_halt_package(&old.name));
         }
         for new in after.packages.iter().filter(|new| new.name != old.name).filter(runs) {
-            let (had, gets) = (exclusive(old), exclusive(new));
+            let had = exclusive(old);
+            let gets = exclusive(new);
             if let Some((what, _)) = had
                 .into_iter()
                 .find(|(what, _)| gets.iter().any(|(other, _)| other == what))
             {
-                let (from, to) = (old.name.to_string(), new.name.to_string());
+                let from = old.name.to_string();
+                let to = new.name.to_string();
                 return Err(ControlError::Handover { what, from, to });
             }
         }
@@ -121,7 +123,8 @@ fn while_running(state: &EngineState, change: &Change, before: &Configuration) -
 
 /// An address that a node would no longer have on the same link. A running Corosync can add and remove links, but not renumber them.
 fn changed_heartbeat(before: &ClusterConfig, after: &ClusterConfig) -> Option<IpAddr> {
-    let (old_links, new_links) = (heartbeat_links(before).ok()?, heartbeat_links(after).ok()?);
+    let old_links = heartbeat_links(before).ok()?;
+    let new_links = heartbeat_links(after).ok()?;
     old_links.iter().zip(&new_links).find_map(|(old_link, new_link)| {
         before.nodes.iter().zip(old_link).find_map(|(node, old)| {
             let position = after.nodes.iter().position(|other| other.name == node.name)?;

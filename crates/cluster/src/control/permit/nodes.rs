@@ -58,7 +58,8 @@ pub(super) fn halt(running: &Running, node: Option<&str>, place: String, force: 
         let Mode::Detached(nodes) = mode else { continue };
         // Other instances of a multi-node package may be detached.
         if node.is_none_or(|node| packages.contains(package) && nodes.iter().any(|other| other == node)) {
-            let (packages, node) = (package.clone(), nodes.join(" "));
+            let packages = package.clone();
+            let node = nodes.join(" ");
             return Err(ControlError::Detached { packages, node });
         }
     }

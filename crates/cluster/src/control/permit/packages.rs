@@ -14,8 +14,10 @@ pub(super) fn permit(
     package: &PackageConfig,
     action: PackageAction<'_>,
 ) -> Result<(), ControlError> {
-    let (state, name) = (&running.state, package.name.to_string());
-    let (maintenance, owners) = (running.maintenance_mode(&name)?, running_on(state, &name));
+    let state = &running.state;
+    let name = package.name.to_string();
+    let maintenance = running.maintenance_mode(&name)?;
+    let owners = running_on(state, &name);
     let in_maintenance = |node: &str| ControlError::InMaintenance {
         package: name.clone(),
         node: node.to_string(),

@@ -122,7 +122,8 @@ fn of_apply(change: &Change, down: &[String], survey: &Survey) -> String {
 
 #[test]
 fn packages_are_halted_only_with_force() {
-    let (name, survey) = ("c", healthy());
+    let name = "c";
+    let survey = healthy();
     let halt_node = |node, force| while_running(RunningOperation::HaltNode { node, force }, &survey);
     let halt_cluster = |force| refusal(Operation::HaltCluster { name, force }, &survey);
     assert_eq!(halt_node("n3", false), "");
@@ -140,7 +141,8 @@ fn packages_are_halted_only_with_force() {
 fn running_node_must_answer_for_a_halt_and_for_its_packages() {
     let mut survey = healthy();
     survey.nodes.remove(0);
-    let (web, db) = (WEB.replace(".10", ".11"), DB.replace(".20", ".21"));
+    let web = WEB.replace(".10", ".11");
+    let db = DB.replace(".20", ".21");
     for operation in [
         Operation::HaltCluster { name: "c", force: true },
         Operation::DetachCluster,
@@ -185,7 +187,8 @@ fn node_with_a_deleted_package_does_not_join() {
 
 #[test]
 fn halted_cluster_is_changed_only_if_silent_nodes_are_known_to_be_down() {
-    let (mut survey, same) = (halted(), change(&NODES, &[WEB, DB]));
+    let mut survey = halted();
+    let same = change(&NODES, &[WEB, DB]);
     survey.nodes.pop();
     survey.silent.insert("n3".into(), Presence::Unknown(None));
     assert!(of_apply(&same, &[], &survey).contains("n3 does not answer"));
@@ -199,7 +202,8 @@ fn halted_cluster_is_changed_only_if_silent_nodes_are_known_to_be_down() {
 
 #[test]
 fn running_cluster_keeps_what_is_in_use() {
-    let (mut survey, smaller) = (healthy(), change(&NODES[..2], &[WEB, DB]));
+    let mut survey = healthy();
+    let smaller = change(&NODES[..2], &[WEB, DB]);
     assert!(of_apply(&change(&NODES, &[DB]), &[], &survey).contains("cannot change package web"));
     assert!(of_apply(&smaller, &[], &survey).contains("cannot change node n3"));
     edit(&mut survey).state.nodes[2].unclean = true;
@@ -220,7 +224,8 @@ fn package_runs_once_and_only_where_it_may() {
     edit(&mut survey).state.resources[0].nodes.clear();
     assert_eq!(of_web(PackageAction::Run("n2"), &survey), "");
     assert!(of_web(PackageAction::Run("n3"), &survey).contains("not eligible"));
-    let (node, partial) = ("n1".into(), false);
+    let node = "n1".into();
+    let partial = false;
     let modes = &mut edit(&mut survey).flags.modes;
     modes.insert("web".into(), Mode::Maintenance { node, partial });
     for action in [
@@ -236,7 +241,8 @@ fn package_runs_once_and_only_where_it_may() {
 
 #[test]
 fn address_does_not_pass_between_running_packages() {
-    let (mut survey, web) = (healthy(), WEB.replace(".10", ".11"));
+    let mut survey = healthy();
+    let web = WEB.replace(".10", ".11");
     let moved = change(&NODES, &[&web, &format!("{DB}ip_address 192.0.2.10\n")]);
     assert!(of_apply(&moved, &[], &survey).contains("the address 192.0.2.10 from package web to package db"));
     edit(&mut survey).state.resources[1].nodes.clear();

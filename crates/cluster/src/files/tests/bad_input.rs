@@ -353,7 +353,8 @@ fn packages_that_wait_for_each_other() {
         let dependency = format!("DEPENDENCY_NAME d\nDEPENDENCY_CONDITION {on} = UP\nDEPENDENCY_LOCATION ANY_NODE\n");
         package(&format!("{text}{dependency}")).config
     };
-    let (x, y) = (depending("x", "y"), depending("y", "x"));
+    let x = depending("x", "y");
+    let y = depending("y", "x");
     let errors = check_packages(&cluster(CLUSTER_FILE).config, &[&x, &y]);
     assert_eq!(said(&errors)[0], "p:11:22: 'x' and 'y' depend on each other");
 }

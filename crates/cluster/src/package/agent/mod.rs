@@ -333,7 +333,8 @@ impl Agent {
             text_logs::release(&self.paths, &self.parameters.package);
         }
         let mut release = Release::new(&self.paths, &self.parameters.package, &log, holdings);
-        let (script, verb) = (&self.parameters.halt_script, Verb::Stop(reason));
+        let script = &self.parameters.halt_script;
+        let verb = Verb::Stop(reason);
         let begun = Instant::now();
         let mut end = self.run(script, verb, &log, &mut record)?;
         let has_time = || limit.is_none_or(|limit| begun.elapsed() < limit / 2);

@@ -66,7 +66,8 @@ impl Volume {
 
     /// Whether it is known to have other data. The copies of a disk that a storage array replicates have the same.
     pub fn differs_from(&self, other: &Volume) -> bool {
-        let (one, other) = (&self.identity, &other.identity);
+        let one = &self.identity;
+        let other = &other.identity;
         let fixed = equal(&one.fixed, &other.fixed);
         fixed != Some(true) && one.has_content_of(other).or(fixed) == Some(false)
     }

@@ -150,7 +150,8 @@ impl<'a> Reader<'a> {
         let mut depth = 0_usize;
         for command in commands(&read_from(file, 0)) {
             let mut words = command.iter().map(String::as_str).peekable();
-            let (mut is_declaration, mut is_chained) = (false, false);
+            let mut is_declaration = false;
+            let mut is_chained = false;
             while let Some(word) = words.next() {
                 match word {
                     "if" | "while" | "until" | "{" => depth += 1,
@@ -229,7 +230,8 @@ impl<'a> Reader<'a> {
 
     /// A word without its quotes, and with the values of its variables.
     fn expand(&self, mut word: &str) -> Option<String> {
-        let (mut text, mut is_quoted) = (String::new(), false);
+        let mut text = String::new();
+        let mut is_quoted = false;
         while let Some(c) = word.chars().next() {
             word = &word[c.len_utf8()..];
             match c {
@@ -281,7 +283,9 @@ fn element(variable: &str) -> (&str, &str) {
 
 /// The words of each command, with their quotes and without comments.
 fn commands(text: &str) -> Vec<Vec<String>> {
-    let (mut commands, mut words, mut word) = (Vec::new(), Vec::new(), String::new());
+    let mut commands = Vec::new();
+    let mut words = Vec::new();
+    let mut word = String::new();
     // What closes the quotes and brackets that are open.
     let mut open: Vec<char> = Vec::new();
     let mut chars = text.chars().chain(['\n']).peekable();

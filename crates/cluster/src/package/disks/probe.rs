@@ -259,7 +259,8 @@ impl<'a> Probe<'a> {
             let ask = |args: &[&str]| tool::run(&[&["drbdadm"], args].concat()).unwrap_or_default();
             let mut replicas = Vec::new();
             for resource in ask(&["sh-resources"]).split_whitespace() {
-                let (devices, backing) = (ask(&["sh-dev", resource]), ask(&["sh-ll-dev", resource]));
+                let devices = ask(&["sh-dev", resource]);
+                let backing = ask(&["sh-ll-dev", resource]);
                 let is_path = |line: &&str| line.starts_with('/') || *line == "none";
                 let pairs = devices.lines().filter(is_path).zip(backing.lines().filter(is_path));
                 replicas.extend(pairs.enumerate().map(|(index, (device, backing))| Replica {
@@ -359,7 +360,9 @@ mod tests {
         };
         probe.replicas.get_or_init(|| vec![replica]);
         let named = |name: &str| probe.named(name).unwrap();
-        let (volume, group, resource) = (named("/dev/my-vg/a"), probe.group("my-vg"), probe.resource("r0"));
+        let volume = named("/dev/my-vg/a");
+        let group = probe.group("my-vg");
+        let resource = probe.resource("r0");
         for same in [&named("/dev/mapper/my--vg-a"), &group, &named(&disk)] {
             assert!(volume.overlaps(same), "{same:?}");
         }

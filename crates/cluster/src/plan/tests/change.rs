@@ -6,7 +6,8 @@ use crate::plan::package::no_auto;
 /// What cibadmin makes of a configuration in a file.
 fn patched(cib: &str, patch: &str) -> Element {
     let top = tempfile::tempdir().unwrap();
-    let (file, change) = (top.path().join("cib.xml"), top.path().join("patch.xml"));
+    let file = top.path().join("cib.xml");
+    let change = top.path().join("patch.xml");
     std::fs::write(&file, cib).unwrap();
     std::fs::write(&change, patch).unwrap();
     let mut command = Command::new("cibadmin");
@@ -43,7 +44,8 @@ fn later() -> Applied {
 #[test]
 fn patch_keeps_a_mode_in_a_set_of_its_own() {
     testkit::needs!("crm_verify");
-    let (cluster, packages) = (cluster(3, FENCED, ""), [package("web", ""), package("db", "")]);
+    let cluster = cluster(3, FENCED, "");
+    let packages = [package("web", ""), package("db", "")];
     let detached = [("web".to_string(), vec!["n1".to_string()])].into();
     let text = cib_with_detached(&cluster, &packages, &Applied::default(), &detached);
     let patch = difference(&text, &cluster, &packages[..1], &later()).unwrap();

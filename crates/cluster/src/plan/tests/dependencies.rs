@@ -37,7 +37,8 @@ fn fail(cluster: &mut Simulation, package: &str, node: &str) -> String {
 #[test]
 fn only_a_higher_priority_drags() {
     testkit::needs!("crm_verify");
-    let (stays, moves) = ("db@n1 app@-", "db@n2 app@n2");
+    let stays = "db@n1 app@-";
+    let moves = "db@n2 app@n2";
     for (db, app, policy, after) in [
         (1, 100, "", stays),
         (0, 0, "", stays),
@@ -64,7 +65,8 @@ fn dependent_has_no_say_in_the_start() {
 #[test]
 fn chain_is_dragged_only_by_its_strongest() {
     testkit::needs!("crm_verify");
-    let (stays, moves) = ("disk@n1 db@n1 app@-", "disk@n2 db@n2 app@n2");
+    let stays = "disk@n1 db@n1 app@-";
+    let moves = "disk@n2 db@n2 app@n2";
     for (disk, db, app, after) in [(0, 0, 0, stays), (1, 3, 2, stays), (3, 1, 2, stays), (2, 3, 1, moves)] {
         let packages = [
             ranked("disk", disk, ""),

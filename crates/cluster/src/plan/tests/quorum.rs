@@ -14,7 +14,8 @@ fn accepted(conf: &str) {
     testkit::needs!("corosync");
     let name = nix::unistd::gethostname().unwrap();
     let top = tempfile::tempdir().unwrap();
-    let (file, key) = (top.path().join("corosync.conf"), top.path().join("key"));
+    let file = top.path().join("corosync.conf");
+    let key = top.path().join("key");
     std::fs::write(&key, [7; 256]).unwrap();
     let conf = conf
         .replace("name: n1\n", &format!("name: {}\n", name.to_string_lossy()))

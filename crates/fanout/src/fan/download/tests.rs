@@ -63,7 +63,8 @@ fn names(dir: &Path) -> Vec<String> {
 
 #[test]
 fn files_get_the_suffix_of_the_host() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     let tree = from.path().join("tree");
     let deep = tree.join("d".repeat(120)).join("e".repeat(120));
     fs::create_dir_all(&deep).unwrap();
@@ -108,7 +109,8 @@ fn files_get_the_suffix_of_the_host() {
 
 #[test]
 fn unreadable_file_is_named() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     let good = from.path().join("good");
     fs::write(&good, "good").unwrap();
     fs::create_dir(from.path().join("dir")).unwrap();

@@ -90,7 +90,10 @@ mod tests {
 
     /// The last and the largest window for a reader of `speed` bytes a millisecond whose reports take `away` milliseconds.
     fn settled(speed: u64, away: u64) -> (u64, u64) {
-        let (mut window, start, mut time, mut most) = (SendWindow::default(), Instant::now(), 0, 0);
+        let mut window = SendWindow::default();
+        let start = Instant::now();
+        let mut time = 0;
+        let mut most = 0;
         // When each step was sent; the reader reports them in turn.
         let mut sent = std::collections::VecDeque::new();
         let mut busy = 0;
@@ -118,7 +121,8 @@ mod tests {
 
     #[test]
     fn huge_acknowledgement_does_not_overflow() {
-        let (mut window, now) = (SendWindow::default(), Instant::now());
+        let mut window = SendWindow::default();
+        let now = Instant::now();
         assert_eq!(window.limit(), MIN_WINDOW);
         (0..9).for_each(|_| window.acknowledge(u64::MAX, now));
         assert_eq!(window.limit(), u64::MAX);

@@ -28,7 +28,8 @@ impl Entry {
 
     /// Whether the two must not be out together. A quorum server may serve any cluster.
     pub fn conflicts_with(&self, other: &Entry) -> bool {
-        let (one, other) = (&self.progress, &other.progress);
+        let one = &self.progress;
+        let other = &other.progress;
         one.cluster.is_some() && (one.cluster == other.cluster || other.is_quorum_server)
             || other.cluster.is_some() && one.is_quorum_server
     }
@@ -44,7 +45,8 @@ impl Entry {
         surveyed.sort_by_key(|(host, condition)| {
             HostName::new(&host.name).short() != HostName::new(&condition.hostname).short()
         });
-        let (mut machines, mut aliases) = (HashMap::new(), Vec::new());
+        let mut machines = HashMap::new();
+        let mut aliases = Vec::new();
         for (host, condition) in surveyed {
             let first = *machines
                 .entry((&condition.boot_id, &condition.hostname))
@@ -76,7 +78,9 @@ impl Plan {
         settings: &Settings,
     ) -> Plan {
         let (open, new): (Vec<usize>, Vec<usize>) = (0..entries.len()).partition(|at| entries[*at].survey.is_none());
-        let (mut plan, mut taken_over, mut waiting) = (Plan::default(), Vec::new(), Vec::new());
+        let mut plan = Plan::default();
+        let mut taken_over = Vec::new();
+        let mut waiting = Vec::new();
         for at in new {
             match exclusion(&entries[at], entries, here, settings) {
                 Some(ending) => plan.excluded.push((at, ending)),
@@ -202,9 +206,12 @@ fn can_drain(entries: &[Entry], host: usize, batch: &[usize]) -> bool {
 fn divide(entries: &[Entry], hosts: Vec<usize>, all: &[Host], size: impl Fn(usize) -> usize) -> Vec<Vec<usize>> {
     let mut counts: HashMap<String, usize> = HashMap::new();
     all.iter().for_each(|host| *counts.entry(kind(host)).or_default() += 1);
-    let (mut rest, mut batches) = (VecDeque::from(hosts), Vec::new());
+    let mut rest = VecDeque::from(hosts);
+    let mut batches = Vec::new();
     while !rest.is_empty() {
-        let (mut batch, mut deferred, mut room) = (Vec::<usize>::new(), Vec::new(), HashMap::new());
+        let mut batch = Vec::<usize>::new();
+        let mut deferred = Vec::new();
+        let mut room = HashMap::new();
         let size = size(batches.len());
         let share = |kind: &String| (counts.get(kind).unwrap_or(&1) * size).div_ceil(all.len());
         while batch.len() < size

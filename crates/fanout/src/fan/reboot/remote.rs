@@ -136,7 +136,8 @@ impl Access<'_> {
     }
 
     fn job(&self, entry: &Entry, payload: &Payload) -> Job {
-        let (host, marker) = (&entry.host, self.options.end_marker.as_ref());
+        let host = &entry.host;
+        let marker = self.options.end_marker.as_ref();
         let command = payload
             .wrapper
             .receive(&payload.sizes, &host.name, entry.rank, OnDisconnect::Kill, marker);
@@ -236,10 +237,8 @@ impl Remote<'_> {
     fn run_command(&mut self, progress: &Progress) -> Result<(), State> {
         let access = self.access;
         let name = format!("{}-command-{}", access.run_id, progress.failures);
-        let (text, script) = (
-            access.wrapper.shell_text(access.words),
-            access.wrapper.script.as_deref(),
-        );
+        let text = access.wrapper.shell_text(access.words);
+        let script = access.wrapper.script.as_deref();
         let call = [
             b"run_command",
             progress.boot_id.as_bytes(),
@@ -296,7 +295,8 @@ impl Machine for Remote<'_> {
     }
 
     fn act(&mut self, action: Action, progress: &Progress) -> Result<(), State> {
-        let (access, run) = (self.access, self.access.run_id.as_bytes());
+        let access = self.access;
+        let run = self.access.run_id.as_bytes();
         match action {
             // The cluster's own timeouts limit these two.
             Action::Halt => outcome("the halt", &self.call(&[b"halt_node", run], None)?),

@@ -148,7 +148,9 @@ impl<M: Machine> Turn<'_, M> {
         failure: &str,
         mut check: impl FnMut(&mut Self) -> Checked<T>,
     ) -> Result<T, State> {
-        let (began, mut reported, mut key_changed) = (self.machine.elapsed(), String::new(), None);
+        let began = self.machine.elapsed();
+        let mut reported = String::new();
+        let mut key_changed = None;
         loop {
             let waited = self.machine.elapsed() - began;
             let is_late = waited.as_secs() >= seconds;

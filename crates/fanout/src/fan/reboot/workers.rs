@@ -47,7 +47,8 @@ pub fn run_batch(
         remote.send(Event::Ended(ending, remote.began.elapsed()));
     };
     thread::scope(|scope| {
-        let (mut waiting, mut running) = (VecDeque::from_iter(batch), 0);
+        let mut waiting = VecDeque::from_iter(batch);
+        let mut running = 0;
         while running > 0 || !waiting.is_empty() {
             while running < window
                 && let Some(&next) = waiting.front()

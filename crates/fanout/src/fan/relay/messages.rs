@@ -168,7 +168,9 @@ impl Frame {
     /// None: the line is not a frame.
     pub fn read(line: &[u8]) -> Option<Frame> {
         let mut parts = line.splitn(3, |byte| *byte == b' ');
-        let (kind, job, rest) = (parts.next()?, parts.next()?, parts.next()?);
+        let kind = parts.next()?;
+        let job = parts.next()?;
+        let rest = parts.next()?;
         let job = job.to_str().ok()?.parse().ok()?;
         let text = |stream, whole| Frame::Line(job, stream, rest.into(), whole);
         Some(match kind {

@@ -305,7 +305,8 @@ impl Trust<'_> {
         launch.mux = None;
         let mut best: Option<Cost> = None;
         for _ in 0..TIMES {
-            let (before, begun) = (children()?, Instant::now());
+            let before = children()?;
+            let begun = Instant::now();
             let job = Job {
                 host: host.clone(),
                 start: launch.clone().into(),

@@ -92,7 +92,8 @@ impl Trust<'_> {
     }
 
     fn on_each(&self, step: &str, hosts: &[Host], command: &[OsString], input: Input) -> io::Result<Vec<HostOutput>> {
-        let (ssh, command) = (Arc::new(self.ssh(true)), command.into());
+        let ssh = Arc::new(self.ssh(true));
+        let command = command.into();
         let job = |host: &Host| Job::over(&ssh, host.clone(), &command, input.clone());
         let jobs: Vec<Job> = hosts.iter().map(job).collect();
         self.run(step, &jobs, self.options.clone())

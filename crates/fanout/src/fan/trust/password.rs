@@ -58,7 +58,8 @@ impl PasswordPipe {
 /// Called in the helper: none when this process is not one, else the answer to ssh's question. Refuses the question for a
 /// passphrase, or for the password of another host on the way.
 pub fn helper(arguments: &[OsString]) -> Option<Result<Vec<u8>, ()>> {
-    let (pipe, who) = (std::env::var(PIPE).ok()?, std::env::var(FOR).ok()?);
+    let pipe = std::env::var(PIPE).ok()?;
+    let who = std::env::var(FOR).ok()?;
     let [_, question] = arguments else { return None };
     let inside = pipe.strip_prefix("/proc/").and_then(|rest| rest.split_once("/fd/"))?;
     let number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
@@ -86,7 +87,8 @@ pub fn helper(arguments: &[OsString]) -> Option<Result<Vec<u8>, ()>> {
 
 /// `root@n1's password: ` and `(root@n1) Password: ` are for `root@n1`.
 fn is_for(question: &str, who: &str) -> bool {
-    let (question, who) = (question.to_lowercase(), who.to_lowercase());
+    let question = question.to_lowercase();
+    let who = who.to_lowercase();
     question.trim() == format!("{who}'s password:") || question.starts_with(&format!("({who}) "))
 }
 

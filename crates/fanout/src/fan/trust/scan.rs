@@ -74,7 +74,8 @@ impl Trust<'_> {
 
     /// The key of each host that ssh gets: one, of the type that it prefers.
     fn scan_with_ssh(&self, hosts: &[&Host]) -> io::Result<Vec<Vec<PublicKey>>> {
-        let (mut files, mut jobs) = (Vec::new(), Vec::new());
+        let mut files = Vec::new();
+        let mut jobs = Vec::new();
         for host in hosts {
             let file = Spool::in_memory()?;
             let mut ssh = self.ssh.clone();

@@ -46,7 +46,8 @@ impl Home {
     }
     /// All files and directories, with their content and mode.
     fn all(&self) -> BTreeMap<PathBuf, (u32, Vec<u8>)> {
-        let (mut found, mut dirs) = (BTreeMap::new(), vec![self.0.path().to_path_buf()]);
+        let mut found = BTreeMap::new();
+        let mut dirs = vec![self.0.path().to_path_buf()];
         while let Some(dir) = dirs.pop() {
             for entry in std::fs::read_dir(dir).unwrap() {
                 let path = entry.unwrap().path();

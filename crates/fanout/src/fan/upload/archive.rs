@@ -143,7 +143,8 @@ impl ArchiveCache {
     }
 
     fn append(&mut self, bytes: &[u8]) -> io::Result<u64> {
-        let (spool, at) = (self.spool()?, self.size);
+        let spool = self.spool()?;
+        let at = self.size;
         std::os::unix::fs::FileExt::write_all_at(&spool.file, bytes, at)?;
         self.size += bytes.len() as u64;
         Ok(at)

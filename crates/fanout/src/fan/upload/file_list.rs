@@ -262,7 +262,8 @@ impl FileList {
 
 /// SHA-256 of the first `size` bytes.
 fn digest(file: &mut File, size: u64) -> io::Result<[u8; 32]> {
-    let (mut digest, mut left) = (Sha256::new(), size);
+    let mut digest = Sha256::new();
+    let mut left = size;
     let mut buffer = vec![0; usize::try_from(size).unwrap_or(BUFFER).clamp(1, BUFFER)];
     file.seek(SeekFrom::Start(0))?;
     while left > 0 {

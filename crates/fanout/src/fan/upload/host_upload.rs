@@ -297,7 +297,8 @@ impl HostUpload {
         let seconds = time.split(|&b| b == b'.').next().unwrap_or_default();
         let seconds: Option<i128> = seconds.to_str().ok().and_then(|text| text.parse().ok());
         let upload = Arc::clone(&self.upload);
-        let (entry, keep) = (self.entry(at), upload.options.keep);
+        let entry = self.entry(at);
+        let keep = upload.options.keep;
         let same_mode = mode & 0o7777 == u64::from(entry.mode);
         let same_time = seconds == Some(entry.mtime.div_euclid(1_000_000_000));
         let same_owner = self.ids.0 != 0 || {

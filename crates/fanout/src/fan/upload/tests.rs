@@ -138,7 +138,8 @@ fn bytes(path: &Path) -> &[u8] {
 
 #[test]
 fn single_file_to_name_or_directory() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     let file = from.path().join("a file\nwith 'odd' $name");
     fs::write(&file, "content").unwrap();
     fs::set_permissions(&file, PermissionsExt::from_mode(0o4751)).unwrap();
@@ -177,7 +178,8 @@ fn same(a: &Path, b: &Path) {
 
 #[test]
 fn tree_arrives_unchanged() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     let tree = from.path().join("tree");
     let deep = tree.join("d".repeat(120)).join("e".repeat(200));
     fs::create_dir_all(&deep).unwrap();
@@ -217,7 +219,8 @@ fn tree_arrives_unchanged() {
 
 #[test]
 fn same_size_and_time_are_not_trusted() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     let file = from.path().join("f");
     fs::write(&file, "new").unwrap();
     fs::write(to.path().join("f"), "old").unwrap();
@@ -230,8 +233,10 @@ fn same_size_and_time_are_not_trusted() {
 
 #[test]
 fn bad_target_changes_nothing() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (a, b) = (from.path().join("a"), from.path().join("b"));
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
+    let a = from.path().join("a");
+    let b = from.path().join("b");
     fs::write(&a, "a").unwrap();
     fs::write(&b, "b").unwrap();
     let one = vec![a.clone()];
@@ -297,7 +302,8 @@ fn receive(command: &std::ffi::OsStr, bytes: &[u8]) -> (bool, String) {
 
 #[test]
 fn broken_copy_leaves_the_old_file() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     let file = from.path().join("f");
     fs::write(&file, vec![1; 300_000]).unwrap();
     let target = to.path().join("f");
@@ -335,7 +341,8 @@ fn broken_copy_leaves_the_old_file() {
 #[test]
 fn repeated_signals_leave_nothing_behind() {
     use nix::sys::signal::{Signal, kill};
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     let file = from.path().join("f");
     fs::write(&file, vec![1; 300_000]).unwrap();
     let (whole, head, command) = stream(&[file], &to.path().join("f"));
@@ -365,7 +372,8 @@ fn repeated_signals_leave_nothing_behind() {
 
 #[test]
 fn large_file_is_resumed() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     let file = from.path().join("f");
     let content: Vec<u8> = (0..5_000_000u32).flat_map(u32::to_le_bytes).collect();
     fs::write(&file, &content).unwrap();
@@ -412,7 +420,8 @@ fn large_file_is_resumed() {
 
 #[test]
 fn sparse_file_stays_sparse() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     for (name, at) in [
         ("end", vec![]),
         ("both", vec![0u64, 30_000_000]),
@@ -437,7 +446,8 @@ fn sparse_file_stays_sparse() {
 
 #[test]
 fn preserve_keeps_times_and_owners() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     let file = from.path().join("f");
     fs::write(&file, "new").unwrap();
     set_time(&file, 1_000_000_000);
@@ -461,7 +471,8 @@ fn preserve_keeps_times_and_owners() {
 
 #[test]
 fn preserve_updates_existing_directories() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     let tree = from.path().join("tree");
     fs::create_dir_all(tree.join("sub")).unwrap();
     fs::write(tree.join("sub/f"), "f").unwrap();
@@ -489,7 +500,8 @@ fn preserve_updates_existing_directories() {
 
 #[test]
 fn delete_removes_only_extra_files() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     let tree = from.path().join("tree");
     fs::create_dir_all(tree.join("sub")).unwrap();
     fs::write(tree.join("sub/f"), "f").unwrap();
@@ -541,7 +553,8 @@ fn delete_removes_only_extra_files() {
 
 #[test]
 fn link_in_place_of_directory_is_refused() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     let tree = from.path().join("tree");
     fs::create_dir_all(tree.join("sub/deep")).unwrap();
     fs::write(tree.join("sub/f"), "f").unwrap();

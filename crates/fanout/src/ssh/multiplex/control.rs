@@ -67,7 +67,8 @@ fn ask(socket: &Path, request: &[u8]) -> io::Result<Message> {
     stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
     stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
     stream.write_all(&[&protocol::hello(), request].concat())?;
-    let (mut reader, mut buffer) = (protocol::Reader::default(), [0; 512]);
+    let mut reader = protocol::Reader::default();
+    let mut buffer = [0; 512];
     loop {
         let count = stream.read(&mut buffer)?;
         if count == 0 {

@@ -33,7 +33,9 @@ pub struct PendingConnection {
 impl PendingConnection {
     pub fn start(setup: &MasterSetup) -> io::Result<Self> {
         let (done, end) = pipe2(OFlag::O_CLOEXEC)?;
-        let (name, port, deadline) = (setup.name.clone(), setup.port, Instant::now() + setup.timeout);
+        let name = setup.name.clone();
+        let port = setup.port;
+        let deadline = Instant::now() + setup.timeout;
         let (sender, outcome) = mpsc::channel();
         Builder::new().stack_size(STACK).spawn(move || {
             // The outcome must be there before the pipe wakes the caller, which would otherwise poll in a busy loop.

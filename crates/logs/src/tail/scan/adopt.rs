@@ -22,7 +22,8 @@ impl Scan<'_> {
                 continue;
             };
             let is_later = |copy: &&Entry| {
-                let (copy, current) = (&copy.metadata, &current.metadata);
+                let copy = &copy.metadata;
+                let current = &current.metadata;
                 copy.modified().ok() >= current.modified().ok() && copy.created().ok() >= current.created().ok()
             };
             for copy in entries
@@ -54,7 +55,8 @@ impl Scan<'_> {
         // A log on a shared disk may have been followed by another node before this one got the setting.
         let continues = |file: &Followed| file.progress.disk.is_some() && file.progress.log == *log;
         let new_setting = setting.filter(|_| began.is_none() && !self.files.iter().any(continues));
-        let (is_packed, plain) = (packer(&entry.path).is_some(), entry.path.with_extension(""));
+        let is_packed = packer(&entry.path).is_some();
+        let plain = entry.path.with_extension("");
         let key = (entry.metadata.ino(), stamp(&entry.metadata));
         if let Some(plain) = plain.metadata().ok().filter(|_| is_packed && plain != log.path) {
             // It is still being compressed, or that was interrupted.
@@ -151,7 +153,8 @@ impl Scan<'_> {
         let needs_end = !content.is_packed() || start.first() == Some(&0);
         let end = needs_end.then(|| content.last_mark().ok()).flatten();
         for file in self.files.iter_mut() {
-            let (other, head) = (&file.progress.log, &file.progress.mark.head);
+            let other = &file.progress.log;
+            let head = &file.progress.mark.head;
             let begins_alike = !head.is_empty() && head.iter().zip(&start).all(|(one, two)| one == two);
             if other != log && !(other.path.parent() == log.path.parent() && begins_alike) {
                 continue;

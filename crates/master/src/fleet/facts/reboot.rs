@@ -184,7 +184,8 @@ mod tests {
     #[test]
     fn kernel_microcode_and_requests_need_a_reboot() {
         assert_eq!(reasons_with(&[]), [None, None]);
-        let (running, installed) = ("/boot/vmlinuz-6.1.0-9-amd64", "a kernel was installed");
+        let running = "/boot/vmlinuz-6.1.0-9-amd64";
+        let installed = "a kernel was installed";
         let unused = "the last boot did not start the newest kernel, 6.1.0-10-amd64";
         let request = "/run/reboot-needed exists";
         for (files, expected) in [
@@ -208,10 +209,8 @@ mod tests {
 
     #[test]
     fn only_replaced_code_of_a_service_needs_a_reboot() {
-        let (service, library) = (
-            "0::/system.slice/ssh.service\n",
-            "0-1 r-xp 0 0:1 2    /usr/lib/libssl.so.3 (deleted)\n",
-        );
+        let service = "0::/system.slice/ssh.service\n";
+        let library = "0-1 r-xp 0 0:1 2    /usr/lib/libssl.so.3 (deleted)\n";
         for (group, maps, expected) in [
             (service, library, "ssh.service runs an old libssl.so.3"),
             ("0::/user.slice/user-0.slice/user@0.service/init.scope\n", library, ""),

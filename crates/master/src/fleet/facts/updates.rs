@@ -124,7 +124,8 @@ pub(super) fn dnf(paths: &Paths) -> Option<PathBuf> {
 /// When the newest index below a directory was written.
 fn fetched(dir: &Path, indexes: &[&str], depth: usize) -> Option<i64> {
     let time = |entry: fs::DirEntry| {
-        let (meta, name) = (entry.metadata().ok()?, entry.file_name());
+        let meta = entry.metadata().ok()?;
+        let name = entry.file_name();
         if meta.is_dir() && name != "partial" {
             return fetched(&entry.path(), indexes, depth.checked_sub(1)?);
         }

@@ -202,7 +202,8 @@ fn run_that_left_files_unapplied_is_behind() {
 fn report_of_the_other_mode_is_compared_with_the_tree() {
     let master = Site::new();
     master.write("master_files/motd", "one");
-    let (number, tree) = (master.record(), master.master.tree());
+    let number = master.record();
+    let tree = master.master.tree();
     let id = master.master.push_log().unwrap().newest().unwrap().id();
     let mut sources = site(&[("c", "1")], vec![stored("c", "1", 5, 0)]);
     sources.reports[0].report.revision = Some(ReportedRevision { number, id });

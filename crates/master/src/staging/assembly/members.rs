@@ -14,7 +14,9 @@ impl Staging<'_> {
     /// The words by which templates and rules may name a group, directly or through the values of a role.
     fn named_groups(&self, tree: &TreeState, outline: &Outline) -> BTreeSet<String> {
         let contents = self.master.contents();
-        let (mut named, mut roles_with_groups, mut value_files) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+        let mut named = BTreeSet::new();
+        let mut roles_with_groups = BTreeSet::new();
+        let mut value_files = Vec::new();
         for (key, object) in tree
             .objects
             .iter()
@@ -67,7 +69,8 @@ impl Staging<'_> {
         let mut members: BTreeMap<String, Vec<Member>> = named.iter().map(|name| (name.clone(), Vec::new())).collect();
         let mut doubt = None;
         for host in self.targets.registry.known_hosts() {
-            let (access, name) = (site.access(host), host.name);
+            let access = site.access(host);
+            let name = host.name;
             let address = host
                 .addresses
                 .iter()

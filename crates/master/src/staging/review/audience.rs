@@ -263,7 +263,8 @@ impl<'a> Privacy<'a> {
             registry,
             ..
         } = &self.site;
-        let (class, lower) = (canonify(directory), class_name(directory));
+        let class = canonify(directory);
+        let lower = class_name(directory);
         let is_restricted = registry.private.contains(&lower);
         if directory == "all" {
             Owner::Public

@@ -71,7 +71,8 @@ impl PrivateFiles {
                 || !named.is_empty() && ends.any(|end| named.contains(&key[..end]))
         };
         for (path, digest) in sources(tree, may_matter) {
-            let (key, is_readable_on_master) = (key_of(&path), !is_closed(tree, &path));
+            let key = key_of(&path);
+            let is_readable_on_master = !is_closed(tree, &path);
             let is_only_ruled =
                 is_readable_on_master && (!review.private_by_rule.contains(&path) || review.only_ruled.contains(&path));
             if !is_only_ruled || ruled.contains_key(&path) {
@@ -166,7 +167,8 @@ impl Review {
             .iter()
             .all(|(path, _)| old.get(path).map(|old| old.kind) == new.get(path).map(|new| new.kind));
         let may_matter = |key: &str, _: &TreeObject| has_new_modes || !has_same_files || known.0.contains_key(key);
-        let (before, after) = (sources(old, may_matter), sources(new, may_matter));
+        let before = sources(old, may_matter);
+        let after = sources(new, may_matter);
         let is_private = |path: &BString| is_closed(old, path) || known.get(path).is_some();
         let earlier = Vec::from_iter(known.0.iter().map(|(key, file)| (path_of(key), file.digest.as_str())));
         // Git also loses the mode of a file that was renamed, copied for another class, or made a template.

@@ -42,7 +42,8 @@ impl Fleet {
         let lock = PushLock::acquire(master, "test", &mut |_| true).unwrap();
         let mut staging = Staging::open(master, &lock).unwrap().unwrap();
         let identity = |(name, alias, address): (&str, &str, &str)| {
-            let (addresses, aliases) = (vec![address.parse().unwrap()], Some(vec![alias.into()]));
+            let addresses = vec![address.parse().unwrap()];
+            let aliases = Some(vec![alias.into()]);
             (
                 name.to_string(),
                 Record {
@@ -151,7 +152,8 @@ fn values_are_listed_for_their_readers() {
     for control in ["", "control: StrictSite = ( on )"] {
         let review = fleet.push(&format!("{control} classes: web = ( web1 absent )"), &[]);
         assert_eq!(review.refusals, []);
-        let (catalog, mut by_key) = (Catalog::new(fleet.0.master.paths()), BTreeMap::new());
+        let catalog = Catalog::new(fleet.0.master.paths());
+        let mut by_key = BTreeMap::new();
         for address in HOSTS.iter().map(|host| host.2).chain(["192.0.2.9"]) {
             let assignment = catalog.assign(Client::Remote(address.parse().unwrap(), "key"));
             let view = catalog.view(&assignment.unwrap().unwrap(), false).unwrap();

@@ -111,7 +111,8 @@ fn number(text: &BString, what: &str) -> Result<u64, String> {
 
 fn random(call: &Call, env: &mut Env) -> Result<BString, String> {
     let args = env.args(call, 2)?;
-    let (low, high) = (number(&args[0], "RandomInt"), number(&args[1], "RandomInt"));
+    let low = number(&args[0], "RandomInt");
+    let high = number(&args[1], "RandomInt");
     match (low, high) {
         (Ok(low), Ok(high)) if low < high => Ok(env.world.random(low, high).to_string().into()),
         _ => Err("RandomInt(a,b) must have different non-negative arguments, a < b".into()),
@@ -244,10 +245,8 @@ fn partition(call: &Call, env: &mut Env) -> Result<Group, String> {
     let text = read(env, &args[0], &limit, "SelectPartition")?.unwrap_or_default();
     let mut hosts = lines(&text, &args[1]);
     hosts.sort_by_cached_key(|host| (spread(host), host.clone()));
-    let (host, full) = (
-        env.context.get("host").unwrap_or_default(),
-        env.context.get("fqhost").unwrap_or_default(),
-    );
+    let host = env.context.get("host").unwrap_or_default();
+    let full = env.context.get("fqhost").unwrap_or_default();
     let is_self = |name: &BString| name.eq_ignore_ascii_case(&full) || name.eq_ignore_ascii_case(&host);
     let group = hosts.chunks(size).find(|group| group.iter().any(is_self));
     Ok(match group {

@@ -44,10 +44,8 @@ fn misspelled_literal(comparison: &Comparison, side: usize, values: &BTreeSet<Sa
     let meant = values
         .iter()
         .find(|value| is_word && is_typo(text, &value.text) || is_host && HostName::new(text).short() == value.text)?;
-    let (message, hint) = (
-        format!("no host has the value '{text}' here"),
-        format!("did you mean '{}'?", meant.text),
-    );
+    let message = format!("no host has the value '{text}' here");
+    let hint = format!("did you mean '{}'?", meant.text);
     Some(Finding::warning("unknown-name", &comparison.pos, message, Some(hint)))
 }
 

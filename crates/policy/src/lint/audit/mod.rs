@@ -261,10 +261,8 @@ impl<'l> Audit<'l> {
     /// The findings in the files of values. Call it after all policies and templates.
     /// `roles` says of each role whether it has hosts.
     pub fn values(&self, changes: &Changes<'_>, roles: &BTreeMap<&str, bool>) -> Vec<Finding> {
-        let (keys, mut found) = (
-            self.root.descendants(),
-            unused::find(&self.root, &self.missing.borrow(), changes, roles),
-        );
+        let keys = self.root.descendants();
+        let mut found = unused::find(&self.root, &self.missing.borrow(), changes, roles);
         for (_, key) in &keys {
             found.extend(unused::misspelled_elements(key));
             for node in &key.nodes {

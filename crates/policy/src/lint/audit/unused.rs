@@ -27,7 +27,9 @@ pub(super) fn find(
     changes: &Changes<'_>,
     roles: &BTreeMap<&str, bool>,
 ) -> Vec<Finding> {
-    let (mut tables, mut unused, mut read) = (vec![root], Vec::new(), Vec::new());
+    let mut tables = vec![root];
+    let mut unused = Vec::new();
+    let mut read = Vec::new();
     while let Some(table) = tables.pop() {
         for (word, key) in table.children.iter().filter(|_| !table.is_wholly_used.get()) {
             if key.is_used.get() || *word == ELEMENT {
@@ -39,7 +41,8 @@ pub(super) fn find(
         }
     }
     let meant = |table: &Key<'_>, word: &str, key: &Key<'_>| {
-        let (asked, is_new) = (table.asked.borrow(), !changes.former.contains(key.name.as_str()));
+        let asked = table.asked.borrow();
+        let is_new = !changes.former.contains(key.name.as_str());
         let misspelled = asked
             .iter()
             .map(String::as_str)

@@ -77,7 +77,8 @@ impl Check<'_> {
     }
 
     fn directories(&mut self, program: &Program, definers: &Definers, files: &[GoldenFile], hosts: &[String]) {
-        let (classes, site) = (Classes::new(program, definers, hosts, self.site), self.site);
+        let classes = Classes::new(program, definers, hosts, self.site);
+        let site = self.site;
         // Git keeps no empty directory, so a clone would come to another result.
         let filled = BTreeSet::from_iter(files.iter().filter(|file| !file.is_dir).map(|file| file.parts().0));
         let is_about_tree = |name: &[u8]| name.starts_with(b".") || name.starts_with(b"README");

@@ -182,7 +182,8 @@ impl<'v> Repeater<'v> {
     }
 
     fn body(&mut self, choices: &[Choice<'v>]) -> Result<Body, Stop<'v>> {
-        let (written, command) = (self.rule, self.own_command_syntax());
+        let written = self.rule;
+        let command = self.own_command_syntax();
         self.pos = &written.pos;
         let mut body = written.body.clone();
         let texts: Vec<(&mut BString, Syntax)> = match &mut body {
@@ -269,7 +270,8 @@ impl<'v> Repeater<'v> {
             choices,
         };
         let text = inline_variables(text, &resolver)?;
-        let (mut out, mut at) = (BString::default(), 0);
+        let mut out = BString::default();
+        let mut at = 0;
         for (piece, is_reference) in pieces(&text) {
             at += piece.len();
             let Some(found) = is_reference.then(|| resolver.find(piece)).transpose()?.flatten() else {
@@ -301,7 +303,8 @@ impl<'v> Repeater<'v> {
 
     fn variable_for(&mut self, path: &str, secret: Option<&Secret>) -> String {
         let plain = path.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
-        let (mut name, secret) = (format!("SECRET_{plain}"), secret.cloned());
+        let mut name = format!("SECRET_{plain}");
+        let secret = secret.cloned();
         while self.secrets.iter().any(|known| known.0 == name && known.1 != secret) {
             name.push('_');
         }

@@ -72,7 +72,8 @@ pub(super) fn expression(cursor: &mut Cursor) -> Option<Result<Value, String>> {
     while written.contains_str(&placeholder) {
         placeholder.push('_');
     }
-    let (mut text, mut asked) = (BString::default(), BString::default());
+    let mut text = BString::default();
+    let mut asked = BString::default();
     for term in &terms {
         match term {
             Term::Text(part) => {

@@ -253,7 +253,8 @@ impl<'a> Parser<'a> {
                     },
                 }
                 if self.class_valid {
-                    let (class, section) = (self.class.clone(), self.section);
+                    let class = self.class.clone();
+                    let section = self.section;
                     self.out.predicates.push(ast::Predicate {
                         class,
                         section,

@@ -75,7 +75,8 @@ impl DigestFile {
     pub fn find(&mut self, key: &[u8; KEY]) -> Option<Record> {
         let key = u128::from_be_bytes(*key);
         // The last block whose first key is not greater.
-        let (mut low, mut high) = (0, self.blocks.len());
+        let mut low = 0;
+        let mut high = self.blocks.len();
         while high - low > 1 {
             let middle = low.midpoint(high);
             let first = self.blocks[middle].first;
@@ -89,7 +90,8 @@ impl DigestFile {
         let block = self.load(low)?;
         let records = &records_of(block.bytes.as_ref()?)[..count];
         let at = records.binary_search_by_key(&key, key_of).ok()?;
-        let (record, is_new) = (records[at], block.used & 1 << at == 0);
+        let record = records[at];
+        let is_new = block.used & 1 << at == 0;
         block.used |= 1 << at;
         if is_new && block.used.count_ones() as usize == EACH {
             block.bytes = None;
@@ -150,7 +152,8 @@ pub(super) fn merge(
     newer: impl Iterator<Item = Record>,
     older: impl Iterator<Item = Record>,
 ) -> impl Iterator<Item = Record> {
-    let (mut newer, mut older) = (newer.peekable(), older.peekable());
+    let mut newer = newer.peekable();
+    let mut older = older.peekable();
     std::iter::from_fn(move || {
         match newer
             .peek()
@@ -166,7 +169,9 @@ pub(super) fn merge(
 
 /// Writes to an empty file. The records must be sorted by key, each key once.
 pub(super) fn write(records: impl Iterator<Item = Record>, clock: &Moment, out: &File) -> io::Result<()> {
-    let (mut records, mut count, mut at) = (records.peekable(), 0_u64, BLOCK);
+    let mut records = records.peekable();
+    let mut count = 0_u64;
+    let mut at = BLOCK;
     let mut bytes = Vec::new();
     while records.peek().is_some() {
         let start = bytes.len();
@@ -209,7 +214,8 @@ mod tests {
     }
 
     fn written(count: u64) -> Vec<u8> {
-        let (mut file, mut bytes) = (tempfile::tempfile().unwrap(), Vec::new());
+        let mut file = tempfile::tempfile().unwrap();
+        let mut bytes = Vec::new();
         write((0..count).map(|number| record(number * 3)), &Moment::now(), &file).unwrap();
         file.read_to_end(&mut bytes).unwrap();
         bytes

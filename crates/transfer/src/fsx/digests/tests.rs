@@ -96,7 +96,8 @@ fn installed_file_is_not_read_again() {
 #[test]
 fn change_right_after_the_install_is_noticed() {
     let dir = tempfile::tempdir().unwrap();
-    let (top, path) = (Dir::open(dir.path()).unwrap(), dir.path().join("f"));
+    let top = Dir::open(dir.path()).unwrap();
+    let path = dir.path().join("f");
     for round in 0..300 {
         let digests = Digests::default();
         install(&digests, &top, dir.path(), "one", round % 7);
@@ -124,7 +125,8 @@ fn file(bytes: &[u8]) -> Option<File> {
 /// Whether the whole cache is replaced, and the bytes of the file.
 fn saved(digests: &Digests) -> Option<(bool, Vec<u8>)> {
     let unsaved = digests.unsaved()?;
-    let (mut file, mut bytes) = (tempfile::tempfile().unwrap(), Vec::new());
+    let mut file = tempfile::tempfile().unwrap();
+    let mut bytes = Vec::new();
     unsaved.write_to(&file).unwrap();
     file.read_to_end(&mut bytes).unwrap();
     Some((unsaved.is_whole, bytes))
@@ -235,7 +237,8 @@ fn spilled_digests_are_found_and_saved() {
         mtime: 1,
         ctime,
     };
-    let (inodes, future) = (MAX_UNSPILLED as u64 * 3 / 2, i64::MAX.into());
+    let inodes = MAX_UNSPILLED as u64 * 3 / 2;
+    let future = i64::MAX.into();
     for (dir, files) in [(top.path().to_path_buf(), 2), (top.path().join("missing"), 0)] {
         let first = Digests::default();
         first.spill_into(&dir);

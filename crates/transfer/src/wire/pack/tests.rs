@@ -7,7 +7,9 @@ use dsau_base::digest::samples::noise;
 
 /// The output of a packer, and how many PACKED frames it has.
 fn packed(packer: &mut Packer, bytes: &[u8]) -> (Vec<u8>, usize) {
-    let (mut out, mut count, mut rest) = (Vec::new(), 0, bytes);
+    let mut out = Vec::new();
+    let mut count = 0;
+    let mut rest = bytes;
     while !rest.is_empty() {
         let piece = packer.take(&mut rest);
         count += usize::from(piece.get(4) == Some(&PACKED));
@@ -18,7 +20,8 @@ fn packed(packer: &mut Packer, bytes: &[u8]) -> (Vec<u8>, usize) {
 
 /// The frames as a client reads them after unpacking.
 fn opened(mut bytes: &[u8]) -> Vec<u8> {
-    let (mut out, mut frames) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut frames = Vec::new();
     while let Some((header, payload)) = read_frame(&mut bytes, MAX_REPLY).unwrap() {
         if header.is_packed() {
             unpack(header, &payload, &mut frames).unwrap();
@@ -94,7 +97,8 @@ fn pieces_end_between_frames() {
 
 #[test]
 fn incompressible_data_is_tried_less_often() {
-    let (noise, text) = (data(&noise(1, 60_000)), data(&[b'x'; 60_000]));
+    let noise = data(&noise(1, 60_000));
+    let text = data(&[b'x'; 60_000]);
     let mut packer = Packer::default();
     let mut tried = Vec::new();
     for turn in 0..200 {

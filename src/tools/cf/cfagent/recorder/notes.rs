@@ -104,7 +104,8 @@ impl Notes {
 
     pub fn listing(&mut self, listing: &Listing<'_>) {
         if let Some(revision) = listing.revision {
-            let (number, id) = (revision.number, revision.id.clone());
+            let number = revision.number;
+            let id = revision.id.clone();
             self.open_revision = Some(ReportedRevision { number, id });
             return;
         }
@@ -202,7 +203,8 @@ impl Notes {
 
     fn failure(&mut self, promise: &PromiseEvent, name: &str) {
         let why = promise.why.as_deref().unwrap_or("no reason was given");
-        let (rule, object) = (place(&self.inputs, &promise.file, promise.line), object_of(promise));
+        let rule = place(&self.inputs, &promise.file, promise.line);
+        let object = object_of(promise);
         let mut note = PromiseNote::new(rule, format!("{} {object}", promise.action), why);
         let open = &mut self.open_failures;
         let own_notes = Vec::from_iter(open.iter().filter(|found| found.rule == note.rule));

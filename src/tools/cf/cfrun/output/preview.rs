@@ -89,7 +89,8 @@ impl Preview {
         }
         let mut groups = Vec::from_iter(groups);
         groups.sort_by_key(|(numbers, _)| std::cmp::Reverse(numbers.len()));
-        let (mut out, verb) = (Vec::new(), if self.is_real { "changed" } else { "would change" });
+        let mut out = Vec::new();
+        let verb = if self.is_real { "changed" } else { "would change" };
         for (numbers, mut blocks) in groups {
             out.extend(format!("{} {verb}:\n", names(hosts, &numbers)).bytes());
             blocks.sort_by(|(one, a), (other, b)| (one, &a.title, &a.lines).cmp(&(other, &b.title, &b.lines)));

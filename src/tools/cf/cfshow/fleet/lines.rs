@@ -33,7 +33,8 @@ fn failure(note: &PromiseNote) -> String {
 
 /// Hosts by state, each cause once, the revisions if they differ, an unfinished rollout, and the last changes.
 pub(super) fn summary(overview: &Overview) -> Vec<String> {
-    let (hosts, now) = (&overview.hosts, overview.now);
+    let hosts = &overview.hosts;
+    let now = overview.now;
     let mut lines = Vec::new();
     for state in HostState::ALL {
         let all: Vec<&HostView> = hosts.iter().filter(|host| host.state == state).collect();

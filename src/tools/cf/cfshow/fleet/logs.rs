@@ -48,7 +48,8 @@ pub(super) struct Collector {
 impl Collector {
     /// `None`: the site has no log server that the master knows of.
     pub fn ask(master: &Master) -> Option<Collector> {
-        let (paths, is_required) = (master.paths().clone(), is_clog_enabled(master.paths()));
+        let paths = master.paths().clone();
+        let is_required = is_clog_enabled(master.paths());
         let applied = Applied::read(&paths.at("/etc/cmcluster/cmclconfig")).ok().flatten();
         let is_package = applied.is_some_and(|applied| applied.packages.contains_key("clog"));
         // Invalid settings stop the collector, and are reported below.
@@ -91,7 +92,8 @@ impl Collector {
         };
         let logs_of = |summary: &HostSummary| logs_of(summary, answer.rebooting.contains(&summary.host));
         let namesakes = Namesakes::among(site.iter().map(|host| &host.name));
-        let (mut hosts, mut taken) = (BTreeMap::new(), HashSet::new());
+        let mut hosts = BTreeMap::new();
+        let mut taken = HashSet::new();
         for host in site {
             let absent = answer.coverage.missing.iter().find(|one| one.name == host.name);
             let is_its = |one: &&HostSummary| match answer.coverage.listed.get(&host.name) {
@@ -131,7 +133,8 @@ impl Collector {
 }
 
 fn logs_of(summary: &HostSummary, is_planned: bool) -> HostLogs {
-    let (collected, mut faults) = (summary.collected.unwrap_or(summary.connected), summary.faults.clone());
+    let collected = summary.collected.unwrap_or(summary.connected);
+    let mut faults = summary.faults.clone();
     // A member with version 0.5.0 names no kinds.
     if !collected && faults.is_empty() {
         faults.push("connection".into());
@@ -146,7 +149,8 @@ fn logs_of(summary: &HostSummary, is_planned: bool) -> HostLogs {
 
 fn read_store(paths: &Paths) -> Result<Answer, dsau_logs::Error> {
     let store = Store::open(Settings::load(paths)?.dir(paths))?;
-    let (hosts, space) = (settled_statuses(&store, &|_| true)?, store.space()?);
+    let hosts = settled_statuses(&store, &|_| true)?;
+    let space = store.space()?;
     let hosts: Vec<HostSummary> = hosts.iter().map(|host| host.summary()).collect();
     Ok(Answer {
         rebooting: rebooting(&store, &hosts),

@@ -38,7 +38,9 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
     // These two can take a while, so they come before the reports are read.
     let (cluster, halts) = cluster_health(master).unzip();
     let collector = Collector::ask(master);
-    let (host, state, records) = (HostFacts::detect(), master.paths().state(), master.records());
+    let host = HostFacts::detect();
+    let state = master.paths().state();
+    let records = master.records();
     let mut reports = Archive::below(&state).all().map_err(cannot_read(&state))?;
     reports.extend(Archive::below(records).all().map_err(cannot_read(records))?);
     let seen: Option<Hosts> = Store::peek(&state.join(Hosts::FILE)).map_err(cannot_read(&state))?;
@@ -246,7 +248,8 @@ fn expected(
             hosts.push(host(name.map_or(member, |name| name), HostRole::ClusterMember));
         }
     }
-    let (special, mut seen) = (hosts.len(), HashSet::new());
+    let special = hosts.len();
+    let mut seen = HashSet::new();
     for name in listed {
         let is_known = |known: &ExpectedHost| same_host(&known.name, name) || known.addresses.contains(name);
         if !own_names.contains(&name)

@@ -86,7 +86,8 @@ pub fn run(
     words: &[OsString],
     retried: Option<&Retried>,
 ) -> Result<Exit, Fail> {
-    let (options, stop) = (invocation.options, &invocation.stop);
+    let options = invocation.options;
+    let stop = &invocation.stop;
     if invocation
         .wrap
         .script

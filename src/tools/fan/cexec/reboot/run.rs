@@ -77,7 +77,8 @@ impl<'a> Run<'a> {
             .batches
             .iter()
             .take_while(|batch| batch.iter().all(|at| self.entries[*at].survey.is_none()));
-        let (open, count) = (open.count(), plan.batches.len());
+        let open = open.count();
+        let count = plan.batches.len();
         let mut batches = plan.batches.iter().enumerate();
         for (index, batch) in batches.by_ref().take(open) {
             self.run_batch(access, batch, (index, count))?;
@@ -96,7 +97,8 @@ impl<'a> Run<'a> {
         if let Err(error) = self.save() {
             self.sink.notice(&error);
         }
-        let (mut shown, gathers) = (self.sink.finish(), self.gathers_output());
+        let mut shown = self.sink.finish();
+        let gathers = self.gathers_output();
         // It holds the lock on standard output.
         drop(self.sink);
         if gathers {
@@ -145,7 +147,8 @@ impl<'a> Run<'a> {
     }
 
     fn observe(&mut self, events: Vec<(usize, Event)>) -> ControlFlow<()> {
-        let (mut replies, mut has_changed) = (Vec::new(), false);
+        let mut replies = Vec::new();
+        let mut has_changed = false;
         for (at, event) in events {
             has_changed |= matches!(event, Event::Record(..) | Event::Ended(..));
             let host = &self.entries[at].host;
@@ -228,7 +231,8 @@ impl<'a> Run<'a> {
             let count = Some(self.upgraded.count(at))
                 .filter(|count| *count > 0 || self.settings.upgrade && entry.survey.is_some());
             let packages = count.map(|count| format!("{} upgraded, ", counted(count, "package")));
-            let (packages, took) = (packages.unwrap_or_default(), duration_text(took.as_secs()));
+            let packages = packages.unwrap_or_default();
+            let took = duration_text(took.as_secs());
             self.sink
                 .host_notice(at, &format!("{packages}{reboot}, healthy ({took})"));
         }

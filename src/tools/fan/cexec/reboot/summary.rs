@@ -82,7 +82,8 @@ fn steps(entry: &Entry, access: &Access<'_>) -> String {
 
 /// `--plan`. The exit status is that of the worst host that would fail at once.
 pub(super) fn print_plan(entries: &[Entry], plan: &Plan, access: &Access<'_>, as_json: bool) -> Result<Exit, Fail> {
-    let (mut rows, mut status) = (Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut status = 0;
     for (batch, number) in plan.batches.iter().zip(1usize..) {
         rows.extend(
             batch
@@ -108,7 +109,8 @@ pub(super) fn print_plan(entries: &[Entry], plan: &Plan, access: &Access<'_>, as
         let upgrade = upgrade.filter(|_| access.settings.upgrade && batch.is_some());
         upgrade.inspect(|command| upgrades.entry(command).or_default().push(&entries[at].host));
         if as_json {
-            let (steps, cause) = (batch.and(Some(&text)), batch.is_none().then_some(&text));
+            let steps = batch.and(Some(&text));
+            let cause = batch.is_none().then_some(&text);
             let mut object = json!({"host": host, "state": state, "batch": batch, "steps": steps, "cause": cause});
             upgrade.inspect(|command| object["command"] = json!(command));
             out.line(object.to_string()).map_err(cannot_write)?;
@@ -138,8 +140,12 @@ pub(super) fn print_end(
     endings: &[Option<Ending>],
     report: &Path,
 ) {
-    let (mut done, mut rebooted, mut failed, mut untouched) = (0, 0, Vec::new(), Vec::new());
-    let (mut notes, mut own) = (Vec::new(), None);
+    let mut done = 0;
+    let mut rebooted = 0;
+    let mut failed = Vec::new();
+    let mut untouched = Vec::new();
+    let mut notes = Vec::new();
+    let mut own = None;
     for (entry @ Entry { host, progress, .. }, ending) in entries.iter().zip(endings) {
         rebooted += usize::from(progress.rebooted);
         match ending {
@@ -282,7 +288,8 @@ fn own_command(invocation: &Invocation<'_>, access: &Access<'_>, is_node: bool) 
     } else {
         words.join(" ")
     };
-    let (when, limit) = (access.settings.when, access.settings.reboot_timeout);
+    let when = access.settings.when;
+    let limit = access.settings.reboot_timeout;
     let wait = if limit == REBOOT_TIMEOUT {
         "cexec --wait-idle".to_string()
     } else {

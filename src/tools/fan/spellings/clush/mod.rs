@@ -103,7 +103,8 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
         .iter()
         .any(|&name| items.iter().any(|item| item.is(name)));
     let mut command = CommandLine::translate(if copies { "ccp" } else { "cexec" }, items)?;
-    let (mode, conf) = (command.value("-m"), command.value("--conf"));
+    let mode = command.value("-m");
+    let conf = command.value("--conf");
     let settings = Settings::read(spelling.name, &command.values("-O"), mode.as_deref(), conf.as_deref())?;
     let groups = GroupsOf::ClusterShell(command.value("--groupsconf").map(PathBuf::from));
     limits(&mut command, &settings)?;

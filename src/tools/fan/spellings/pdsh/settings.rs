@@ -12,7 +12,9 @@ use dsau_base::diag::{Exit, Fail};
 pub fn print(prog: &str, command: CommandLine, local: bool) -> Result<Exit, Fail> {
     let yes = |yes: bool| if yes { "Yes" } else { "No" };
     let has = |name: &str| command.contains(name);
-    let (recursive, preserve, labels) = (has("--recursive"), has("--preserve"), !has("--no-prefix"));
+    let recursive = has("--recursive");
+    let preserve = has("--preserve");
+    let labels = !has("--no-prefix");
     let words: Vec<String> = command
         .words
         .iter()

@@ -212,7 +212,8 @@ fn fetch(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, old: Option
 pub fn report_needed(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, is_update: bool) {
     let path = copy.target_path(item.rel);
     let text = if is_update {
-        let (source, host) = (copy.source_path(item), &copy.host);
+        let source = copy.source_path(item);
+        let host = &copy.host;
         format!(
             "Need this: update of image {} from master {} on {host}",
             path.display(),

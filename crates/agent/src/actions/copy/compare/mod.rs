@@ -27,7 +27,8 @@ pub(super) fn plan(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) -> 
     let mut held_dirs: Vec<BString> = Vec::new();
     let mut first_names: HashMap<(usize, (u64, u64)), usize> = HashMap::new();
     for item in items.iter() {
-        let (number, item) = (item.number, &item);
+        let number = item.number;
+        let item = &item;
         let is_below = |bar: &BString| {
             item.rel
                 .strip_prefix(bar.as_slice())
@@ -107,7 +108,8 @@ fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, items: 
         copy.report_missing(run, item, &copy.target_path(item.rel));
         return Ok(Directory::Open);
     };
-    let (dir, name) = (&place.dir, place.name());
+    let dir = &place.dir;
+    let name = place.name();
     let desired = copy.desired_perms(&item.entry);
     let found = match copy.look(item.rel, dir, name)? {
         // Since it was prefetched, this copy may have made it by a path that leads through a link.

@@ -69,7 +69,8 @@ pub fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, tar
         uid: choose(&desired.owners, nix::unistd::geteuid().as_raw()),
         gid: choose(&desired.groups, default_group(&parent)),
     };
-    let (at, done) = (At::of(&place), format!("Linking files {} -> {target}", shown.display()));
+    let at = At::of(&place);
+    let done = format!("Linking files {} -> {target}", shown.display());
     run.effects
         .change(FileChange::step(Operation::Link { at, target, owner }).before(Notice::Done(done)))?;
     if copy.options.class_dirs {
@@ -85,7 +86,8 @@ pub fn node(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, node: No
     let Some(place) = copy.place_of(item.rel)? else {
         return Ok(());
     };
-    let (dir, name) = (&place.dir, place.name());
+    let dir = &place.dir;
+    let name = place.name();
     let desired = copy.options.desired_perms(&item.entry);
     if let Some(meta) = copy.look(item.rel, dir, name)? {
         let same = match node {
@@ -124,7 +126,8 @@ pub fn node(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, node: No
         copy.report_missing(run, item, &shown);
         return Ok(());
     }
-    let (at, mode) = (At::of(&place), desired.mode_for(item.entry.mode, false));
+    let at = At::of(&place);
+    let mode = desired.mode_for(item.entry.mode, false);
     let done = Notice::Done(format!("Copying from {}:{}", copy.host, source.display()));
     run.effects
         .change(creation(Operation::Special { at, node, mode }).before(done))?;

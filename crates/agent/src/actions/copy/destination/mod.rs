@@ -88,7 +88,8 @@ impl OpenDirs {
         let Some(end) = rel.rfind_byte(b'/') else {
             return Ok((Arc::clone(&self.top), rel));
         };
-        let (parent, name) = (&rel[..end], rel[end + 1..].as_bstr());
+        let parent = &rel[..end];
+        let name = rel[end + 1..].as_bstr();
         let mut open = self.open.borrow_mut();
         let leads = |path: &BString| {
             parent
@@ -148,7 +149,8 @@ impl EarlyTop {
 
 /// A part of [`PrefetchedMetadata::bytes`]. It lacks the objects whose directories cannot be opened without following a link.
 fn read_part<'p>(top: &Dir, paths: impl Iterator<Item = &'p BStr>) -> io::Result<Vec<u8>> {
-    let (dirs, mut bytes) = (OpenDirs::new(top.try_clone()?), Vec::new());
+    let dirs = OpenDirs::new(top.try_clone()?);
+    let mut bytes = Vec::new();
     let mut closed = None;
     for path in paths.filter(|path| !path.is_empty()) {
         let parent = Some(split_name(path).0);

@@ -133,7 +133,8 @@ fn receive(
         // The connection is lost. That is reported once for all files, or the copy is tried again.
         Err(error) if is_disconnect(&error) && !run.query.options.copies_locally(copy.host.as_str().into()) => {}
         Err(error) => {
-            let (source, to) = (source.display(), copy.target_path(item.rel));
+            let source = source.display();
+            let to = copy.target_path(item.rel);
             let host = &copy.host;
             run.effects.report.error(format_args!(
                 "Cannot copy {host}:{source} to {}: {error}; the old file is unchanged",
@@ -175,7 +176,8 @@ fn stage(
         return preview(run, copy, item, place.as_ref(), &shown, reader);
     }
     let Some(place) = place else { return Ok(()) };
-    let (dir, name) = (&place.dir, place.name());
+    let dir = &place.dir;
+    let name = place.name();
     if copy.last_swept.insert(dir) {
         run.effects.remove_stale_temporaries(dir);
     }

@@ -57,7 +57,8 @@ struct Answers {
 impl Answers {
     /// As [`is_missing`], with one request for each directory: a release may drop thousands of files.
     fn lacks_member(&mut self, source: &mut dyn Source, path: &Path) -> Result<bool, SourceError> {
-        let (dir, name) = (path.parent().unwrap_or(path), path.file_name().unwrap_or_default());
+        let dir = path.parent().unwrap_or(path);
+        let name = path.file_name().unwrap_or_default();
         if !self.names.contains_key(dir) {
             let names = match source.manifest(
                 dir,
@@ -109,7 +110,8 @@ pub struct Listed<'a> {
 impl Listed<'_> {
     /// The source is asked about all entries before any is changed.
     pub fn remove_dropped(mut self, run: &mut Run<'_>, source: &mut dyn Source) -> Result<(), SourceError> {
-        let (provider, ledger) = (self.provider, run.effects.ledger.clone());
+        let provider = self.provider;
+        let ledger = run.effects.ledger.clone();
         let Some(revision) = &provider.revision else {
             return Ok(());
         };
@@ -148,7 +150,8 @@ impl Listed<'_> {
                     // A tree that a download has taken over follows its releases, but stays if the download itself goes.
                     let rel = self.relative(&path).as_path();
                     entry.created |= entry.is_member && self.downloads.iter().any(|top| rel.starts_with(top.as_path()));
-                    let (place, cause) = (self.open(&run.effects.files, &path), Cause::Dropped { is_covered });
+                    let place = self.open(&run.effects.files, &path);
+                    let cause = Cause::Dropped { is_covered };
                     remover.remove(run, self.job, &Candidate { path, entry, cause }, place);
                 }
             }

@@ -23,9 +23,11 @@ pub fn remove_dropped(run: &mut Run<'_>, job: &Job) {
     let destinations = destinations.flat_map(|attr| run.query.iterate(attr.value.as_bstr()));
     let wanted: HashSet<_> = destinations.map(|path| path.as_path().to_path_buf()).collect();
     let is_dropped = |path: &Path, entry: &Copied| entry.provider == provider && !wanted.contains(path);
-    let (dropped, mut remover) = (removal::select(&run.effects.ledger, is_dropped), Remover::default());
+    let dropped = removal::select(&run.effects.ledger, is_dropped);
+    let mut remover = Remover::default();
     for (path, entry) in dropped.unwrap_or_default() {
-        let (place, cause) = (Place::of(&path), Cause::Unlisted);
+        let place = Place::of(&path);
+        let cause = Cause::Unlisted;
         remover.remove(run, job, &Candidate { path, entry, cause }, place);
     }
 }

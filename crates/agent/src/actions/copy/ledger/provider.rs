@@ -52,8 +52,11 @@ impl Provider {
 
     /// Before the items are installed. `has_work`: some of them are.
     pub fn record(&self, run: &Run<'_>, copy: &CopyContext<'_>, items: &Items, has_work: bool) -> io::Result<()> {
-        let (ledger, created, refused) = (&run.effects.ledger, copy.created.borrow(), copy.refused.borrow());
-        let (is_class_dirs, is_set) = (copy.options.class_dirs, self.name.ends_with(OF_ELEMENTS));
+        let ledger = &run.effects.ledger;
+        let created = copy.created.borrow();
+        let refused = copy.refused.borrow();
+        let is_class_dirs = copy.options.class_dirs;
+        let is_set = self.name.ends_with(OF_ELEMENTS);
         let is_kept = self.revision.is_some() || is_class_dirs || is_set;
         if copy.options.warn
             || run.effects.state.store().is_none()
@@ -77,7 +80,8 @@ impl Provider {
         }
         let mut has_changed = false;
         for item in items.iter().filter(is_recorded) {
-            let (path, is_new) = (copy.target_path(item.rel), created.get(item.number) == Some(&true));
+            let path = copy.target_path(item.rel);
+            let is_new = created.get(item.number) == Some(&true);
             let is_as_recorded = |old: &Copied| {
                 (&old.provider, &old.from, old.is_dir, old.is_member) == (&self.name, &from, false, item.is_member())
                     && item.entry.digest.is_some_and(|digest| old.is_newest(&digest))

@@ -54,7 +54,8 @@ impl Accounts {
                 .filter(|id| !matches!(*id, 0 | PERSON));
             Vec::from_iter(BTreeSet::from_iter(ids))
         };
-        let (users, groups) = (ids(|entry| entry.uid), ids(|entry| entry.gid));
+        let users = ids(|entry| entry.uid);
+        let groups = ids(|entry| entry.gid);
         let is_needless =
             !is_root || options.owners_given && options.groups_given || users.is_empty() && groups.is_empty();
         let names = if is_needless {
@@ -127,10 +128,12 @@ pub fn assign(
     let accounts = Accounts::of(source, copy.options, items)?;
     let owners_by_name = run.query.site_rules().owners_by_name;
     let needs_names = owners_by_name && !is_local(copy.host.as_str().into());
-    let (mut refusals, mut homes) = (Refusals::new(), None);
+    let mut refusals = Refusals::new();
+    let mut homes = None;
     for number in 0..items.len() {
         let Item { rel, mut entry, .. } = items.at(number);
-        let (is_dir, is_private) = (entry.kind == Kind::Dir, entry.mode & 0o004 == 0);
+        let is_dir = entry.kind == Kind::Dir;
+        let is_private = entry.mode & 0o004 == 0;
         let is_roots = (entry.uid, entry.gid) == (0, 0);
         // In a home directory, these would keep its user out.
         let may_obstruct = owners_by_name && copy.options.class_dirs && is_roots && (is_dir || is_private);
@@ -148,7 +151,8 @@ pub fn assign(
         if is_roots && resident[0] != 0 && !is_private {
             (entry.uid, entry.gid) = (PERSON, PERSON);
         } else if is_roots && resident[0] != 0 && !accounts[0].is_set(&rules) {
-            let (path, user) = (path.display(), owner::user_name(resident[0]));
+            let path = path.display();
+            let user = owner::user_name(resident[0]);
             let text = format_args!(
                 "Warning: {path} is private and belongs to root, so {user} cannot read it; set owner= in 'files:'"
             );
@@ -166,7 +170,8 @@ pub fn assign(
                 && (copy.options.class_dirs || rel.is_empty() && !copy.options.checkroot)
                 && copy.files.meta(&path).is_ok()
         };
-        let (is_link, is_secret) = (entry.kind == Kind::Link, entry.is_secret());
+        let is_link = entry.kind == Kind::Link;
+        let is_secret = entry.is_secret();
         for ((id, accounts), resident) in [&mut entry.uid, &mut entry.gid]
             .into_iter()
             .zip(&accounts)

@@ -80,7 +80,8 @@ impl Items {
     #[inline]
     pub fn at(&self, number: usize) -> Item<'_> {
         let (root, index) = self.selected[number];
-        let (root, index) = (root as usize, index as usize);
+        let root = root as usize;
+        let index = index as usize;
         let Root { entries, rels } = &self.roots[root];
         let entry = entries.at(index);
         let rel = rels.get(index).map_or(entry.path, |rel| rel.as_bstr());
@@ -124,7 +125,8 @@ impl Items {
     /// dropped.
     pub fn replace_links(&mut self, links: Vec<(usize, Option<Manifest>)>) {
         let tops = Vec::from_iter(links.iter().map(|(number, _)| self.at(*number).rel.to_owned()));
-        let (old, mut next) = (std::mem::take(&mut self.selected), 0);
+        let old = std::mem::take(&mut self.selected);
+        let mut next = 0;
         for ((number, entries), top) in links.into_iter().zip(tops) {
             self.selected.extend(&old[next..number]);
             next = number + 1;

@@ -57,7 +57,8 @@ impl<'s> Rendered<'s> {
 
     /// For a rule that names a template. A list in its paths has only the current element.
     pub fn of_rule(source: &'s mut dyn Source, mut context: Context, job: &Job) -> Self {
-        let (from, to) = (job.rule.promiser.as_bstr(), job.rule.attrs.get("destination"));
+        let from = job.rule.promiser.as_bstr();
+        let to = job.rule.attrs.get("destination");
         let to = to.map(|attr| attr.value.as_bstr()).unwrap_or_default();
         let pair = (job.object.clone(), job.other.clone());
         for reference in [variables_in(to), variables_in(from)].concat() {

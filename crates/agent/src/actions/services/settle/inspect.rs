@@ -16,7 +16,8 @@ impl Promise<'_, '_> {
 
     pub(super) fn inspect(&mut self) -> io::Result<Facts> {
         let aborted_by = self.aborted_by();
-        let (spec, watch) = (self.spec, &*self.watch);
+        let spec = self.spec;
+        let watch = &*self.watch;
         let (paths, is_for_caller) = if self.run.effects.dry {
             (self.planned_paths(), false)
         } else {
@@ -52,7 +53,8 @@ impl Promise<'_, '_> {
     }
 
     fn rejected(&self, paths: &BTreeSet<PathBuf>, is_for_caller: bool) -> Option<Rejected> {
-        let (watch, effects) = (&*self.watch, &self.run.effects);
+        let watch = &*self.watch;
+        let effects = &self.run.effects;
         if is_for_caller {
             return watch.is_rejected_by_caller(paths).then_some(Rejected {
                 is_repeated: true,
@@ -96,7 +98,8 @@ impl Promise<'_, '_> {
     /// The watched paths that a dry run would have changed.
     fn planned_paths(&self) -> BTreeSet<PathBuf> {
         let mut changed = self.watch.journal.touched();
-        let (scope, files) = (self.watch.journal.scope(), &self.run.effects.files);
+        let scope = self.watch.journal.scope();
+        let files = &self.run.effects.files;
         // A link, or a directory that is renamed into place.
         let may_bring =
             |path: &PathBuf| matches!(files.node(path), Ok(Some(node)) if node.meta.is_link() || node.is_on_disk());

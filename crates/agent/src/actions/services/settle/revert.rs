@@ -42,7 +42,8 @@ impl Promise<'_, '_> {
         let staying: BTreeSet<_>;
         (staying, self.changed) = self.changed.iter().cloned().partition(|path| spared.contains(path));
         for link in staying.iter().filter(|path| path.is_dir()) {
-            let (name, link) = (&self.spec.name, link.display());
+            let name = &self.spec.name;
+            let link = link.display();
             let text = format_args!(
                 "Service {name}: {link} and the files behind it are not reverted: they have other login keys than before"
             );
@@ -124,7 +125,8 @@ impl Promise<'_, '_> {
     /// The service that has rejected a shared file, in this run or an earlier one. That does not matter to a service which will
     /// not load its files.
     pub(super) fn aborted_by(&mut self) -> Option<String> {
-        let (query, watches) = (&self.run.query, &self.run.effects.state.services);
+        let query = &self.run.query;
+        let watches = &self.run.effects.state.services;
         let key = self.watch.aborted_by.take().or_else(|| {
             let withholds = |other| {
                 watches

@@ -96,7 +96,8 @@ impl Acl {
         let mut last = (0, 0);
         let mut tags = 0;
         for [t0, t1, p0, p1, id @ ..] in entries {
-            let (tag, perms) = (u16::from_le_bytes([*t0, *t1]), u16::from_le_bytes([*p0, *p1]));
+            let tag = u16::from_le_bytes([*t0, *t1]);
+            let perms = u16::from_le_bytes([*p0, *p1]);
             let id = u32::from_le_bytes(*id);
             let perms = u8::try_from(perms).ok().filter(|perms| *perms <= 7);
             let perms = perms.ok_or("invalid permissions in access list")?;

@@ -183,7 +183,8 @@ fn change(text: &[u8]) -> Option<PermChange> {
         b"" => return None,
         _ => {}
     }
-    let (mut set, mut clear) = (0, 0);
+    let mut set = 0;
+    let mut clear = 0;
     for part in text.split(|byte| *byte == b',') {
         // A dash alone, or one of those in `r--`, means nothing.
         let (sign, letters) = match part {

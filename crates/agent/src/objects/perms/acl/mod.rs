@@ -127,7 +127,9 @@ fn acl_differs(
         return false;
     }
     let text = |acl: Option<&Acl>| acl.map_or("none".into(), shown);
-    let (path, now, wanted) = (path.display(), text(now), text(wanted));
+    let path = path.display();
+    let now = text(now);
+    let wanted = text(wanted);
     match enforcement {
         Enforcement::Warn => {
             effects.report.inform(format_args!("{path} has {what} {now}"));

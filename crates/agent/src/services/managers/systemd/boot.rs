@@ -65,7 +65,8 @@ impl Systemd {
         let needs_alias = !is_named(main.id().as_ref()) && main.has_install_setting("WantedBy");
         let entries = self.paths.at(LINK_DIR).read_dir().into_iter().flatten().flatten();
         let mut links = Vec::from_iter(entries.filter_map(|entry| {
-            let (name, target) = (entry.file_name(), entry.path().read_link().ok()?);
+            let name = entry.file_name();
+            let target = entry.path().read_link().ok()?;
             (target.file_name() == Some(&name) || needs_alias && is_named(&name)).then(|| (target, entry.path()))
         }));
         let socket = self.family.socket.iter().filter(|_| !self.spec.has_socket_rule);

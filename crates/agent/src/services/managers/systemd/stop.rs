@@ -38,7 +38,8 @@ impl Systemd {
 
     /// A daemon keeps the descriptors of a stopped socket. Its own rule restarts it, unless that would start the socket again.
     fn outdate_daemons(&self) -> Result<(), Failed> {
-        let (socket, dir) = (&self.family.main, History::dir(&self.paths));
+        let socket = &self.family.main;
+        let dir = History::dir(&self.paths);
         let holds_socket = |daemon: &&Unit| socket.is_socket() && daemon.is_active() && !daemon.pulls_in(socket);
         for daemon in self.family.triggered_daemons().filter(holds_socket) {
             for key in daemon.names(&["Names"]).iter().filter_map(|name| key_of_name(name)) {

@@ -129,7 +129,8 @@ pub(super) fn check_readiness(
             _ => {
                 let mut check = Check::default();
                 for package in own.filter(|package| package.is_modular()) {
-                    let (file, node) = (file(package), node.clone());
+                    let file = file(package);
+                    let node = node.clone();
                     if let Err(MemberError::Refused { why, .. }) = ask(member, NodeRequest::Inspect { file, node }) {
                         let found = check.packages.entry(package.name.to_string()).or_default();
                         found.problems.push(why);
@@ -197,7 +198,8 @@ fn check_watchable(
     let applied: Vec<String> = applied.flat_map(units).collect();
     let file = change.after.0.packages.get(&*package.name).cloned().unwrap_or_default();
     for unit in units(package) {
-        let (is_applied, file) = (applied.contains(&unit), file.clone());
+        let is_applied = applied.contains(&unit);
+        let file = file.clone();
         match ask(member, NodeRequest::Watchable { file, unit }) {
             Err(error) if error.is_unknown_request() => {}
             Err(error) if is_applied => warnings.push(format!("package {}: {error}", package.name)),
@@ -222,11 +224,13 @@ fn changed<'a>(change: &'a Change, state: &EngineState) -> Vec<(&'a PackageConfi
 
 /// What cannot be changed while a package runs.
 fn needs_halt(old: &PackageConfig, new: &PackageConfig) -> Option<String> {
-    let (before, after) = (old.modules.as_ref()?, new.modules.as_ref()?);
+    let before = old.modules.as_ref()?;
+    let after = new.modules.as_ref()?;
     if before.storage.vgchange != after.storage.vgchange && !before.volume_groups.is_empty() {
         return Some("vgchange_cmd".to_string());
     }
-    let (before, after) = (old.parts(None), new.parts(None));
+    let before = old.parts(None);
+    let after = new.parts(None);
     let only_in = |one: &[Part], other: &[Part]| -> Vec<Part> {
         let missing = |part: &&Part| !other.iter().any(|other| other.continues_as(part));
         one.iter().filter(missing).cloned().collect()

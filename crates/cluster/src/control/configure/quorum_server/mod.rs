@@ -43,7 +43,8 @@ fn is_new(change: &Change) -> bool {
 
 /// Runs `issue.sh` on the server. Returns its output, and why it has failed.
 fn ask_server(server: &str, cluster: &str, authority: &str) -> (String, Option<String>) {
-    let (cluster, authority) = (shell_quote(cluster), shell_quote(authority));
+    let cluster = shell_quote(cluster);
+    let authority = shell_quote(authority);
     let script = format!("cluster={cluster} authority={authority}\n{}", include_str!("issue.sh"));
     let run = || {
         let host = Host::named(server).map_err(|error| error.to_string())?;

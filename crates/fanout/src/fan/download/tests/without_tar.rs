@@ -24,7 +24,8 @@ fn result_is_the_same_as_with_tar() {
 
 #[test]
 fn file_shorter_than_its_size_is_skipped() {
-    let (dir, programs) = (tempfile::tempdir().unwrap(), programs(""));
+    let dir = tempfile::tempdir().unwrap();
+    let programs = programs("");
     shell(dir.path(), "mkdir to; echo x >f");
     // Files of sysfs report the size of a page.
     let sources = ["/sys/devices/system/cpu/online".into(), dir.path().join("f")];
@@ -38,7 +39,8 @@ fn file_shorter_than_its_size_is_skipped() {
 
 #[test]
 fn missing_program_is_named() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     fs::write(from.path().join("f"), "x").unwrap();
     for name in ["cat", "head", "readlink", "sha256sum", "stat"] {
         let programs = programs("");

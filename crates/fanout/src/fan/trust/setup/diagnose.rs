@@ -105,7 +105,8 @@ impl Setup<'_> {
     /// Measures the cost of a large known_hosts with the first host that works.
     fn measure_known_hosts(&mut self, seen: &mut [Diagnosis]) -> io::Result<()> {
         for (index, seen) in seen.iter_mut().enumerate().filter(|(_, seen)| seen.works()) {
-            let (host, effective) = (&self.hosts[index], &self.effective[index]);
+            let host = &self.hosts[index];
+            let effective = &self.effective[index];
             let Some((size, small)) = self.trust.cost_of_files(host, effective)? else {
                 continue;
             };

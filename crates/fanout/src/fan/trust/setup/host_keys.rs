@@ -23,7 +23,8 @@ impl Setup<'_> {
             }
         }
         let pinned = self.pinned_keys();
-        let (mut taken, mut asked) = (Vec::new(), Vec::new());
+        let mut taken = Vec::new();
+        let mut asked = Vec::new();
         for (&index, keys) in which.iter().zip(scanned) {
             let named: Vec<PublicKey> = keys
                 .iter()
@@ -94,11 +95,9 @@ impl Setup<'_> {
         let mut texts: BTreeMap<String, String> = BTreeMap::new();
         let mut groups = Vec::new();
         for (index, keys) in &taken {
-            let (name, known, kept) = (
-                &self.hosts[*index].name,
-                &self.effective[*index].known_as,
-                self.kept(*index),
-            );
+            let name = &self.hosts[*index].name;
+            let known = &self.effective[*index].known_as;
+            let kept = self.kept(*index);
             let group = match &kept {
                 KeyLocation::GroupFile(group) => group.clone(),
                 _ => self.trust.group.clone(),

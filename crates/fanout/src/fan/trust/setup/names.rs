@@ -81,7 +81,8 @@ impl Setup<'_> {
             if !is_same || pinned.by_name.contains_key(&effective.known_as) {
                 continue;
             }
-            let (name, known) = (&other.name, &effective.known_as);
+            let name = &other.name;
+            let known = &effective.known_as;
             let (group, head) = match self.location(&effective) {
                 KeyLocation::Configured(file) => (
                     self.trust.group.clone(),

@@ -292,7 +292,8 @@ impl Setup<'_> {
                 installed[n] = result;
             }
         }
-        let (mut fine, mut refusals) = (Vec::new(), Refusals::default());
+        let mut fine = Vec::new();
+        let mut refusals = Refusals::default();
         for (&(index, way), installed) in rows.iter().zip(installed) {
             match installed {
                 InstallResult::Done(told) => fine.push((index, way, told.notes)),

@@ -125,7 +125,8 @@ impl Setup<'_> {
     fn distribute(&self, members: &[usize], keys: &str) -> io::Result<Vec<Result<HomeReport, String>>> {
         let hosts = self.hosts_at(members);
         let given = self.trust.there(&hosts, Verb::Add, "", keys)?;
-        let (mut outdated, mut changed) = (Vec::new(), BTreeSet::new());
+        let mut outdated = Vec::new();
+        let mut changed = BTreeSet::new();
         for (host, told) in hosts.iter().zip(&given) {
             if let Some(told) = told.as_ref().ok().filter(|told| !told.changed.is_empty()) {
                 outdated.push(host.clone());

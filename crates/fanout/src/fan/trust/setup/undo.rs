@@ -20,7 +20,9 @@ impl Setup<'_> {
         let told = self.trust.there(&self.hosts, Verb::Undo, &mark.token, &text)?;
         drop(mark);
         let pinned = self.pinned_keys();
-        let (mut local, mut this, mut whole) = (String::new(), false, true);
+        let mut local = String::new();
+        let mut this = false;
+        let mut whole = true;
         for (index, told) in told.into_iter().enumerate() {
             match told {
                 Ok(told) => {

@@ -172,7 +172,8 @@ impl HostUpload {
                 text.extend_from_slice(format!(" @{seconds}\n").as_bytes());
                 continue;
             }
-            let (uid, gid) = (entry.uid, entry.gid);
+            let uid = entry.uid;
+            let gid = entry.gid;
             let (user, group) = upload.pack().owner(uid, gid);
             let name = |name: String, id: u32| if name.is_empty() { id.to_string() } else { name };
             let named = format!("{}:{}", name(user, uid), name(group, gid));

@@ -13,9 +13,11 @@ fn send_window_follows_the_reports_of_tar() {
     let file = from.path().join("file");
     fs::write(&file, vec![b'x'; 3_000_000]).unwrap();
     let upload = Upload::new(pack(&[file]), options("/there"));
-    let (mut talk, mut reply) = (upload.talk(), Reply::default());
+    let mut talk = upload.talk();
+    let mut reply = Reply::default();
     // A file takes all that is written: what is not allowed is not written.
-    let (mut sink, mut buffer) = (tempfile::tempfile().unwrap(), vec![0; 64 * 1024]);
+    let mut sink = tempfile::tempfile().unwrap();
+    let mut buffer = vec![0; 64 * 1024];
     let mut given = |reply: &mut Reply| {
         let before = sink.metadata().unwrap().len();
         reply.write(&mut sink, &mut buffer).unwrap();
@@ -45,7 +47,8 @@ fn send_window_follows_the_reports_of_tar() {
 
 #[test]
 fn slow_tar_is_not_sent_everything() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     let file = from.path().join("file");
     fs::write(&file, vec![b'x'; 3_000_000]).unwrap();
     let upload = Upload::new(pack(std::slice::from_ref(&file)), options(to.path()));
@@ -61,7 +64,8 @@ fn slow_tar_is_not_sent_everything() {
         start: launch.into(),
         input: upload.input(0),
     };
-    let (ready, most) = (from.path().join("ready"), AtomicU64::new(0));
+    let ready = from.path().join("ready");
+    let most = AtomicU64::new(0);
     let done = AtomicBool::new(false);
     thread::scope(|scope| {
         scope.spawn(|| {

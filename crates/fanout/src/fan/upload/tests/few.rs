@@ -19,7 +19,8 @@ fn tree(top: &Path) -> PathBuf {
 
 #[test]
 fn few_files_with_odd_names_arrive() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     let tree = tree(from.path());
     let trees = [tree.clone()];
     let there = to.path().join("tree");
@@ -47,7 +48,8 @@ fn few_files_with_odd_names_arrive() {
 
 #[test]
 fn few_files_do_not_follow_new_links() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     let stage = from.path();
     for name in ["tree/f", "tree/sub/g", "tree/own/h"] {
         let path = stage.join("d").join(name);
@@ -87,7 +89,8 @@ fn question_form_fits_the_names() {
     fs::create_dir(&tree).unwrap();
     let asked = || {
         let upload = Upload::new(pack(std::slice::from_ref(&tree)), options("/tmp"));
-        let (mut talk, mut reply) = (upload.talk(), fan::protocol::Reply::default());
+        let mut talk = upload.talk();
+        let mut reply = fan::protocol::Reply::default();
         talk.receive(b"dsau-ccp ready 0:0 \n", &mut reply);
         let said = reply.queued().concat();
         let line = said.lines().next().unwrap().to_str_lossy().into_owned();
@@ -114,11 +117,9 @@ fn question_form_fits_the_names() {
 
 #[test]
 fn copied_files_are_synced() {
-    let (from, to, tools) = (
-        tempfile::tempdir().unwrap(),
-        tempfile::tempdir().unwrap(),
-        tempfile::tempdir().unwrap(),
-    );
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
+    let tools = tempfile::tempdir().unwrap();
     // Writes down the directories it is to sync.
     let script = "#!/bin/sh\nfor f do (cd -P -- \"$f/\" 2>/dev/null && pwd) >>\"$0.list\"; done\n";
     program(&tools.path().join("sync"), script);

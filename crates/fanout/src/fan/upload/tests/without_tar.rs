@@ -10,7 +10,8 @@ fn send_on(programs: &Path, source: &Path, options: UploadOptions) -> Sent {
 #[test]
 fn result_is_the_same_as_with_tar() {
     for (also, keep) in [("", true), ("", false), ("tar", true), ("find xargs", true)] {
-        let (dir, programs) = (tempfile::tempdir().unwrap(), programs(also));
+        let dir = tempfile::tempdir().unwrap();
+        let programs = programs(also);
         let tree = odd_tree(dir.path());
         // New directories inherit this bit.
         shell(dir.path(), "mkdir -m 2755 usual bare");
@@ -40,17 +41,20 @@ fn result_is_the_same_as_with_tar() {
 
 #[test]
 fn names_beyond_one_command_arrive() {
-    let (dir, programs) = (tempfile::tempdir().unwrap(), programs(""));
+    let dir = tempfile::tempdir().unwrap();
+    let programs = programs("");
     let script = "mkdir -p tree to/tree; cd tree; mkdir $(seq -f %0250g 250); for d in *; do echo $d >$d/f; done";
     shell(dir.path(), script);
-    let (tree, to) = (dir.path().join("tree"), dir.path().join("to"));
+    let tree = dir.path().join("tree");
+    let to = dir.path().join("to");
     ok(&send_on(programs.path(), &tree, options(&to)));
     same(&tree, &to.join("tree"));
 }
 
 #[test]
 fn other_tar_is_not_used() {
-    let (dir, programs) = (tempfile::tempdir().unwrap(), programs(""));
+    let dir = tempfile::tempdir().unwrap();
+    let programs = programs("");
     program(
         &programs.path().join("busybox"),
         "#!/bin/sh\necho 'tar (busybox)'; exit 1\n",
@@ -72,7 +76,8 @@ fn missing_program_is_named() {
         dir.path(),
         "mkdir tree to; echo x >tree/f; ln -s f tree/l; mkfifo tree/p",
     );
-    let (tree, to) = (dir.path().join("tree"), dir.path().join("to"));
+    let tree = dir.path().join("tree");
+    let to = dir.path().join("to");
     for name in "chmod dd head ln mkdir mkfifo mv rm sha256sum stat tr tar".split(' ') {
         let programs = programs("tar");
         fs::remove_file(programs.path().join("tar")).unwrap();
@@ -94,11 +99,14 @@ fn missing_program_is_named() {
 
 #[test]
 fn broken_plain_archive_leaves_the_old_file() {
-    let (dir, programs) = (tempfile::tempdir().unwrap(), programs(""));
-    let (file, target) = (dir.path().join("f"), dir.path().join("g"));
+    let dir = tempfile::tempdir().unwrap();
+    let programs = programs("");
+    let file = dir.path().join("f");
+    let target = dir.path().join("g");
     fs::write(&file, vec![1; 300]).unwrap();
     let upload = Upload::new(pack(&[file]), options(&target));
-    let (mut talk, mut reply) = (upload.talk(), fan::protocol::Reply::default());
+    let mut talk = upload.talk();
+    let mut reply = fan::protocol::Reply::default();
     talk.start(&mut reply);
     talk.receive(b"dsau-ccp ready 0:0 as no-tar no-xargs\ndsau-ccp end\n", &mut reply);
     let whole = reply.queued().concat();
@@ -124,7 +132,8 @@ fn broken_plain_archive_leaves_the_old_file() {
 
 #[test]
 fn old_parts_are_removed() {
-    let (dir, programs) = (tempfile::tempdir().unwrap(), programs(""));
+    let dir = tempfile::tempdir().unwrap();
+    let programs = programs("");
     shell(dir.path(), "touch f .ccp.part.new; touch -d '8 days ago' .ccp.part.old");
     ok(&send_on(
         programs.path(),
