@@ -86,15 +86,16 @@ impl AgentRun {
                 lost.get_or_insert(error);
             }
         });
-        let outcome = outcome.or_else(|error| {
-            let told = format!("cfexecd: cannot run {}: {error}", self.agent.display());
-            record.line(told.as_bytes()).map(|()| Outcome {
-                status: 127,
-                timed_out: false,
-                pid: 0,
+        let outcome = outcome
+            .or_else(|error| {
+                let told = format!("cfexecd: cannot run {}: {error}", self.agent.display());
+                record.line(told.as_bytes()).map(|()| Outcome {
+                    status: 127,
+                    timed_out: false,
+                    pid: 0,
+                })
             })
-        });
-        let outcome = outcome.map_err(SchedError::file(&record.file))?;
+            .map_err(SchedError::file(&record.file))?;
         if outcome.status != 0 {
             let told = format!("cfexecd: {} ended with status {}", self.agent.display(), outcome.status);
             record.line(told.as_bytes()).map_err(SchedError::file(&record.file))?;

@@ -86,8 +86,10 @@ impl Settings {
         let mut settings = Settings::default();
         let words = |name: &str| -> Vec<String> {
             let list = context.list(name);
-            let words = list.iter().map(|word| word.to_str_lossy().trim().to_string());
-            words.filter(|word| !word.is_empty()).collect()
+            list.iter()
+                .map(|word| word.to_str_lossy().trim().to_string())
+                .filter(|word| !word.is_empty())
+                .collect()
         };
         let mut mailbox = |name: &str| {
             let value = words(name).join(", ");

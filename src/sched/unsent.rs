@@ -45,8 +45,10 @@ impl Unsent {
     /// Sends all mails, the oldest first, up to the first that has to wait. Returns all errors.
     pub fn send(&self, now: i64, mut send: impl FnMut(&Mail) -> Result<(), SchedError>) -> Vec<SchedError> {
         let time = |name: &str| name.split_once('-')?.0.parse::<i64>().ok();
-        let names = fs::read_dir(&self.dir).into_iter().flatten().flatten();
-        let mut waiting: Vec<(i64, String)> = names
+        let mut waiting: Vec<(i64, String)> = fs::read_dir(&self.dir)
+            .into_iter()
+            .flatten()
+            .flatten()
             .filter_map(|entry| entry.file_name().into_string().ok())
             .filter_map(|name| Some((time(&name)?, name)))
             .collect();

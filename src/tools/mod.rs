@@ -84,8 +84,9 @@ pub fn call(tool: &'static Tool, args: &[OsString]) -> Exit {
 
 /// Prints the error of a tool, if it has one.
 fn exit_status(tool: &Tool, ended: Result<Exit, Fail>) -> Exit {
-    let lost = diag::lost_output().filter(|_| ended.is_ok());
-    let lost = lost.map(|error| Fail::new(Exit::Failed, "cannot write the output").because(error));
+    let lost = diag::lost_output()
+        .filter(|_| ended.is_ok())
+        .map(|error| Fail::new(Exit::Failed, "cannot write the output").because(error));
     match lost.map_or(ended, Err) {
         Ok(exit) => exit,
         Err(fail) => {

@@ -90,8 +90,10 @@ pub struct ActionTable {
 
 impl ActionTable {
     pub fn find(&self, word: &[u8]) -> Option<&'static Action> {
-        let mut actions = self.actions.iter().copied();
-        actions.find(|action| action.name.as_bytes() == word)
+        self.actions
+            .iter()
+            .copied()
+            .find(|action| action.name.as_bytes() == word)
     }
 }
 

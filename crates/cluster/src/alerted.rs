@@ -179,7 +179,7 @@ mod tests {
             (vec![10, 20], 50, true),
             (vec![10, 20, 30], 30 + MAX_AGE, false),
         ] {
-            let events = Vec::from_iter(orders.into_iter().map(failover));
+            let events: Vec<_> = orders.into_iter().map(failover).collect();
             assert_eq!(check(&[&node], &MasterState::Expected, &events, now), expected, "{now}");
         }
     }

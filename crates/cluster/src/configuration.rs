@@ -40,8 +40,10 @@ impl Configuration {
 
     /// Whether another package needs this one to be up.
     pub fn has_dependents(&self, name: &str) -> bool {
-        let mut needs = self.packages.iter().flat_map(|package| &package.dependencies);
-        needs.any(|need| need.up && *need.package == name)
+        self.packages
+            .iter()
+            .flat_map(|package| &package.dependencies)
+            .any(|need| need.up && *need.package == name)
     }
 
     /// Parses the applied files. They had no errors when they were applied, but a later version may check more.

@@ -34,14 +34,21 @@ pub fn this_node() -> String {
         .ok()
         .flatten();
     let cluster = applied.and_then(|applied| read_cluster("cluster", applied.cluster.as_bytes()).ok());
-    let renamed = cluster.filter(|cluster| cluster.config.node(hostname).is_none());
-    let configured = renamed.and_then(|cluster| {
-        let addresses = interfaces().into_iter().flat_map(|interface| interface.addresses);
-        let addresses: Vec<IpAddr> = addresses.map(|(address, _)| address).collect();
-        let mut nodes = cluster.config.nodes.into_iter();
-        nodes.find(|node| node.heartbeats().any(|ip| addresses.contains(ip)))
-    });
-    configured.map_or_else(|| hostname.to_string(), |node| node.name.value)
+    cluster
+        .filter(|cluster| cluster.config.node(hostname).is_none())
+        .and_then(|cluster| {
+            let addresses: Vec<IpAddr> = interfaces()
+                .into_iter()
+                .flat_map(|interface| interface.addresses)
+                .map(|(address, _)| address)
+                .collect();
+            cluster
+                .config
+                .nodes
+                .into_iter()
+                .find(|node| node.heartbeats().any(|ip| addresses.contains(ip)))
+        })
+        .map_or_else(|| hostname.to_string(), |node| node.name.value)
 }
 
 /// All interfaces but the loopback, with their addresses.

@@ -139,8 +139,10 @@ impl ClusterConfig {
 
     /// The time after which a silent node is declared dead.
     pub fn failure_timeout(&self) -> Duration {
-        let written = self.member_timeout.as_ref().or(self.node_timeout.as_ref());
-        written.map_or(Self::MEMBER_TIMEOUT, |timeout| timeout.value)
+        self.member_timeout
+            .as_ref()
+            .or(self.node_timeout.as_ref())
+            .map_or(Self::MEMBER_TIMEOUT, |timeout| timeout.value)
     }
 
     /// The node of this name. Names are compared as written: a hostname's case counts.
@@ -226,8 +228,9 @@ impl Node {
 
     /// The addresses that carry the heartbeat.
     pub fn heartbeats(&self) -> impl Iterator<Item = &Spanned<IpAddr>> {
-        let heartbeats = self.addresses().filter(|(_, address)| address.heartbeat);
-        heartbeats.map(|(_, address)| &address.ip)
+        self.addresses()
+            .filter(|(_, address)| address.heartbeat)
+            .map(|(_, address)| &address.ip)
     }
 }
 

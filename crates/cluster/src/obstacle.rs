@@ -58,10 +58,13 @@ impl ClusterView<'_> {
                 .and_then(|value| value.parse::<i64>().ok())
                 .is_some_and(|value| value < 1)
         };
-        let mut subnets = package.subnets.iter();
-        let subnet = subnets.find(|subnet| subnet_attributes(self.cluster, subnet).iter().any(lost));
-        let subnet = subnet.map(|subnet| format!("{node} has lost the subnet {subnet}"));
-        subnet.or_else(|| package.unmet_resource(|name| self.state.attribute(node, name)))
+        let subnet = package
+            .subnets
+            .iter()
+            .find(|subnet| subnet_attributes(self.cluster, subnet).iter().any(lost));
+        subnet
+            .map(|subnet| format!("{node} has lost the subnet {subnet}"))
+            .or_else(|| package.unmet_resource(|name| self.state.attribute(node, name)))
     }
 
     /// Whether Pacemaker has a node to fence, or a package other than `except` to halt or start. It may err towards true.
@@ -143,9 +146,12 @@ impl ClusterView<'_> {
                 .iter()
                 .any(|need| need.up && *need.package == package)
         };
-        let others = self.packages.iter().filter(needs);
-        let others = others.filter(|other| !halting.iter().any(|named| named.name == other.name));
-        let running = others.filter(|other| !running_on(self.state, &other.name).is_empty());
+        let running = self
+            .packages
+            .iter()
+            .filter(needs)
+            .filter(|other| !halting.iter().any(|named| named.name == other.name))
+            .filter(|other| !running_on(self.state, &other.name).is_empty());
         running.map(|other| other.name.as_str()).collect()
     }
 }

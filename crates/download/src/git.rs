@@ -121,7 +121,9 @@ impl Repository {
         let (name, tip) = self.look_up(download, progress)?;
         let wanted = pin.unwrap_or(&tip);
         let repin = format!("if you expect this content, run 'cfrun --pin {}'", download.pos.file);
-        if let Some(tag) = name.strip_prefix("refs/tags/").filter(|_| wanted != tip) {
+        if let Some(tag) = name.strip_prefix("refs/tags/")
+            && wanted != tip
+        {
             return Err(DownloadError::new(format_args!("wrong commit: the tag {tag} names {tip}")).hint(repin));
         }
         let format = if tip.len() == 64 {

@@ -225,7 +225,7 @@ impl<'a> Members<'a> {
             [] => {
                 let beside = |depth| self.matching(&[&self.take[..depth], &["*".to_string()]].concat());
                 let is_namesake = |path: &&BString| names(path).last() == self.take.last().map(String::as_bytes);
-                let namesakes = Vec::from_iter(self.nodes.keys().filter(is_namesake));
+                let namesakes: Vec<_> = self.nodes.keys().filter(is_namesake).collect();
                 let nearest = [namesakes]
                     .into_iter()
                     .chain((0..self.take.len()).rev().map(beside))

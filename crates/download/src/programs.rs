@@ -32,10 +32,9 @@ impl Account {
         if name.is_empty() || !geteuid().is_root() {
             return Ok(Account(None));
         }
-        let user = User::from_name(&name).ok().flatten();
-        Ok(Account(Some(user.ok_or_else(|| {
-            DownloadError::new(format_args!("unknown user '{name}' in SUDO_USER"))
-        })?)))
+        Ok(Account(Some(User::from_name(&name).ok().flatten().ok_or_else(
+            || DownloadError::new(format_args!("unknown user '{name}' in SUDO_USER")),
+        )?)))
     }
 
     /// One that owns nothing.
@@ -156,7 +155,7 @@ impl Running {
         }
         let errors = beginning(&self.errors)?;
         let is_cause = |line: &&[u8]| !line.is_empty() && !line.to_ascii_lowercase().starts_with(b"warning: ");
-        let lines = Vec::from_iter(errors.lines().map(|line| line.trim()).filter(is_cause));
+        let lines: Vec<_> = errors.lines().map(|line| line.trim()).filter(is_cause).collect();
         // Git ends with general advice. The line before its own error may be that of ssh or of the server.
         let end = lines.iter().position(|line| line.starts_with(b"fatal: ")).unwrap_or(0);
         Err(match lines.get(end.saturating_sub(1)..=end) {

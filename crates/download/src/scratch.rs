@@ -15,8 +15,10 @@ const WORK: &str = "work";
 
 /// /tmp is often in memory.
 pub(crate) fn top() -> PathBuf {
-    let given = std::env::var_os("TMPDIR").map(PathBuf::from);
-    given.filter(|dir| dir.is_absolute()).unwrap_or("/var/tmp".into())
+    std::env::var_os("TMPDIR")
+        .map(PathBuf::from)
+        .filter(|dir| dir.is_absolute())
+        .unwrap_or("/var/tmp".into())
 }
 
 fn create<T>(make: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {

@@ -46,13 +46,14 @@ pub(crate) fn walk(file: &File, visit: &mut Visit<'_>) -> Result<(), DownloadErr
 fn header_of(record: &ZipFileHeaderRecord<'_>) -> Header {
     let is_from_unix = record.version_made_by().creator_system() == CreatorSystem::UNIX;
     // The field has a version and a checksum before the name.
-    let unicode = record
-        .extra_fields()
-        .find(|(id, _)| *id == ExtraFieldId::INFO_ZIP_UNICODE_PATH);
-    let unicode = unicode
-        .and_then(|(_, field)| field.get(5..))
-        .filter(|name| !name.is_empty());
-    let mut path = BString::from(unicode.unwrap_or(record.file_path().as_ref()));
+    let mut path = BString::from(
+        record
+            .extra_fields()
+            .find(|(id, _)| *id == ExtraFieldId::INFO_ZIP_UNICODE_PATH)
+            .and_then(|(_, field)| field.get(5..))
+            .filter(|name| !name.is_empty())
+            .unwrap_or(record.file_path().as_ref()),
+    );
     // Older versions of PowerShell write backslashes.
     if !is_from_unix && !path.contains(&b'/') {
         path = path.replace("\\", "/").into();

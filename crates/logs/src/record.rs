@@ -104,7 +104,9 @@ pub fn encode(entry: &Entry, time: Timestamp, host: &str, out: &mut Vec<u8>) {
     }
     // The process of a relayed line is that of the relay.
     let is_relayed = from_root(Field::File) || from_root(Field::Device);
-    if let Some(pid) = entry.number::<u32>(Field::Pid).filter(|_| !is_relayed) {
+    if let Some(pid) = entry.number::<u32>(Field::Pid)
+        && !is_relayed
+    {
         let _ = write!(out, "[{pid}]");
     }
     out.extend_from_slice(b": ");

@@ -63,8 +63,8 @@ pub(crate) fn stops_journal(problem: &str) -> bool {
 
 /// A short line without control characters.
 pub(crate) fn printable(text: &str) -> String {
-    let chars = text.char_indices().take_while(|(at, _)| *at < MAX_TEXT);
-    chars
+    text.char_indices()
+        .take_while(|(at, _)| *at < MAX_TEXT)
         .map(|(_, c)| if crate::record::is_control(c) { '?' } else { c })
         .collect()
 }

@@ -136,8 +136,9 @@ impl Settings {
                 _ => Err(invalid("0 or 1")),
             };
             let path = || {
-                let path = Some(PathBuf::from(&*value)).filter(|path| path.is_absolute());
-                path.ok_or_else(|| invalid("an absolute path"))
+                Some(PathBuf::from(&*value))
+                    .filter(|path| path.is_absolute())
+                    .ok_or_else(|| invalid("an absolute path"))
             };
             let limit = |parse: fn(&str) -> Option<u64>, expected| match parse(&value) {
                 None if !value.is_empty() => Err(invalid(expected)),
@@ -151,8 +152,9 @@ impl Settings {
                 "CLOG_MAX_USE" => self.max_use = limit(size, "a size such as 20G")?,
                 "CLOG_MAX_RATE" => self.max_rate = limit(size, "a size such as 5M")?,
                 "CLOG_SPOOL_SIZE" => {
-                    let size = size(&value).filter(|size| *size >= crate::spool::MIN_LIMIT);
-                    self.spool_size = size.ok_or_else(|| invalid("a size of at least 16M"))?;
+                    self.spool_size = size(&value)
+                        .filter(|size| *size >= crate::spool::MIN_LIMIT)
+                        .ok_or_else(|| invalid("a size of at least 16M"))?;
                 }
                 LOG_DIRS if !value.is_empty() => self.text_logs.push(TextLogSetting {
                     path: path()?,
@@ -185,9 +187,11 @@ pub fn change_text_logs(paths: &Paths, add: &[TextLogSetting], remove: &[PathBuf
     let path = paths.at(RC_FILE);
     let mut file = RcFile::load(&path, UnknownLines::Refuse)?;
     let keys_of = |file: &RcFile, log: &Path| -> Vec<String> {
-        let settings = file.settings().filter(|setting| setting.key.starts_with(LOG_DIRS));
-        let same = settings.filter(|setting| setting.value.to_path_lossy() == log);
-        same.map(|setting| setting.key.to_string()).collect()
+        file.settings()
+            .filter(|setting| setting.key.starts_with(LOG_DIRS))
+            .filter(|setting| setting.value.to_path_lossy() == log)
+            .map(|setting| setting.key.to_string())
+            .collect()
     };
     for log in remove {
         let keys = keys_of(&file, log);
@@ -200,8 +204,9 @@ pub fn change_text_logs(paths: &Paths, add: &[TextLogSetting], remove: &[PathBuf
         keys.iter().try_for_each(|key| file.set(key, ""))?;
     }
     for log in add {
-        let mut keys = (0..u32::MAX).map(|index| format!("{LOG_DIRS}[{index}]"));
-        let free = keys.find(|key| file.get(key).is_none_or(|value| value.is_empty()));
+        let free = (0..u32::MAX)
+            .map(|index| format!("{LOG_DIRS}[{index}]"))
+            .find(|key| file.get(key).is_none_or(|value| value.is_empty()));
         let key = keys_of(&file, &log.path).pop().or(free).unwrap_or_default();
         file.set(&key, log.path.as_os_str().as_encoded_bytes())?;
         let start = key.replace(LOG_DIRS, LOG_START);
@@ -215,8 +220,9 @@ pub fn change_text_logs(paths: &Paths, add: &[TextLogSetting], remove: &[PathBuf
 
 /// Bytes, with K, M, G or T for powers of 1024.
 fn size(text: &str) -> Option<u64> {
-    let mut units = [("K", 10), ("M", 20), ("G", 30), ("T", 40), ("", 0)].into_iter();
-    let (digits, shift) = units.find_map(|(unit, shift)| Some((text.strip_suffix(unit)?, shift)))?;
+    let (digits, shift) = [("K", 10), ("M", 20), ("G", 30), ("T", 40), ("", 0)]
+        .into_iter()
+        .find_map(|(unit, shift)| Some((text.strip_suffix(unit)?, shift)))?;
     digits.parse::<u64>().ok()?.checked_mul(1 << shift)
 }
 
@@ -237,7 +243,10 @@ mod tests {
         write("b.conf", "CLOG_ADDITIONAL_LOG_DIRS[0]=/b\n");
         write("b.conf.cfsaved", "CLOG_ADDITIONAL_LOG_DIRS[0]=/old\n");
         let logs = Settings::load_with_drop_ins(&paths).unwrap().0.text_logs;
-        let logs = Vec::from_iter(logs.iter().map(|log| (log.path.to_str().unwrap(), log.from_end)));
+        let logs: Vec<_> = logs
+            .iter()
+            .map(|log| (log.path.to_str().unwrap(), log.from_end))
+            .collect();
         assert_eq!(logs, [("/a", true), ("/b", false)]);
         write("c.conf", "CLOG_KEEP_DAYS=1\n");
         write("d.conf", "CLOG_ADDITIONAL_LOG_DIRS[0]=/d\n");

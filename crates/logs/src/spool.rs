@@ -220,8 +220,10 @@ impl Reader {
             return Ok(Vec::new());
         };
         let starts = segments(&self.dir)?;
-        let known = self.position.filter(|position| position.spool == end.spool);
-        let from = known.map_or(starts.first().copied().unwrap_or(0), |position| position.offset);
+        let from = self
+            .position
+            .filter(|position| position.spool == end.spool)
+            .map_or(starts.first().copied().unwrap_or(0), |position| position.offset);
         let mut bytes = Vec::new();
         if let Some(start) = starts.iter().rfind(|start| **start <= from)
             && let Some(file) = optional(File::open(segment(&self.dir, *start)))?
@@ -242,8 +244,11 @@ impl Reader {
             });
         }
         if lines.is_empty() && from != end.offset {
-            let next = starts.into_iter().find(|start| *start > from);
-            let offset = next.unwrap_or(end.offset).min(end.offset);
+            let offset = starts
+                .into_iter()
+                .find(|start| *start > from)
+                .unwrap_or(end.offset)
+                .min(end.offset);
             let mut fields = Vec::new();
             let message = "lines of text logs are missing: the spool no longer has the place where this server stopped";
             put_loss(message, &mut fields);

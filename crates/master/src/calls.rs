@@ -276,7 +276,8 @@ impl Run<'_> {
         let location = Location::read(&self.paths, &normalized_host_name(&host.name));
         if location.is_some_and(|location| location.address == reached.ip() && location.previous != location.address)
             && let Ok(resolved) = sync::resolve(&host.name, reached.port())
-            && let Some(stale) = resolved.first().filter(|_| !resolved.contains(&reached))
+            && let Some(stale) = resolved.first()
+            && !resolved.contains(&reached)
         {
             let now = reached.ip();
             let stale = stale.ip();
@@ -309,7 +310,9 @@ impl Run<'_> {
             }
             result.lacks_generations = !remote.supports_generations();
             let mut args = options.to_vec();
-            if let Some(revision) = revision.filter(|_| self.offers_revisions) {
+            if let Some(revision) = revision
+                && self.offers_revisions
+            {
                 args.extend(["--candidate", &revision.id].map(BString::from));
             }
             // A host that can no longer fetch would not learn this from the server.

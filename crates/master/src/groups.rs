@@ -78,7 +78,7 @@ pub fn members_of_groups(
     classes: &[&str],
     hosts: &[impl AsRef<str>],
 ) -> Vec<Result<Vec<String>, Undecidable>> {
-    let hosts = Vec::from_iter(hosts.iter().map(AsRef::as_ref));
+    let hosts: Vec<_> = hosts.iter().map(AsRef::as_ref).collect();
     let stored = Master::find(paths).ok().and_then(|master| {
         let registry = Targets::read_stored(&master).ok()??.registry;
         Some((registry.listed_hosts(&master).ok()?, registry))
@@ -86,8 +86,11 @@ pub fn members_of_groups(
     let is_staged = stored.is_some();
     let (mut listed, mut registry) = stored.unwrap_or_default();
     // New hosts get their names as in a push. Without staging, only a host that is listed by an address needs any.
-    let named = hosts.iter().copied().filter(|host| is_staged || is_address(host));
-    named.for_each(|host| _ = listed.entry(normalized_host_name(host).into_owned()).or_default());
+    hosts
+        .iter()
+        .copied()
+        .filter(|host| is_staged || is_address(host))
+        .for_each(|host| _ = listed.entry(normalized_host_name(host).into_owned()).or_default());
     let called = if groups.0.uses_addresses() && is_staged {
         &hosts[..]
     } else {
@@ -97,7 +100,7 @@ pub fn members_of_groups(
     let names = groups.names();
     let none = Registry::default();
     let site = Site::new(&groups.0, &names, if is_staged { &registry } else { &none });
-    let mut results = Vec::from_iter(classes.iter().map(|_| Ok(Vec::new())));
+    let mut results: Vec<_> = classes.iter().map(|_| Ok(Vec::new())).collect();
     for host in hosts {
         let name = normalized_host_name(host);
         let mut known = registry.known_host(&name);

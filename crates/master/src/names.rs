@@ -32,8 +32,10 @@ pub(crate) fn single<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
 
 /// The listed host with this very name, or else the only one that has it with or without a domain.
 pub fn find_listed<'a>(name: &str, listed: &'a [String]) -> Option<&'a String> {
-    let exact = listed.iter().find(|host| same_host(host, name));
-    exact.or_else(|| single(listed.iter().filter(|host| HostName::new(name).can_mean(host))))
+    listed
+        .iter()
+        .find(|host| same_host(host, name))
+        .or_else(|| single(listed.iter().filter(|host| HostName::new(name).can_mean(host))))
 }
 
 /// Equal for all names that are alike.
@@ -60,7 +62,7 @@ impl Namesakes {
     /// Among this master and the hosts in its `cfrun.hosts`.
     pub fn of_site(paths: &Paths) -> Namesakes {
         let listed = CfrunHosts::read(&paths.cfrun_hosts()).unwrap_or_default().hosts;
-        let mut names = Vec::from_iter(listed.into_iter().map(|host| host.name));
+        let mut names: Vec<_> = listed.into_iter().map(|host| host.name).collect();
         if names.iter().any(|name| HostName::new(name).has_own_label()) {
             let machine = this_machine(&HostFacts::detect());
             names.retain(|name| !HostName::new(name).is_this_machine(&machine));

@@ -97,7 +97,7 @@ pub(crate) type Listed = BTreeMap<String, Vec<String>>;
 impl Registry {
     /// Makes `listed` the known hosts. Keys and addresses are looked up for new ones and for those in `called`.
     pub(crate) fn register(&mut self, paths: &Paths, listed: &Listed, called: &[&str]) -> Findings {
-        let called = BTreeSet::from_iter(called.iter().map(|name| normalized_host_name(name)));
+        let called: BTreeSet<_> = called.iter().map(|name| normalized_host_name(name)).collect();
         let is_due = |name: &&String| {
             let record = self.identities.get(*name);
             called.contains(name.as_str()) || record.is_none_or(|record| record.needs_names(&listed[*name]))
@@ -112,10 +112,10 @@ impl Registry {
     fn enter(&mut self, listed: &Listed, observed: Observed, resolver: aliases::Resolver<'_>) -> Findings {
         self.retire(|name| !listed.contains_key(name) || observed.renamed.contains(name));
         let is_new = |name: &&String| !self.identities.contains_key(*name);
-        let added = Vec::from_iter(observed.hosts.keys().filter(is_new).cloned());
+        let added: Vec<_> = observed.hosts.keys().filter(is_new).cloned().collect();
         let mut handovers = Vec::new();
         let new_hosts = self.take_up(&added, &observed, &mut handovers);
-        let looked_up = Vec::from_iter(observed.hosts.keys().cloned());
+        let looked_up: Vec<_> = observed.hosts.keys().cloned().collect();
         for (name, host) in observed.hosts {
             let record = self.identities.entry(name).or_default();
             record.is_provisional |= record.keys != host.keys;

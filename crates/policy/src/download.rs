@@ -89,8 +89,8 @@ impl Download {
         };
         let keys = transport.keys();
         if let Some((key, node)) = table.iter().find(|(key, _)| !keys.contains(&key.as_str())) {
-            let hint = did_you_mean(key.as_bytes(), keys.iter().copied());
-            let hint = hint.unwrap_or("a download has url, sha256 and take, or git, ref, commit and take".into());
+            let hint = did_you_mean(key.as_bytes(), keys.iter().copied())
+                .unwrap_or("a download has url, sha256 and take, or git, ref, commit and take".into());
             return Err(error(&node.pos, format!("unexpected key '{key}'"), hint));
         }
         let text = |key: &str| {
@@ -157,7 +157,7 @@ impl Download {
     /// on one line.
     pub fn with_pin(&self, bytes: &[u8], pin: &str) -> Option<Vec<u8>> {
         let (format, text) = TextFormat::read(bytes).ok()?;
-        let mut lines = Vec::from_iter(text.to_str().ok()?.lines().map(String::from));
+        let mut lines: Vec<_> = text.to_str().ok()?.lines().map(String::from).collect();
         if let Some((old, pos)) = &self.pin {
             let line = lines.get_mut(pos.line as usize - 1)?;
             let quoted = [format!("\"{old}\""), format!("'{old}'")]
@@ -215,11 +215,11 @@ fn checked_reference((name, pos): (String, Pos)) -> Result<String, PolicyError> 
 }
 
 fn wildcards((take, pos): (String, Pos)) -> Result<Vec<String>, PolicyError> {
-    let names = Vec::from_iter(
-        take.split('/')
-            .filter(|name| !matches!(*name, "" | "."))
-            .map(String::from),
-    );
+    let names: Vec<_> = take
+        .split('/')
+        .filter(|name| !matches!(*name, "" | "."))
+        .map(String::from)
+        .collect();
     if take.is_empty() || names.iter().any(|name| name == "..") {
         return Err(error(
             &pos,

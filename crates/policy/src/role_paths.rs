@@ -41,7 +41,7 @@ impl<'a> RolePath<'a> {
         let (role, rest) = path.split_once_str("/").unwrap_or((path, b""));
         let role = role.to_str().ok().filter(|role| !role.is_empty())?;
         let (name, place) = rest.split_at(rest.find_byte(b'/').unwrap_or(rest.len()));
-        let words = Vec::from_iter(name.to_str().unwrap_or_default().split('.'));
+        let words: Vec<_> = name.to_str().unwrap_or_default().split('.').collect();
         let (part, variant) = match words[..] {
             _ if rest.is_empty() => (RolePart::Top, None),
             _ if rest == ROLE_RULES.as_bytes() => (RolePart::Rules, None),

@@ -206,8 +206,8 @@ mod tests {
         let here = SockaddrStorage::from(listener.local_addr().unwrap());
         let acceptor = Acceptor::with_max_pending(listener, 2 * ACCEPT_BATCH).unwrap();
         // Each from its own address, so that no network limit applies.
-        let clients = (1..=250).flat_map(|n| [[127, 2, 0, n], [127, 2, 1, n], [127, 2, 2, n]]);
-        let clients: Vec<TcpStream> = clients
+        let clients: Vec<TcpStream> = (1..=250)
+            .flat_map(|n| [[127, 2, 0, n], [127, 2, 1, n], [127, 2, 2, n]])
             .map(|from| {
                 let fd = socket::socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, None).unwrap();
                 let from = SocketAddr::new(from.into(), 0);

@@ -221,8 +221,11 @@ impl ConfigReader<'_> {
 
     /// Where a variable is set.
     fn place_of(&self, name: &str) -> Pos {
-        let found = self.context.placed_list(name).into_iter().find_map(|(_, pos)| pos);
-        found.unwrap_or_else(|| self.top.clone())
+        self.context
+            .placed_list(name)
+            .into_iter()
+            .find_map(|(_, pos)| pos)
+            .unwrap_or_else(|| self.top.clone())
     }
 
     fn text(&self, name: &str) -> Option<BString> {

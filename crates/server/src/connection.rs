@@ -263,8 +263,12 @@ impl Connection<'_> {
             }
             SessionAction::Exec { argv, announce, run } => self.run_agent(config, id, argv, announce, run)?,
             SessionAction::Irrelevant => {
-                let name = self.peer.names.first().cloned();
-                let name = name.unwrap_or_else(|| self.peer.address.to_string());
+                let name = self
+                    .peer
+                    .names
+                    .first()
+                    .cloned()
+                    .unwrap_or_else(|| self.peer.address.to_string());
                 let line = format!("Hello {name} ({}), nothing relevant to do here...", self.peer.address);
                 self.reply(id, &Reply::Line(line.into()))?;
                 self.reply(id, &Reply::Exit { status: 0 })?;
@@ -294,7 +298,9 @@ impl Connection<'_> {
             return ::log::warn!("{}: sent an invalid report", self.client);
         };
         // Older agents do not know which revision they were served.
-        if let Some(served) = self.served.revision().filter(|_| !self.session.revisions()) {
+        if let Some(served) = self.served.revision()
+            && !self.session.revisions()
+        {
             let number = served.number;
             let id = served.id.clone();
             report.revision = Some(ReportedRevision { number, id });
@@ -361,7 +367,9 @@ impl Connection<'_> {
         self.assign_revision();
         if self.session.revisions() {
             let mut revision = self.served.revision().cloned();
-            if let Some(revision) = revision.as_mut().filter(|_| features & wire::GENERATIONS == 0) {
+            if let Some(revision) = revision.as_mut()
+                && features & wire::GENERATIONS == 0
+            {
                 revision.generation = 0;
             }
             self.reply(id, &Reply::Revision(revision))?;
@@ -443,10 +451,10 @@ impl KeepAlive {
         match self.failed {
             None if self.last.elapsed() >= ALIVE_INTERVAL => {
                 self.last = Instant::now();
-                let sent = connection
+                connection
                     .reply(id, &Reply::Alive)
-                    .and_then(|()| connection.channel.flush());
-                sent.inspect_err(|e| self.failed = Some(e.kind()))
+                    .and_then(|()| connection.channel.flush())
+                    .inspect_err(|e| self.failed = Some(e.kind()))
             }
             None => Ok(()),
             Some(kind) => Err(kind.into()),

@@ -140,12 +140,13 @@ pub enum RunName {
 impl RunName {
     /// Splits the name off the arguments of a request.
     pub fn take(args: &[BString]) -> (RunName, &[BString]) {
-        let named = args.split_first().and_then(|(first, rest)| {
-            let mark = |prefix: &str| Transcript::mark_of(first.strip_prefix(prefix.as_bytes())?);
-            let name = mark(RUN_ID).map(RunName::New).or(mark(RESUME).map(RunName::Earlier));
-            Some((name?, rest))
-        });
-        named.unwrap_or((RunName::Unnamed, args))
+        args.split_first()
+            .and_then(|(first, rest)| {
+                let mark = |prefix: &str| Transcript::mark_of(first.strip_prefix(prefix.as_bytes())?);
+                let name = mark(RUN_ID).map(RunName::New).or(mark(RESUME).map(RunName::Earlier));
+                Some((name?, rest))
+            })
+            .unwrap_or((RunName::Unnamed, args))
     }
 }
 

@@ -285,8 +285,11 @@ impl<'a> AccessView<'a> {
             }
             entries.push(entry).map_err(|error| failed(asked, &error))?;
         }
-        let unread = tree.unread.iter();
-        let unread = unread.filter(|(path, _)| self.visible(root, path.as_ref())).cloned();
+        let unread = tree
+            .unread
+            .iter()
+            .filter(|(path, _)| self.visible(root, path.as_ref()))
+            .cloned();
         Ok((entries, unread.collect()))
     }
 

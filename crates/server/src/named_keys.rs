@@ -34,8 +34,10 @@ impl NamedKeys {
         }
         let names = index.names.get(key)?.clone();
         drop(index);
-        let valid = names.iter().filter_map(|name| store.named(name));
-        let mut valid = valid.filter(|named| named.key == *key);
+        let mut valid = names
+            .iter()
+            .filter_map(|name| store.named(name))
+            .filter(|named| named.key == *key);
         valid.next().filter(|_| valid.next().is_none())
     }
 }

@@ -130,7 +130,10 @@ fn parse_pattern(part: &[u8], domain: Option<&str>, patterns: &mut Vec<HostPatte
         if text.split('.').any(str::is_empty) {
             return Err(wrong());
         }
-        if let Some(domain) = domain.filter(|_| !part.contains_str(".") && !text.contains(['*', '?'])) {
+        if let Some(domain) = domain
+            && !part.contains_str(".")
+            && !text.contains(['*', '?'])
+        {
             patterns.push(HostPattern::Name(format!("{text}.{}", domain.to_ascii_lowercase())));
         }
         patterns.push(HostPattern::Name(text));
@@ -250,9 +253,12 @@ impl AccessRules {
         };
         let real = |i: usize| self.admit[i].real(resolved.admit.get(i));
         let any_of_this_path = |list: fn(&AccessRule) -> &[HostPattern]| {
-            let rules = self.admit.iter().enumerate().skip(first);
-            let mut rules = rules.filter(|(_, other)| !list(other).is_empty());
-            rules.any(|(i, other)| (other.path == rule.path || real(i) == real(first)) && grants(list(other), peer))
+            self.admit
+                .iter()
+                .enumerate()
+                .skip(first)
+                .filter(|(_, other)| !list(other).is_empty())
+                .any(|(i, other)| (other.path == rule.path || real(i) == real(first)) && grants(list(other), peer))
         };
         if !any_of_this_path(|rule| &rule.hosts) {
             return Decision::OtherHosts(rule);
@@ -284,8 +290,12 @@ impl AccessRules {
             covers(real.as_ref(), top) || covers(rule.path.as_ref(), top)
         };
         // An earlier rule for a path inside the tree decides there.
-        let before = self.admit.iter().enumerate().take_while(|pair| !deciding(pair));
-        let mut inside = before.map(|(i, rule)| touches(rule, resolved.admit.get(i), false));
+        let mut inside = self
+            .admit
+            .iter()
+            .enumerate()
+            .take_while(|pair| !deciding(pair))
+            .map(|(i, rule)| touches(rule, resolved.admit.get(i), false));
         let mut denied = self.deny.iter().enumerate();
         let whole = !inside.any(|touches| touches)
             && !denied.any(|(i, deny)| touches(deny, resolved.deny.get(i), true) && denies(&deny.hosts, peer));

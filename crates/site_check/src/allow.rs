@@ -26,14 +26,17 @@ pub(super) fn allowances(file: &str, content: &[u8]) -> Vec<Allowance> {
     let Some(content) = text::read(content).ok().filter(|content| content.contains_str(MARK)) else {
         return Vec::new();
     };
-    let lines = Vec::from_iter(content.lines());
+    let lines: Vec<_> = content.lines().collect();
     let allowance = |(at, line): (usize, &&[u8])| {
         let (before, rest) = line.split_once_str(MARK)?;
         let code = ["#", "{{!", "{{!--"]
             .iter()
             .find_map(|start| before.trim_end().strip_suffix(start.as_bytes()))?;
         let rest = rest.split_str("}}").next()?.replace(", ", ",");
-        let words = Vec::from_iter(rest.fields().map(|word| word.trim_end_with(|c| c == ':' || c == '-')));
+        let words: Vec<_> = rest
+            .fields()
+            .map(|word| word.trim_end_with(|c| c == ':' || c == '-'))
+            .collect();
         let last = if code.iter().all(|byte| b" \t#".contains(byte)) {
             end_of_statement(&lines, at)
         } else {

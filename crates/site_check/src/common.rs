@@ -27,9 +27,9 @@ impl Site {
             found.extend(policy::lint_in_site(program, &self.known_names, self));
         }
         if let Some(main) = survey.main().next() {
-            let files = Tree::below(&self.tree.entries, b"values").filter(|(.., entry)| entry.kind == Kind::File);
-            let files =
-                files.filter_map(|(name, path, _)| Some((ValueFile::of(name)?.class(), self.tree.pos(path, 1))));
+            let files = Tree::below(&self.tree.entries, b"values")
+                .filter(|(.., entry)| entry.kind == Kind::File)
+                .filter_map(|(name, path, _)| Some((ValueFile::of(name)?.class(), self.tree.pos(path, 1))));
             found.extend(policy::value_classes(
                 main,
                 &Vec::from_iter(files),
@@ -45,21 +45,28 @@ impl Site {
 
     fn golden_files(&self, main: &Program, purpose: Purpose<'_>) -> Vec<Finding> {
         let entries = &self.tree.entries;
-        let rules = main
+        let mut sources = main
             .section(Section::Copy)
-            .filter(|rule| rule.attrs.get("classdirs").is_some());
-        let mut sources = rules.filter_map(|rule| in_site(&main.context.expand(rule.promiser.as_bstr())));
+            .filter(|rule| rule.attrs.get("classdirs").is_some())
+            .filter_map(|rule| in_site(&main.context.expand(rule.promiser.as_bstr())));
         if !sources.any(|source| source == GOLDEN) {
             let has_files = self.has_golden_files("all");
-            let on_master = main.context.get(GOLDEN).filter(|_| has_files);
-            let mut uncopied = on_master.and_then(|dir| policy::uncopied_golden_files(main, &dir.to_str_lossy()));
+            let mut uncopied = main
+                .context
+                .get(GOLDEN)
+                .filter(|_| has_files)
+                .and_then(|dir| policy::uncopied_golden_files(main, &dir.to_str_lossy()));
             uncopied
                 .iter_mut()
                 .for_each(|finding| finding.what.pos = self.tree.pos(b"master_files/all", 1));
             let hint = "add 'copy: any:: $(master_files) dest=/ classdirs=true server=$(policyhost)' to inputs/cf.main";
-            let of_roles = self.tree.role_directories.iter();
-            let of_roles = of_roles.map(|dir| self.role_error(dir, "no rule copies golden files".into(), hint));
-            return of_roles.chain(uncopied).collect();
+            return self
+                .tree
+                .role_directories
+                .iter()
+                .map(|dir| self.role_error(dir, "no rule copies golden files".into(), hint))
+                .chain(uncopied)
+                .collect();
         }
         let files = self.tree.golden_files().filter_map(|(name, entry)| {
             let mut file = golden_file(name.as_bstr(), entry, || self.tree.beginning(entry.path.as_bstr()))?;
@@ -88,7 +95,7 @@ impl Site {
         let layers = tree.layers.values().flatten().flatten().map(|layer| &**layer);
         let classes = survey.classes.iter().chain(&self.host_classes).map(ToString::to_string);
         let audit = Audit::new(layers.collect(), &self.outline, classes.collect(), &self.known_names);
-        let mut found = Vec::from_iter(survey.main().flat_map(|main| audit.policy(main)));
+        let mut found: Vec<_> = survey.main().flat_map(|main| audit.policy(main)).collect();
         for (path, compiled) in &tree.templates {
             let lists = copied.templates.get(path);
             let of_names = compiled.as_ref().map(|template| {
@@ -114,9 +121,10 @@ impl Site {
             let content = text::read(&content).unwrap_or_default();
             let in_text =
                 template::mistakes_in_text(&tree.name(path), &content.to_str_lossy(), &|name| audit.is_name(name));
-            let in_tags = compiled.iter().flat_map(|template| template.usage().mistakes.clone());
             found.extend(
-                in_tags
+                compiled
+                    .iter()
+                    .flat_map(|template| template.usage().mistakes.clone())
                     .chain(in_text)
                     .map(Finding::from)
                     .chain(of_names.unwrap_or_default()),
@@ -125,10 +133,11 @@ impl Site {
         let mut changes = Changes::default();
         if let Purpose::Push(Former { values: former, .. }) = purpose {
             changes.former.extend(former.values().flatten().map(String::as_str));
-            let lost = tree
-                .lost_values(former)
-                .filter(|(class, _)| tree.layers.contains_key(*class));
-            changes.lost.extend(lost.map(|(_, name)| name));
+            changes.lost.extend(
+                tree.lost_values(former)
+                    .filter(|(class, _)| tree.layers.contains_key(*class))
+                    .map(|(_, name)| name),
+            );
         }
         let has_hosts = |role: &str| {
             self.outline.uses_role(role)

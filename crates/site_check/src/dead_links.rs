@@ -114,8 +114,10 @@ impl Host<'_> {
     pub(super) fn provided_by(&self, sections: &[Section]) -> Provided {
         let installed = self.installed(&|_| true, Templates::Named);
         let links = installed.iter().filter(|(_, file)| file.entry.kind == Kind::Link);
-        let downloads = installed.iter().filter(|(_, file)| served_path(&file.path).is_some());
-        let downloads = downloads.map(|(path, _)| path.with_extension(""));
+        let downloads = installed
+            .iter()
+            .filter(|(_, file)| served_path(&file.path).is_some())
+            .map(|(path, _)| path.with_extension(""));
         let mut provided = Provided {
             opaque: links.map(|(path, _)| path.clone()).chain(downloads).collect(),
             paths: installed.into_iter().map(|(path, _)| path).collect(),

@@ -73,9 +73,11 @@ impl Host<'_> {
             return Vec::new();
         };
         // One under any other class may react to a change, or have a place of its own in the action sequence.
-        let commands =
-            rules_of(&prepared, Section::ShellCommands).filter(|rule| self.holds(&rule.class) == Membership::Yes);
-        let commands = Vec::from_iter(commands.map(|rule| Command::of(rule, &prepared.context)));
+        let commands = Vec::from_iter(
+            rules_of(&prepared, Section::ShellCommands)
+                .filter(|rule| self.holds(&rule.class) == Membership::Yes)
+                .map(|rule| Command::of(rule, &prepared.context)),
+        );
         [
             self.blind_watches(&prepared, &commands),
             self.early_links(&prepared, &commands),
@@ -128,9 +130,9 @@ impl Host<'_> {
 
     fn links_precede_commands(&self) -> bool {
         let Ok(program) = &*self.policy() else { return false };
-        let first = program
+        program
             .main_sequence()
-            .find(|entry| entry.is_of("links") || entry.is_of("shellcommands"));
-        first.is_some_and(|entry| entry.is_of("links"))
+            .find(|entry| entry.is_of("links") || entry.is_of("shellcommands"))
+            .is_some_and(|entry| entry.is_of("links"))
     }
 }

@@ -26,8 +26,7 @@ pub(super) fn is_empty(file: &[u8]) -> bool {
 }
 
 fn has_no_content(file: &[u8]) -> bool {
-    let last_line = file
-        .split_once_str("\n--- ")
-        .and_then(|(_, rest)| rest.split_once_str("\n"));
-    last_line.is_some_and(|(_, payload)| payload.len() <= OVERHEAD + 1)
+    file.split_once_str("\n--- ")
+        .and_then(|(_, rest)| rest.split_once_str("\n"))
+        .is_some_and(|(_, payload)| payload.len() <= OVERHEAD + 1)
 }

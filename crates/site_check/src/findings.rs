@@ -127,7 +127,7 @@ impl Site {
     /// Returns whether all hosts can read their policy and values.
     fn judge_hosts(&self, all: &mut Problems) -> bool {
         let verdicts = Vec::from_iter(self.representatives().map(|host| host.judge()).zip(self.kinds()));
-        let passed = BTreeSet::from_iter(verdicts.iter().flat_map(|(verdict, _)| &verdict.passed));
+        let passed: BTreeSet<_> = verdicts.iter().flat_map(|(verdict, _)| &verdict.passed).collect();
         for (verdict, names) in &verdicts {
             let doubts = verdict.doubts.iter().filter(|(subject, _)| !passed.contains(subject));
             all.add(
@@ -159,8 +159,8 @@ impl Site {
         let lost = BTreeSet::from_iter(self.tree.lost_values(former).map(|(_, name)| name));
         let layers = || self.tree.layers.values().flatten().flatten();
         let is_changed = |name: &&str| lost.contains(name) || layers().any(|layer| layer.unsets(name));
-        let mut references = Vec::from_iter(self.survey().main().flat_map(Program::referenced_names));
-        let mut changed = BTreeSet::from_iter(references.iter().map(|(name, ..)| *name));
+        let mut references: Vec<_> = self.survey().main().flat_map(Program::referenced_names).collect();
+        let mut changed: BTreeSet<_> = references.iter().map(|(name, ..)| *name).collect();
         changed.retain(is_changed);
         references.retain(|(name, ..)| changed.contains(name));
         for name in self.hosts.iter().filter(|_| !references.is_empty()) {

@@ -27,7 +27,7 @@ pub fn check_golden_files(
             beginning(&dir.join(entry.path.as_path()))
         })
     };
-    let files = Vec::from_iter(entries.iter().filter_map(read));
+    let files: Vec<_> = entries.iter().filter_map(read).collect();
     Ok(policy::golden_files(
         program,
         &dir.display().to_string(),

@@ -99,8 +99,10 @@ impl Prepared {
 impl Site {
     /// The members of groups, with placeholders for their addresses.
     pub(super) fn add_members(&mut self) {
-        let named = self.tree.member_groups.iter();
-        let named: Vec<_> = named
+        let named: Vec<_> = self
+            .tree
+            .member_groups
+            .iter()
             .filter(|(group, _)| *group == "all" || self.groups.contains(*group))
             .collect();
         let Some((_, file)) = named.first() else { return };
@@ -128,8 +130,7 @@ impl Site {
 
     /// Whether a template does more with the name of its host than to print it. Any variable may contain that name.
     pub(super) fn has_template_for_names(&self) -> bool {
-        let mut arguments = self.tree.templates().flat_map(GoldenTemplate::arguments);
-        arguments.any(|name| {
+        self.tree.templates().flat_map(GoldenTemplate::arguments).any(|name| {
             let is_variable = ["host", "fqhost", "domain"].contains(&name) || self.outline.assigns(name);
             is_variable || self.host_classes.contains(name.as_bytes().as_bstr())
         })
@@ -178,12 +179,13 @@ impl<'s> Host<'s> {
 
     /// Equal for hosts with the same verdict.
     pub fn key(&self) -> (Profile, Vec<BString>) {
-        let named = self
+        let mut named: Vec<BString> = self
             .classes
             .own()
             .chain(self.classes.by_alias())
-            .filter(|class| self.site.names_matter || self.site.tree.directory_classes.contains(*class));
-        let mut named: Vec<BString> = named.map(BString::from).collect();
+            .filter(|class| self.site.names_matter || self.site.tree.directory_classes.contains(*class))
+            .map(BString::from)
+            .collect();
         named.sort();
         (self.profile(), named)
     }
@@ -232,9 +234,14 @@ impl<'s> Host<'s> {
     /// The names in a directory that may be classes of this host, in order.
     fn candidates<'n>(&self, names: &'n ClassNames) -> impl Iterator<Item = (Rank, &'n BString)> {
         let groups = self.classes.groups().possible().map(|(group, _)| group);
-        let own = self.classes.own().chain(self.classes.by_alias()).chain(groups);
-        let own = own.filter_map(|class| names.by_class.get(class)).flatten();
-        let all = BTreeSet::from_iter(names.others.iter().chain(own));
+        let own = self
+            .classes
+            .own()
+            .chain(self.classes.by_alias())
+            .chain(groups)
+            .filter_map(|class| names.by_class.get(class))
+            .flatten();
+        let all: BTreeSet<_> = names.others.iter().chain(own).collect();
         all.into_iter().filter_map(|name| Some((self.rank(name)?, name)))
     }
 
@@ -254,19 +261,21 @@ impl<'s> Host<'s> {
                 || outline.may_set_any_variable()
         };
         let names = self.class_names(b"values");
-        let all = self.candidates(&names).filter(|(rank, name)| {
-            *rank != Rank::Possible || RolePath::of(name).is_some() || may_be_class(canonify(name))
-        });
-        all.map(|(rank, name)| (rank, name.clone())).collect()
+        self.candidates(&names)
+            .filter(|(rank, name)| {
+                *rank != Rank::Possible || RolePath::of(name).is_some() || may_be_class(canonify(name))
+            })
+            .map(|(rank, name)| (rank, name.clone()))
+            .collect()
     }
 
     /// The classes with values that only the host can evaluate.
     fn possible_classes(&self) -> Vec<BString> {
-        let possible = self
-            .value_classes()
+        self.value_classes()
             .into_iter()
-            .filter(|(rank, _)| *rank == Rank::Possible);
-        possible.map(|(_, class)| class).collect()
+            .filter(|(rank, _)| *rank == Rank::Possible)
+            .map(|(_, class)| class)
+            .collect()
     }
 
     pub fn values(&self, assumed: Assumed<'_>) -> Result<Values, Vec<PolicyError>> {
@@ -355,7 +364,7 @@ impl<'s> Host<'s> {
             .filter(|_| !self.site.outline.has_variable_imports())?;
         let is_undecided =
             |rule: &&Rule| self.holds(&rule.class) == Membership::Unknown && !has_read(program, &rule.pos);
-        let rules = Vec::from_iter(whole.rules.iter().filter(is_undecided).cloned());
+        let rules: Vec<_> = whole.rules.iter().filter(is_undecided).cloned().collect();
         (!rules.is_empty()).then(|| Prepared {
             rules: data::instantiate(program, rules, &prepared.context).rules,
             context: prepared.context.clone(),

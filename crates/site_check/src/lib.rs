@@ -103,10 +103,9 @@ impl Site {
             .hosts;
         let has_name = |host: &CfrunHost| host.name.parse::<IpAddr>().is_err() || !host.aliases.is_empty();
         let has_all_names = !listed.is_empty() && listed.iter().all(has_name);
-        let listed_names = listed
+        let known_names = listed
             .iter()
-            .flat_map(|host| [&host.name].into_iter().chain(&host.aliases));
-        let known_names = listed_names
+            .flat_map(|host| [&host.name].into_iter().chain(&host.aliases))
             .chain(&hosts)
             .cloned()
             .chain(outline.constant("policyhost"));
@@ -117,7 +116,11 @@ impl Site {
         if names_from_master {
             aliases.extend(listed.into_iter().map(|host| (host.name, host.aliases)));
         }
-        let mut names = Vec::from_iter(hosts.iter().chain(aliases.values().flatten()).map(String::as_str));
+        let mut names: Vec<_> = hosts
+            .iter()
+            .chain(aliases.values().flatten())
+            .map(String::as_str)
+            .collect();
         let unlisted_master = outline
             .constant("policyhost")
             .filter(|master| is_unlisted(master, &names));

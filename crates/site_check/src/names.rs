@@ -90,8 +90,11 @@ impl SiteNames for Site {
         let is_below = |path: &BString| path.split_str("/").take(2).eq([GOLDEN.as_bytes(), name.as_bytes()]);
         let start = bstr::concat([GOLDEN.as_bytes(), b"/", name]);
         let copied = self.copied.borrow();
-        let following = copied.sources.range(BString::from(start.as_slice())..);
-        following.take_while(|path| path.starts_with(&start)).any(is_below)
+        copied
+            .sources
+            .range(BString::from(start.as_slice())..)
+            .take_while(|path| path.starts_with(&start))
+            .any(is_below)
     }
 
     fn overlaps(&self, directory: &BStr, classes: &ClassExpr) -> bool {

@@ -61,11 +61,12 @@ impl Host<'_> {
             let is_tree = source.is_class_directory || source.rule.attrs.get("recurse").is_some();
             let below = Tree::below(entries, &source.path).filter(|(name, ..)| is_tree && is_selected(name));
             let named = [source.path.clone(), [&source.path, ENCRYPTED].concat().into()];
-            let own = named
+            let files = named
                 .iter()
                 .find_map(|path| entries.get(path))
-                .map(|entry| (BStr::new(""), entry));
-            let files = own.into_iter().chain(below.map(|(name, _, entry)| (name, entry)));
+                .map(|entry| (BStr::new(""), entry))
+                .into_iter()
+                .chain(below.map(|(name, _, entry)| (name, entry)));
             for (name, entry) in files.filter(|(_, entry)| entry.kind != Kind::Dir && wanted(entry.path.as_bstr())) {
                 all.extend(self.file(&source, (name, entry), (&prepared, &file_rules), templates));
             }
@@ -144,10 +145,11 @@ impl Host<'_> {
 impl Site {
     /// Writes the files that a host certainly gets below `top`.
     pub fn write_files(&self, host: &str, top: &Path) -> io::Result<()> {
-        let installed = Host::new(self, host, true)
+        let mut files: BTreeMap<PathBuf, Installed> = Host::new(self, host, true)
             .installed(&|_| true, Templates::Rendered)
-            .into_iter();
-        let mut files: BTreeMap<PathBuf, Installed> = installed.filter(|(_, file)| file.is_certain).collect();
+            .into_iter()
+            .filter(|(_, file)| file.is_certain)
+            .collect();
         // Nothing is written through a link.
         let links: BTreeSet<PathBuf> = files
             .iter()

@@ -147,7 +147,9 @@ impl World for Nowhere<'_> {
             return Ok((shown, b"control:".into()));
         }
         let mut shortened = self.site.policies.shortened.borrow_mut();
-        if let Some(text) = shortened.get(&path).filter(|_| self.is_shortened) {
+        if let Some(text) = shortened.get(&path)
+            && self.is_shortened
+        {
             return Ok((shown, text.clone()));
         }
         match tree.read_policy(name.as_ref()) {
@@ -169,8 +171,12 @@ impl World for Nowhere<'_> {
             return Ok(Vec::new());
         }
         let outline = &self.site.outline;
-        let roles = outline.roles().iter().filter(|role| outline.uses_role(role));
-        Ok(roles.map(|role| format!("{role}/{ROLE_RULES}").into()).collect())
+        Ok(outline
+            .roles()
+            .iter()
+            .filter(|role| outline.uses_role(role))
+            .map(|role| format!("{role}/{ROLE_RULES}").into())
+            .collect())
     }
 
     fn runs_commands(&self) -> bool {

@@ -22,7 +22,12 @@ const RESERVED: [&str; 9] = [
 
 impl Site {
     pub(super) fn role_findings(&self) -> Vec<Finding> {
-        let mut found = Vec::from_iter(self.tree.roles.iter().filter_map(|role| self.judge_name(role)));
+        let mut found: Vec<_> = self
+            .tree
+            .roles
+            .iter()
+            .filter_map(|role| self.judge_name(role))
+            .collect();
         for (name, path, entry) in Tree::below(&self.tree.entries, ROLES.as_bytes()) {
             let is_linked_role = entry.kind == Kind::Link
                 && !name.contains(&b'/')

@@ -85,11 +85,12 @@ fn defined_words(policy: &[u8]) -> impl Iterator<Item = BString> {
         is_in_list = is_list && (count(")") == 0 || count("(") + usize::from(is_in_list) > count(")"));
         is_list || has(&["define", "failover"])
     };
-    let lines = policy.lines().filter_map(|line| line.split_str("#").next());
-    let words = lines
+    policy
+        .lines()
+        .filter_map(|line| line.split_str("#").next())
         .filter(defines)
-        .flat_map(|line| line.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_'));
-    words.map(BString::from)
+        .flat_map(|line| line.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_'))
+        .map(BString::from)
 }
 
 impl Tree {
@@ -128,9 +129,8 @@ impl Tree {
             unread.push((path.to_owned(), error))
         })?;
         tree.entries = entries.into_iter().map(|entry| (entry.path.clone(), entry)).collect();
-        let in_roles =
-            Tree::below(&tree.entries, ROLES.as_bytes()).filter_map(|(name, ..)| RolePath::below_roles(name));
-        tree.roles = in_roles
+        tree.roles = Tree::below(&tree.entries, ROLES.as_bytes())
+            .filter_map(|(name, ..)| RolePath::below_roles(name))
             .filter(|path| path.part == RolePart::Rules)
             .map(|path| path.role.into())
             .collect();
@@ -145,9 +145,11 @@ impl Tree {
         for (path, kind) in Vec::from_iter(files.map(|entry| (entry.path.clone(), entry.kind))) {
             tree.add(path.as_bstr(), kind);
         }
-        let directories = tree.entries.values().filter(|entry| entry.kind == Kind::Dir);
-        let directories = directories.filter_map(|entry| entry.path.rsplit_str("/").next());
-        tree.directory_classes = directories
+        tree.directory_classes = tree
+            .entries
+            .values()
+            .filter(|entry| entry.kind == Kind::Dir)
+            .filter_map(|entry| entry.path.rsplit_str("/").next())
             .chain(tree.layers.keys().map(String::as_bytes))
             .map(canonify)
             .collect();
@@ -193,9 +195,9 @@ impl Tree {
                 GoldenTemplate::compile(&self.name(path), &text).map_err(|error| self.template_error(path, error))
             });
             self.templates.insert(path.into(), compiled);
-        } else if let Some(plain) = path
-            .strip_suffix(ENCRYPTED)
-            .filter(|_| self.has_secrets && kind == Kind::File)
+        } else if let Some(plain) = path.strip_suffix(ENCRYPTED)
+            && self.has_secrets
+            && kind == Kind::File
         {
             let checked = self.check_encrypted(path);
             self.errors.extend(checked.err());
@@ -256,8 +258,14 @@ impl Tree {
     /// The values that a class had and no longer has, each with that class.
     pub fn lost_values<'f>(&self, former: &'f ValueNames) -> impl Iterator<Item = (&'f str, &'f str)> {
         former.iter().flat_map(|(class, names)| {
-            let layers = self.layers.get(class).into_iter().flatten().flatten();
-            let kept = HashSet::<String>::from_iter(layers.flat_map(|layer| layer.dotted_names()));
+            let kept: HashSet<String> = self
+                .layers
+                .get(class)
+                .into_iter()
+                .flatten()
+                .flatten()
+                .flat_map(|layer| layer.dotted_names())
+                .collect();
             names
                 .iter()
                 .filter(move |name| !kept.contains(*name))
@@ -335,8 +343,11 @@ impl Tree {
     /// That of a rule whose source does not exist.
     pub fn missing(&self, path: &BStr, rule: &Pos) -> PolicyError {
         let wanted = self.name(path);
-        let mut paths = self.entries.keys().filter_map(|path| path.to_str().ok());
-        let meant = paths.find(|path| is_typo(&wanted, path) || path.strip_suffix(".cftemplate") == Some(&wanted));
+        let meant = self
+            .entries
+            .keys()
+            .filter_map(|path| path.to_str().ok())
+            .find(|path| is_typo(&wanted, path) || path.strip_suffix(".cftemplate") == Some(&wanted));
         let hint = meant.map_or("add the file, or correct the path".into(), |meant| {
             format!("did you mean '{meant}'?")
         });
@@ -345,8 +356,8 @@ impl Tree {
 
     pub fn content(&self, path: &BStr, limit: u64) -> Result<Vec<u8>, PolicyError> {
         let file = dsau_base::sys::at::open_plain(&self.dir.join(path.as_path()));
-        let content = file.and_then(|file| read_to_limit(file, limit));
-        content.map_err(|error| self.error(path, format!("cannot read the file: {}", error_text(&error))))
+        file.and_then(|file| read_to_limit(file, limit))
+            .map_err(|error| self.error(path, format!("cannot read the file: {}", error_text(&error))))
     }
 
     /// That of a plain file, if a check could find something in it; otherwise empty.
@@ -377,11 +388,10 @@ impl Tree {
 
     /// Whether a directory within its class directory keeps other users from a golden file.
     pub fn is_enclosed(&self, path: &BStr) -> bool {
-        let mut above = path
-            .find_iter("/")
+        path.find_iter("/")
             .skip(if self.role_path(path).is_some() { 3 } else { 2 })
-            .filter_map(|end| self.entries.get(&path[..end]));
-        above.any(|directory| directory.mode & 0o001 == 0)
+            .filter_map(|end| self.entries.get(&path[..end]))
+            .any(|directory| directory.mode & 0o001 == 0)
     }
 
     /// Reads a policy file by its name in `inputs`.
@@ -446,9 +456,10 @@ impl Tree {
             let names: Vec<BString> = if dir == b"values" {
                 self.layers.keys().map(|class| class.as_str().into()).collect()
             } else {
-                let inside = Tree::below(&self.entries, dir)
-                    .filter(|(name, _, entry)| entry.kind == Kind::Dir && !name.contains(&b'/'));
-                inside.map(|(name, ..)| name.into()).collect()
+                Tree::below(&self.entries, dir)
+                    .filter(|(name, _, entry)| entry.kind == Kind::Dir && !name.contains(&b'/'))
+                    .map(|(name, ..)| name.into())
+                    .collect()
             };
             let mut all = ClassNames::default();
             for name in names {
@@ -468,8 +479,8 @@ impl Tree {
         dir: &[u8],
     ) -> impl Iterator<Item = (&'t BStr, &'t BString, &'t T)> + use<'t, T> {
         let prefix = BString::from([dir, b"/"].concat());
-        let range = all.range(prefix.clone()..);
-        range.map_while(move |(path, one)| Some((path.strip_prefix(prefix.as_slice())?.as_bstr(), path, one)))
+        all.range(prefix.clone()..)
+            .map_while(move |(path, one)| Some((path.strip_prefix(prefix.as_slice())?.as_bstr(), path, one)))
     }
 }
 
@@ -488,7 +499,9 @@ impl PolicyFiles for Tree {
     }
 
     fn names(&mut self) -> Vec<BString> {
-        let files = Tree::below(&self.entries, b"inputs").filter(|(.., entry)| entry.kind != Kind::Dir);
-        files.map(|(name, ..)| name.into()).collect()
+        Tree::below(&self.entries, b"inputs")
+            .filter(|(.., entry)| entry.kind != Kind::Dir)
+            .map(|(name, ..)| name.into())
+            .collect()
     }
 }

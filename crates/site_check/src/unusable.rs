@@ -40,8 +40,11 @@ impl Site {
             let key = |finding: &Finding| (finding.check, finding.what.pos.file.clone());
             (former.visit)(&mut |dir| {
                 let site = dir.and_then(|dir| Site::read(dir, self.hosts.clone()).ok());
-                let known = site.iter().flat_map(|site| site.find_unusable(&none));
-                let known = HashSet::<_>::from_iter(known.map(|(finding, _)| key(&finding)));
+                let known: HashSet<_> = site
+                    .iter()
+                    .flat_map(|site| site.find_unusable(&none))
+                    .map(|(finding, _)| key(&finding))
+                    .collect();
                 for (finding, _) in found.iter_mut().filter(|(finding, _)| !known.contains(&key(finding))) {
                     finding.severity = Severity::Error;
                 }
@@ -64,8 +67,11 @@ impl Site {
                 suspects.extend(of_source.iter().copied());
             }
             if !suspects.is_empty() {
-                let findings = host.unusable_among(&suspects).into_iter();
-                found.extend(findings.map(|finding| (finding, names.as_slice())));
+                found.extend(
+                    host.unusable_among(&suspects)
+                        .into_iter()
+                        .map(|finding| (finding, names.as_slice())),
+                );
             }
         }
         found
@@ -86,9 +92,14 @@ impl Site {
             _ => false,
         };
         let below = Tree::below(&tree.entries, &source.path).map(|(name, _, entry)| (name, entry));
-        let own = tree.entries.get(&source.path).map(|entry| (BStr::new(""), entry));
-        let suspects = own.into_iter().chain(below).filter(is_suspect);
-        suspects.map(|(_, entry)| entry.path.as_bstr()).collect()
+        tree.entries
+            .get(&source.path)
+            .map(|entry| (BStr::new(""), entry))
+            .into_iter()
+            .chain(below)
+            .filter(is_suspect)
+            .map(|(_, entry)| entry.path.as_bstr())
+            .collect()
     }
 }
 
@@ -135,12 +146,13 @@ impl Host<'_> {
                 && self.holds(&rule.class) != Membership::No
                 && mode.is_some_and(|mode| mode.apply_to_dir(0o755, true) & 0o001 == 0)
         };
-        let paths = prepared
+        prepared
             .rules
             .iter()
             .filter(closes)
-            .flat_map(|rule| prepared.context.iterate(rule.promiser.as_bstr()));
-        paths.map(|path| path.as_path().into()).collect()
+            .flat_map(|rule| prepared.context.iterate(rule.promiser.as_bstr()))
+            .map(|path| path.as_path().into())
+            .collect()
     }
 
     /// A file under a class that only the host can evaluate usually has its mode from a rule under the same class.
@@ -153,7 +165,7 @@ impl Host<'_> {
             class: ClassExpr::any(),
             ..rule.clone()
         };
-        let rules = Vec::from_iter(prepared.rules.iter().filter(is_possible).map(unconditional));
+        let rules: Vec<_> = prepared.rules.iter().filter(is_possible).map(unconditional).collect();
         FileRules::of(rules.iter(), &prepared.context)
     }
 }

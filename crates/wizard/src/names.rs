@@ -24,12 +24,11 @@ impl ResolvedHost {
 
     /// This system with that address first from which it reaches another host.
     pub fn seen_from(&self, other: &ResolvedHost, names: &dyn NameService) -> ResolvedHost {
-        let sources = Vec::from_iter(
-            other
-                .addresses
-                .iter()
-                .filter_map(|address| names.source_address(*address)),
-        );
+        let sources: Vec<_> = other
+            .addresses
+            .iter()
+            .filter_map(|address| names.source_address(*address))
+            .collect();
         let mut own = self.clone();
         own.addresses.sort_by_key(|address| !sources.contains(address));
         own
@@ -143,14 +142,16 @@ impl NameService for SystemNameService {
         let Ok(list) = nix::ifaddrs::getifaddrs() else {
             return Vec::new();
         };
-        let addresses = list.filter_map(|interface| {
-            let address = interface.address?;
-            if let Some(v4) = address.as_sockaddr_in() {
-                return Some(IpAddr::V4(v4.ip()));
-            }
-            address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip()))
-        });
-        unique(addresses.filter(|a| is_reachable_by_others(*a)))
+        unique(
+            list.filter_map(|interface| {
+                let address = interface.address?;
+                if let Some(v4) = address.as_sockaddr_in() {
+                    return Some(IpAddr::V4(v4.ip()));
+                }
+                address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip()))
+            })
+            .filter(|a| is_reachable_by_others(*a)),
+        )
     }
 }
 
@@ -219,10 +220,11 @@ pub fn find_qualified(names: &dyn NameService, name: &str, own: bool) -> Result<
 
 /// Fails if `name` is not one of the known hosts, but the short name of several.
 pub(crate) fn refuse_ambiguous<'a>(name: &str, known: impl IntoIterator<Item = &'a String>) -> Result<(), NameError> {
-    let alike = known
+    let hosts: BTreeSet<String> = known
         .into_iter()
-        .filter(|host| same_host(HostName::new(host).short(), name));
-    let hosts: BTreeSet<String> = alike.map(|host| host.to_ascii_lowercase()).collect();
+        .filter(|host| same_host(HostName::new(host).short(), name))
+        .map(|host| host.to_ascii_lowercase())
+        .collect();
     if hosts.len() < 2 || hosts.iter().any(|host| same_host(host, name)) {
         return Ok(());
     }

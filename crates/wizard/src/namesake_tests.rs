@@ -38,8 +38,11 @@ impl NameService for Network {
     }
 
     fn addresses(&self, name: &str) -> Vec<IpAddr> {
-        let found = HOSTS.iter().filter(|(_, names)| names.contains(&name));
-        found.map(|(last, _)| [192, 0, 2, *last].into()).collect()
+        HOSTS
+            .iter()
+            .filter(|(_, names)| names.contains(&name))
+            .map(|(last, _)| [192, 0, 2, *last].into())
+            .collect()
     }
 
     fn interfaces(&self) -> Vec<IpAddr> {

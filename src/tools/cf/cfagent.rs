@@ -389,8 +389,12 @@ fn disabled_actions(given: &Options) -> Vec<&'static str> {
         (given.no_tidy, &["tidy"]),
         (given.no_links, &["links"]),
     ];
-    let disabled = actions.into_iter().filter(|(given, _)| *given);
-    disabled.flat_map(|(_, actions)| actions).copied().collect()
+    actions
+        .into_iter()
+        .filter(|(given, _)| *given)
+        .flat_map(|(_, actions)| actions)
+        .copied()
+        .collect()
 }
 
 fn run_options(given: &Options) -> RunOptions {

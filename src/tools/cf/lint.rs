@@ -64,11 +64,10 @@ fn site_of(programs: &[Program]) -> Option<(PathBuf, Site)> {
 }
 
 fn own_findings(programs: &[Program], hosts: &[String], site: &dyn SiteNames) -> Vec<Finding> {
-    let mut findings = Vec::from_iter(
-        programs
-            .iter()
-            .flat_map(|program| policy::lint_in_site(program, hosts, site)),
-    );
+    let mut findings: Vec<_> = programs
+        .iter()
+        .flat_map(|program| policy::lint_in_site(program, hosts, site))
+        .collect();
     for program in programs {
         findings.extend(check_uncopied_golden_files(program));
         for (_, from, to) in policy::class_dirs(program) {

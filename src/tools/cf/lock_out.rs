@@ -39,11 +39,15 @@ pub fn check(
 fn refusal(config: &Config) -> Option<String> {
     let names = SystemNameService;
     let names_needed = config.names_needed_to_connect();
-    let peers = names.interfaces().into_iter().map(|address| {
-        let name = names_needed.then(|| names.name_of(address)).flatten();
-        Peer::new(address, Vec::from_iter(name.map(|name| name.to_ascii_lowercase())))
-    });
-    let refused: Vec<_> = peers.map(|peer| config.refuses_connection(&peer)).collect();
+    let refused: Vec<_> = names
+        .interfaces()
+        .into_iter()
+        .map(|address| {
+            let name = names_needed.then(|| names.name_of(address)).flatten();
+            Peer::new(address, Vec::from_iter(name.map(|name| name.to_ascii_lowercase())))
+        })
+        .map(|peer| config.refuses_connection(&peer))
+        .collect();
     // Which address clients see depends on their network: one that is let in will do.
     if let Some(reason) = refused.iter().min().copied().flatten() {
         return Some(reason.to_string());

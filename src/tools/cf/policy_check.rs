@@ -93,21 +93,22 @@ pub fn check(
 pub fn check_access(paths: &Paths, tree: &Path, name: &Path) -> Result<(), Fail> {
     let inputs = tree.join("inputs");
     let reader = PolicyReader::new(paths);
-    let read = reader.policy(&inputs);
-    let read = read.and_then(|programs| reader.server(&inputs).map(|server| (programs, server)));
-    let (programs, server) = read.map_err(|errors| {
-        site::print_errors(&errors);
-        Fail::new(
-            Exit::Policy,
-            format!("the policy in {} has errors", name.join("inputs").display()),
-        )
-    })?;
+    let (programs, server) = reader
+        .policy(&inputs)
+        .and_then(|programs| reader.server(&inputs).map(|server| (programs, server)))
+        .map_err(|errors| {
+            site::print_errors(&errors);
+            Fail::new(
+                Exit::Policy,
+                format!("the policy in {} has errors", name.join("inputs").display()),
+            )
+        })?;
     lock_out::check(paths, &reader, &programs, server.as_ref())
 }
 
 /// Warns of the hosts whose dsau is too old for the site in `tree`.
 pub fn warn_of_old_hosts(tree: &Path, hosts: &[(String, Lacks)]) {
-    let mut names = Vec::from_iter(hosts.iter().map(|(name, _)| name.as_str()));
+    let mut names: Vec<_> = hosts.iter().map(|(name, _)| name.as_str()).collect();
     if Groups::read(&tree.join("inputs")).site_rules().is_strict() {
         names.sort_unstable();
         names.dedup();

@@ -73,16 +73,22 @@ impl PolicyQuery {
                 let explain = |program| {
                     let mut explained = policy::explain(program, word.as_bstr());
                     if explained.about == policy::About::Class {
-                        let named = hosts.iter().filter(|host| gives_class(host, word));
-                        let named: Vec<String> = named
+                        let named: Vec<String> = hosts
+                            .iter()
+                            .filter(|host| gives_class(host, word))
                             .map(|host| format!("it is defined on {host} by its host name"))
                             .collect();
                         explained.known |= !named.is_empty();
                         explained.facts.extend(named);
                     }
-                    let values = program.context.values().explain(&word.to_str_lossy()).into_iter();
-                    let values = values.map(|(name, text, source)| format!("{name} = {text}   {source}"));
-                    let golden: Vec<String> = values.chain(golden_files(program, word)).collect();
+                    let golden: Vec<String> = program
+                        .context
+                        .values()
+                        .explain(&word.to_str_lossy())
+                        .into_iter()
+                        .map(|(name, text, source)| format!("{name} = {text}   {source}"))
+                        .chain(golden_files(program, word))
+                        .collect();
                     explained.known |= !golden.is_empty();
                     explained.facts.extend(golden);
                     explained

@@ -96,13 +96,17 @@ pub fn print_errors(errors: &[PolicyError]) {
 
 pub fn print_json(mut objects: impl Iterator<Item = serde_json::Value>) -> Result<(), Fail> {
     let mut out = Out::stdout();
-    let written = objects.try_for_each(|object| out.line(object.to_string()));
-    written.map_err(|error| Fail::new(Exit::Failed, "cannot write").because(error))
+    objects
+        .try_for_each(|object| out.line(object.to_string()))
+        .map_err(|error| Fail::new(Exit::Failed, "cannot write").because(error))
 }
 
 /// Fails with this status if there are errors.
 pub fn conclude(problems: &[Problem], dir: &Path, exit: Exit) -> Result<(), Fail> {
-    let errors = Vec::from_iter(problems.iter().filter(|one| one.finding.severity == Severity::Error));
+    let errors: Vec<_> = problems
+        .iter()
+        .filter(|one| one.finding.severity == Severity::Error)
+        .collect();
     if errors.is_empty() {
         return Ok(());
     }
@@ -111,10 +115,9 @@ pub fn conclude(problems: &[Problem], dir: &Path, exit: Exit) -> Result<(), Fail
         format!("the site in {} has {}", dir.display(), counted(errors.len(), "error")),
     );
     // An agent refuses an unknown name whatever the comments say.
-    let how = errors.iter().find(|one| one.can_be_allowed() && one.finding.check != "unset-variable").map(|Problem { finding, .. }| {
+    Err(errors.iter().find(|one| one.can_be_allowed() && one.finding.check != "unset-variable").map(|Problem { finding, .. }| {
         let check = finding.check;
 let file = &finding.what.pos.file;
         format!("if a finding is intended, a comment in the policy allows it, such as '# dsau: allow {check} in {file}'; see cfcheck(7)")
-    });
-    Err(how.into_iter().fold(fail, Fail::hint))
+    }).into_iter().fold(fail, Fail::hint))
 }

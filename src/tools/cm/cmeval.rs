@@ -46,8 +46,8 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         let bytes = read_file(path).map_err(failed)?;
         let text = read_lines(&bytes).map_err(|error| failed(FileError::new(path, error.line(), &error)))?;
         let current = status::lines(&view.status, &Selection::default(), &view.details, &view.troubles);
-        let parsed = scenario::parse(&String::from_utf8_lossy(&text), &current);
-        let parsed = parsed.map_err(|error| failed(FileError::new(path, error.line, &error)))?;
+        let parsed = scenario::parse(&String::from_utf8_lossy(&text), &current)
+            .map_err(|error| failed(FileError::new(path, error.line, &error)))?;
         for line in &parsed.ignored {
             super::warner(&TOOL)(&format!(
                 "{}:{line}: this attribute does not affect placement",

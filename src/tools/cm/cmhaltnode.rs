@@ -130,8 +130,15 @@ fn halt(site: &Site, member: &Member, options: &Options, args: &super::Args) -> 
 
 /// Tells what has become of the packages that ran on the halted nodes. Fails if one has failed on the other nodes.
 fn report_packages(site: &Site, halted: &[&str], before: &Running) -> Result<Exit, Fail> {
-    let names = Vec::from_iter(halted.iter().flat_map(|node| before.state.packages_on(Some(node))));
-    let packages = Vec::from_iter(site.packages.iter().filter(|package| names.contains(&package.name)));
+    let names: Vec<_> = halted
+        .iter()
+        .flat_map(|node| before.state.packages_on(Some(node)))
+        .collect();
+    let packages: Vec<_> = site
+        .packages
+        .iter()
+        .filter(|package| names.contains(&package.name))
+        .collect();
     if packages.is_empty() {
         return Ok(Exit::Done);
     }

@@ -105,9 +105,14 @@ fn failing_node(site: &Site, running: &Packages<'_>, package: &PackageConfig) ->
     let name = package.name.to_string();
     let mut faults = Vec::new();
     if let Some(Ok(Reply::Services { mut packages })) = owner.ask_all(&Request::Services).pop() {
-        let services = packages.remove(&name).into_iter().flatten();
-        let down = services.filter(|service| service.status == ServiceStatus::Failed);
-        faults.extend(down.map(|service| format!("service {} is down", service.name)));
+        faults.extend(
+            packages
+                .remove(&name)
+                .into_iter()
+                .flatten()
+                .filter(|service| service.status == ServiceStatus::Failed)
+                .map(|service| format!("service {} is down", service.name)),
+        );
     }
     let action = NodeRequest::Storage { package: name.clone() };
     match owner.tell_all(&Request::Package { action }) {

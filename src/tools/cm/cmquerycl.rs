@@ -158,8 +158,9 @@ fn fence_device_of(device: &FenceDevice, node: &str) -> FenceDevice {
 
 /// The cluster that this node is in, when the command line means it: by name, or with its nodes.
 fn known(paths: &Paths, name: Option<&str>, names: &[String]) -> Result<Option<ClusterConfig>, Fail> {
-    let applied = Applied::read(&paths.at("/etc/cmcluster/cmclconfig"));
-    let Some(applied) = applied.map_err(|error| Fail::new(Exit::Failed, error))? else {
+    let Some(applied) =
+        Applied::read(&paths.at("/etc/cmcluster/cmclconfig")).map_err(|error| Fail::new(Exit::Failed, error))?
+    else {
         return Ok(None);
     };
     let read = Configuration::read(&applied).map_err(|problems| super::fail(ControlError::Configuration(problems)))?;
@@ -187,8 +188,12 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     match &known {
         // Only new nodes are named: they are added to the existing ones.
         Some(cluster) if !names.iter().any(|name| cluster.node(name).is_some()) => {
-            let present = cluster.nodes.iter().map(|node| node.name.to_string());
-            names = present.chain(names).collect();
+            names = cluster
+                .nodes
+                .iter()
+                .map(|node| node.name.to_string())
+                .chain(names)
+                .collect();
         }
         None if names.is_empty() => names.push(here.clone()),
         _ => {}
@@ -272,8 +277,10 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     }
     let fencing = options.fence;
     for node in cluster.nodes.iter_mut().filter(|_| !fencing.is_empty()) {
-        let devices = fencing.iter().map(|device| fence_device_of(device, &node.name));
-        node.fencing = devices.collect();
+        node.fencing = fencing
+            .iter()
+            .map(|device| fence_device_of(device, &node.name))
+            .collect();
     }
     if let Some(known) = known.filter(|known| unfenced_nodes(known).is_empty()) {
         let new = unfenced_nodes(&cluster)

@@ -53,7 +53,11 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         let chosen = site.nodes_or_all(&named)?;
         let survey = Survey::of(&site.connect(&site.node_names()).0)?;
         permit_start(&chosen, &survey)?;
-        let chosen = Vec::from_iter(site.node_names().into_iter().filter(|node| chosen.contains(node)));
+        let chosen: Vec<_> = site
+            .node_names()
+            .into_iter()
+            .filter(|node| chosen.contains(node))
+            .collect();
         return super::preview::cold_start(&site, &chosen)?
             .without(&site, &survey.present_packages())
             .print(&TOOL);

@@ -44,7 +44,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     } else {
         options.nodes
     };
-    let chosen = Vec::from_iter(named.iter().map(String::as_str));
+    let chosen: Vec<_> = named.iter().map(String::as_str).collect();
     let predict = |site: &Site, member: &Member| {
         Prediction::of(site, member, |simulation, _| {
             errors([preview_start(simulation, &chosen)])
@@ -71,8 +71,9 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         if at > 0 {
             survey = Survey::of(&nodes)?;
         }
-        let member = nodes.member(name);
-        let member = member.ok_or_else(|| Fail::new(Exit::Failed, format!("cannot reach node {name}")))?;
+        let member = nodes
+            .member(name)
+            .ok_or_else(|| Fail::new(Exit::Failed, format!("cannot reach node {name}")))?;
         run_node(
             &nodes,
             &survey,

@@ -175,8 +175,10 @@ fn relocate(cluster: &Packages<'_>, packages: &[&PackageConfig], node: &str, say
 /// Refuses a node that could not run the packages, and warns of what else it lacks.
 fn check_target(site: &Site, running: &Packages<'_>, packages: &[&PackageConfig], node: &str) -> Result<(), Fail> {
     let mut troubles = super::view::check_target(site, &running.engine, node)?;
-    let general = troubles.iter().filter(|trouble| trouble.package.is_none());
-    general.for_each(|trouble| super::warner(&TOOL)(&trouble.what));
+    troubles
+        .iter()
+        .filter(|trouble| trouble.package.is_none())
+        .for_each(|trouble| super::warner(&TOOL)(&trouble.what));
     troubles.retain(|trouble| packages.iter().any(|package| trouble.is_about(node, &package.name)));
     if let Some(fatal) = troubles.iter().find(|trouble| !trouble.is_advisory) {
         return Err(Fail::new(Exit::Failed, "nothing was moved")

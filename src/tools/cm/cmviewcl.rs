@@ -144,8 +144,9 @@ pub(super) fn events(site: &Site) -> Result<Vec<Event>, Fail> {
         Err(_) => fetch_history(&recorder, &site.node_names()),
     }
     let events = History::new(&site.paths).read();
-    let events = events.map(|events| events.into_iter().map(Event::restored).collect());
-    events.map_err(|error| Fail::new(Exit::Failed, "cannot read the history").because(error))
+    events
+        .map(|events| events.into_iter().map(Event::restored).collect())
+        .map_err(|error| Fail::new(Exit::Failed, "cannot read the history").because(error))
 }
 
 fn state(site: &Site, options: &Options, selection: &Selection, events: &[&Event]) -> Result<String, Fail> {

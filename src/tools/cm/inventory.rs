@@ -79,8 +79,8 @@ fn busy_since(paths: &Paths) -> Option<i64> {
 
 fn ignored(paths: &Paths) -> Vec<PathBuf> {
     let settings = RcFile::load(&paths.at(SETTINGS), UnknownLines::Keep).ok();
-    let value = settings.and_then(|settings| Some(settings.get("READINESS_IGNORE")?.to_string()));
-    value
+    settings
+        .and_then(|settings| Some(settings.get("READINESS_IGNORE")?.to_string()))
         .unwrap_or_default()
         .split_whitespace()
         .map(PathBuf::from)
@@ -146,7 +146,7 @@ pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState, a
             .any(|service| service.command == Some(ServiceCommand::Unit));
         package.kind == PackageType::Failover && (has_unit || *package.name == CSYNC)
     };
-    let packages = Vec::from_iter(site.packages.iter().filter(has_needs));
+    let packages: Vec<_> = site.packages.iter().filter(has_needs).collect();
     let mut troubles = Vec::new();
     let mut needs = Needs::default();
     let mut answered = BTreeSet::new();
@@ -178,11 +178,10 @@ pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState, a
     troubles.extend(port::troubles(CSYNC, &needs.ports, &probes));
 
     // A push may begin or end while the files are read, so both answers count.
-    let starts = inventories
+    let since = inventories
         .values()
         .filter_map(|own| own.busy_since)
-        .chain(needs.busy_since);
-    let since = starts
+        .chain(needs.busy_since)
         .min()
         .filter(|_| arriving == Arriving::Excused)
         .map(|start| start - SKEW);
@@ -193,7 +192,9 @@ pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState, a
         };
         let files = |node: &str| inventories.get(node)?.files.get(name);
         for node in package.nodes_in(&site.cluster) {
-            if let Some((own, theirs)) = files(node).zip(files(&owner)).filter(|_| *node != *owner) {
+            if let Some((own, theirs)) = files(node).zip(files(&owner))
+                && *node != *owner
+            {
                 for trouble in stale_files(name, (node, own), (&owner, theirs), since) {
                     troubles.push(Trouble {
                         is_advisory: true,
@@ -201,15 +202,17 @@ pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState, a
                     });
                 }
             }
-            let master = inventories
-                .get(node)
-                .filter(|_| name == CSYNC)
-                .into_iter()
-                .flat_map(|own| &own.master);
-            troubles.extend(master.map(|shortfall| Trouble {
-                is_advisory: !shortfall.is_fatal,
-                ..Trouble::not_ready(node, name, &shortfall.what, &shortfall.hint)
-            }));
+            troubles.extend(
+                inventories
+                    .get(node)
+                    .filter(|_| name == CSYNC)
+                    .into_iter()
+                    .flat_map(|own| &own.master)
+                    .map(|shortfall| Trouble {
+                        is_advisory: !shortfall.is_fatal,
+                        ..Trouble::not_ready(node, name, &shortfall.what, &shortfall.hint)
+                    }),
+            );
         }
     }
     troubles
@@ -238,17 +241,15 @@ fn stale_files(
         } else {
             (standby, owner)
         };
-        let mut clauses =
-            Vec::from_iter(
-                paths
-                    .iter()
-                    .take(MAX_NAMED)
-                    .map(|path| match (own.has(path), theirs.has(path)) {
-                        (false, _) => format!("it lacks {path}, which {other} has"),
-                        (_, false) => format!("it has {path}, which {other} lacks"),
-                        _ => format!("{path} differs from that on {other}"),
-                    }),
-            );
+        let mut clauses: Vec<_> = paths
+            .iter()
+            .take(MAX_NAMED)
+            .map(|path| match (own.has(path), theirs.has(path)) {
+                (false, _) => format!("it lacks {path}, which {other} has"),
+                (_, false) => format!("it has {path}, which {other} lacks"),
+                _ => format!("{path} differs from that on {other}"),
+            })
+            .collect();
         if paths.len() > MAX_NAMED {
             clauses.push(format!("{} files in all", paths.len()));
         }

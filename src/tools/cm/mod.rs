@@ -110,8 +110,7 @@ impl Site {
         let paths = Paths::from_env();
         require_engine(&paths)?;
         let path = paths.at("/etc/cmcluster/cmclconfig");
-        let applied = Applied::read(&path).map_err(|error| Fail::new(Exit::Failed, error))?;
-        let applied = applied.ok_or_else(|| {
+        let applied = Applied::read(&path).map_err(|error| Fail::new(Exit::Failed, error))?.ok_or_else(|| {
             Fail::new(Exit::Failed, "this node is not configured in a cluster").hint(
                 "create a cluster file with 'cmquerycl -C FILE -n NODE -n NODE' and apply it with 'cmapplyconf -C FILE'",
             )
@@ -134,8 +133,10 @@ impl Site {
 
     /// The package of this name.
     pub(super) fn package(&self, name: &str) -> Result<&PackageConfig, Fail> {
-        let found = self.packages.iter().find(|package| *package.name == name);
-        found.ok_or_else(|| Fail::new(Exit::Failed, format!("{name} is not a configured package name")))
+        self.packages
+            .iter()
+            .find(|package| *package.name == name)
+            .ok_or_else(|| Fail::new(Exit::Failed, format!("{name} is not a configured package name")))
     }
 
     /// The packages of these names.
@@ -353,9 +354,11 @@ fn login_name() -> String {
         let user = nix::unistd::User::from_uid(uid).ok().flatten();
         user.map_or_else(|| uid.to_string(), |user| user.name)
     };
-    let user = std::env::var("SUDO_USER").ok().filter(|user| !user.is_empty());
-    let user = user.or_else(|| login.map(|uid| name(uid.into())));
-    user.unwrap_or_else(|| name(nix::unistd::getuid()))
+    std::env::var("SUDO_USER")
+        .ok()
+        .filter(|user| !user.is_empty())
+        .or_else(|| login.map(|uid| name(uid.into())))
+        .unwrap_or_else(|| name(nix::unistd::getuid()))
 }
 
 fn command_line(tool: &Tool, args: &Args) -> String {
@@ -436,8 +439,10 @@ impl Files {
             let failed = |error| Fail::new(Exit::Failed, error);
             let bytes = read_file(list).map_err(failed)?;
             let text = read_lines(&bytes).map_err(|error| failed(FileError::new(list, error.line(), &error)))?;
-            let lines = text.lines().map(|line| line.trim());
-            let named = lines.filter(|line| !line.is_empty() && !line.starts_with(b"#"));
+            let named = text
+                .lines()
+                .map(|line| line.trim())
+                .filter(|line| !line.is_empty() && !line.starts_with(b"#"));
             let before = packages.len();
             packages.extend(named.map(|name| PathBuf::from(OsStr::from_bytes(name))));
             if packages.len() == before {

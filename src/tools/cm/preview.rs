@@ -88,10 +88,11 @@ impl Prediction {
     /// The same with known warnings, and with those about the nodes that are assumed to fail.
     pub fn warn_of(&self, tool: &'static Tool, troubles: &[Trouble], failing: &[&str]) {
         let is_relevant = |trouble: &&Trouble| match (&trouble.node, &trouble.package) {
-            (Some(node), Some(package)) => {
-                let mut starts = self.steps.iter().filter(|step| step.kind == StepKind::Starting);
-                starts.any(|step| step.node == *node && step.package == *package)
-            }
+            (Some(node), Some(package)) => self
+                .steps
+                .iter()
+                .filter(|step| step.kind == StepKind::Starting)
+                .any(|step| step.node == *node && step.package == *package),
             (node, _) => node.as_deref().is_some_and(|node| failing.contains(&node)),
         };
         troubles
@@ -114,11 +115,10 @@ impl Prediction {
 
     /// The node on which the package would start last.
     pub fn last_start(&self, package: &str) -> Option<&str> {
-        let last = self
-            .steps
+        self.steps
             .iter()
-            .rfind(|step| step.package == package && step.kind == StepKind::Starting);
-        last.map(|step| step.node.as_str())
+            .rfind(|step| step.package == package && step.kind == StepKind::Starting)
+            .map(|step| step.node.as_str())
     }
 
     /// The actions on packages, in order.
@@ -182,11 +182,13 @@ pub(super) fn protect_caller(
 
 /// Prints which packages a change of the configuration would halt or start, and returns these steps.
 pub(super) fn announce(tool: &'static Tool, proposal: &Proposal, paths: &Paths) -> Vec<Step> {
-    let steps = proposal.change.preview(&proposal.nodes, &proposal.survey, paths);
-    let steps = steps.unwrap_or_else(|error| {
-        super::warner(tool)(&format!("cannot predict whether packages will move: {error}"));
-        Vec::new()
-    });
+    let steps = proposal
+        .change
+        .preview(&proposal.nodes, &proposal.survey, paths)
+        .unwrap_or_else(|error| {
+            super::warner(tool)(&format!("cannot predict whether packages will move: {error}"));
+            Vec::new()
+        });
     describe(&steps).iter().for_each(|sentence| super::print(sentence));
     steps
 }

@@ -62,8 +62,10 @@ impl Recording {
         };
         let command = Command::Copy { events };
         let replies = witnesses.ask_all(&Request::Record { command });
-        let answered = witnesses.members.into_iter().zip(replies);
-        self.witnesses = answered
+        self.witnesses = witnesses
+            .members
+            .into_iter()
+            .zip(replies)
             .filter_map(|(member, reply)| reply.ok().map(|_| member))
             .collect();
     }

@@ -140,11 +140,11 @@ impl View {
             tolerated_failures: self.votes.as_ref().map(|votes| votes.tolerated_failures(state)),
             ..status::details(&site.cluster, &site.packages, Some(state), &said)
         };
-        let unready = BTreeSet::from_iter(
-            self.troubles
-                .iter()
-                .filter_map(|it| it.node.as_deref().zip(it.package.as_deref())),
-        );
+        let unready: BTreeSet<_> = self
+            .troubles
+            .iter()
+            .filter_map(|it| it.node.as_deref().zip(it.package.as_deref()))
+            .collect();
         for package in &site.packages {
             let detail = self.details.packages.get_mut(&*package.name);
             for node in detail.into_iter().flat_map(|detail| &mut detail.nodes) {
@@ -203,8 +203,9 @@ fn lost(site: &Site, state: &EngineState, status: &ClusterStatus) -> Vec<Trouble
             .any(|package| package.name == *name && package.state == "halted" && !package.auto_run)
             && !state.instances(name).any(Resource::is_halted)
     };
-    let manual = site.packages.iter().filter(|package| !package.auto_run);
-    manual
+    site.packages
+        .iter()
+        .filter(|package| !package.auto_run)
         .map(|package| package.name.as_str())
         .filter(is_down)
         .filter_map(|name| status::lost(name, &events))
@@ -243,12 +244,12 @@ pub(super) fn check_target(site: &Site, engine: &Engine<'_>, target: &str) -> Re
 /// Has the nodes check themselves whose reports are out of date, as in the first seconds after a change. Returns a warning for each
 /// that cannot; a version without such checks gets none.
 fn check_now(site: &Site, nodes: &ClusterNodes, state: &EngineState, published: &mut Reports) -> Vec<Trouble> {
-    let unchecked = Vec::from_iter(
-        site.readiness(state, published)
-            .unchecked()
-            .into_iter()
-            .map(String::from),
-    );
+    let unchecked: Vec<_> = site
+        .readiness(state, published)
+        .unchecked()
+        .into_iter()
+        .map(String::from)
+        .collect();
     let is_due =
         |name: &String| unchecked.contains(name) && published.get(name).is_none_or(|report| !report.is_overdue);
     let check = |member: &Member| {

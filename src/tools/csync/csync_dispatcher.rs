@@ -83,9 +83,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
 /// configuration of the cluster.
 fn others(paths: &Paths, member: &str, added: bool) -> Result<(Vec<String>, ClusterConfig), Fail> {
     let failed = |what: String| Fail::new(Exit::Failed, what);
-    let applied =
-        Applied::read(&paths.at("/etc/cmcluster/cmclconfig")).map_err(|error| Fail::new(Exit::Failed, error))?;
-    let applied = applied.ok_or_else(|| failed("this node is not configured in a cluster".to_string()))?;
+    let applied = Applied::read(&paths.at("/etc/cmcluster/cmclconfig"))
+        .map_err(|error| Fail::new(Exit::Failed, error))?
+        .ok_or_else(|| failed("this node is not configured in a cluster".to_string()))?;
     let configuration = Configuration::read(&applied).map_err(|problems| {
         let first = problems.first().map(|problem| problem.message.clone());
         failed(first.unwrap_or_default())
@@ -114,8 +114,11 @@ fn others(paths: &Paths, member: &str, added: bool) -> Result<(Vec<String>, Clus
         ))),
         _ if member == own => Err(failed(format!("{member} is the master itself"))),
         _ => {
-            let nodes = configuration.cluster.nodes.iter().map(|node| node.name.to_string());
-            let others = nodes
+            let others = configuration
+                .cluster
+                .nodes
+                .iter()
+                .map(|node| node.name.to_string())
                 .filter(|name| name != own && name != member)
                 .filter(|name| state.node(name).is_some_and(|node| node.online));
             Ok((others.collect(), configuration.cluster))

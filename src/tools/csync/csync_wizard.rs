@@ -212,8 +212,9 @@ fn report_woken_rules(paths: &Paths, dialog: &mut dyn Dialog) -> Result<(), Fail
         "These rules will now run, although no actionsequence names their section:"
     };
     let rules = rules.iter().map(|rule| format!("    {}", dsau_base::log::clean(rule)));
-    let mut lines = [title.to_string()].into_iter().chain(rules);
-    lines
+    [title.to_string()]
+        .into_iter()
+        .chain(rules)
         .try_for_each(|line| dialog.line(&line))
         .map_err(|error| failed(error.into()))
 }

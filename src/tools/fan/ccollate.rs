@@ -212,8 +212,10 @@ impl Collation {
         let names: Vec<String> = set.iter().map(|host| hosts::written(&host.name).into_owned()).collect();
         if names != [name] {
             let find = |name: &String| {
-                let known = self.numbers.get(name.as_bytes().as_bstr()).copied();
-                known.unwrap_or_else(|| self.add_host(name.as_bytes()))
+                self.numbers
+                    .get(name.as_bytes().as_bstr())
+                    .copied()
+                    .unwrap_or_else(|| self.add_host(name.as_bytes()))
             };
             let members = names.iter().map(find).collect();
             self.members.insert(number, members);
@@ -258,13 +260,13 @@ impl Collation {
         match parsed {
             Ok(list) => {
                 let set = list.iter().cloned().collect();
-                let regrouped = regroup
+                regroup
                     .as_mut()
-                    .and_then(|(system, base)| groups::regrouped(system, SourceNames::unless(*base), set).ok());
-                regrouped.unwrap_or_else(|| match self.node_sets {
-                    Some(_) => hosts::fold_parts(&list, &FoldStyle::node_set()).join(","),
-                    None => hosts::fold(&list),
-                })
+                    .and_then(|(system, base)| groups::regrouped(system, SourceNames::unless(*base), set).ok())
+                    .unwrap_or_else(|| match self.node_sets {
+                        Some(_) => hosts::fold_parts(&list, &FoldStyle::node_set()).join(","),
+                        None => hosts::fold(&list),
+                    })
             }
             // Not host names: they stay as they are.
             Err(_) => {
@@ -406,8 +408,9 @@ fn print_coalesced(
     regroup: &mut Option<(SystemSources, bool)>,
     out: &mut Out,
 ) -> io::Result<()> {
-    let groups = collation.gathered().into_iter();
-    let mut groups: Vec<AnswerGroup> = groups
+    let mut groups: Vec<AnswerGroup> = collation
+        .gathered()
+        .into_iter()
         .map(|hosts| AnswerGroup {
             names: collation.fold(&hosts.jobs, regroup),
             state: None,

@@ -188,8 +188,8 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         _ => Exit::Failed,
     };
     if let Some(text) = &given.contains {
-        let wanted = hosts::expand_with(&bracketed(text, &given), &mut source);
-        let wanted = wanted.map_err(|e| unusable_list(Some("--contains"), &e))?;
+        let wanted = hosts::expand_with(&bracketed(text, &given), &mut source)
+            .map_err(|e| unusable_list(Some("--contains"), &e))?;
         return Ok(if set.contains_all(&wanted) && !wanted.is_empty() {
             done
         } else {
@@ -210,10 +210,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         Some(n) => split(&list, n as usize).into_iter().map(<[Host]>::to_vec).collect(),
         None if style.contiguous => {
             let lists = hosts::fold_parts(&list, &style);
-            let lists = lists
-                .iter()
-                .map(|list| hosts::expand(list).map(|set| set.into_iter().collect()));
             let lists: Vec<Vec<Host>> = lists
+                .iter()
+                .map(|list| hosts::expand(list).map(|set| set.into_iter().collect()))
                 .collect::<Result<_, ListError>>()
                 .map_err(|e| unusable_list(None, &e))?;
             // An empty list has a count too.
@@ -338,8 +337,11 @@ fn arrange(given: &Options, set: HostSet) -> Result<Vec<Host>, Fail> {
         list.sort_by(|a, b| hosts::natural(a.name.as_bytes(), b.name.as_bytes()));
     }
     if let Some(places) = &given.slice {
-        let places = hosts::indices(places, list.len()).map_err(|why| Fail::usage("--slice").because(why))?;
-        list = places.into_iter().map(|at| list[at].clone()).collect();
+        list = hosts::indices(places, list.len())
+            .map_err(|why| Fail::usage("--slice").because(why))?
+            .into_iter()
+            .map(|at| list[at].clone())
+            .collect();
     }
     if let Some(wanted) = given.pick {
         list = pick(list, wanted as usize)

@@ -106,8 +106,9 @@ fn parse_signal(text: &str) -> Result<Signal, Fail> {
     } else {
         format!("SIG{upper}")
     };
-    let number = text.parse().ok().and_then(|number: i32| Signal::try_from(number).ok());
-    number
+    text.parse()
+        .ok()
+        .and_then(|number: i32| Signal::try_from(number).ok())
         .or_else(|| Signal::from_str(&full).ok())
         .ok_or_else(|| Fail::usage(format!("unknown signal '{text}'")))
 }

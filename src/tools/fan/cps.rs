@@ -76,12 +76,14 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if !options.words.is_empty() {
         let mut command = vec![OsString::from("ps")];
         // The login shell splits the words at blanks, and must read nothing else in them.
-        let words = options
-            .words
-            .iter()
-            .flat_map(|word| word.as_bytes().split(u8::is_ascii_whitespace));
-        let words = words.filter(|word| !word.is_empty());
-        command.extend(words.map(|word| OsString::from_vec(ssh::quote(word))));
+        command.extend(
+            options
+                .words
+                .iter()
+                .flat_map(|word| word.as_bytes().split(u8::is_ascii_whitespace))
+                .filter(|word| !word.is_empty())
+                .map(|word| OsString::from_vec(ssh::quote(word))),
+        );
         let survey = Survey::ask(TOOL.name, &targets, &Input::Nothing, command)?;
         print_raw(&survey)?;
         return Ok(survey.status());

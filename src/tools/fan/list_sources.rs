@@ -23,8 +23,9 @@ fn cluster_group(paths: &Paths, which: &str) -> Result<Vec<String>, ListError> {
     if which == "all" {
         return Ok(members);
     }
-    let up = cluster.up();
-    let up = up.ok_or_else(|| ListError::new("cannot determine which cluster members are up"))?;
+    let up = cluster
+        .up()
+        .ok_or_else(|| ListError::new("cannot determine which cluster members are up"))?;
     Ok(members
         .into_iter()
         .filter(|member| up.contains(member) == (which == "up"))
@@ -50,7 +51,7 @@ pub fn policy_groups(paths: &Paths) -> GroupTable {
     let groups = dsau_master::groups::Groups::of_site(paths, None);
     let names = groups.names();
     let hosts = with_master(paths, clients.clone());
-    let classes = Vec::from_iter(names.iter().map(String::as_str));
+    let classes: Vec<_> = names.iter().map(String::as_str).collect();
     let members = dsau_master::groups::members_of_groups(paths, &groups, &classes, &hosts).into_iter();
     let members = members.map(|members| members.map_err(|error| error.to_string()));
     names

@@ -87,11 +87,13 @@ pub fn retry(
             let mut all = history::list(dir, prog).map_err(|e| unusable(&e))?;
             all.retain(|path| given.is_some() || !others.reboot || history::has_reboots(path));
             let count = all.len();
-            let found = number.checked_sub(1).and_then(|at| all.into_iter().nth(at));
-            found.ok_or_else(|| match count {
-                0 => Fail::usage("there is no report yet"),
-                _ => Fail::usage(format!("there is no report {number}: valid numbers are 1 to {count}")),
-            })?
+            number
+                .checked_sub(1)
+                .and_then(|at| all.into_iter().nth(at))
+                .ok_or_else(|| match count {
+                    0 => Fail::usage("there is no report yet"),
+                    _ => Fail::usage(format!("there is no report {number}: valid numbers are 1 to {count}")),
+                })?
         }
     };
     let shown = path.display();

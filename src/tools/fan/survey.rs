@@ -92,8 +92,11 @@ impl Survey {
 
     /// Hosts whose command ended with 0, with their answers.
     pub fn succeeded(&self) -> impl Iterator<Item = (&str, &HostOutput)> {
-        let pairs = self.labels.iter().map(String::as_str).zip(&self.answers);
-        pairs.filter(|(_, answer)| answer.report.state.is_ok())
+        self.labels
+            .iter()
+            .map(String::as_str)
+            .zip(&self.answers)
+            .filter(|(_, answer)| answer.report.state.is_ok())
     }
 
     /// Prints the standard error of all hosts, and why others gave no answer.

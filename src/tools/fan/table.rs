@@ -26,9 +26,9 @@ impl Table {
     }
 
     pub fn print(&self, out: &mut Out) -> io::Result<()> {
-        let head = Vec::from_iter(self.head.iter().map(|(name, _)| name.to_string()));
-        let alignment = Vec::from_iter(self.head.iter().map(|(_, align)| *align));
-        let rows = Vec::from_iter(std::iter::once(&head).chain(&self.rows));
+        let head: Vec<_> = self.head.iter().map(|(name, _)| name.to_string()).collect();
+        let alignment: Vec<_> = self.head.iter().map(|(_, align)| *align).collect();
+        let rows: Vec<_> = std::iter::once(&head).chain(&self.rows).collect();
         columns(&rows, &alignment).iter().try_for_each(|line| out.line(line))
     }
 }

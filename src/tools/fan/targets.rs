@@ -68,8 +68,11 @@ impl Targets {
 
     /// The number of the host at this place, which stays the same when the run is repeated.
     pub fn rank(&self, place: usize) -> usize {
-        let kept = self.hosts.get(place).and_then(|host| self.ranks.get(host));
-        kept.copied().unwrap_or(place)
+        self.hosts
+            .get(place)
+            .and_then(|host| self.ranks.get(host))
+            .copied()
+            .unwrap_or(place)
     }
 
     /// Reports if a run acts only on this machine because no hosts were named.
@@ -125,8 +128,10 @@ impl Targets {
         let hosts: Vec<Host> = set.into_iter().collect();
         // Of several values ssh takes the first.
         let is_user = |option: &String| option.to_ascii_lowercase().starts_with("user=");
-        let kept = repeated.iter().flat_map(|run| &run.ssh_options);
-        let kept = kept.filter(|option| given.user.is_none() || !is_user(option));
+        let kept = repeated
+            .iter()
+            .flat_map(|run| &run.ssh_options)
+            .filter(|option| given.user.is_none() || !is_user(option));
         let options = given
             .ssh_option
             .iter()
@@ -367,8 +372,10 @@ pub fn unusable_list(option: Option<&str>, error: &ListError) -> Fail {
 fn cluster_members() -> Result<HostSet, Fail> {
     let cluster = dsau_cluster::here(&Paths::from_env())
         .map_err(|e| Fail::new(Exit::Policy, "cannot read the list of cluster members").because(e))?;
-    let named = cluster.members().iter().map(|name| Host::named(name));
-    named
+    cluster
+        .members()
+        .iter()
+        .map(|name| Host::named(name))
         .collect::<Result<HostSet, _>>()
         .map_err(|e| Fail::new(Exit::Policy, "invalid cluster member name").because(e))
 }

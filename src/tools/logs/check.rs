@@ -52,7 +52,7 @@ fn warn_of(missing: &[MissingHost]) {
 pub(super) fn check(store: &Store, selection: &Selection, zone: &TimeZone, json: bool) -> Result<Exit, Fail> {
     let store = &Store::open(store.dir()).map_err(failed)?;
     let listed = store.hosts().map_err(failed)?;
-    let mut names = Vec::from_iter(listed.iter().map(|host| host.name.clone()));
+    let mut names: Vec<_> = listed.iter().map(|host| host.name.clone()).collect();
     let LogCoverage {
         is_enabled, missing, ..
     } = coverage(store, &|name| selection.contains(name, &names));
@@ -174,7 +174,7 @@ impl<'a> Warner<'a> {
             _ if !is_of_host => cause,
             [host] => format!("{} (newest entry: {}): {cause}", host.name, newest(host, &self.zone)),
             _ => {
-                let names = Vec::from_iter(hosts.iter().flat_map(|host| Host::named(&host.name)));
+                let names: Vec<_> = hosts.iter().flat_map(|host| Host::named(&host.name)).collect();
                 format!("{}: {cause}", hosts::fold(&names))
             }
         };

@@ -161,9 +161,11 @@ fn lines(text: &str) -> Result<usize, &'static str> {
 
 fn priorities(text: &str) -> Result<RangeInclusive<usize>, String> {
     let priority = |text: &str| {
-        let number = text.parse().ok().filter(|number| *number < PRIORITIES.len());
-        let number = number.or_else(|| PRIORITIES.iter().position(|name| *name == text));
-        number.ok_or_else(|| format!("expected 0 to 7, or one of {}", PRIORITIES.join(", ")))
+        text.parse()
+            .ok()
+            .filter(|number| *number < PRIORITIES.len())
+            .or_else(|| PRIORITIES.iter().position(|name| *name == text))
+            .ok_or_else(|| format!("expected 0 to 7, or one of {}", PRIORITIES.join(", ")))
     };
     let (from, to) = text.split_once("..").unwrap_or(("0", text));
     let from = priority(from)?;
@@ -174,8 +176,7 @@ fn priorities(text: &str) -> Result<RangeInclusive<usize>, String> {
 fn filter(options: &Options) -> Result<Filter, Fail> {
     let now = Zoned::now();
     let time = |text: &String| {
-        let time = query::parse_time(text, &now).map(record::stamp);
-        time.ok_or_else(|| {
+        query::parse_time(text, &now).map(record::stamp).ok_or_else(|| {
             Fail::usage(format!("invalid time '{text}'")).hint("examples: '2026-12-23 10:00', 10:00, today, -2h")
         })
     };
@@ -250,7 +251,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if logs.is_empty() {
         Store::open(store.dir()).map_err(failed)?;
     }
-    let names = Vec::from_iter(logs.iter().map(|log| log.name.clone()));
+    let names: Vec<_> = logs.iter().map(|log| log.name.clone()).collect();
     if !options.quiet {
         check::warn_of_missing(&store, &|name| selection.contains(name, &names));
     }

@@ -34,8 +34,10 @@ struct LoginFile {
 
 /// The last entry with this very name, or else the last one with another spelling of it.
 fn entry_of<'a>(mut hosts: impl DoubleEndedIterator<Item = &'a Host> + Clone, name: &str) -> Option<&'a Host> {
-    let exact = hosts.clone().rfind(|host| same_host(&host.name, name));
-    exact.or_else(|| hosts.rfind(|host| HostName::new(&host.name).is_same_host(name)))
+    hosts
+        .clone()
+        .rfind(|host| same_host(&host.name, name))
+        .or_else(|| hosts.rfind(|host| HostName::new(&host.name).is_same_host(name)))
 }
 
 fn find<'a>(hosts: &'a [Host], name: &str) -> Option<&'a Host> {

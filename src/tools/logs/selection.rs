@@ -33,8 +33,12 @@ impl Selection {
         let included_filters = parse("-w", included)?;
         let excluded_filters = parse("-x", excluded)?;
         let [named, left_out] = [included, excluded].map(|lists| {
-            let plain = lists.iter().filter(|list| !list.contains(['*', '?']));
-            Vec::from_iter(plain.flat_map(|list| hosts::expand_with(list, &mut sources)).flatten())
+            lists
+                .iter()
+                .filter(|list| !list.contains(['*', '?']))
+                .flat_map(|list| hosts::expand_with(list, &mut sources))
+                .flatten()
+                .collect::<Vec<_>>()
         });
         Ok(Selection {
             other_names: store.other_names(named.iter().chain(&left_out)),
@@ -52,11 +56,13 @@ impl Selection {
     /// Where `known` has a host's name in another spelling too, the two may be namesakes, and the resolver decides.
     pub fn contains(&self, name: &str, known: &[String]) -> bool {
         let has_name = |filter: &HostFilter, name: &str| {
-            let alike = known
+            let mut set: HostSet = known
                 .iter()
                 .map(String::as_str)
-                .filter(|other| HostName::new(name).is_alike(other));
-            let mut set: HostSet = alike.chain([name]).flat_map(Host::named).collect();
+                .filter(|other| HostName::new(name).is_alike(other))
+                .chain([name])
+                .flat_map(Host::named)
+                .collect();
             filter.remove_from(&mut set, &mut *self.sources.borrow_mut());
             !Host::named(name).is_ok_and(|host| set.contains(&host))
         };

@@ -46,8 +46,9 @@ pub(in crate::tools) fn refresh_with(program: &str, paths: &Paths, remote: &dyn 
         };
         Ok(hosts::expand_with(list, &mut sources)?.into_iter().collect())
     };
-    let saved = publish(paths, &store).map_err(SetupError::from);
-    let result = saved.and_then(|()| wizard.extend_group_logs(&store, &expand));
+    let result = publish(paths, &store)
+        .map_err(SetupError::from)
+        .and_then(|()| wizard.extend_group_logs(&store, &expand));
     for error in wizard.failures.into_iter().chain(result.err()) {
         stderr_line(&format!("{program}: warning: {error}"));
     }
@@ -90,8 +91,11 @@ fn hosts_with_drop_ins(paths: &Paths, site: &Site) -> Option<BTreeSet<String>> {
     if classes.is_empty() {
         return None;
     }
-    let groups = classes.iter().filter_map(|class| site.groups.get(class)?.as_ref().ok());
-    let members = BTreeSet::from_iter(groups.flatten());
+    let members: BTreeSet<_> = classes
+        .iter()
+        .filter_map(|class| site.groups.get(class)?.as_ref().ok())
+        .flatten()
+        .collect();
     let mut hosts = log_coverage(paths).listed;
     hosts.retain(|client, _| {
         let own = ["all", client.as_str(), HostName::new(client).short()];

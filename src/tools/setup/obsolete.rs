@@ -11,8 +11,8 @@ use dsau_base::sys::Paths;
 pub(super) fn directories(paths: &Paths, entries: &[Entry]) -> Vec<PathBuf> {
     let site = paths.at(EXAMPLE_SITE);
     let library = paths.at(ROLE_LIBRARY);
-    let files = Vec::from_iter(entries.iter().map(|entry| paths.at(&entry.path)));
-    let expected = BTreeSet::from_iter(files.iter().flat_map(|file| file.ancestors()));
+    let files: Vec<_> = entries.iter().map(|entry| paths.at(&entry.path)).collect();
+    let expected: BTreeSet<_> = files.iter().flat_map(|file| file.ancestors()).collect();
     expected
         .iter()
         .filter(|path| **path == site || path.parent() == Some(&library))

@@ -99,8 +99,11 @@ fn update<T: PartialEq>(seen: &mut Option<T>, current: Option<T>) -> bool {
 fn version(path: &Path) -> Option<FileVersion> {
     let path = path.canonicalize().ok()?;
     let meta = path.metadata().ok()?;
-    let directories = path.ancestors().skip(1).flat_map(Path::metadata);
-    let permissions = directories.map(|meta| [meta.mode(), meta.uid(), meta.gid()]);
+    let permissions = path
+        .ancestors()
+        .skip(1)
+        .flat_map(Path::metadata)
+        .map(|meta| [meta.mode(), meta.uid(), meta.gid()]);
     Some(((meta.ino(), meta.ctime(), meta.ctime_nsec()), permissions.collect()))
 }
 

@@ -254,8 +254,9 @@ impl Database {
         let Some(home @ (_, _, uid)) = identity(account) else {
             return false;
         };
-        let mut accounts = entries(&self.passwd).filter_map(|fields| self.local_account(&fields));
-        let owner = accounts.find(|owner| owner.uid == uid && identity(owner) == Some(home));
+        let owner = entries(&self.passwd)
+            .filter_map(|fields| self.local_account(&fields))
+            .find(|owner| owner.uid == uid && identity(owner) == Some(home));
         match owner {
             Some(owner) => owner.name != account.name,
             None => account.uid != uid && self.others(account).any(|other| identity(&other) == Some(home)),
@@ -276,8 +277,9 @@ impl Database {
 
     /// A group by name or number.
     pub fn group(&self, name: &[u8]) -> Result<Option<Group>, UserError> {
-        let mut local = self.local_groups();
-        let local = local.find(|group| group.name == name || Some(group.gid) == number(name));
+        let local = self
+            .local_groups()
+            .find(|group| group.name == name || Some(group.gid) == number(name));
         let Some(name) = name.to_str().ok().filter(|_| self.asks_name_service && local.is_none()) else {
             return Ok(local);
         };
@@ -296,8 +298,9 @@ impl Database {
 
     /// The local accounts besides this one.
     pub fn others(&self, account: &Account) -> impl Iterator<Item = Account> {
-        let accounts = entries(&self.passwd).filter_map(|fields| self.local_account(&fields));
-        accounts.filter(|other| other.name != account.name)
+        entries(&self.passwd)
+            .filter_map(|fields| self.local_account(&fields))
+            .filter(|other| other.name != account.name)
     }
 
     fn uids(&self) -> impl Iterator<Item = u32> {
@@ -310,8 +313,10 @@ impl Database {
 
     /// The ID that useradd(8) gives the next account, with the usual range of login.defs(5).
     pub fn next_uid(&self) -> u32 {
-        let used = self.uids().filter(|uid| (1000..60_000).contains(uid));
-        used.max().map_or(1000, |uid| uid + 1)
+        self.uids()
+            .filter(|uid| (1000..60_000).contains(uid))
+            .max()
+            .map_or(1000, |uid| uid + 1)
     }
 
     /// All groups of an account.
@@ -322,20 +327,21 @@ impl Database {
         if let Some(gids) = name.and_then(|name| nix::unistd::getgrouplist(&name, Gid::from_raw(account.gid)).ok()) {
             return gids.into_iter().map(Gid::as_raw).collect();
         }
-        let groups = self
-            .local_groups()
-            .filter(|group| group.members.contains(&account.name));
-        groups.map(|group| group.gid).chain([account.gid]).collect()
+        self.local_groups()
+            .filter(|group| group.members.contains(&account.name))
+            .map(|group| group.gid)
+            .chain([account.gid])
+            .collect()
     }
 
     pub fn identity(&self, account: &Account) -> Identity {
         let name = |gid: u32| {
-            let mut local = entries(&self.group);
-            let local = local.find(|fields| fields.get(2).and_then(|field| number(field)) == Some(gid));
-            local.map_or_else(
-                || crate::rules::owner::group_name(gid).into(),
-                |fields| fields[0].into(),
-            )
+            entries(&self.group)
+                .find(|fields| fields.get(2).and_then(|field| number(field)) == Some(gid))
+                .map_or_else(
+                    || crate::rules::owner::group_name(gid).into(),
+                    |fields| fields[0].into(),
+                )
         };
         Identity {
             user: account.name.clone(),
@@ -357,7 +363,9 @@ impl Database {
 
     /// The local groups that list this user as a member.
     pub fn groups_of(&self, user: &BString) -> BTreeSet<BString> {
-        let groups = self.local_groups().filter(|group| group.members.contains(user));
-        groups.map(|group| group.name).collect()
+        self.local_groups()
+            .filter(|group| group.members.contains(user))
+            .map(|group| group.name)
+            .collect()
     }
 }

@@ -47,7 +47,9 @@ pub fn diagnose(
         Ok(account) => account,
         Err(error) => return vec![error],
     };
-    if let Some(sshd) = sshd.as_mut().filter(|_| expected.uses_sshd) {
+    if let Some(sshd) = sshd.as_mut()
+        && expected.uses_sshd
+    {
         errors.extend(
             sshd.settings(&database.identity(&account))
                 .failure
@@ -55,7 +57,9 @@ pub fn diagnose(
                 .map(UserError::Sshd),
         );
     }
-    if let Some(sshd) = sshd.as_mut().filter(|_| access.is_exclusive) {
+    if let Some(sshd) = sshd.as_mut()
+        && access.is_exclusive
+    {
         errors.extend(key_sources::check_others(sshd, host.paths, database, &account, &access.keys).err());
     }
     if access.is_usable {
@@ -74,7 +78,9 @@ fn obstacles(
     let today = host.now.timestamp().as_second() / 86_400;
     let shadow = account.login().ok();
     let mut checks = Vec::from_iter(shadow.map(|shadow| login::check_expiry(shadow, today)));
-    if let Some(sshd) = sshd.filter(|_| !access.keys.is_empty()) {
+    if let Some(sshd) = sshd
+        && !access.keys.is_empty()
+    {
         let identity = database.identity(account);
         let settings = sshd.settings(&identity);
         let files = key_sources::files(sshd, host.paths, database, account).own;

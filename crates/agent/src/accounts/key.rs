@@ -100,8 +100,9 @@ impl Key {
     /// The key type, which is the first string of the data.
     pub fn kind(&self) -> &[u8] {
         let parts = self.data.split_first_chunk();
-        let kind = parts.and_then(|(length, rest)| rest.get(..u32::from_be_bytes(*length) as usize));
-        kind.unwrap_or_default()
+        parts
+            .and_then(|(length, rest)| rest.get(..u32::from_be_bytes(*length) as usize))
+            .unwrap_or_default()
     }
 
     /// The point of an ECDSA key, also of one on a security key, as a plain key. Older versions of OpenSSH know only those.
@@ -197,15 +198,14 @@ fn is_port(text: &[u8]) -> bool {
 fn split_options(text: &[u8]) -> Vec<Vec<u8>> {
     let mut quoted = false;
     let mut previous = 0;
-    let options = text.split(|byte| {
+    text.split(|byte| {
         quoted ^= *byte == b'"' && previous != b'\\';
         previous = *byte;
         !quoted && *byte == b','
-    });
-    options
-        .filter(|option| !option.is_empty())
-        .map(<[u8]>::to_ascii_lowercase)
-        .collect()
+    })
+    .filter(|option| !option.is_empty())
+    .map(<[u8]>::to_ascii_lowercase)
+    .collect()
 }
 
 /// `YYYYMMDD[HHMM[SS]]`, in UTC if `z` or `utc` follows.

@@ -18,8 +18,10 @@ pub fn needed(object: &Object) -> io::Result<Option<Label>> {
     let Some(now) = Label::of_object(object).filter(|now| permits(now) == Some(false)) else {
         return Ok(None);
     };
-    let mut labels = Label::configured_for(object)?.into_iter().chain([now.with_type(KEYS)]);
-    Ok(labels.find(|label| permits(label) == Some(true)))
+    Ok(Label::configured_for(object)?
+        .into_iter()
+        .chain([now.with_type(KEYS)])
+        .find(|label| permits(label) == Some(true)))
 }
 
 /// The first label on the way to a key file that stops sshd, with a hint.

@@ -129,8 +129,9 @@ fn command_keys(
     }
     let name = settings.variants("authorizedkeyscommanduser").concat();
     let name = name.first().and_then(|name| sshd::expand(name, account));
-    let runner = name.and_then(|name| database.account(&name).ok()?);
-    let runner = runner.ok_or("AuthorizedKeysCommandUser does not exist")?;
+    let runner = name
+        .and_then(|name| database.account(&name).ok()?)
+        .ok_or("AuthorizedKeysCommandUser does not exist")?;
     let mut command = Command::new(Argv::Direct(words));
     (command.uid, command.gid, command.timeout) = (Some(runner.uid), Some(runner.gid), Some(sshd::TIMEOUT));
     // Status 1 without a message is how grep and many such commands say "no keys".

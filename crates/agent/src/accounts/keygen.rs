@@ -31,8 +31,12 @@ fn ask(words: Vec<BString>) -> Option<Vec<BString>> {
     let mut found = Vec::new();
     let mut has_none = false;
     let outcome = process::run(&command, &mut |line| {
-        let fingerprint = line.fields().nth(1).filter(|word| word.starts_with(b"SHA256:"));
-        found.extend(fingerprint.map(BString::from));
+        found.extend(
+            line.fields()
+                .nth(1)
+                .filter(|word| word.starts_with(b"SHA256:"))
+                .map(BString::from),
+        );
         has_none |= line.contains_str("is not a public key file");
     });
     (outcome.ok()?.success() || has_none).then_some(found)

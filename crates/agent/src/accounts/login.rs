@@ -51,12 +51,14 @@ pub(super) fn check_password(login: &Login, settings: &Settings, today: i64) -> 
 fn has_other_passwords() -> bool {
     const LOCAL: &str = "unix env deny permit cap faildelay faillock succeed_if localuser usertype sepermit nologin";
     let files = ["sshd", "common-auth", "password-auth"].map(|name| fs::read_to_string(format!("/etc/pam.d/{name}")));
-    let lines = files.iter().flatten().flat_map(|text| text.lines());
-    let words = lines
+    files
+        .iter()
+        .flatten()
+        .flat_map(|text| text.lines())
         .filter(|line| line.trim_start_matches('-').starts_with("auth"))
-        .flat_map(str::split_whitespace);
-    let mut modules = words.filter_map(|word| word.rsplit_once("pam_")?.1.strip_suffix(".so"));
-    modules.any(|module| !LOCAL.split(' ').any(|local| local == module))
+        .flat_map(str::split_whitespace)
+        .filter_map(|word| word.rsplit_once("pam_")?.1.strip_suffix(".so"))
+        .any(|module| !LOCAL.split(' ').any(|local| local == module))
 }
 
 pub(super) fn check_keys(keys: &[Key], now: &jiff::Zoned) -> Checked {
@@ -154,8 +156,10 @@ pub(super) fn check_settings(settings: &Settings, identity: &Identity, account: 
     let refuses_root = is("permitrootlogin", "no") || is("permitrootlogin", "forced-commands-only") && is_unforced();
     refuse("PermitRootLogin", account.uid == 0 && refuses_root)?;
     for key in keys {
-        let least = settings.fixed("requiredrsasize").first();
-        let least = least.and_then(|bits| bits.to_str().ok()?.parse::<usize>().ok());
+        let least = settings
+            .fixed("requiredrsasize")
+            .first()
+            .and_then(|bits| bits.to_str().ok()?.parse::<usize>().ok());
         refuse(
             "RequiredRSASize",
             key.rsa_bits().zip(least).is_some_and(|(bits, least)| bits < least),
@@ -169,8 +173,11 @@ pub(super) fn check_settings(settings: &Settings, identity: &Identity, account: 
     refuse_if(account.uid != 0 && Path::new("/etc/nologin").exists(), || {
         "/etc/nologin exists; remove it".into()
     })?;
-    let revoked = settings.fixed("revokedkeys").first().filter(|file| *file != "none");
-    revoked.map_or(Ok(()), |file| check_revocations(file, keys))
+    settings
+        .fixed("revokedkeys")
+        .first()
+        .filter(|file| *file != "none")
+        .map_or(Ok(()), |file| check_revocations(file, keys))
 }
 
 /// Only a list in text form is read. sshd refuses all keys if it cannot read the file, or one of its lines.

@@ -54,8 +54,9 @@ impl Settings {
     /// The arguments of a keyword for each kind of connection, without `none`.
     pub fn variants(&self, keyword: &str) -> Vec<&[BString]> {
         let others = self.by_connection.iter().filter(|(name, _)| name == keyword);
-        let all = std::iter::once(self.words(keyword)).chain(others.map(|(_, words)| words.as_slice()));
-        all.filter(|words| words.first().is_some_and(|word| !word.eq_ignore_ascii_case(b"none")))
+        std::iter::once(self.words(keyword))
+            .chain(others.map(|(_, words)| words.as_slice()))
+            .filter(|words| words.first().is_some_and(|word| !word.eq_ignore_ascii_case(b"none")))
             .collect()
     }
 }
@@ -119,17 +120,22 @@ impl Sshd {
 
     /// The files of all `RevokedKeys` lines.
     pub fn revocations(&self) -> Vec<PathBuf> {
-        let lines = self.config.lines.iter().filter(|line| line.keyword == "revokedkeys");
-        let files = lines
+        self.config
+            .lines
+            .iter()
+            .filter(|line| line.keyword == "revokedkeys")
             .flat_map(|line| &line.words)
-            .map(|word| word.as_path().to_path_buf());
-        files.filter(|path| path.is_absolute()).collect()
+            .map(|word| word.as_path().to_path_buf())
+            .filter(|path| path.is_absolute())
+            .collect()
     }
 
     pub fn settings(&mut self, identity: &Identity) -> Rc<Settings> {
         let applies = |line: &Line| line.block.admits(identity);
         let key: Vec<bool> = self.config.lines.iter().map(applies).collect();
-        if let Some(known) = self.answers.get(&key).filter(|_| !self.config.is_partial) {
+        if let Some(known) = self.answers.get(&key)
+            && !self.config.is_partial
+        {
             return Rc::clone(known);
         }
         let mut settings = Settings::default();
@@ -143,8 +149,12 @@ impl Sshd {
             Ok(None) => {}
             Err(why) => settings.failure = Some(why),
         }
-        let lines = self.config.lines.iter().filter(|line| applies(line));
-        let (conditional, plain): (Vec<_>, Vec<_>) = lines.partition(|line| line.block.by_connection);
+        let (conditional, plain): (Vec<_>, Vec<_>) = self
+            .config
+            .lines
+            .iter()
+            .filter(|line| applies(line))
+            .partition(|line| line.block.by_connection);
         let pair = |line: &Line| (line.keyword.clone(), line.words.clone());
         settings.by_connection = conditional.into_iter().map(pair).collect();
         let mut configured = plain.iter().filter(|line| line.keyword == "authorizedkeysfile");

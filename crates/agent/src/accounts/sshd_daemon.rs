@@ -26,9 +26,13 @@ pub(super) struct Daemon {
 
 /// The daemon, and others that were started with its options. It is the oldest, and one without `-f` if there is any.
 pub(super) fn listeners() -> Vec<Daemon> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    let mut daemons: Vec<Daemon> = pids.filter_map(Daemon::of).collect();
+    let mut daemons: Vec<Daemon> = fs::read_dir("/proc")
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+        .filter_map(Daemon::of)
+        .collect();
     // A child has the title of its listener for a moment.
     let pids: Vec<u32> = daemons.iter().map(|daemon| daemon.pid).collect();
     daemons.retain(|daemon| !pids.contains(&daemon.parent));
@@ -65,7 +69,9 @@ impl Daemon {
     /// the PID file.
     pub fn last_load(&self, pid_file: &Path) -> (String, Timestamp) {
         let is_own = fs::read_to_string(pid_file).is_ok_and(|text| text.trim().parse() == Ok(self.pid));
-        if let Some(written) = change_time(pid_file).filter(|_| is_own) {
+        if let Some(written) = change_time(pid_file)
+            && is_own
+        {
             return (format!("{}@{written}", self.pid), written);
         }
         let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
@@ -86,11 +92,14 @@ fn is_in_container(pid: u32) -> bool {
 fn options_of(title: &[u8]) -> Vec<BString> {
     let title = title.replace("\0", " ");
     let arguments = title.split_str(" [listener]").next().unwrap_or_default();
-    let options = arguments.split_str(" -").skip(1).filter_map(|option| {
-        let (letter, value) = option.split_first().filter(|(letter, _)| b"fo".contains(letter))?;
-        Some(BString::from([&[b'-', *letter], value.trim()].concat()))
-    });
-    options.collect()
+    arguments
+        .split_str(" -")
+        .skip(1)
+        .filter_map(|option| {
+            let (letter, value) = option.split_first().filter(|(letter, _)| b"fo".contains(letter))?;
+            Some(BString::from([&[b'-', *letter], value.trim()].concat()))
+        })
+        .collect()
 }
 
 #[cfg(test)]

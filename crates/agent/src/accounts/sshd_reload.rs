@@ -33,8 +33,12 @@ pub fn digest(config: &Config) -> String {
             .split(' ')
             .any(|word| line.keyword.starts_with(word.as_bytes()))
     };
-    let lines = config.lines.iter().filter(matters);
-    let lines: Vec<_> = lines.map(|line| (&line.keyword, &line.words, &line.block)).collect();
+    let lines: Vec<_> = config
+        .lines
+        .iter()
+        .filter(matters)
+        .map(|line| (&line.keyword, &line.words, &line.block))
+        .collect();
     dsau_base::digest::hex(&dsau_base::digest::blake3(format!("{lines:?}").as_bytes()))
 }
 
@@ -48,15 +52,20 @@ fn pid_file(config: &Config) -> &Path {
 pub(super) fn loaded(host: Host<'_>, config: &Config, daemons: &[Daemon]) -> Loaded {
     let digest = digest(config);
     let store = host.store;
-    let known = store.and_then(|store| Store::peek(&store.dir().join(FILE)).ok().flatten());
-    let known: BTreeMap<String, String> = known.unwrap_or_default();
+    let known: BTreeMap<String, String> = store
+        .and_then(|store| Store::peek(&store.dir().join(FILE)).ok().flatten())
+        .unwrap_or_default();
     let settings_of = |daemon: &Daemon| {
         let (load, time) = daemon.last_load(pid_file(config));
         let read = known.get(&load).or((config.changed <= time).then_some(&digest))?;
         Some((load, read.clone()))
     };
     let proved: BTreeMap<String, String> = daemons.iter().filter_map(settings_of).collect();
-    if let Some(store) = store.filter(|_| !host.is_dry && proved != known && !proved.is_empty()) {
+    if let Some(store) = store
+        && !host.is_dry
+        && proved != known
+        && !proved.is_empty()
+    {
         // Without the record, the next run compares the times again.
         let _ = store.update(FILE, |known: &mut BTreeMap<String, String>| known.clone_from(&proved));
     }

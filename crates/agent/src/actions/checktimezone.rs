@@ -19,8 +19,10 @@ pub static ACTION: Action = Action {
 
 fn work(run: &mut Run<'_>, _: &mut dyn Promises) {
     let wanted = run.query.placed_list("timezone");
-    let place = wanted.iter().rev().find_map(|(_, pos)| pos.as_ref());
-    let place = place
+    let place = wanted
+        .iter()
+        .rev()
+        .find_map(|(_, pos)| pos.as_ref())
         .map(|pos| format!("{}:{}: ", pos.file, pos.line))
         .unwrap_or_default();
     if wanted.is_empty() {

@@ -70,8 +70,9 @@ fn is_changed(files: &Planned, path: &Path, desired: &DesiredPerms) -> bool {
 
 /// The path or a parent of it that is something else than a directory.
 fn in_the_way<'p>(files: &Planned, path: &'p Path) -> Option<&'p Path> {
-    let mut above = path.ancestors();
-    let there = above.find(|path| files.node(path).is_ok_and(|node| node.is_some()))?;
+    let there = path
+        .ancestors()
+        .find(|path| files.node(path).is_ok_and(|node| node.is_some()))?;
     (!files.meta(there).is_ok_and(|meta| meta.is_dir())).then_some(there)
 }
 

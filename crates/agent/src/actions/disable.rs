@@ -70,11 +70,14 @@ fn disable(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
         None => Disposal::Rename,
         Some(word) => match word.to_ascii_lowercase().as_slice() {
             b"empty" | b"truncate" => Disposal::Empty,
-            number => {
-                let number = number.to_str().ok().and_then(|text| text.parse().ok());
-                let number = number.filter(|n| (1..=MAX_ROTATED).contains(n));
-                Disposal::Rotate(number.ok_or_else(|| wrong(&format!("invalid value for rotate: {word}")))?)
-            }
+            number => Disposal::Rotate(
+                number
+                    .to_str()
+                    .ok()
+                    .and_then(|text| text.parse().ok())
+                    .filter(|n| (1..=MAX_ROTATED).contains(n))
+                    .ok_or_else(|| wrong(&format!("invalid value for rotate: {word}")))?,
+            ),
         },
     };
     let place = match run.effects.files.place(job.path()) {

@@ -34,8 +34,11 @@ pub static ACTION: Action = Action {
 /// the result is one job, whose second value is the first such part.
 fn commands(query: &Query<'_>, rule: &Rule) -> Vec<(BString, BString)> {
     let text = query.current_context().command_text(rule.promiser.as_bstr());
-    let parts = query.iterate(text.as_bstr()).into_iter();
-    let parts = Vec::from_iter(parts.map(|part| (part, BString::default())));
+    let parts: Vec<_> = query
+        .iterate(text.as_bstr())
+        .into_iter()
+        .map(|part| (part, BString::default()))
+        .collect();
     if parts.len() < 2 || rule.attrs.get("noabspath").is_some() {
         return parts;
     }
@@ -223,8 +226,10 @@ pub(super) fn repeat_triggered(run: &mut Run<'_>, restored: &BTreeSet<PathBuf>, 
     if options.excludes(ACTION.name) || options.off.contains(&ACTION.name) {
         return;
     }
-    let classes = restored.iter().flat_map(|path| run.query.changed_classes(path));
-    let mut classes: HashSet<BString> = classes.collect();
+    let mut classes: HashSet<BString> = restored
+        .iter()
+        .flat_map(|path| run.query.changed_classes(path))
+        .collect();
     for number in 0..run.query.all_rules().len() {
         for job in triggered_jobs(run, number, &classes, is_resumed) {
             if repeat(run, &job) {
@@ -306,11 +311,10 @@ pub(super) fn renewal(
     let sources = reverted.iter().filter(is_trigger).cloned().collect();
     let renewal = Renewal::after(run.effects.state.triggers.last_end, sources);
     if !triggers.is_empty() {
-        let mut lost = BTreeSet::from_iter(
-            removed()
-                .into_iter()
-                .flat_map(|path| changed_classes(&path).collect::<Vec<_>>()),
-        );
+        let mut lost: BTreeSet<_> = removed()
+            .into_iter()
+            .flat_map(|path| changed_classes(&path).collect::<Vec<_>>())
+            .collect();
         lost.retain(|class| triggers.contains(class.as_bstr()));
         renewal.touch(&run.effects.ledger.sources_of(&lost));
     }

@@ -71,11 +71,9 @@ pub(crate) fn number(query: &Query<'_>, job: &Job, name: &str, radix: u32) -> Re
     let Some(text) = query.value(job, name) else {
         return Ok(None);
     };
-    let value = text
-        .to_str()
+    text.to_str()
         .ok()
-        .and_then(|text| u32::from_str_radix(text.trim(), radix).ok());
-    value
+        .and_then(|text| u32::from_str_radix(text.trim(), radix).ok())
         .map(Some)
         .ok_or_else(|| format!("invalid value for {name}: {text}"))
 }

@@ -111,10 +111,14 @@ fn is_owed(run: &Run<'_>, job: &Job) -> bool {
 
 /// After an action has changed files: the classes that it has defined trigger commands.
 pub fn note_classes(run: &mut Run<'_>, before: &[BString]) {
-    let rules = run.query.all_rules().iter();
-    let attrs = rules.flat_map(|rule| rule.attrs.all("elsedefine").chain(rule.attrs.all("failover")));
-    let lists = attrs.map(|attr| run.query.expand(attr.value.as_bstr()));
-    let unchanged: Vec<BString> = lists.flat_map(|list| dsau_policy::class_list(&list)).collect();
+    let unchanged: Vec<BString> = run
+        .query
+        .all_rules()
+        .iter()
+        .flat_map(|rule| rule.attrs.all("elsedefine").chain(rule.attrs.all("failover")))
+        .map(|attr| run.query.expand(attr.value.as_bstr()))
+        .flat_map(|list| dsau_policy::class_list(&list))
+        .collect();
     let mut classes = run.query.classes();
     // Each file of a large tree has a class.
     let before: HashSet<&BString> = before.iter().collect();
@@ -127,8 +131,9 @@ pub fn note_classes(run: &mut Run<'_>, before: &[BString]) {
 
 /// Records the triggered ones among the commands that are due, in case the agent is terminated before they start.
 pub fn announce(run: &mut Run<'_>, due: &[Job]) {
-    let triggered = due.iter().filter(|job| is_owed(run, job));
-    let mut new: Vec<_> = triggered
+    let mut new: Vec<_> = due
+        .iter()
+        .filter(|job| is_owed(run, job))
         .map(|job| (id_of(&run.query, job), owed(run, job, None)))
         .collect();
     let known = triggers::read(&run.query.paths.state()).unwrap_or_default();

@@ -299,8 +299,11 @@ impl<'a> Reader<'a> {
         };
         let mut lines = Vec::new();
         for line in body.split_inclusive(|byte| *byte == b'\n') {
-            let pair = line.strip_suffix(b"\n").and_then(|line| line.split_once_str(": "));
-            let Some(pair) = pair.filter(|(key, _)| !key.is_empty()) else {
+            let Some(pair) = line
+                .strip_suffix(b"\n")
+                .and_then(|line| line.split_once_str(": "))
+                .filter(|(key, _)| !key.is_empty())
+            else {
                 return wrong("it has a malformed header line");
             };
             if lines.len() > 4 * MAX_VALUES + 32 {
@@ -342,14 +345,21 @@ impl<'a> Reader<'a> {
 
     fn number(&mut self, key: &str) -> Result<i64, Malformed> {
         let value = self.one(key)?;
-        let number = value.to_str().ok().and_then(|text| text.parse().ok());
-        number.ok_or_else(|| Malformed(format!("{key} is not a number")))
+        value
+            .to_str()
+            .ok()
+            .and_then(|text| text.parse().ok())
+            .ok_or_else(|| Malformed(format!("{key} is not a number")))
     }
 
     fn id(&mut self, key: &str) -> Result<Option<u32>, Malformed> {
         let Some(value) = self.maybe(key)? else { return Ok(None) };
-        let id = value.to_str().ok().and_then(|text| text.parse().ok());
-        id.map(Some).ok_or_else(|| Malformed(format!("{key} is not a number")))
+        value
+            .to_str()
+            .ok()
+            .and_then(|text| text.parse().ok())
+            .map(Some)
+            .ok_or_else(|| Malformed(format!("{key} is not a number")))
     }
 
     fn end(self) -> Result<(), Malformed> {

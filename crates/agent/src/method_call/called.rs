@@ -45,8 +45,8 @@ impl Called {
     pub(crate) fn open(paths: &Paths, digest: &[u8], now: i64) -> Result<Called, String> {
         let digest = std::str::from_utf8(digest)
             .ok()
-            .filter(|text| bundle::is_digest(text.as_bytes()));
-        let digest = digest.ok_or("-Z requires the digest of a call, 32 hexadecimal digits")?;
+            .filter(|text| bundle::is_digest(text.as_bytes()))
+            .ok_or("-Z requires the digest of a call, 32 hexadecimal digits")?;
         let spool_dir = SpoolDir::open(&spool::incoming(paths), false, None)?;
         let name = spool_dir
             .find(digest)
@@ -62,8 +62,9 @@ impl Called {
             return Err(format!("the call {name} has expired"));
         }
         let policy = read(call.file.as_path())?;
-        let out = spool_dir.blank(spool::reply_name(name.as_bstr()).as_bstr());
-        let out = out.map_err(|error| format!("the answer to {name}: {error}"))?;
+        let out = spool_dir
+            .blank(spool::reply_name(name.as_bstr()).as_bstr())
+            .map_err(|error| format!("the answer to {name}: {error}"))?;
         let answer = Reply {
             name: call.name.clone(),
             call: digest.to_string(),
@@ -134,11 +135,10 @@ impl Called {
     /// The arguments that are files and must be written: the path and the content of each.
     pub(crate) fn outdated_files(&self, context: &Context) -> Vec<(BString, Vec<u8>)> {
         let words = context.list("MethodParameters");
-        let files = words
+        words
             .iter()
             .zip(&self.call.args)
-            .filter(|(word, _)| word.starts_with(b"/"));
-        files
+            .filter(|(word, _)| word.starts_with(b"/"))
             .filter(|(path, content)| !Place::of(path.as_path()).is_ok_and(|place| has_content(&place, content)))
             .map(|(path, content)| (path.to_vec().into(), content.to_vec()))
             .collect()

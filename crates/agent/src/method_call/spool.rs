@@ -97,8 +97,11 @@ impl SpoolDir {
     /// The name of the call with that digest.
     pub fn find(&self, digest: &str) -> Option<BString> {
         let end = format!("_{digest}");
-        let names = self.dir.names().ok()?;
-        names.into_iter().find(|name| name.ends_with(end.as_bytes()))
+        self.dir
+            .names()
+            .ok()?
+            .into_iter()
+            .find(|name| name.ends_with(end.as_bytes()))
     }
 
     pub fn remove(&self, name: &BStr) {
@@ -136,8 +139,10 @@ impl SpoolDir {
 }
 
 fn until(bytes: &[u8]) -> Option<i64> {
-    let call = Call::decode(bytes).map(|call| call.until);
-    call.or_else(|_| Reply::decode(bytes).map(|reply| reply.until)).ok()
+    Call::decode(bytes)
+        .map(|call| call.until)
+        .or_else(|_| Reply::decode(bytes).map(|reply| reply.until))
+        .ok()
 }
 
 pub fn file_name(client: &[u8], server: &[u8], method: &[u8], digest: &str) -> BString {

@@ -57,8 +57,10 @@ impl Watched {
     pub(crate) fn take_back(self, spool: &SpoolDir, undo: &Undo) {
         let mut loans = read(spool, &self.name).unwrap_or_default().into_iter();
         for journal in &self.journals {
-            let returned = loans.next().and_then(|loan| Some((loan.touched?, loan.early_load)));
-            let (touched, early_load) = returned.unwrap_or_default();
+            let (touched, early_load) = loans
+                .next()
+                .and_then(|loan| Some((loan.touched?, loan.early_load)))
+                .unwrap_or_default();
             journal.set_early_load(early_load);
             journal.note_borrower(touched.into_iter().map(PathBuf::from), &undo.cause());
         }
@@ -80,8 +82,13 @@ impl Watched {
                 },
                 None => Pattern::Link(path.into()),
             });
-            let trees = loan.scope.into_iter().map(|path| Pattern::Tree(path.into()));
-            let scope = Scope::Below(trees.chain(links).collect());
+            let scope = Scope::Below(
+                loan.scope
+                    .into_iter()
+                    .map(|path| Pattern::Tree(path.into()))
+                    .chain(links)
+                    .collect(),
+            );
             let journal = Journal::borrowed(loan.dir.into(), scope);
             journal.set_contested(loan.is_contested);
             journal.set_early_load(loan.early_load);

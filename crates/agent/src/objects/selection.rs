@@ -68,9 +68,10 @@ impl Query<'_> {
         let patterns = self.list("HomePattern");
         let mounts = Mounts::read().unwrap_or_default();
         let local = |path: &Path| !mounts.holding(path).is_some_and(Mount::is_remote);
-        let places = self.list("MountPattern").into_iter();
-        let places = places.flat_map(|place| expand(&Planned::default(), self.expand(place.as_bstr()).as_bstr()));
-        let mut disks: Vec<PathBuf> = places
+        let mut disks: Vec<PathBuf> = self
+            .list("MountPattern")
+            .into_iter()
+            .flat_map(|place| expand(&Planned::default(), self.expand(place.as_bstr()).as_bstr()))
             .filter(|place| place.is_absolute() && local(place))
             .flat_map(|place| subdirectories(&place))
             .filter(|disk| local(disk))
@@ -96,8 +97,9 @@ fn subdirectories(path: &Path) -> Vec<PathBuf> {
     let Ok(dir) = Dir::open(path) else {
         return Vec::new();
     };
-    let names = dir.names().unwrap_or_default().into_iter();
-    names
+    dir.names()
+        .unwrap_or_default()
+        .into_iter()
         .filter(|name| name != "lost+found")
         .filter(|name| matches!(dir.look(name.as_bstr()), Ok(Some(meta)) if meta.is_dir()))
         .map(|name| path.join(name.as_path()))

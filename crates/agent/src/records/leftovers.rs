@@ -141,8 +141,11 @@ impl Remnant {
 
     /// Decodes a stored line: `PATH: WHY`, `packages NAME`, `users NAME`, a [`membership`], a [`stopped_unit`], or anything else.
     pub(crate) fn from_stored(line: String) -> Remnant {
-        let paths = line.match_indices(": ").map(|(end, _)| PathBuf::from(&line[..end]));
-        let paths = paths.filter(|path| path.is_absolute()).collect();
+        let paths = line
+            .match_indices(": ")
+            .map(|(end, _)| PathBuf::from(&line[..end]))
+            .filter(|path| path.is_absolute())
+            .collect();
         let subject = match line.split_once(' ') {
             Some(("packages", name)) if !name.contains(' ') => Subject::Package(name.into()),
             Some(("users", name)) if !name.contains(' ') => Subject::Account(name.into()),

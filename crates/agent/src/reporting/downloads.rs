@@ -94,10 +94,10 @@ impl Downloads {
     }
 
     pub fn top_of<'p>(&self, path: &'p str) -> Option<&'p str> {
-        let mut above = [path]
+        let (top, is_download) = [path]
             .into_iter()
-            .chain(path.rmatch_indices('/').map(|(end, _)| &path[..end]));
-        let (top, is_download) = above.find_map(|top| Some((top, *self.places.get(top)?)))?;
+            .chain(path.rmatch_indices('/').map(|(end, _)| &path[..end]))
+            .find_map(|top| Some((top, *self.places.get(top)?)))?;
         is_download.then_some(top)
     }
 

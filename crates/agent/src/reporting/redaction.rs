@@ -77,7 +77,9 @@ pub fn remove_secret_files(output: &mut [String], max_length: usize) {
     for line in output {
         let is_cut = line.len() >= max_length;
         *line = redaction.text(std::mem::take(line));
-        if let Some(length) = redaction.start_at_end(line.as_bytes()).filter(|_| is_cut) {
+        if let Some(length) = redaction.start_at_end(line.as_bytes())
+            && is_cut
+        {
             *line = format!("{}{MASK}", line.as_bytes()[..line.len() - length].as_bstr());
         }
     }
@@ -88,14 +90,19 @@ impl Redaction {
     /// words that are not plain ones. Also the secret values.
     fn of_files(paths: &Paths) -> Redaction {
         let texts = texts_of(&recorded_files(paths));
-        let texts = texts.iter().chain(FIRST_TEXTS.get().into_iter().flatten());
-        let lines = texts.flat_map(|text| text.lines()).map(str::trim);
+        let lines = texts
+            .iter()
+            .chain(FIRST_TEXTS.get().into_iter().flatten())
+            .flat_map(|text| text.lines())
+            .map(str::trim);
         let separators = ['=', ' ', '\t', '"', '\'', ';', ',', ':', '@'];
         let is_plain = |word: &&str| word.chars().all(|c| c.is_ascii_lowercase() || "_-/.".contains(c));
         let parts = lines.flat_map(|line| {
             let setting = line.split_once(separators).map_or(line, |(_, rest)| rest);
-            let words = line.split(separators).skip(1).filter(move |word| !is_plain(word));
-            words.chain([line, setting.trim_matches(separators)])
+            line.split(separators)
+                .skip(1)
+                .filter(move |word| !is_plain(word))
+                .chain([line, setting.trim_matches(separators)])
         });
         let mut redaction = Redaction::default();
         redaction.add(parts.filter(|part| part.len() >= MIN_LENGTH_IN_FILE));
@@ -117,11 +124,9 @@ impl Redaction {
 
     /// The length of the longest start of a secret with which a text ends.
     fn start_at_end(&self, text: &[u8]) -> Option<usize> {
-        let starts = self
-            .lines
+        self.lines
             .iter()
-            .flat_map(|line| (MIN_LENGTH..line.len().min(LONG + 1)).map(|end| &line[..end]));
-        starts
+            .flat_map(|line| (MIN_LENGTH..line.len().min(LONG + 1)).map(|end| &line[..end]))
             .filter(|start| text.ends_with(start))
             .map(|start| start.len())
             .max()
@@ -154,7 +159,9 @@ impl Redaction {
     /// Before a file gets a secret. Without a store, only this run knows of it.
     pub fn add_file(&mut self, path: &Path, store: Option<&Store>) -> io::Result<()> {
         let keys = keys_of(path);
-        if let Some(store) = store.filter(|_| keys.iter().any(|key| !self.files.contains(key))) {
+        if let Some(store) = store
+            && keys.iter().any(|key| !self.files.contains(key))
+        {
             store.update(FILES, |files: &mut BTreeSet<String>| files.extend(keys.clone()))?;
         }
         self.files.extend(keys);

@@ -333,10 +333,8 @@ impl<'a> Report<'a> {
 
     /// Records a change of content for the event of the promise.
     pub fn changed(&mut self, path: &[u8], before: Option<Digest>, after: Option<Digest>) {
-        if let Some(heard) = self
-            .heard
-            .as_mut()
-            .filter(|_| !self.redaction.has_file(bstr::BStr::new(path).as_path()))
+        if let Some(heard) = self.heard.as_mut()
+            && !self.redaction.has_file(bstr::BStr::new(path).as_path())
         {
             heard.change(path, before, after);
         }

@@ -246,8 +246,12 @@ impl World for Reader<'_> {
         if let Some(kept) = &self.replay {
             names.retain(|name| name.contains(&b'/') && !dir.ends_with(ROLES));
             let paths = kept.paths();
-            let kept = paths.iter().filter_map(|path| path.strip_prefix(dir).ok());
-            names.extend(kept.map(|name| BString::from(name.as_os_str().as_encoded_bytes())));
+            names.extend(
+                paths
+                    .iter()
+                    .filter_map(|path| path.strip_prefix(dir).ok())
+                    .map(|name| BString::from(name.as_os_str().as_encoded_bytes())),
+            );
         }
         Ok(names)
     }

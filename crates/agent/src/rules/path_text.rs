@@ -52,8 +52,7 @@ pub fn is_pattern(path: &BStr) -> bool {
 
 /// The words of a command line that are absolute paths, also behind `=` or a redirection.
 pub fn absolute_paths(line: &[u8]) -> impl Iterator<Item = &Path> {
-    let words = line.split(|byte| b" \t\"'=<>;|&()".contains(byte));
-    words
+    line.split(|byte| b" \t\"'=<>;|&()".contains(byte))
         .filter(|word| word.starts_with(b"/"))
         .map(|word| Path::new(std::ffi::OsStr::from_bytes(word)))
 }

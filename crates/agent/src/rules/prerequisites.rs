@@ -31,6 +31,8 @@ pub fn contains(path: &Path) -> bool {
 pub fn overlaps(path: &Path) -> bool {
     // This is asked for each file of a tree, and its first name rules out most.
     let first = path.iter().nth(1).unwrap_or_default().as_encoded_bytes();
-    let mut candidates = PATHS.iter().filter(|top| top.as_bytes()[1..].starts_with(first));
-    candidates.any(|top| path.starts_with(top) || Path::new(top).starts_with(path))
+    PATHS
+        .iter()
+        .filter(|top| top.as_bytes()[1..].starts_with(first))
+        .any(|top| path.starts_with(top) || Path::new(top).starts_with(path))
 }

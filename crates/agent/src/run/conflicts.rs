@@ -64,8 +64,10 @@ impl Conflicts {
 
     /// The files whose last content in this run is that of a source.
     pub fn copied_files(&self) -> impl Iterator<Item = &Path> {
-        let copied = self.contents.iter().filter(|(_, rule)| rule.restores);
-        copied.map(|(path, _)| path.as_path())
+        self.contents
+            .iter()
+            .filter(|(_, rule)| rule.restores)
+            .map(|(path, _)| path.as_path())
     }
 
     /// Whether another kind of rule has given a file its last content in this run.

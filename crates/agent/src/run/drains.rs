@@ -33,7 +33,9 @@ impl Effects<'_> {
             if self.state.drains.has_drained(spec.key()) || !is_interrupted(drainer) {
                 continue;
             }
-            if let Some(watch) = self.state.services.by_key.get(spec.key()).filter(|_| !self.dry) {
+            if let Some(watch) = self.state.services.by_key.get(spec.key())
+                && !self.dry
+            {
                 watch.journal.lock()?;
             }
             let name = &spec.name;
@@ -69,11 +71,11 @@ impl Effects<'_> {
         files: Files,
     ) -> Result<(), Failure> {
         let drainers = Rc::clone(&self.state.drainers);
-        let retired = drainers
+        let spec = drainers
             .iter()
             .map(|drainer| &drainer.spec)
-            .find(|other| !spec.running && !other.running && other.key() == spec.key());
-        let spec = retired.unwrap_or(spec);
+            .find(|other| !spec.running && !other.running && other.key() == spec.key())
+            .unwrap_or(spec);
         if self.state.drains.has_drained(spec.key()) || !needs_drain(spec, paths, change) {
             return Ok(());
         }

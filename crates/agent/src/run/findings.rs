@@ -80,8 +80,12 @@ impl Effects<'_> {
     /// end of `output`, which a program printed, is shown only to administrators.
     pub fn failed(&mut self, object: impl Display, cause: impl Display, output: &[impl AsRef<[u8]>]) {
         self.found(object, || {
-            let lines = output.iter().flat_map(|text| text.as_ref().lines());
-            let lines: Vec<&[u8]> = lines.map(|line| line.trim()).filter(|line| !line.is_empty()).collect();
+            let lines: Vec<&[u8]> = output
+                .iter()
+                .flat_map(|text| text.as_ref().lines())
+                .map(|line| line.trim())
+                .filter(|line| !line.is_empty())
+                .collect();
             let end = &lines[lines.len().saturating_sub(OUTPUT_LINES)..];
             What::Failure {
                 cause: cause.to_string(),

@@ -84,8 +84,9 @@ impl Query<'_> {
     /// The classes that the change of a golden file defines. A name that rules define is theirs, and not that of a directory.
     pub(crate) fn changed_classes(&self, path: &Path) -> Vec<BString> {
         let mut classes = crate::records::triggers::changed_classes(path);
-        let own = classes.next();
-        own.into_iter()
+        classes
+            .next()
+            .into_iter()
             .chain(classes.filter(|class| !self.is_class_of_rule(class)))
             .collect()
     }
@@ -99,12 +100,19 @@ impl Query<'_> {
                     lists.extend(rule.attrs.all(name).map(|attr| &attr.value));
                 }
                 if let Body::Edit(commands) = &rule.body {
-                    let defining = commands.iter().filter(|command| command.name.contains("Define"));
-                    lists.extend(defining.map(|command| &command.arg));
+                    lists.extend(
+                        commands
+                            .iter()
+                            .filter(|command| command.name.contains("Define"))
+                            .map(|command| &command.arg),
+                    );
                 }
             }
-            let lists = lists.into_iter().map(|list| self.expand(list.as_bstr()));
-            lists.flat_map(|list| dsau_policy::class_list(&list)).collect()
+            lists
+                .into_iter()
+                .map(|list| self.expand(list.as_bstr()))
+                .flat_map(|list| dsau_policy::class_list(&list))
+                .collect()
         });
         of_rules.contains(class)
     }
@@ -126,8 +134,9 @@ impl Query<'_> {
 
     /// Whether a variable in a text is empty, or a list with an empty value.
     pub fn has_empty_variable(&self, written: &BStr) -> bool {
-        let mut variables = policy::variables_in(written).into_iter();
-        variables.any(|variable| self.iterate(variable).iter().any(|value| value.is_empty()))
+        policy::variables_in(written)
+            .into_iter()
+            .any(|variable| self.iterate(variable).iter().any(|value| value.is_empty()))
     }
 
     /// The name in a written path that chooses everything because a variable in it is empty: with an empty `app`, `/srv/$(app)`,
@@ -150,9 +159,11 @@ impl Query<'_> {
 
     /// The first of these attributes whose pattern chooses every name because a variable in it is empty: `pattern=$(app)*`.
     pub fn empty_pattern<'j>(&self, job: &'j Job, names: &[&'j str]) -> Option<&'j BStr> {
-        let attrs = names.iter().flat_map(|name| job.rule.attrs.all(name));
-        let mut values = attrs.map(|attr| attr.value.as_bstr());
-        values.find(|written| self.expand(written).iter().all(|byte| *byte == b'*') && self.has_empty_variable(written))
+        names
+            .iter()
+            .flat_map(|name| job.rule.attrs.all(name))
+            .map(|attr| attr.value.as_bstr())
+            .find(|written| self.expand(written).iter().all(|byte| *byte == b'*') && self.has_empty_variable(written))
     }
 
     /// As [`Query::iterate`], with another separator than `Split`.
@@ -249,8 +260,12 @@ impl Query<'_> {
 impl Query<'_> {
     /// The rules of a section, whether their classes hold or not.
     pub fn rules(&self, section: Section) -> Vec<Rc<Rule>> {
-        let numbers = self.sections.get(&section).into_iter().flatten();
-        numbers.map(|number| Rc::clone(&self.rules[*number])).collect()
+        self.sections
+            .get(&section)
+            .into_iter()
+            .flatten()
+            .map(|number| Rc::clone(&self.rules[*number]))
+            .collect()
     }
 
     pub fn all_rules(&self) -> &[Rc<Rule>] {
@@ -276,9 +291,11 @@ impl Query<'_> {
             selectors.extend(self.rules(Section::Ignore));
         }
         selectors.retain(|selector| context.site_rules().refuses_unknown_names && self.holds(&selector.class));
-        let rules = [rule].into_iter().chain(selectors.iter().map(Rc::as_ref));
-        let mut references = rules.flat_map(|rule| dsau_policy::unknown_references(rule, context));
-        let unknown = references.find(|unknown| unknown.is_refused(context))?;
+        let unknown = [rule]
+            .into_iter()
+            .chain(selectors.iter().map(Rc::as_ref))
+            .flat_map(|rule| dsau_policy::unknown_references(rule, context))
+            .find(|unknown| unknown.is_refused(context))?;
         Some(format!("{}: {}", unknown.pos, unknown.message()))
     }
 
@@ -311,8 +328,11 @@ impl Query<'_> {
 
     /// Every value of an attribute that may be repeated, expanded.
     pub fn values(&self, job: &Job, name: &str) -> Vec<BString> {
-        let attrs = job.rule.attrs.all(name);
-        attrs.map(|attr| self.expand(attr.value.as_bstr())).collect()
+        job.rule
+            .attrs
+            .all(name)
+            .map(|attr| self.expand(attr.value.as_bstr()))
+            .collect()
     }
 
     /// A boolean attribute. The parser refuses other words, so here they mean the default.
@@ -328,19 +348,21 @@ impl Query<'_> {
             let edits = self.rules(Section::EditFiles);
             let copies = self.rules(Section::Copy);
             let local_copies = copies.iter().filter(|rule| rule.attrs.get("server").is_none());
-            let files = edits
+            edits
                 .iter()
                 .chain(local_copies)
-                .flat_map(|rule| self.iterate(rule.promiser.as_bstr()));
-            files.map(|file| file.as_path().to_path_buf()).collect()
+                .flat_map(|rule| self.iterate(rule.promiser.as_bstr()))
+                .map(|file| file.as_path().to_path_buf())
+                .collect()
         });
         path.ancestors().any(|path| edited.contains(path))
     }
 
     /// `CompressCommand`, or gzip. The file is to be its last argument.
     pub fn compress_command(&self) -> BString {
-        let command = self.get("CompressCommand").map(|text| self.expand(text.as_bstr()));
-        command.unwrap_or_else(|| "/bin/gzip".into())
+        self.get("CompressCommand")
+            .map(|text| self.expand(text.as_bstr()))
+            .unwrap_or_else(|| "/bin/gzip".into())
     }
 
     /// `mode=`
@@ -356,10 +378,11 @@ impl Query<'_> {
         match self.value(job, "recurse") {
             None => Ok(0),
             Some(text) if text.eq_ignore_ascii_case(b"inf") || text == "*" => Ok(u32::MAX),
-            Some(text) => {
-                let number = text.to_str().ok().and_then(|text| text.trim().parse().ok());
-                number.ok_or_else(|| BadAttr(format!("Illegal recursion specifier {text}")))
-            }
+            Some(text) => text
+                .to_str()
+                .ok()
+                .and_then(|text| text.trim().parse().ok())
+                .ok_or_else(|| BadAttr(format!("Illegal recursion specifier {text}"))),
         }
     }
 

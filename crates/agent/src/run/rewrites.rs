@@ -45,7 +45,10 @@ pub(crate) struct BeforeStep {
 
 /// A test for the files whose changes may define one of these classes. `None` if none is the class of a golden file.
 fn sources_of(triggers: &[BString]) -> Option<impl Fn(&Path) -> bool> {
-    let stems = Vec::from_iter(triggers.iter().filter_map(|class| class.strip_suffix(b"_changed")));
+    let stems: Vec<_> = triggers
+        .iter()
+        .filter_map(|class| class.strip_suffix(b"_changed"))
+        .collect();
     if stems.is_empty() {
         return None;
     }
@@ -151,8 +154,11 @@ impl Run<'_> {
         if self.tracks_rewrites() {
             before.saved = self.save_copies(&is_related);
             let copied = self.effects.conflicts.copied_files();
-            let present = copied.filter(|path| is_related(path) && path.is_file());
-            before.present = present.chain(before.saved.paths()).map(PathBuf::from).collect();
+            before.present = copied
+                .filter(|path| is_related(path) && path.is_file())
+                .chain(before.saved.paths())
+                .map(PathBuf::from)
+                .collect();
         }
         before
     }

@@ -64,7 +64,7 @@ impl Run<'_> {
         let copies = ledger.select(|path, entry| {
             !entry.is_dir && providers.contains(&entry.provider) && !left_out.contains(path) && is_related(path)
         });
-        let mut paths = Vec::from_iter(copies.into_iter().flatten().map(|(path, _)| path));
+        let mut paths: Vec<_> = copies.into_iter().flatten().map(|(path, _)| path).collect();
         let known = &self.effects.state.rewrites.known;
         paths.sort_by_cached_key(|path| (known.get(path).is_none(), path.components().count()));
 

@@ -30,11 +30,12 @@ impl Effects<'_> {
         if self.state.services.by_key.is_empty() {
             return false;
         }
-        let open = self
+        let ids: Vec<_> = self
             .begun
             .iter()
-            .filter(|(_, promise)| !BACKGROUND_ACTIONS.contains(&promise.action));
-        let ids = Vec::from_iter(open.map(|(id, _)| *id));
+            .filter(|(_, promise)| !BACKGROUND_ACTIONS.contains(&promise.action))
+            .map(|(id, _)| *id)
+            .collect();
         let shown = path.display();
         if self.state.services.hold(path, intent, &ids) {
             self.report.verbose(format_args!(

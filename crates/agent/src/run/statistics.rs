@@ -157,7 +157,9 @@ pub(crate) fn keep(parts: &mut RunParts<'_>) {
             }),
         );
     }
-    if let Some(days) = record.friends.filter(|_| !sightings.is_empty()) {
+    if let Some(days) = record.friends
+        && !sightings.is_empty()
+    {
         tell(
             store.update_as(Hosts::FILE, record.hosts_durability, |hosts: &mut Hosts| {
                 sightings.iter().for_each(|seen| hosts.add(seen));

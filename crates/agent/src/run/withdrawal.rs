@@ -70,8 +70,11 @@ impl Run<'_> {
         }
         for (object, kind) in &withdrawal.changes {
             effects.changed(object, *kind, "");
-            let started = key_of_name(object).filter(|_| *kind == ChangeKind::Started);
-            effects.state.services.restored.extend(started.map(String::from));
+            effects.state.services.restored.extend(
+                key_of_name(object)
+                    .filter(|_| *kind == ChangeKind::Started)
+                    .map(String::from),
+            );
         }
         for line in &withdrawal.remains {
             effects

@@ -36,8 +36,11 @@ struct Waiting {
 pub(super) fn classes_of(run: &Run<'_>, job: &Job) -> Vec<BString> {
     // A change of files is not repeated, and the commands that it triggers are owed.
     let define = (!changes_files(job.rule.section)).then_some("define");
-    let attributes = define.into_iter().chain(["elsedefine", "failover"]);
-    let mut classes = Vec::from_iter(attributes.flat_map(|attribute| run.query.class_list(job, attribute)));
+    let mut classes: Vec<_> = define
+        .into_iter()
+        .chain(["elsedefine", "failover"])
+        .flat_map(|attribute| run.query.class_list(job, attribute))
+        .collect();
     if let Body::Edit(commands) = &job.rule.body {
         for command in commands.iter().filter(|command| command.name == "ElseDefineClasses") {
             classes.extend(dsau_policy::class_list(&run.query.expand(command.arg.as_bstr())));
@@ -78,7 +81,7 @@ impl Schedule {
     /// Names the promises that wait for a class of a locked or a checked one, and those that wait for them in turn.
     pub(super) fn report_dependents(&mut self, run: &mut Run<'_>) {
         let locked = std::mem::take(&mut self.locked_classes);
-        let checked = HashSet::from_iter(self.definers.drain(..).flat_map(|definer| definer.classes));
+        let checked: HashSet<_> = self.definers.drain(..).flat_map(|definer| definer.classes).collect();
         if locked.is_empty() && checked.is_empty() || run.effects.dry || !run.effects.report.listens() {
             return;
         }
@@ -134,9 +137,9 @@ impl Schedule {
         let mut waiting = Vec::new();
         for (action, entry_class, suffixes) in entries {
             let has_run = run.query.holds(&entry_class);
-            let rules = self.ordered(run, action).into_iter();
             waiting.extend(
-                rules
+                self.ordered(run, action)
+                    .into_iter()
                     .filter(|rule| !(has_run && run.applies(*rule)))
                     .map(|rule| Waiting {
                         action,

@@ -409,8 +409,8 @@ impl Schedule {
 
     /// The promises of an action that are still to be done.
     pub(super) fn jobs(&self, run: &Run<'_>, action: &Action) -> Vec<Job> {
-        let rules = self.ordered(run, action).into_iter();
-        rules
+        self.ordered(run, action)
+            .into_iter()
             .flat_map(|rule| self.expansions(run, action, rule))
             .filter(|job| !self.done.contains(&job.id))
             .collect()
@@ -418,11 +418,11 @@ impl Schedule {
 
     /// Whether a rule that was not done holds by now.
     fn more_to_do(&self, run: &Run<'_>) -> bool {
-        let words = self.sequence.iter().map(|entry| {
-            let mut words = entry.text.split(|byte| *byte == b'.');
-            words.next().unwrap_or_default()
-        });
-        let words: HashSet<&[u8]> = words.collect();
+        let words: HashSet<&[u8]> = self
+            .sequence
+            .iter()
+            .map(|entry| entry.text.split(|byte| *byte == b'.').next().unwrap_or_default())
+            .collect();
         words
             .into_iter()
             .filter_map(|word| self.actions.find(word))

@@ -98,8 +98,10 @@ pub fn report(run: &mut Run<'_>) {
             continue;
         };
         if let Some((_, pos)) = run.query.placed_list(name).last() {
-            let place = pos.as_ref().map(|pos| format!("{}:{}: ", pos.file, pos.line));
-            let place = place.unwrap_or_else(|| "control: ".into());
+            let place = pos
+                .as_ref()
+                .map(|pos| format!("{}:{}: ", pos.file, pos.line))
+                .unwrap_or_else(|| "control: ".into());
             run.effects
                 .report
                 .verbose(format_args!("{place}{name} has no effect here: {}", vain.why));

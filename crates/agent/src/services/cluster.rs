@@ -145,11 +145,10 @@ pub fn consult(
     revision: Option<&Revision>,
     watch: &Watch,
 ) -> Verdict {
-    let files = BTreeMap::from_iter(
-        changed
-            .iter()
-            .map(|path| (path.to_string_lossy().as_ref().into(), state_of(path))),
-    );
+    let files: BTreeMap<_, _> = changed
+        .iter()
+        .map(|path| (path.to_string_lossy().as_ref().into(), state_of(path)))
+        .collect();
     let name = format!("{service}{WAITING}");
     let record = History::dir(paths).join(&name);
     let earlier = Store::peek::<Waiting>(&record).ok().flatten();
@@ -259,7 +258,7 @@ pub fn answer_standby(paths: &Paths, node: &str, question: &Question) -> Verdict
         .flatten();
     let rejection = watch.record.rejection.as_ref().and_then(|rejection| {
         let both = |(path, theirs): (&PathBuf, &String)| Some(rejection.files.get(&key_of_path(path))? == theirs);
-        let equal = Vec::from_iter(question.files.iter().filter_map(both));
+        let equal: Vec<_> = question.files.iter().filter_map(both).collect();
         (!equal.is_empty()).then(|| (rejection.failure.cause(), !equal.contains(&false)))
     });
     let evidence = Evidence {

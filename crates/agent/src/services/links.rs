@@ -61,7 +61,9 @@ impl Route {
                         .extend(components.clone().next().map(|_| route.end.clone()));
                     None
                 });
-                if let Some(target) = target.filter(|_| route.links.len() < MAX_LINKS) {
+                if let Some(target) = target
+                    && route.links.len() < MAX_LINKS
+                {
                     route.links.push(route.end.clone());
                     route.end.pop();
                     rest = target.join(components.as_path());
@@ -84,7 +86,7 @@ pub fn with_future_links(patterns: &[PathBuf]) -> impl Iterator<Item = Pattern> 
 }
 
 fn scope_of(patterns: &[PathBuf], has_future_links: bool) -> impl Iterator<Item = Pattern> + use<> {
-    let mut all = BTreeSet::from_iter(patterns.iter().cloned().map(Pattern::Tree));
+    let mut all: BTreeSet<_> = patterns.iter().cloned().map(Pattern::Tree).collect();
     let mut routes = routes(patterns);
     for pattern in patterns {
         let first = pattern.iter().position(|part| is_wildcard(part.as_bytes()));
@@ -100,11 +102,16 @@ fn scope_of(patterns: &[PathBuf], has_future_links: bool) -> impl Iterator<Item 
     }
     for (route, counts) in routes {
         all.extend(route.links.into_iter().map(Pattern::Link));
-        let missing = route.missing.into_iter().filter(|_| has_future_links);
-        all.extend(missing.filter_map(|path| {
-            let rest = route.end.strip_prefix(&path).ok()?.into();
-            Some(Pattern::FutureLink { path, rest })
-        }));
+        all.extend(
+            route
+                .missing
+                .into_iter()
+                .filter(|_| has_future_links)
+                .filter_map(|path| {
+                    let rest = route.end.strip_prefix(&path).ok()?.into();
+                    Some(Pattern::FutureLink { path, rest })
+                }),
+        );
         all.extend(counts.then_some(Pattern::Tree(route.end)));
     }
     all.into_iter()
@@ -112,9 +119,12 @@ fn scope_of(patterns: &[PathBuf], has_future_links: bool) -> impl Iterator<Item 
 
 /// The targets of links at or below these paths or patterns, also those that do not exist yet.
 pub fn linked_files(patterns: &[PathBuf]) -> Vec<PathBuf> {
-    let routes = routes(patterns).into_iter().map(|(route, _)| route);
-    let linked = routes.filter(|route| !route.links.is_empty() && leads_to_file(route));
-    linked.map(|route| route.end).collect()
+    routes(patterns)
+        .into_iter()
+        .map(|(route, _)| route)
+        .filter(|route| !route.links.is_empty() && leads_to_file(route))
+        .map(|route| route.end)
+        .collect()
 }
 
 fn leads_to_file(route: &Route) -> bool {

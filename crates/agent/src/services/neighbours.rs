@@ -127,9 +127,12 @@ impl Survey {
         let mut units = show(&changed)?;
         // A job that has ended since may have pulled in others.
         let mut seen = changed;
-        let mut level = Vec::from_iter(family.all().chain(&units).cloned());
+        let mut level: Vec<_> = family.all().chain(&units).cloned().collect();
         while !level.is_empty() && !units.is_empty() {
-            let mut names = Vec::from_iter(level.iter().flat_map(|unit| unit.names(&["Wants", "Requires"])));
+            let mut names: Vec<_> = level
+                .iter()
+                .flat_map(|unit| unit.names(&["Wants", "Requires"]))
+                .collect();
             names.retain(|name| name.ends_with(".service") && !self.active.contains(name) && seen.insert(name.clone()));
             level = show(&names)?;
             units.extend(level.iter().cloned());
@@ -162,12 +165,12 @@ fn connected(family: &Family, spec: &Spec, mut changed: Vec<Unit>) -> Vec<Unit> 
         "Triggers",
     ];
     let links = |unit: &Unit| [unit.names(LINKS), unit.install_setting("Also")].concat();
-    let mut reached = BTreeSet::from_iter(
-        spec.units()
-            .into_iter()
-            .chain(family.all().flat_map(|unit| unit.names(&["Names"]))),
-    );
-    let mut named = BTreeSet::from_iter(family.all().flat_map(links));
+    let mut reached: BTreeSet<_> = spec
+        .units()
+        .into_iter()
+        .chain(family.all().flat_map(|unit| unit.names(&["Names"])))
+        .collect();
+    let mut named: BTreeSet<_> = family.all().flat_map(links).collect();
     let mut found = Vec::new();
     while let Some(at) = changed.iter().position(|unit| {
         named.contains(unit.id())
@@ -260,10 +263,12 @@ impl Neighbours {
     pub fn restore(&self, paths: &Paths) -> Result<Restored, Failed> {
         let mut restored = self.take_down(paths, &BTreeSet::new())?;
         restored.relink(Step::Enable, &self.due(Step::Enable, paths)?);
-        let orphans = self.due(Step::Stop, paths)?.into_iter().filter(|unit| !unit.exists());
-        restored
-            .remains
-            .extend(orphans.map(|unit| format!("{} still runs, without its unit file", unit.id())));
+        restored.remains.extend(
+            self.due(Step::Stop, paths)?
+                .into_iter()
+                .filter(|unit| !unit.exists())
+                .map(|unit| format!("{} still runs, without its unit file", unit.id())),
+        );
 
         let mut wanted = show(self.was_active.iter().filter(|(_, was)| **was).map(|(unit, _)| unit))?;
         wanted.retain(|unit| unit.exists() && !unit.is_masked());
@@ -290,14 +295,21 @@ fn without_ties(
     properties: &[&str],
     is_obstacle: impl Fn(&Unit) -> bool,
 ) -> Result<(Vec<Unit>, Ties), Failed> {
-    let others = show(&BTreeSet::from_iter(
-        units.iter().flat_map(|unit| unit.names(properties)),
-    ))?;
+    let others = show(
+        &units
+            .iter()
+            .flat_map(|unit| unit.names(properties))
+            .collect::<BTreeSet<_>>(),
+    )?;
     let mut tied = Vec::new();
     loop {
         let is_outside = |other: &&Unit| units.iter().all(|unit| unit.id() != other.id());
-        let obstacles = others.iter().filter(|other| is_obstacle(other)).filter(is_outside);
-        let obstacles = BTreeSet::from_iter(obstacles.map(Unit::id));
+        let obstacles: BTreeSet<_> = others
+            .iter()
+            .filter(|other| is_obstacle(other))
+            .filter(is_outside)
+            .map(Unit::id)
+            .collect();
         let obstacle_of = |unit: &Unit| {
             unit.names(properties)
                 .into_iter()

@@ -70,11 +70,11 @@ impl Watched {
                 ..Listing::default()
             };
         }
-        let provisions = Vec::from_iter(
-            self.services
-                .iter()
-                .map(|key| Provisions::read(&paths.state().join(DIR).join(key))),
-        );
+        let provisions: Vec<_> = self
+            .services
+            .iter()
+            .map(|key| Provisions::read(&paths.state().join(DIR).join(key)))
+            .collect();
         let mut accounts = BTreeMap::new();
         let mut version = |path: &Path| {
             let meta = path.symlink_metadata().ok()?;
@@ -88,7 +88,11 @@ impl Watched {
                 is_managed: provisions.iter().any(|known| known.knows(path)),
             })
         };
-        let with_parents = BTreeSet::from_iter(files.iter().chain(&self.trees).flat_map(|path| path.ancestors()));
+        let with_parents: BTreeSet<_> = files
+            .iter()
+            .chain(&self.trees)
+            .flat_map(|path| path.ancestors())
+            .collect();
         let change = |path: &Path| Some((key_of_path(path), path.symlink_metadata().ok()?.ctime()));
         Listing {
             files: files
@@ -185,10 +189,11 @@ impl Listing {
 
     /// The removal of a file has changed its directory.
     fn changed(&self, path: &str) -> i64 {
-        let nearest = Path::new(path)
+        Path::new(path)
             .ancestors()
-            .find_map(|path| self.changes.get(path.to_str()?));
-        nearest.copied().unwrap_or_default()
+            .find_map(|path| self.changes.get(path.to_str()?))
+            .copied()
+            .unwrap_or_default()
     }
 
     fn origin(&self, path: &str) -> Option<Origin> {

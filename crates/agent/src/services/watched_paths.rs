@@ -49,12 +49,17 @@ impl Sources {
         }
         let mut units = unit_files(paths, names.iter().map(String::as_str));
         // A linked or generated unit has its file elsewhere.
-        let linked = family.all().filter(|unit| unit.exists() && !unit.is_masked());
-        let linked = linked.map(|unit| unit.file().to_path_buf());
+        let linked = family
+            .all()
+            .filter(|unit| unit.exists() && !unit.is_masked())
+            .map(|unit| unit.file().to_path_buf());
         // systemd generates a unit from a start script.
         let is_generated = systemd::is_booted(paths) && (!family.main.exists() || family.main.script().is_some());
-        let scripts = spec.names().into_iter().filter(|_| is_generated);
-        let scripts = scripts.map(|name| paths.at("/etc/init.d").join(name));
+        let scripts = spec
+            .names()
+            .into_iter()
+            .filter(|_| is_generated)
+            .map(|name| paths.at("/etc/init.d").join(name));
         units.extend(scripts);
         if systemd::is_booted(paths) && !family.main.exists() {
             units.extend(names.iter().flat_map(|name| quadlet_files(paths, name, None)));

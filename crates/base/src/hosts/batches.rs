@@ -26,10 +26,10 @@ impl FromStr for BatchSizes {
             Some(_) => None,
             None => word.parse().ok().filter(|hosts| *hosts > 0).map(BatchSize::Hosts),
         };
-        let sizes = text
-            .split(',')
-            .map(|word| size(word.trim()).ok_or_else(|| InvalidBatchSize(word.into())));
-        sizes.collect::<Result<_, _>>().map(BatchSizes)
+        text.split(',')
+            .map(|word| size(word.trim()).ok_or_else(|| InvalidBatchSize(word.into())))
+            .collect::<Result<_, _>>()
+            .map(BatchSizes)
     }
 }
 

@@ -276,8 +276,9 @@ fn without_comment(text: &[u8]) -> &[u8] {
 
 /// The names of each word `aliases=NAME,...` in the comment of a line. Earlier versions skip a comment, and would refuse anything else.
 fn aliases(line: &[u8]) -> Result<Vec<String>, String> {
-    let words = line[without_comment(line).len()..].fields();
-    let lists = words.filter_map(|word| word.trim_start_with(|c| c == '#').strip_prefix(b"aliases="));
+    let lists = line[without_comment(line).len()..]
+        .fields()
+        .filter_map(|word| word.trim_start_with(|c| c == '#').strip_prefix(b"aliases="));
     let alias = |name: &[u8]| match name.to_str() {
         Ok(name) if is_name(name) && name.parse::<IpAddr>().is_err() => {
             Ok(text::normalized_host_name(name).into_owned())

@@ -83,8 +83,11 @@ pub(super) fn write_products(
     if style.largest_first && style.axes.is_some() {
         // By the numbers that are not folded, the last one first.
         products.sort_by_key(|sets| {
-            let apart = (0..sets.len()).rev().filter(|&place| !style.folds(place, sets.len()));
-            apart.map(|place| sets[place].clone()).collect::<Vec<_>>()
+            (0..sets.len())
+                .rev()
+                .filter(|&place| !style.folds(place, sets.len()))
+                .map(|place| sets[place].clone())
+                .collect::<Vec<_>>()
         });
     } else if style.largest_first {
         products.sort_by_key(|sets| Reverse(sets.iter().map(Vec::len).product::<usize>()));
@@ -288,8 +291,11 @@ fn runs(set: &[Number], width: usize, steps: Option<StepThreshold>) -> Vec<Strin
         }
         if step != 1 && end - at < least {
             // From a later number it is the same row, only shorter.
-            let singles = set[at..end - 1].iter();
-            parts.extend(singles.map(|&(number, _)| write_run(number, number, 1, width)));
+            parts.extend(
+                set[at..end - 1]
+                    .iter()
+                    .map(|&(number, _)| write_run(number, number, 1, width)),
+            );
             at = end - 1;
             continue;
         }

@@ -86,10 +86,9 @@ fn file_end(text: &str, start: usize, is_file: &dyn Fn(&str) -> bool) -> Option<
     const MAX_PARTS: usize = 32;
     let word = &text[start..];
     let name = word.strip_prefix(['!', '-']).unwrap_or(word).strip_prefix('^')?;
-    let ends = name
+    let length = name
         .match_indices([' ', '\t', '\n', ',', '!', '&', '^'])
-        .map(|(at, _)| at);
-    let length = ends
+        .map(|(at, _)| at)
         .chain([name.len()])
         .take(MAX_PARTS)
         .find(|&at| is_file(&name[..at]))?;

@@ -278,8 +278,9 @@ impl<'a> Expander<'a> {
         };
         let bytes = text::read_lines(bytes).map_err(|e| place(e.line(), ListError::new(&e)))?;
         for (number, line) in (1..).zip(bytes.split(|&b| b == b'\n')) {
-            let include = std::str::from_utf8(line).ok().and_then(included);
-            if let Some(file) = include.filter(|_| is_file) {
+            if let Some(file) = std::str::from_utf8(line).ok().and_then(included)
+                && is_file
+            {
                 let file = match Path::new(name).parent() {
                     Some(dir) if !file.starts_with('/') => dir.join(file).to_string_lossy().into_owned(),
                     _ => file.to_string(),

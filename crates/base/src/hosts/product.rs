@@ -105,13 +105,15 @@ impl Combination<'_> {
         members
             .iter()
             .for_each(|&member| present[self.members[member].step] = true);
-        let steps = self.steps.iter().zip(present);
-        steps.fold(false, |selected, (operator, present)| match operator {
-            Operator::Union => selected || present,
-            Operator::Difference => selected && !present,
-            Operator::Intersection => selected && present,
-            Operator::SymmetricDifference => selected != present,
-        })
+        self.steps
+            .iter()
+            .zip(present)
+            .fold(false, |selected, (operator, present)| match operator {
+                Operator::Union => selected || present,
+                Operator::Difference => selected && !present,
+                Operator::Intersection => selected && present,
+                Operator::SymmetricDifference => selected != present,
+            })
     }
 }
 

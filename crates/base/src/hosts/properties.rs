@@ -40,12 +40,12 @@ fn order(set: &HostSet) -> Vec<Host> {
 fn any_word() -> impl Strategy<Value = (String, HostSet)> {
     let spelling = prop_oneof![4 => Just(("n", "")), 1 => Just(("N", "")), 1 => Just(("n", "."))];
     (spelling, proptest::collection::btree_set(0..30u32, 1..20)).prop_map(|((text, dot), numbers)| {
-        let texts = Vec::from_iter(numbers.iter().map(u32::to_string));
+        let texts: Vec<_> = numbers.iter().map(u32::to_string).collect();
         let last = list::MIN_PRODUCT / 8;
-        let names = texts
+        let hosts = texts
             .iter()
-            .flat_map(|n| (1..=last).map(move |x| format!("{text}{n}x{x}{dot}")));
-        let hosts = names.map(|name| Host::named(&name).unwrap());
+            .flat_map(|n| (1..=last).map(move |x| format!("{text}{n}x{x}{dot}")))
+            .map(|name| Host::named(&name).unwrap());
         (format!("{text}[{}]x[1-{last}]{dot}", texts.join(",")), hosts.collect())
     })
 }

@@ -61,8 +61,7 @@ impl Range {
 
     /// Digits of its longest number.
     fn digits(&self) -> usize {
-        let digits = self.last.checked_ilog10().map_or(1, |n| n as usize + 1);
-        digits.max(self.width)
+        self.last.checked_ilog10().map_or(1, |n| n as usize + 1).max(self.width)
     }
 
     fn parse(text: &str) -> Result<Self, String> {
@@ -148,16 +147,21 @@ impl<'a> Pattern<'a> {
             }
         };
         while let Some(open) = rest.find('[') {
-            let close = rest.find(']').filter(|&c| c > open);
-            let close = close.ok_or_else(|| "the brackets do not match".to_string())?;
+            let close = rest
+                .find(']')
+                .filter(|&c| c > open)
+                .ok_or_else(|| "the brackets do not match".to_string())?;
             pieces.push(Piece::Text(&rest[..open]));
             let inside = &rest[open + 1..close];
             count += 1 + inside.bytes().filter(|&b| b == b',').count();
             if count > MAX_RANGES {
                 return Err(format!("more than {MAX_RANGES} ranges"));
             }
-            let ranges = inside.split(',').map(str::trim).map(Range::parse);
-            let ranges = ranges.collect::<Result<Vec<_>, _>>()?;
+            let ranges = inside
+                .split(',')
+                .map(str::trim)
+                .map(Range::parse)
+                .collect::<Result<Vec<_>, _>>()?;
             longer(open + ranges.iter().map(Range::digits).max().unwrap_or(0))?;
             pieces.push(Piece::Ranges(ranges));
             rest = &rest[close + 1..];

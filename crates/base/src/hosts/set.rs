@@ -233,8 +233,10 @@ impl HostSet {
             return self.hosts().len();
         }
         let adds = |step: &&Step| matches!(step.operator, Operator::Union | Operator::SymmetricDifference);
-        let words = self.steps.iter().filter(adds).flat_map(|step| &step.words);
-        words
+        self.steps
+            .iter()
+            .filter(adds)
+            .flat_map(|step| &step.words)
             .map(HostPattern::count)
             .sum::<u128>()
             .try_into()
@@ -348,8 +350,10 @@ impl HostSet {
     /// Whether the predicate holds for a host, or for a word that is not expanded yet.
     fn any_word(&self, holds: impl Fn(&Host) -> bool) -> bool {
         if self.is_product() {
-            let mut words = self.steps.iter().flat_map(|step| &step.words);
-            words.any(|word| holds(&word.host))
+            self.steps
+                .iter()
+                .flat_map(|step| &step.words)
+                .any(|word| holds(&word.host))
         } else {
             self.hosts().iter().any(holds)
         }
@@ -398,7 +402,6 @@ impl IntoIterator for HostSet {
     type Item = Host;
     type IntoIter = indexmap::set::IntoIter<Host>;
     fn into_iter(mut self) -> Self::IntoIter {
-        let hosts = self.hosts.take();
-        hosts.unwrap_or_else(|| write_out(&self.steps)).into_iter()
+        self.hosts.take().unwrap_or_else(|| write_out(&self.steps)).into_iter()
     }
 }

@@ -40,8 +40,13 @@ fn pairs<'a>(set: &'a HostSet, other: &'a HostSet) -> Vec<(&'a Host, &'a Host)> 
             NameKind::Full => NameKind::Short,
             NameKind::Address => continue,
         };
-        let alike = by_label.get(&key(host, opposite)).into_iter().flatten();
-        found.extend(alike.map(|&other| (host, other)));
+        found.extend(
+            by_label
+                .get(&key(host, opposite))
+                .into_iter()
+                .flatten()
+                .map(|&other| (host, other)),
+        );
     }
     found
 }

@@ -25,12 +25,15 @@ pub fn setting(paths: &Paths, file: &str, name: &str) -> Option<String> {
 
 /// The person who runs this program, also behind sudo(8) and su(1).
 pub fn caller() -> String {
-    let login = fs::read_to_string("/proc/self/loginuid").ok();
-    let login = login
+    let login = fs::read_to_string("/proc/self/loginuid")
+        .ok()
         .and_then(|uid| uid.trim().parse().ok())
         .filter(|uid| *uid != u32::MAX);
-    let sudo = std::env::var("SUDO_UID").ok().and_then(|uid| uid.parse().ok());
-    let uid = sudo.or(login).unwrap_or(getuid().as_raw());
+    let uid = std::env::var("SUDO_UID")
+        .ok()
+        .and_then(|uid| uid.parse().ok())
+        .or(login)
+        .unwrap_or(getuid().as_raw());
     let user = User::from_uid(uid.into()).ok().flatten();
     user.map_or_else(|| uid.to_string(), |user| user.name)
 }

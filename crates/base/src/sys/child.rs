@@ -125,9 +125,12 @@ fn exchange(child: &mut Child, mut input: &[u8], limit: Duration, max_output: us
             }
         }
         writer = writer.filter(|_| !input.is_empty());
-        let writing = writer.iter().map(|pipe| (pipe, PollFlags::POLLOUT));
-        let pipes = writing.chain(readers.iter().flatten().map(|pipe| (pipe, PollFlags::POLLIN)));
-        let mut pipes: Vec<PollFd<'_>> = pipes.map(|(pipe, event)| PollFd::new(pipe.as_fd(), event)).collect();
+        let mut pipes: Vec<PollFd<'_>> = writer
+            .iter()
+            .map(|pipe| (pipe, PollFlags::POLLOUT))
+            .chain(readers.iter().flatten().map(|pipe| (pipe, PollFlags::POLLIN)))
+            .map(|(pipe, event)| PollFd::new(pipe.as_fd(), event))
+            .collect();
         let left = limit.saturating_sub(start.elapsed());
         if pipes.is_empty() {
             return Ok(output);

@@ -50,13 +50,17 @@ pub fn addresses_of(host: &str) -> Vec<IpAddr> {
 
 /// The addresses of all interfaces of this machine.
 pub(crate) fn interface_addresses() -> Vec<IpAddr> {
-    let entries = nix::ifaddrs::getifaddrs().into_iter().flatten();
-    let addresses = entries.filter_map(|entry| {
-        let address = entry.address?;
-        let v4 = address.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
-        v4.or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
-    });
-    addresses.collect()
+    nix::ifaddrs::getifaddrs()
+        .into_iter()
+        .flatten()
+        .filter_map(|entry| {
+            let address = entry.address?;
+            address
+                .as_sockaddr_in()
+                .map(|v4| IpAddr::V4(v4.ip()))
+                .or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
+        })
+        .collect()
 }
 
 /// False for loopback and link-local addresses, which mean nothing on another machine or network.

@@ -77,8 +77,9 @@ impl Paths {
     /// The `cfrun.hosts` of this machine, or the path where it belongs.
     pub fn cfrun_hosts(&self) -> PathBuf {
         let usual = [self.edited_inputs(), self.inputs(), self.master().join("inputs")];
-        let mut usual = usual.into_iter().map(|dir| dir.join("cfrun.hosts"));
         usual
+            .into_iter()
+            .map(|dir| dir.join("cfrun.hosts"))
             .find(|file| file.exists())
             .unwrap_or_else(|| self.inputs().join("cfrun.hosts"))
     }

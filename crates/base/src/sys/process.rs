@@ -264,7 +264,13 @@ fn surroundings(builder: &mut std::process::Command, command: &Command) -> io::R
     };
     let uid = command.uid.map(Uid::from_raw);
     let gid = command.gid.map(Gid::from_raw);
-    let groups = Vec::from_iter(command.gid.iter().chain(&command.groups).copied().map(Gid::from_raw));
+    let groups: Vec<_> = command
+        .gid
+        .iter()
+        .chain(&command.groups)
+        .copied()
+        .map(Gid::from_raw)
+        .collect();
     let privileged = Uid::effective().is_root();
     if mask.is_none() && root.is_none() && dir.is_none() && uid.is_none() && gid.is_none() {
         return Ok(());

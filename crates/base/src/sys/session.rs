@@ -118,8 +118,9 @@ pub fn is_alive(id: ProcessId) -> bool {
 
 /// Whether a process group has a member that has not ended.
 pub fn is_group_alive(leader: ProcessId) -> bool {
-    let mut members = processes().filter(|process| process.group == leader.pid);
-    members.any(|process| !process.zombie)
+    processes()
+        .filter(|process| process.group == leader.pid)
+        .any(|process| !process.zombie)
 }
 
 /// Kills until nothing is left: a process may fork between the look and the signal.
@@ -143,8 +144,10 @@ fn with_descendants(table: &[Stat], root: impl Fn(&Stat) -> bool, except: i32) -
         .collect();
     loop {
         let before = chosen.len();
-        let children = alive().filter(|process| chosen.contains(&process.parent));
-        let children: Vec<i32> = children.map(|process| process.pid).collect();
+        let children: Vec<i32> = alive()
+            .filter(|process| chosen.contains(&process.parent))
+            .map(|process| process.pid)
+            .collect();
         chosen.extend(children);
         if chosen.len() == before {
             return chosen;

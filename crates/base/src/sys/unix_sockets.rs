@@ -28,11 +28,13 @@ fn any_bound(is_meant: &dyn Fn(&Path) -> bool) -> bool {
 
 /// The components that hold below any root and directory.
 fn known_part(name: &Path) -> PathBuf {
-    let known = name
-        .components()
+    name.components()
         .rev()
-        .take_while(|part| matches!(part, Component::Normal(_)));
-    known.collect::<Vec<_>>().into_iter().rev().collect()
+        .take_while(|part| matches!(part, Component::Normal(_)))
+        .collect::<Vec<_>>()
+        .into_iter()
+        .rev()
+        .collect()
 }
 
 /// The eighth column of proc_net_unix(5), which sockets without a name do not have. Abstract names begin with `@`.

@@ -230,8 +230,9 @@ impl Uses {
                         is_nested,
                         ..place
                     };
-                    let parameters = tag.params.iter_mut().chain(tag.hash.values_mut());
-                    parameters
+                    tag.params
+                        .iter_mut()
+                        .chain(tag.hash.values_mut())
                         .chain([&mut tag.name])
                         .for_each(|parameter| self.parameter(parameter, place));
                     tag.template
@@ -279,8 +280,10 @@ impl Uses {
             pass_through(index, typed::INDEX);
         }
         if let Some((helper, count)) = check {
-            let checked = call.params.iter_mut().take(count);
-            checked.for_each(|parameter| pass_through(parameter, helper));
+            call.params
+                .iter_mut()
+                .take(count)
+                .for_each(|parameter| pass_through(parameter, helper));
         }
     }
 
@@ -292,7 +295,10 @@ impl Uses {
                     PathSeg::Named(name) => Some(name.clone()),
                     _ => None,
                 });
-                if let Some(name) = names.clone().next().filter(|_| place.is_condition && !place.is_nested) {
+                if let Some(name) = names.clone().next()
+                    && place.is_condition
+                    && !place.is_nested
+                {
                     self.conditions.entry(name).or_insert(place.line);
                 }
                 self.arguments.extend(names.clone().filter(|_| place.is_argument));
@@ -336,8 +342,8 @@ mod tests {
         data.set("by_ratio", json!({"1.10": "x"}));
         data.set("many", json!(vec!["e"; 10_000]));
         data.set_unknown("ipv4");
-        let rendered = GoldenTemplate::compile("t", text.as_bytes()).and_then(|template| template.render(&data));
-        rendered
+        GoldenTemplate::compile("t", text.as_bytes())
+            .and_then(|template| template.render(&data))
             .map(|out| String::from_utf8(out).unwrap())
             .map_err(|error| error.to_string())
     }

@@ -72,8 +72,8 @@ pub(super) fn on_large_stack<T: Send>(
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new()
             .stack_size(STACK_BYTES)
-            .spawn_scoped(scope, work);
-        let thread = thread.map_err(|e| bad(format!("cannot start a thread: {e}")))?;
+            .spawn_scoped(scope, work)
+            .map_err(|e| bad(format!("cannot start a thread: {e}")))?;
         thread
             .join()
             .unwrap_or_else(|_| Err(bad("the template cannot be rendered".to_string())))

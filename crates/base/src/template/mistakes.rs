@@ -87,8 +87,8 @@ pub(super) fn in_call(call: &HelperTemplate, pos: &Pos) -> Option<Mistake> {
     let Some(&(_, fewest, most, form, usage)) = HELPERS.iter().find(|helper| helper.0.contains(&name)) else {
         let hint = handlebars_form(name)
             .map(String::from)
-            .or_else(|| did_you_mean(name.as_bytes(), helper_names()));
-        let hint = hint.unwrap_or("the helper comes first, as in (eq a b); cfvalues(5) lists them".into());
+            .or_else(|| did_you_mean(name.as_bytes(), helper_names()))
+            .unwrap_or("the helper comes first, as in (eq a b); cfvalues(5) lists them".into());
         return Some(mistake("unknown-helper", pos, format!("unknown helper '{name}'"), hint));
     };
     let option = call

@@ -194,8 +194,10 @@ pub(super) fn register(engine: &mut Handlebars<'_>) -> Budget {
         }),
         ("default", |call| call.optional(0)?.map_or_else(|| call.required(1), Ok)),
         ("first", |call| {
-            let first = call.list()?.into_iter().next();
-            first.ok_or_else(|| format!("{} is empty", call.name(0)).into())
+            call.list()?
+                .into_iter()
+                .next()
+                .ok_or_else(|| format!("{} is empty", call.name(0)).into())
         }),
         ("indent", indent),
         ("join", join),
@@ -407,8 +409,11 @@ fn operand(value: Value) -> Value {
 
 fn elements(call: &Call<'_, '_>) -> Result<Value, Cause> {
     let collection = call.collection()?;
-    let count = collection.as_array().map(Vec::len);
-    let count = count.or(collection.as_object().map(Map::len)).unwrap_or_default();
+    let count = collection
+        .as_array()
+        .map(Vec::len)
+        .or(collection.as_object().map(Map::len))
+        .unwrap_or_default();
     if call.budget.steps.fetch_add(count, Relaxed) + count > MAX_STEPS {
         return Err(format!("the loops of this template visit more than {MAX_STEPS} elements").into());
     }
@@ -429,8 +434,11 @@ fn join(call: &Call<'_, '_>) -> Result<Value, Cause> {
 
 /// Indents each line but the first, which begins where the tag is.
 fn indent(call: &Call<'_, '_>) -> Result<Value, Cause> {
-    let width = call.required(1)?.as_u64().filter(|width| *width <= MAX_INDENT);
-    let width = width.ok_or(format!("indent needs a text and a width of at most {MAX_INDENT}"))?;
+    let width = call
+        .required(1)?
+        .as_u64()
+        .filter(|width| *width <= MAX_INDENT)
+        .ok_or(format!("indent needs a text and a width of at most {MAX_INDENT}"))?;
     let mut out = String::new();
     for line in call.text(call.required(0)?)?.split_inclusive('\n') {
         if !out.is_empty() && !line.trim_matches(['\r', '\n']).is_empty() {

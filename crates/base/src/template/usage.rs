@@ -216,10 +216,13 @@ impl Walk<'_> {
     }
 
     fn resolve(&self, segments: &[PathSeg], written: &str) -> Vec<Operand> {
-        let mut steps = Vec::from_iter(segments.iter().filter_map(|segment| match segment {
-            PathSeg::Named(name) => Some(Step::Key(name.clone())),
-            _ => None,
-        }));
+        let mut steps: Vec<_> = segments
+            .iter()
+            .filter_map(|segment| match segment {
+                PathSeg::Named(name) => Some(Step::Key(name.clone())),
+                _ => None,
+            })
+            .collect();
         if written.starts_with("@root") {
             return vec![Operand::Name(steps)];
         }

@@ -146,8 +146,10 @@ pub fn read(bytes: &[u8]) -> Result<Cow<'_, [u8]>, TextError> {
     } else {
         text
     };
-    let end = text.trim_end_with(|c| c == '\0').strip_suffix(b"\x1a");
-    let end = end.map_or(text.len(), <[u8]>::len);
+    let end = text
+        .trim_end_with(|c| c == '\0')
+        .strip_suffix(b"\x1a")
+        .map_or(text.len(), <[u8]>::len);
     Ok(match text {
         Cow::Borrowed(text) => Cow::Borrowed(&text[..end]),
         Cow::Owned(mut text) => {

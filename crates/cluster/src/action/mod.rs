@@ -26,8 +26,11 @@ pub fn run(
         return start.status().unwrap_or_else(agent);
     }
     // An agent that is called outside of a cluster has nothing to wait for and nobody to report to.
-    let configuration = ["start", "stop"].contains(&action).then(|| Configuration::load(paths));
-    let Some(configuration) = configuration.flatten() else {
+    let Some(configuration) = ["start", "stop"]
+        .contains(&action)
+        .then(|| Configuration::load(paths))
+        .flatten()
+    else {
         return agent();
     };
     let recorder = Recorder::new(paths, &configuration, &parameters.node);

@@ -49,19 +49,24 @@ impl Change {
     /// Nodes that are in the cluster no more.
     pub fn removed(&self) -> Vec<&str> {
         let after = Change::names(&self.after.1);
-        let before = self
-            .before
+        self.before
             .as_ref()
             .map(|(_, before)| Change::names(before))
-            .unwrap_or_default();
-        before.into_iter().filter(|name| !after.contains(name)).collect()
+            .unwrap_or_default()
+            .into_iter()
+            .filter(|name| !after.contains(name))
+            .collect()
     }
 
     /// The silent members that would miss a change of the list of nodes, without those in `gone`. With their old files they could
     /// start a second cluster, or fence a removed node.
     pub fn outdated(&self, survey: &Survey, gone: &[String]) -> Vec<&str> {
         let is_changed = !self.added().is_empty() || !self.removed().is_empty();
-        let mut silent = Vec::from_iter(self.before.iter().flat_map(|(_, before)| Change::names(before)));
+        let mut silent: Vec<_> = self
+            .before
+            .iter()
+            .flat_map(|(_, before)| Change::names(before))
+            .collect();
         silent.retain(|name| is_changed && survey.node(name).is_none());
         silent.retain(|name| !gone.iter().any(|one| one == name));
         silent

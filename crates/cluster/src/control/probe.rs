@@ -47,9 +47,11 @@ impl Survey {
 
     /// Asks the fence devices of silent nodes. This is slow, so it is done only for the nodes that a decision depends on.
     pub(super) fn ask_about(&mut self, nodes: &[&Node], paths: &Paths) {
-        let answers = presence(nodes, paths).into_iter();
-        self.silent
-            .extend(answers.map(|(name, presence)| (name.to_string(), presence)));
+        self.silent.extend(
+            presence(nodes, paths)
+                .into_iter()
+                .map(|(name, presence)| (name.to_string(), presence)),
+        );
     }
 
     /// The connection on which Pacemaker has answered.
@@ -68,8 +70,11 @@ impl Change {
         }
         let halted = HaltedNodes::read(paths);
         let removed = self.removed();
-        let listed = self.before.iter().flat_map(|(_, before)| &before.cluster.nodes);
-        let silent = listed.filter(|node| !gone.contains(&node.name) && survey.node(&node.name).is_none());
+        let silent = self
+            .before
+            .iter()
+            .flat_map(|(_, before)| &before.cluster.nodes)
+            .filter(|node| !gone.contains(&node.name) && survey.node(&node.name).is_none());
         // A removal lets the others start without the node, so there the memory of a halt is never enough.
         let is_in_doubt = |node: &&Node| {
             removed.contains(&node.name.as_str())

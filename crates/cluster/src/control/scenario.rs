@@ -101,8 +101,10 @@ pub fn parse(assumed: &str, current: &str) -> Result<Scenario, ScenarioError> {
             None if !key.ends_with("|owner") => return Err(error(format!("unknown object or attribute '{key}'"))),
             _ => {}
         }
-        let parts = key.split('|').map(|part| part.split_once(':').unwrap_or((part, "")));
-        let parts: Vec<(&str, &str)> = parts.collect();
+        let parts: Vec<(&str, &str)> = key
+            .split('|')
+            .map(|part| part.split_once(':').unwrap_or((part, "")))
+            .collect();
         let change = match (&parts[..], value) {
             ([("node", node), ("status", _)], "down") | ([("node", node), ("state", _)], "failed") => {
                 Change::NodeFails(node.to_string())
@@ -176,12 +178,16 @@ pub fn evaluate(
             }
             Change::PackageHalts(name) => named(name).iter().try_for_each(|package| packages.halt(package, &[]))?,
             Change::Switching { package, node, enabled } => {
-                let mut found = named(package).into_iter();
-                found.try_for_each(|package| packages.switch(package, node.as_slice(), *enabled))?;
+                named(package)
+                    .into_iter()
+                    .try_for_each(|package| packages.switch(package, node.as_slice(), *enabled))?;
             }
             Change::Subnet { subnet, node, up } => {
-                let mut subnets = packages.packages.iter().flat_map(|package| &package.subnets);
-                let found = subnets.find(|other| other.to_string() == *subnet);
+                let found = packages
+                    .packages
+                    .iter()
+                    .flat_map(|package| &package.subnets)
+                    .find(|other| other.to_string() == *subnet);
                 for attribute in found
                     .iter()
                     .flat_map(|subnet| subnet_attributes(packages.config, subnet))

@@ -47,8 +47,11 @@ impl ServerConnection {
         let value = |key: &str| Some(text.lines().find_map(|line| line.strip_prefix(key))?.trim());
         let timer = value("Poll timer running:").filter(|_| value("State:") == Some("Connected"));
         // The first such line is about Corosync.
-        let interval = text.lines().rev().find_map(|line| line.strip_prefix("HB interval:"));
-        let interval = interval.and_then(|text| text.trim().strip_suffix("ms")?.parse().ok());
+        let interval = text
+            .lines()
+            .rev()
+            .find_map(|line| line.strip_prefix("HB interval:"))
+            .and_then(|text| text.trim().strip_suffix("ms")?.parse().ok());
         Some(ServerConnection {
             // The first echo comes one interval after the connection was made.
             echo: value("Echo reply received:")

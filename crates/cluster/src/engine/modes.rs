@@ -18,11 +18,14 @@ pub struct PackageFlags {
 impl PackageFlags {
     /// The nodes that run detached packages.
     pub fn detached_nodes(&self) -> BTreeSet<&str> {
-        let nodes = self.modes.values().flat_map(|mode| match mode {
-            Mode::Detached(nodes) => nodes.as_slice(),
-            Mode::Maintenance { .. } => &[],
-        });
-        nodes.map(String::as_str).collect()
+        self.modes
+            .values()
+            .flat_map(|mode| match mode {
+                Mode::Detached(nodes) => nodes.as_slice(),
+                Mode::Maintenance { .. } => &[],
+            })
+            .map(String::as_str)
+            .collect()
     }
 }
 
@@ -32,9 +35,13 @@ fn modes(configuration: &Element) -> BTreeMap<String, Mode> {
         .into_iter()
         .flat_map(|all| &all.children);
     let mode = |resource: &Element| {
-        let sets = resource.children.iter().filter(|set| set.name == "meta_attributes");
-        let mut pairs = sets.flat_map(|set| &set.children);
-        let value = pairs.find(|pair| pair.get("name") == Some(MODE))?.get("value")?;
+        let value = resource
+            .children
+            .iter()
+            .filter(|set| set.name == "meta_attributes")
+            .flat_map(|set| &set.children)
+            .find(|pair| pair.get("name") == Some(MODE))?
+            .get("value")?;
         Some((resource.id().to_string(), Mode::parse(value)?))
     };
     resources.filter_map(mode).collect()
@@ -82,8 +89,11 @@ impl Engine<'_> {
         packages: &[&str],
         work: impl FnOnce() -> Result<T, E>,
     ) -> Result<T, E> {
-        let managed = packages.iter().try_for_each(|package| self.set_managed(package, true));
-        let result = managed.map_err(E::from).and_then(|()| work());
+        let result = packages
+            .iter()
+            .try_for_each(|package| self.set_managed(package, true))
+            .map_err(E::from)
+            .and_then(|()| work());
         let restored = packages.iter().try_for_each(|package| self.set_managed(package, false));
         result.and_then(|value| Ok(restored.map(|()| value)?))
     }

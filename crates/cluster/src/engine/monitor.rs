@@ -117,8 +117,9 @@ const PACKAGE_AGENT: &str = "ocf:dsau:package";
 /// The package of a resource: `web` for `web`, and for `sg-web-agent:0`, an instance of a multi-node package.
 pub fn package_of(resource: &str) -> &str {
     let id = resource.split(':').next().unwrap_or_default();
-    let instance = id.strip_prefix("sg-").and_then(|id| id.strip_suffix("-agent"));
-    instance.unwrap_or(id)
+    id.strip_prefix("sg-")
+        .and_then(|id| id.strip_suffix("-agent"))
+        .unwrap_or(id)
 }
 
 impl Resource {
@@ -171,8 +172,9 @@ impl EngineState {
     /// The nodes on which Pacemaker counts a package as started while its run script is still running.
     pub fn starting_in_background(&self, package: &str) -> impl Iterator<Item = &String> {
         let attribute = attributes::starting(package);
-        let nodes = self.instances(package).flat_map(|instance| &instance.nodes);
-        nodes.filter(move |node| self.attribute(node, &attribute).is_some())
+        self.instances(package)
+            .flat_map(|instance| &instance.nodes)
+            .filter(move |node| self.attribute(node, &attribute).is_some())
     }
 
     /// Why a package has failed on a node.
@@ -200,8 +202,9 @@ impl EngineState {
 
     /// Whether an attempt to fence this node has failed, and none has succeeded since.
     pub fn has_fencing_failed(&self, node: &str) -> bool {
-        let mut attempts = self.fencing.iter().filter(|fencing| fencing.node == node);
-        attempts
+        self.fencing
+            .iter()
+            .filter(|fencing| fencing.node == node)
             .find(|fencing| fencing.status != "pending")
             .is_some_and(|last| last.status == "failed")
     }
@@ -221,8 +224,8 @@ impl EngineState {
     /// Whether Pacemaker waits for a quorum among other nodes than these. Once it has one, it would start packages without asking
     /// the nodes that it does not know, and fence those that were removed.
     pub fn waits_with_other_nodes(&self, listed: &[Node]) -> bool {
-        let listed = BTreeSet::from_iter(listed.iter().map(|node| node.name.as_str()));
-        let known = BTreeSet::from_iter(self.nodes.iter().map(|node| node.name.as_str()));
+        let listed: BTreeSet<_> = listed.iter().map(|node| node.name.as_str()).collect();
+        let known: BTreeSet<_> = self.nodes.iter().map(|node| node.name.as_str()).collect();
         !self.quorate && !known.is_empty() && known != listed
     }
 
@@ -248,9 +251,11 @@ impl EngineState {
     /// Whether Pacemaker remembers a failure of a package on any node.
     pub fn has_failed(&self, package: &str) -> bool {
         let copies = format!("sg-{package}-agent");
-        let counts = self.fail_counts.keys().map(|(_, resource)| resource);
-        let mut failed = counts.chain(self.failures.iter().map(|failure| &failure.resource));
-        failed.any(|resource| resource == package || *resource == copies)
+        self.fail_counts
+            .keys()
+            .map(|(_, resource)| resource)
+            .chain(self.failures.iter().map(|failure| &failure.resource))
+            .any(|resource| resource == package || *resource == copies)
     }
 
     /// What failed last of a package on a node.

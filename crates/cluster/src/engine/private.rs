@@ -32,8 +32,12 @@ impl Engine<'_> {
 /// The elements `<attribute name="NAME" value="VALUE" host="NODE"/>`.
 fn from_xml(result: &Element) -> BTreeMap<String, String> {
     let pair = |attribute: &Element| Some((attribute.get("host")?.to_string(), attribute.get("value")?.to_string()));
-    let attributes = result.children.iter().filter(|child| child.name == "attribute");
-    attributes.filter_map(pair).collect()
+    result
+        .children
+        .iter()
+        .filter(|child| child.name == "attribute")
+        .filter_map(pair)
+        .collect()
 }
 
 /// The lines `name="NAME" host="NODE" value="VALUE"`.

@@ -173,11 +173,12 @@ pub(super) fn run_tool(
         command.env_remove(name);
     }
     let limit = tool_time_limit(args);
-    let output = run_command(&mut command, stdin, limit).map_err(start)?;
-    output.ok_or(EngineError::Silent {
-        program,
-        seconds: limit.as_secs(),
-    })
+    run_command(&mut command, stdin, limit)
+        .map_err(start)?
+        .ok_or(EngineError::Silent {
+            program,
+            seconds: limit.as_secs(),
+        })
 }
 
 /// Runs a program with this text as its standard input; none: it took too long and was killed.
@@ -200,8 +201,10 @@ fn run_command(command: &mut Command, stdin: &str, limit: Duration) -> io::Resul
 
 /// How long a tool may take: a minute, and longer where its own option `--timeout` says so.
 pub fn tool_time_limit(args: &[impl AsRef<str>]) -> Duration {
-    let own = args.iter().filter_map(|arg| arg.as_ref().strip_prefix("--timeout="));
-    let seconds = own.filter_map(|time| time.trim_end_matches('s').parse::<u64>().ok());
+    let seconds = args
+        .iter()
+        .filter_map(|arg| arg.as_ref().strip_prefix("--timeout="))
+        .filter_map(|time| time.trim_end_matches('s').parse::<u64>().ok());
     Duration::from_secs(60 + seconds.max().unwrap_or_default())
 }
 

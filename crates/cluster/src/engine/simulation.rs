@@ -229,16 +229,20 @@ fn parse_steps(output: &str) -> Vec<Step> {
 /// The status of a node, or of all nodes.
 fn node_states<'a>(cib: &'a mut Element, node: Option<&'a str>) -> impl Iterator<Item = &'a mut Element> {
     let status = cib.children.iter_mut().filter(|section| section.name == "status");
-    let states = status.flat_map(|status| &mut status.children);
-    states.filter(move |state| node.is_none() || state.get("uname") == node)
+    status
+        .flat_map(|status| &mut status.children)
+        .filter(move |state| node.is_none() || state.get("uname") == node)
 }
 
 fn child_or_new<'a>(parent: &'a mut Element, name: &str, id: &str) -> &'a mut Element {
-    let position = parent.children.iter().position(|child| child.name == name);
-    let position = position.unwrap_or_else(|| {
-        parent.children.push(Element::with_id(name, id));
-        parent.children.len() - 1
-    });
+    let position = parent
+        .children
+        .iter()
+        .position(|child| child.name == name)
+        .unwrap_or_else(|| {
+            parent.children.push(Element::with_id(name, id));
+            parent.children.len() - 1
+        });
     &mut parent.children[position]
 }
 
@@ -262,8 +266,9 @@ fn clear_failures(cib: &mut Element, package: &str, node: Option<&str>) {
     let is_failure = |element: &Element| {
         let name = element.get("name").unwrap_or_default();
         let counter = name.strip_prefix("fail-count-").or(name.strip_prefix("last-failure-"));
-        let resource = counter.and_then(|counter| counter.split('#').next());
-        let resource = resource.or(element.id().strip_suffix("_last_failure_0"));
+        let resource = counter
+            .and_then(|counter| counter.split('#').next())
+            .or(element.id().strip_suffix("_last_failure_0"));
         resource.is_some_and(|resource| package_of(resource) == package)
     };
     node_states(cib, node).for_each(|state| remove(state, &is_failure));

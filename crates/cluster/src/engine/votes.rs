@@ -46,15 +46,15 @@ impl Votes {
         };
         let number = |key: &str| value(key)?.parse().ok();
         // A row has a node's id and its votes; 0 is the quorum server.
-        let members = text
+        let (server, members): (Vec<(u32, u32)>, _) = text
             .lines()
             .skip_while(|line| !line.contains("Nodeid"))
             .filter_map(|line| {
                 let mut words = line.split_whitespace();
                 let id: u32 = words.next()?.parse().ok()?;
                 Some((id, words.next()?.parse().ok()?))
-            });
-        let (server, members): (Vec<(u32, u32)>, _) = members.partition(|(id, _)| *id == 0);
+            })
+            .partition(|(id, _)| *id == 0);
         Some(Votes {
             quorate: value("Quorate:")? == "Yes",
             expected: number("Expected votes:")?,

@@ -180,9 +180,9 @@ fn lock(config: &ClusterConfig, notes: &mut Notes) {
                 .inert
                 .iter()
                 .chain(config.nodes.iter().flat_map(|node| &node.inert));
-            let ignored = inert.find(|inert| inert.keyword.contains("_CLUSTER_LOCK_") || inert.keyword == "QS_ADDR");
-            let ignored =
-                ignored.map(|it| format!("{} on line {} has no effect here; ", it.keyword, it.value.pos.line));
+            let ignored = inert
+                .find(|inert| inert.keyword.contains("_CLUSTER_LOCK_") || inert.keyword == "QS_ADDR")
+                .map(|it| format!("{} on line {} has no effect here; ", it.keyword, it.value.pos.line));
             let hint = format!(
                 "{}specify QS_HOST, or give both nodes a FENCE_AGENT or a CLUSTER_LOCK_LUN",
                 ignored.unwrap_or_default()
@@ -382,8 +382,13 @@ fn depends_on(package: &PackageConfig, other: &PackageConfig, packages: &[&Packa
         }
         if !seen.contains(&&package.name) {
             seen.push(&package.name);
-            let needed = package.dependencies.iter().filter(|dependency| dependency.up);
-            open.extend(needed.filter_map(|need| packages.iter().find(|package| package.name == need.package)));
+            open.extend(
+                package
+                    .dependencies
+                    .iter()
+                    .filter(|dependency| dependency.up)
+                    .filter_map(|need| packages.iter().find(|package| package.name == need.package)),
+            );
         }
     }
     false

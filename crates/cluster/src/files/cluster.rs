@@ -244,8 +244,11 @@ impl Reader {
         if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c)) {
             return Err(wrong());
         }
-        let inner = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
-        let value = inner.unwrap_or(value).to_string();
+        let value = value
+            .strip_prefix('"')
+            .and_then(|rest| rest.strip_suffix('"'))
+            .unwrap_or(value)
+            .to_string();
         let device = needs(self.node(entry)?.fencing.last_mut(), entry, "FENCE_AGENT")?;
         if device.parameters.iter().any(|(other, _)| **other == name) {
             return Err(entry.wrong(format!("the parameter '{name}' is given twice")));

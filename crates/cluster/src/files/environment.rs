@@ -113,8 +113,10 @@ pub fn module_environment(config: &PackageConfig) -> String {
             ],
         );
     }
-    let subnets = modules.ip_subnets.iter();
-    let addresses = subnets.flat_map(|subnet| subnet.addresses.iter().map(move |ip| (subnet, ip)));
+    let addresses = modules
+        .ip_subnets
+        .iter()
+        .flat_map(|subnet| subnet.addresses.iter().map(move |ip| (subnet, ip)));
     for (index, (subnet, ip)) in addresses.enumerate() {
         let nodes: Vec<&str> = subnet.nodes.iter().map(|node| node.as_str()).collect();
         out.row(

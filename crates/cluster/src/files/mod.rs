@@ -276,8 +276,10 @@ fn needs<T>(found: Option<T>, entry: &Entry, before: &str) -> Result<T, Problem>
 
 /// The first thing in a configuration that versions without modular packages cannot read, and its place.
 pub fn newer_syntax<'a>(cluster: &'a ClusterConfig, packages: &'a [PackageConfig]) -> Option<(String, &'a Pos)> {
-    let modular = packages.iter().find(|package| package.is_modular());
-    let modular = modular.map(|package| (format!("the modular package {}", package.name), &package.name.pos));
+    let modular = packages
+        .iter()
+        .find(|package| package.is_modular())
+        .map(|package| (format!("the modular package {}", package.name), &package.name.pos));
     let is_new =
         |inert: &&Inert| inert.keyword.starts_with("GENERIC_RESOURCE_") || inert.keyword.starts_with("CONFIGURED_IO_");
     let keyword = cluster.inert.iter().find(is_new);

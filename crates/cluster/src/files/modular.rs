@@ -281,16 +281,21 @@ pub(super) fn check(config: &PackageConfig, modules: &Modules, notes: &mut Notes
         error(&fs.pos, format!("the file system {} has no FS_DIRECTORY", fs.name));
     }
     let addresses = || modules.ip_subnets.iter().flat_map(|subnet| &subnet.addresses);
-    if let Some(ip) = addresses().next().filter(|_| config.kind != PackageType::Failover) {
+    if let Some(ip) = addresses().next()
+        && config.kind != PackageType::Failover
+    {
         error(
             &ip.pos,
             "a package that runs on several nodes cannot have an IP_ADDRESS".to_string(),
         );
     }
     let mut seen = BTreeMap::new();
-    let directories = modules.file_systems.iter().filter(|fs| !fs.directory.is_empty());
-    let unique = directories.map(|fs| (format!("the mount point {}", fs.directory), &fs.pos));
-    let unique = unique.chain(addresses().map(|ip| (format!("the address {ip}"), &ip.pos)));
+    let unique = modules
+        .file_systems
+        .iter()
+        .filter(|fs| !fs.directory.is_empty())
+        .map(|fs| (format!("the mount point {}", fs.directory), &fs.pos))
+        .chain(addresses().map(|ip| (format!("the address {ip}"), &ip.pos)));
     let resources = modules.resources.iter();
     for (what, at) in unique.chain(resources.map(|it| (format!("the generic resource '{}'", it.name), &it.pos))) {
         if let Some(first) = seen.insert(what.clone(), at.line) {
@@ -304,12 +309,25 @@ pub(crate) fn exclusive(package: &PackageConfig) -> Vec<(String, &Pos)> {
     let Some(modules) = &package.modules else {
         return Vec::new();
     };
-    let addresses = modules.ip_subnets.iter().flat_map(|subnet| &subnet.addresses);
-    let mut all: Vec<(String, &Pos)> = addresses.map(|ip| (format!("the address {ip}"), &ip.pos)).collect();
-    let groups = modules.volume_groups.iter();
-    all.extend(groups.map(|name| (format!("the volume group {name}"), &name.pos)));
-    let disks = modules.file_systems.iter().filter(|fs| fs.is_disk());
-    all.extend(disks.map(|fs| (format!("the device {}", fs.name), &fs.pos)));
+    let mut all: Vec<(String, &Pos)> = modules
+        .ip_subnets
+        .iter()
+        .flat_map(|subnet| &subnet.addresses)
+        .map(|ip| (format!("the address {ip}"), &ip.pos))
+        .collect();
+    all.extend(
+        modules
+            .volume_groups
+            .iter()
+            .map(|name| (format!("the volume group {name}"), &name.pos)),
+    );
+    all.extend(
+        modules
+            .file_systems
+            .iter()
+            .filter(|fs| fs.is_disk())
+            .map(|fs| (format!("the device {}", fs.name), &fs.pos)),
+    );
     for service in &package.services {
         if service.command == Some(ServiceCommand::Unit) {
             let unit = service.name.trim_end_matches(".service");

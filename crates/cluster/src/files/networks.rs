@@ -42,17 +42,20 @@ pub fn heartbeat_links(config: &ClusterConfig) -> Result<Vec<Vec<IpAddr>>, Probl
         let mut pairs: Vec<(u32, usize, usize)> = Vec::new();
         for (i, a) in own.iter().enumerate() {
             // Addresses of one network have more in common than the networks have.
-            let between = own
+            let least = own
                 .iter()
                 .filter(|b| a.value != b.value)
                 .map(|b| common_bits(a.value, b.value))
-                .max();
-            let least = between.map_or(0, |bits| bits + 1).max(8);
-            let near = theirs
-                .iter()
-                .enumerate()
-                .map(|(j, b)| (common_bits(a.value, b.value), i, j));
-            pairs.extend(near.filter(|(bits, ..)| *bits >= least));
+                .max()
+                .map_or(0, |bits| bits + 1)
+                .max(8);
+            pairs.extend(
+                theirs
+                    .iter()
+                    .enumerate()
+                    .map(|(j, b)| (common_bits(a.value, b.value), i, j))
+                    .filter(|(bits, ..)| *bits >= least),
+            );
         }
         pairs.sort_by_key(|(bits, i, j)| (std::cmp::Reverse(*bits), *i, *j));
         let mut chosen: Vec<Option<usize>> = vec![None; own.len()];
@@ -139,8 +142,10 @@ pub fn check_networks(
                 .into_iter()
                 .filter_map(|name| cluster.node(name));
             let lacks = |node: &Node| {
-                let networks = node.addresses().map(|(_, address)| network(node, address.ip.value));
-                let networks: Option<Vec<IpNetwork>> = networks.collect();
+                let networks: Option<Vec<IpNetwork>> = node
+                    .addresses()
+                    .map(|(_, address)| network(node, address.ip.value))
+                    .collect();
                 networks.is_some_and(|networks| !networks.iter().any(|network| network.network() == subnet.address))
             };
             if let Some(node) = nodes.find(|node| lacks(node)) {

@@ -39,8 +39,11 @@ pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, 
     };
     let name = value_of("PACKAGE_NAME").next().unwrap_or_default();
     let has_toolkit = value_of("MODULE_NAME").any(|module| !module.starts_with("sg/") && !module.starts_with("dsau/"));
-    let named = entries.iter().filter(|entry| entry.keyword == "MODULE_NAME");
-    let named: Vec<Spanned<String>> = named.map(|entry| entry.spanned(entry.string())).collect();
+    let named: Vec<Spanned<String>> = entries
+        .iter()
+        .filter(|entry| entry.keyword == "MODULE_NAME")
+        .map(|entry| entry.spanned(entry.string()))
+        .collect();
     if reader.modules.is_none() {
         let modular: Vec<Entry> = entries.extract_if(.., |entry| is_modular_only(entry)).collect();
         reader.notes.errors.extend(refuse_modular(&modular));

@@ -130,8 +130,10 @@ pub fn toolkit_parameters(module: &str, text: &str) -> Result<Vec<(String, Strin
             value.unwrap_or_default().to_string(),
         ))
     };
-    let settings = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-    settings.map(parameter).collect()
+    lines
+        .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
+        .map(parameter)
+        .collect()
 }
 
 /// The file of a modular package, with examples for the parameters of these modules.
@@ -221,10 +223,11 @@ mod tests {
         );
         // The examples are right, too.
         let example = |line: &&str| OPTIONAL.iter().any(|keyword| line.trim_start().starts_with(keyword));
-        let uncommented = text
+        let all = text
             .lines()
-            .map(|line| line.strip_prefix('#').filter(example).unwrap_or(line));
-        let all = uncommented.collect::<Vec<_>>().join("\n");
+            .map(|line| line.strip_prefix('#').filter(example).unwrap_or(line))
+            .collect::<Vec<_>>()
+            .join("\n");
         assert_eq!(
             read_package("web.conf", all.as_bytes()).unwrap().config.services.len(),
             1

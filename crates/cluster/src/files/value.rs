@@ -45,8 +45,9 @@ impl Entry {
 
     /// As [`Entry::string`], but not empty.
     pub fn required_string(&self) -> Result<String, Problem> {
-        let value = Some(self.string()).filter(|value| !value.trim().is_empty());
-        value.ok_or_else(|| self.wrong(format!("{} has no value", self.keyword)))
+        Some(self.string())
+            .filter(|value| !value.trim().is_empty())
+            .ok_or_else(|| self.wrong(format!("{} has no value", self.keyword)))
     }
 
     /// One of several words; their case does not count.
@@ -203,11 +204,13 @@ impl Entry {
         } else {
             None
         };
-        let fits = number.filter(|number| *number <= 1_000_000_000 && !whole.is_empty());
-        fits.map(Thousandths).ok_or_else(|| {
-            let rule = "a number from 0 to 1000000 with at most three decimals";
-            self.wrong(format!("{} must be {rule}, not '{word}'", self.keyword))
-        })
+        number
+            .filter(|number| *number <= 1_000_000_000 && !whole.is_empty())
+            .map(Thousandths)
+            .ok_or_else(|| {
+                let rule = "a number from 0 to 1000000 with at most three decimals";
+                self.wrong(format!("{} must be {rule}, not '{word}'", self.keyword))
+            })
     }
 
     /// The name of a cluster.

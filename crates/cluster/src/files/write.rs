@@ -47,8 +47,12 @@ impl Writer {
     /// Writes the comment for a keyword, unless it has been written.
     pub fn explain(&mut self, depth: usize, name: &str) {
         let modular = if self.modular { PARAMETERS } else { &[] };
-        let found = modular.iter().chain(self.table).find(|keyword| keyword.name == name);
-        let Some(keyword) = found.filter(|keyword| self.comments && !keyword.inert && !keyword.about.is_empty()) else {
+        let Some(keyword) = modular
+            .iter()
+            .chain(self.table)
+            .find(|keyword| keyword.name == name)
+            .filter(|keyword| self.comments && !keyword.inert && !keyword.about.is_empty())
+        else {
             return;
         };
         if !self.explained.contains(&keyword.name) {

@@ -150,10 +150,10 @@ impl Facts<'_> {
         let failure = self.state.failure_reason(&package.name, previous);
         match last.kind {
             // No halt was recorded: the node has failed, or its event has not arrived.
-            _ if last.is_up() => {
-                let cause = self.departure(previous, last).or(failure.map(Cause::automatic));
-                cause.or_else(|| (previous != node).then(Cause::unknown))
-            }
+            _ if last.is_up() => self
+                .departure(previous, last)
+                .or(failure.map(Cause::automatic))
+                .or_else(|| (previous != node).then(Cause::unknown)),
             EventKind::Lost => Some(Cause::of(last)),
             EventKind::StartFailed if previous != node => Some(Cause::automatic(format!("start failed on {previous}"))),
             EventKind::Halted => {
@@ -171,8 +171,10 @@ impl Facts<'_> {
             event.order >= halt.order
                 && other.is_some_and(|other| event.cause == halt.cause || self.is_affected(package, other))
         };
-        let mut steps = self.events.iter().filter(same_change);
-        steps.any(|step| self.now.saturating_sub(step.time) < IMMEDIATE)
+        self.events
+            .iter()
+            .filter(same_change)
+            .any(|step| self.now.saturating_sub(step.time) < IMMEDIATE)
     }
 
     fn dependency_started(&self, package: &PackageConfig, node: &str, last: Option<&Event>) -> Option<Cause> {
@@ -252,8 +254,10 @@ impl Facts<'_> {
             packages: &self.configuration.packages,
             state,
         };
-        let automatic = view.lost_resource(package, node).map(Cause::automatic);
-        let automatic = automatic.or_else(|| self.dependency_halts(package, node));
+        let automatic = view
+            .lost_resource(package, node)
+            .map(Cause::automatic)
+            .or_else(|| self.dependency_halts(package, node));
         if let Some(cause) = automatic.or_else(|| self.dependent_failed(package, node)) {
             return Some(cause);
         }

@@ -86,12 +86,15 @@ pub(super) fn planned(paths: &Paths) -> Result<(EngineState, Plan), EngineError>
     let engine = Engine::new(&LocalRunner);
     let simulation = Simulation::new(&engine.cib()?, paths)?;
     let state = engine.state()?;
-    let steps = simulation.finish()?.into_iter().filter_map(|step| match step.kind {
-        StepKind::Starting => Some((Action::Start, step.package)),
-        StepKind::Halting => Some((Action::Halt, step.package)),
-        StepKind::Failing => None,
-    });
-    let mut plan: Plan = steps.collect();
+    let mut plan: Plan = simulation
+        .finish()?
+        .into_iter()
+        .filter_map(|step| match step.kind {
+            StepKind::Starting => Some((Action::Start, step.package)),
+            StepKind::Halting => Some((Action::Halt, step.package)),
+            StepKind::Failing => None,
+        })
+        .collect();
     for package in state.package_names() {
         if state.instances(&package).any(|one| one.is_starting()) {
             plan.insert((Action::Start, package.clone()));

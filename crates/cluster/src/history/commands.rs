@@ -71,8 +71,10 @@ impl Recorder<'_> {
 
     /// Whether the history does not have this node as halted or failed.
     fn is_member(&self) -> bool {
-        let mut events = self.events().into_iter();
-        let last = events.rfind(|event| event.package.is_none() && event.node() == Some(self.node));
+        let last = self
+            .events()
+            .into_iter()
+            .rfind(|event| event.package.is_none() && event.node() == Some(self.node));
         last.is_none_or(|last| last.kind == EventKind::NodeJoined)
     }
 
@@ -83,8 +85,13 @@ impl Recorder<'_> {
             return;
         }
         let ended = |claim: &Claim| claim.outstanding.is_some() && before.contains(claim);
-        let plan = before.iter().any(ended).then(|| claim::planned(self.paths).ok());
-        let plan = plan.flatten().unwrap_or_default().1;
+        let plan = before
+            .iter()
+            .any(ended)
+            .then(|| claim::planned(self.paths).ok())
+            .flatten()
+            .unwrap_or_default()
+            .1;
         self.change_claims(|claims| {
             for claim in claims {
                 if claim.is_interrupted() {

@@ -242,9 +242,11 @@ impl Event {
 
     /// The event that an entry of the history stands for.
     pub fn restored(self) -> Event {
-        let notice = self.cause.split_once(": ").filter(|_| self.kind == EventKind::Command);
-        let notice =
-            notice.and_then(|(name, cause)| Some((NOTICES.into_iter().find(|kind| kind.name() == name)?, cause)));
+        let notice = self
+            .cause
+            .split_once(": ")
+            .filter(|_| self.kind == EventKind::Command)
+            .and_then(|(name, cause)| Some((NOTICES.into_iter().find(|kind| kind.name() == name)?, cause)));
         let Some((kind, cause)) = notice else { return self };
         Event {
             kind,

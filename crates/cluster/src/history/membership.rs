@@ -20,8 +20,9 @@ impl Facts<'_> {
     }
 
     fn latest_of_node(&self, name: &str) -> Option<&Event> {
-        let mut events = self.events.iter();
-        events.rfind(|event| event.package.is_none() && event.node() == Some(name))
+        self.events
+            .iter()
+            .rfind(|event| event.package.is_none() && event.node() == Some(name))
     }
 
     /// How a node has gone since a package started on it, if the package did not halt.
@@ -102,8 +103,10 @@ impl Facts<'_> {
                 let moved = package.kind == PackageType::Failover && !running_on(self.state, &package.name).is_empty();
                 // The node may have failed before it could pass on the halt.
                 let is_halted = self.state.instances(&package.name).any(|one| one.is_halted());
-                let start = self.latest(package, name).filter(|_| !is_halted);
-                let start = start.filter(|last| last.is_up() && last.node() == Some(name) && !moved);
+                let start = self
+                    .latest(package, name)
+                    .filter(|_| !is_halted)
+                    .filter(|last| last.is_up() && last.node() == Some(name) && !moved);
                 let cause = start.and_then(|start| self.departure(name, start));
                 let lost = |cause| Event::new(EventKind::Lost, Some(&package.name), Some(name), None, cause);
                 changes.extend(cause.map(lost));

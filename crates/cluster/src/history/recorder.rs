@@ -155,7 +155,7 @@ impl<'a> Recorder<'a> {
     /// On the DC: records the nodes whose readiness differs from their latest such event.
     pub fn note_readiness(&self, readiness: &Readiness<'_>) {
         if readiness.state.dc.as_deref() == Some(self.node) {
-            let events = Vec::from_iter(self.events().into_iter().map(Event::restored));
+            let events: Vec<_> = self.events().into_iter().map(Event::restored).collect();
             for event in readiness_changes(readiness, &events) {
                 self.record(event);
             }
@@ -203,9 +203,10 @@ impl<'a> Recorder<'a> {
             let expired = known.len() >= store::KEPT && order < known[0].order;
             expired || known.iter().any(|event| event.order == order && event.origin == origin)
         };
-        let new = published.into_values().filter(|event| !has(&event.origin, event.order));
-        let (next, gaps): (Vec<Event>, Vec<Event>) =
-            new.partition(|event| event.previous.is_none_or(|previous| has(&event.origin, previous)));
+        let (next, gaps): (Vec<Event>, Vec<Event>) = published
+            .into_values()
+            .filter(|event| !has(&event.origin, event.order))
+            .partition(|event| event.previous.is_none_or(|previous| has(&event.origin, previous)));
         if !next.is_empty() {
             self.merge(next);
         }

@@ -38,8 +38,10 @@ impl History {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             bytes => bytes?,
         };
-        let lines = bytes.split(|byte| *byte == b'\n');
-        let mut events: Vec<Event> = lines.filter_map(|line| serde_json::from_slice(line).ok()).collect();
+        let mut events: Vec<Event> = bytes
+            .split(|byte| *byte == b'\n')
+            .filter_map(|line| serde_json::from_slice(line).ok())
+            .collect();
         events.sort_by(|one, other| (one.order, &one.origin).cmp(&(other.order, &other.origin)));
         Ok(events)
     }

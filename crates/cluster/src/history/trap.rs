@@ -76,8 +76,9 @@ pub(super) fn send(paths: &Paths, cluster: &str, event: &Event) {
     };
     let setting = |name| settings.get(name).map(ToString::to_string).unwrap_or_default();
     let destinations = setting(DESTINATIONS);
-    let engine = Some(setting(ENGINE_ID)).filter(|id| !id.is_empty());
-    let engine = engine.unwrap_or_else(|| engine_id(&event.origin));
+    let engine = Some(setting(ENGINE_ID))
+        .filter(|id| !id.is_empty())
+        .unwrap_or_else(|| engine_id(&event.origin));
     let clock = engine_clock(clock::milliseconds().unsigned_abs());
     let credentials = paths.at(CREDENTIALS);
     for destination in destinations.split([' ', '\t', ',']).filter(|word| !word.is_empty()) {

@@ -92,8 +92,8 @@ impl FileSystem {
     }
 
     fn has_option(&self, names: &[&str]) -> bool {
-        let words = self.mount_options.split([' ', ',']);
-        words
+        self.mount_options
+            .split([' ', ','])
             .map(|word| word.strip_prefix("-o").unwrap_or(word))
             .any(|word| names.contains(&word))
     }
@@ -394,8 +394,10 @@ impl PackageConfig {
 
     /// Whether one of its services is a health check.
     pub fn has_health_check(&self) -> bool {
-        let mut commands = self.services.iter().map(|service| &service.command);
-        commands.any(|command| matches!(command, Some(ServiceCommand::Health(_))))
+        self.services
+            .iter()
+            .map(|service| &service.command)
+            .any(|command| matches!(command, Some(ServiceCommand::Health(_))))
     }
 
     /// The command that says whether a node could run it.
@@ -410,14 +412,15 @@ impl PackageConfig {
 
     /// The generic resource that keeps it off a node, in words. `attribute` gives the attributes of the node.
     pub(crate) fn unmet_resource<'a>(&self, attribute: impl Fn(&str) -> Option<&'a str>) -> Option<String> {
-        let mut needed = self.resources().filter(|resource| resource.before_start);
-        needed.find_map(
-            |resource| match attribute(&GenericResource::attribute(&resource.name)) {
-                Some(value) if resource.is_up(value) => None,
-                Some(_) => Some(format!("the generic resource {} is down there", resource.name)),
-                None => Some(format!("the generic resource {} has not been set there", resource.name)),
-            },
-        )
+        self.resources()
+            .filter(|resource| resource.before_start)
+            .find_map(
+                |resource| match attribute(&GenericResource::attribute(&resource.name)) {
+                    Some(value) if resource.is_up(value) => None,
+                    Some(_) => Some(format!("the generic resource {} is down there", resource.name)),
+                    None => Some(format!("the generic resource {} has not been set there", resource.name)),
+                },
+            )
     }
 
     /// What its start brings up on a node, in this order; on any node if none is given. Nothing for a legacy package.

@@ -275,8 +275,9 @@ impl NodeAgent {
             return Err(HALTED_MEANWHILE.to_string());
         }
         let path = ConfigKind::Applied.path(&self.paths);
-        let applied = Applied::read(&path).map_err(|error| error.to_string())?;
-        let applied = applied.ok_or("it is not configured in a cluster")?;
+        let applied = Applied::read(&path)
+            .map_err(|error| error.to_string())?
+            .ok_or("it is not configured in a cluster")?;
         let configuration = Configuration::read(&applied).map_err(|problems| {
             let first = problems.first().map(|problem| problem.message.clone());
             format!("{}: {}", path.display(), first.unwrap_or_default())
@@ -297,8 +298,9 @@ impl NodeAgent {
         let mark = self.paths.at(STAY_OUT);
         let done = if stays_out {
             // The file must outlast a power cut, so it is synced.
-            let directory = mark.parent().map_or(Ok(()), fs::create_dir_all);
-            directory.and_then(|()| replace(&mark, b"", 0o644))
+            mark.parent()
+                .map_or(Ok(()), fs::create_dir_all)
+                .and_then(|()| replace(&mark, b"", 0o644))
         } else if mark.exists() {
             fs::remove_file(&mark)
         } else {
@@ -356,14 +358,20 @@ impl NodeAgent {
         let output = Command::new(&program)
             .args([event.word(), host])
             .stdin(Stdio::null())
-            .output();
-        let output = output.map_err(|error| format!("cannot run {}: {error}", program.display()))?;
+            .output()
+            .map_err(|error| format!("cannot run {}: {error}", program.display()))?;
         if output.status.success() {
             return Ok(());
         }
         let said = String::from_utf8_lossy(&output.stderr);
-        let first = said.lines().map(str::trim).find(|line| !line.is_empty());
-        Err(first.unwrap_or("csync_dispatcher failed").chars().take(300).collect())
+        Err(said
+            .lines()
+            .map(str::trim)
+            .find(|line| !line.is_empty())
+            .unwrap_or("csync_dispatcher failed")
+            .chars()
+            .take(300)
+            .collect())
     }
 
     fn probe(&self) -> NodeInfo {
@@ -413,8 +421,10 @@ fn check_reach(hosts: &[String], addresses: &BTreeMap<String, Vec<IpAddr>>) -> R
             .zip(&mut remotes)
             .map(|(host, remote)| scope.spawn(|| remote.ask(host, &Request::Probe)))
             .collect();
-        let joined = asked.into_iter().filter_map(|thread| thread.join().ok());
-        joined.collect::<Vec<_>>()
+        asked
+            .into_iter()
+            .filter_map(|thread| thread.join().ok())
+            .collect::<Vec<_>>()
     });
     match probed.into_iter().find_map(Result::err) {
         Some(error) => Err(error.to_string()),
@@ -425,8 +435,8 @@ fn check_reach(hosts: &[String], addresses: &BTreeMap<String, Vec<IpAddr>>) -> R
 /// A script that cannot be run fails its package only when it is needed, perhaps at night.
 fn check_scripts(paths: &[String]) -> Result<(), String> {
     for path in paths {
-        let found = fs::metadata(path);
-        let found = found.map_err(|error| format!("{path}: {}", dsau_base::diag::plain(&error.to_string())))?;
+        let found =
+            fs::metadata(path).map_err(|error| format!("{path}: {}", dsau_base::diag::plain(&error.to_string())))?;
         if !found.is_file() || found.permissions().mode() & 0o100 == 0 {
             return Err(format!("{path} is not executable"));
         }
@@ -446,8 +456,9 @@ fn check_quorum_server(host: &str) -> Result<(), String> {
     if !Path::new(QUORUM_DEVICE).exists() {
         return Err("a quorum server needs corosync-qdevice, which is not installed here".to_string());
     }
-    let addresses = (host, QUORUM_SERVER_PORT).to_socket_addrs();
-    let addresses = addresses.map_err(|_| format!("the quorum server {host} cannot be resolved"))?;
+    let addresses = (host, QUORUM_SERVER_PORT)
+        .to_socket_addrs()
+        .map_err(|_| format!("the quorum server {host} cannot be resolved"))?;
     let mut last = "it has no address".to_string();
     for address in addresses {
         match TcpStream::connect_timeout(&address, QUORUM_SERVER_TIMEOUT) {

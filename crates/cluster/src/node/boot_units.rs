@@ -45,10 +45,11 @@ pub(super) fn take_over(paths: &Paths) -> Result<(), String> {
     if !systemd() {
         return Ok(());
     }
-    let enabled = UNITS
+    let enabled: Vec<&str> = UNITS
         .iter()
-        .filter(|unit| run("systemctl", &["--quiet", "is-enabled", unit]).is_ok());
-    let enabled: Vec<&str> = enabled.copied().collect();
+        .filter(|unit| run("systemctl", &["--quiet", "is-enabled", unit]).is_ok())
+        .copied()
+        .collect();
     if enabled.is_empty() {
         return Ok(());
     }

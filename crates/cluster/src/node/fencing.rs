@@ -61,10 +61,11 @@ fn input(metadata: &str, parameters: &[(String, String)], node: &str) -> String 
     let argument = given("pcmk_host_argument").or(["port", "plug"].into_iter().find(known));
     if let Some(argument) = argument.filter(|argument| *argument != "none" && given(argument).is_none()) {
         let map = given("pcmk_host_map").unwrap_or_default();
-        let mut entries = map
+        let plug = map
             .split([';', ' ', '\t'])
-            .filter_map(|entry| entry.split_once([':', '=']));
-        let plug = entries.find(|(name, _)| *name == node).map_or(node, |(_, plug)| plug);
+            .filter_map(|entry| entry.split_once([':', '=']))
+            .find(|(name, _)| *name == node)
+            .map_or(node, |(_, plug)| plug);
         input.push_str(&format!("{argument}={plug}\n"));
     }
     input
@@ -72,8 +73,9 @@ fn input(metadata: &str, parameters: &[(String, String)], node: &str) -> String 
 
 /// Whether each node must run the action `on` itself. Until it has, `off` succeeds without any effect.
 fn registers_nodes(metadata: &str) -> bool {
-    let mut elements = metadata.split('<');
-    elements.any(|element| element.starts_with("action name=\"on\"") && element.contains("on_target=\"1\""))
+    metadata
+        .split('<')
+        .any(|element| element.starts_with("action name=\"on\"") && element.contains("on_target=\"1\""))
 }
 
 /// Asks the device of `node` for its state. `running`: the node is known to run.
@@ -132,12 +134,13 @@ pub(super) fn check_devices(paths: &Paths, cluster: &ClusterConfig, node: &Node)
 
 /// What this node lacks to fence the others, or to reset itself.
 pub(super) fn check_fence_tools(paths: &Paths, cluster: &ClusterConfig, node: &str) -> Vec<String> {
-    let devices = cluster.nodes.iter().flat_map(|node| &node.fencing);
-    let agents = BTreeSet::from_iter(
-        devices
-            .filter(|device| !is_watchdog(device))
-            .map(|device| device.agent.as_str()),
-    );
+    let agents: BTreeSet<_> = cluster
+        .nodes
+        .iter()
+        .flat_map(|node| &node.fencing)
+        .filter(|device| !is_watchdog(device))
+        .map(|device| device.agent.as_str())
+        .collect();
     let missing = agents
         .into_iter()
         .filter(|agent| !paths.at("/usr/sbin").join(agent).exists());
@@ -145,8 +148,8 @@ pub(super) fn check_fence_tools(paths: &Paths, cluster: &ClusterConfig, node: &s
     let lock = lun.and_then(|lun| lock_device::check(paths, &lun.to_string_lossy()).err());
     let timeouts = watchdog_timeouts(cluster).ok().flatten();
     let watchdog = timeouts.and_then(|timeouts| lock_device::check_watchdog(paths, &timeouts).err());
-    let missing = missing.map(|agent| format!("the fence agent {agent} is not installed"));
     missing
+        .map(|agent| format!("the fence agent {agent} is not installed"))
         .chain(lock.into_iter().chain(watchdog).map(|error| error.to_string()))
         .collect()
 }
@@ -185,15 +188,16 @@ pub(crate) fn power_state(paths: &Paths, node: &Node) -> Power {
 fn query(program: &Path, parameters: &[(String, String)], node: &str, limit: Duration) -> Result<Power, FenceError> {
     let agent = program.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let run = |args: &[&str], stdin: &str| {
-        let output = run_program(program, args, stdin, limit).map_err(|source| FenceError::Run {
-            program: program.to_path_buf(),
-            source,
-        })?;
-        output.ok_or_else(|| FenceError::Timeout {
-            node: node.to_string(),
-            agent: agent.clone(),
-            limit,
-        })
+        run_program(program, args, stdin, limit)
+            .map_err(|source| FenceError::Run {
+                program: program.to_path_buf(),
+                source,
+            })?
+            .ok_or_else(|| FenceError::Timeout {
+                node: node.to_string(),
+                agent: agent.clone(),
+                limit,
+            })
     };
     let metadata = run(&["-o", "metadata"], "")?.stdout;
     let unfences = needs_unfencing(&agent);
@@ -217,8 +221,11 @@ fn query(program: &Path, parameters: &[(String, String)], node: &str, limit: Dur
                 .into_iter()
                 .flat_map(|text| text.lines());
             // Agents end their errors with advice to use -h.
-            let mut lines = lines.map(str::trim).filter(|line| !line.contains("'-h' for usage"));
-            let last = lines.rfind(|line| !line.is_empty()).unwrap_or("no error message");
+            let last = lines
+                .map(str::trim)
+                .filter(|line| !line.contains("'-h' for usage"))
+                .rfind(|line| !line.is_empty())
+                .unwrap_or("no error message");
             Err(FenceError::Failed {
                 node: node.to_string(),
                 reason: last.chars().take(300).collect(),

@@ -91,13 +91,16 @@ fn check_header(device: &str) -> Result<(), SbdError> {
         return Err(SbdError::NoBlockDevice(device));
     }
     File::open(&device).map_err(unusable)?;
-    let dump = run_program(Path::new("sbd"), &["-d", &device, "dump"], "", LIMIT);
-    let dump = dump.map_err(|_| SbdError::NotInstalled)?;
-    let dump = dump.filter(|output| output.status == 0);
+    let dump = run_program(Path::new("sbd"), &["-d", &device, "dump"], "", LIMIT)
+        .map_err(|_| SbdError::NotInstalled)?
+        .filter(|output| output.status == 0);
     // `Timeout (msgwait)  : 10`
     let timeout = |name: &str| {
-        let mut lines = dump.as_ref()?.stdout.lines();
-        let line = lines.find(|line| line.starts_with(&format!("Timeout ({name})")))?;
+        let line = dump
+            .as_ref()?
+            .stdout
+            .lines()
+            .find(|line| line.starts_with(&format!("Timeout ({name})")))?;
         line.rsplit(':').next()?.trim().parse::<u64>().ok()
     };
     match (timeout("watchdog"), timeout("msgwait")) {

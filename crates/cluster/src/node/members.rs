@@ -65,8 +65,12 @@ impl ClusterNodes {
                 .map(|thread| thread.join().ok().flatten())
                 .collect::<Vec<_>>()
         });
-        let answered = self.members.iter().zip(states);
-        let mut answered: Vec<_> = answered.filter_map(|(member, state)| Some((member, state?))).collect();
+        let mut answered: Vec<_> = self
+            .members
+            .iter()
+            .zip(states)
+            .filter_map(|(member, state)| Some((member, state?)))
+            .collect();
         // Prefers a node with a DC and quorum: a node that is still joining knows only itself.
         answered.sort_by_key(|(_, state)| (state.dc.is_none(), !state.quorate));
         answered.into_iter().next()

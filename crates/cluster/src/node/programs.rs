@@ -46,7 +46,10 @@ pub(super) fn run(program: &str, args: &[&str]) -> Result<(), String> {
     }
     let said = [output.stderr, output.stdout].concat();
     let said = String::from_utf8_lossy(&said);
-    let first = said.lines().map(str::trim).find(|line| !line.is_empty());
-    let reason = first.unwrap_or("no error message");
+    let reason = said
+        .lines()
+        .map(str::trim)
+        .find(|line| !line.is_empty())
+        .unwrap_or("no error message");
     Err(format!("{program} {} failed: {reason}", args.join(" ")))
 }

@@ -75,8 +75,9 @@ fn lock_file(paths: &Paths, purpose: &str) -> io::Result<File> {
 
 fn interval(paths: &Paths) -> u64 {
     let settings = RcFile::load(&paths.at(SETTINGS), UnknownLines::Keep).ok();
-    let value = settings.and_then(|settings| settings.get("READINESS_INTERVAL")?.to_string().parse().ok());
-    value.unwrap_or(INTERVAL)
+    settings
+        .and_then(|settings| settings.get("READINESS_INTERVAL")?.to_string().parse().ok())
+        .unwrap_or(INTERVAL)
 }
 
 /// Changes what is stored, and publishes the report if it differs from `known`.
@@ -148,9 +149,9 @@ pub fn check(paths: &Paths) -> io::Result<Check> {
         return Err(io::Error::other("an earlier check has not ended"));
     }
     let applied = Applied::read(&ConfigKind::Applied.path(paths)).map_err(io::Error::other)?;
-    let read = applied.and_then(|applied| Some((Configuration::read(&applied).ok()?, applied.generation)));
-    let (Configuration { cluster, packages }, generation) =
-        read.ok_or_else(|| io::Error::other("this node has no configuration that it can read"))?;
+    let (Configuration { cluster, packages }, generation) = applied
+        .and_then(|applied| Some((Configuration::read(&applied).ok()?, applied.generation)))
+        .ok_or_else(|| io::Error::other("this node has no configuration that it can read"))?;
     let engine = Engine::new(&LocalRunner);
     let node = this_node();
     let begun = now();

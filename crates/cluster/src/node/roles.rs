@@ -38,7 +38,9 @@ fn rules(configuration: &Configuration, here: &str) -> String {
             AccessHost::Any | AccessHost::Member => true,
             AccessHost::Named(host) => HostName::new(host).short() == here,
         };
-        if let Some(users) = users(rule).filter(|_| logged_in) {
+        if let Some(users) = users(rule)
+            && logged_in
+        {
             text.push_str(&format!("{users} ALL = (root) NOPASSWD: {}\n", commands.join(", ")));
         }
     };

@@ -140,14 +140,16 @@ fn configured() -> io::Result<Vec<Configured>> {
 }
 
 fn ethernet(interface: &str) -> io::Result<Option<Ethernet>> {
-    let links = getifaddrs()?.filter(|entry| entry.interface_name == interface);
-    let mut links = links.filter_map(|entry| entry.address?.as_link_addr().copied());
-    Ok(links.find(|link| link.hatype() == ETHERNET).and_then(|link| {
-        Some(Ethernet {
-            index: u32::try_from(link.ifindex()).ok()?,
-            mac: link.addr()?,
-        })
-    }))
+    Ok(getifaddrs()?
+        .filter(|entry| entry.interface_name == interface)
+        .filter_map(|entry| entry.address?.as_link_addr().copied())
+        .find(|link| link.hatype() == ETHERNET)
+        .and_then(|link| {
+            Some(Ethernet {
+                index: u32::try_from(link.ifindex()).ok()?,
+                mac: link.addr()?,
+            })
+        }))
 }
 
 /// The interface that is in a subnet: `192.10.25.0`, `192.10.25.0/24`, `2001:db8::`, `2001:db8::/64`.
@@ -211,8 +213,10 @@ fn choose(subnet: &str, addresses: &[Configured]) -> Result<Configured, AddressE
     };
     // An address with a full prefix is a network of its own, but no subnet.
     let host = |have: &&Configured| have.prefix == if have.ip.is_ipv4() { 32 } else { 128 };
-    let found = addresses.iter().filter(|have| !host(have)).find(matches);
-    found
+    addresses
+        .iter()
+        .filter(|have| !host(have))
+        .find(matches)
         .cloned()
         .ok_or_else(|| AddressError::NoInterface(subnet.to_string()))
 }
@@ -225,8 +229,9 @@ fn marker(paths: &Paths, ip: IpAddr) -> PathBuf {
 /// Whether a node of the cluster uses the address for its heartbeat. If that node is down, no host answers for the address.
 fn in_corosync_conf(paths: &Paths, ip: IpAddr) -> bool {
     let text = fs::read_to_string(paths.at("/etc/corosync/corosync.conf")).unwrap_or_default();
-    let mut pairs = text.lines().filter_map(|line| line.trim().split_once(':'));
-    pairs.any(|(key, value)| key.starts_with("ring") && key.ends_with("_addr") && value.trim().parse() == Ok(ip))
+    text.lines()
+        .filter_map(|line| line.trim().split_once(':'))
+        .any(|(key, value)| key.starts_with("ring") && key.ends_with("_addr") && value.trim().parse() == Ok(ip))
 }
 
 /// Whether an address of this node is its own: one of the cluster file, or the first of its subnet. Any other one in the subnet was
@@ -419,8 +424,10 @@ fn wait_for_dad(ip: Ipv6Addr) -> Result<(), AddressError> {
 
 fn dad_flags(table: &str, ip: Ipv6Addr) -> Option<u32> {
     let wanted = format!("{:032x}", u128::from(ip));
-    let mut rows = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-    let row = rows.find(|row| row.first() == Some(&wanted.as_str()))?;
+    let row = table
+        .lines()
+        .map(|line| line.split_whitespace().collect::<Vec<_>>())
+        .find(|row| row.first() == Some(&wanted.as_str()))?;
     u32::from_str_radix(row.get(4)?, 16).ok()
 }
 

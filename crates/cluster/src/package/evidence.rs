@@ -23,19 +23,25 @@ pub(super) fn read_from(path: &Path, offset: u64) -> String {
 }
 
 fn words(text: &str) -> impl Iterator<Item = &str> {
-    let code = text.lines().filter(|line| !line.trim_start().starts_with('#'));
-    let words = code.flat_map(|line| line.split(|c: char| c.is_whitespace() || "\"'=;()`,".contains(c)));
-    words.filter(|word| !word.is_empty())
+    text.lines()
+        .filter(|line| !line.trim_start().starts_with('#'))
+        .flat_map(|line| line.split(|c: char| c.is_whitespace() || "\"'=;()`,".contains(c)))
+        .filter(|word| !word.is_empty())
 }
 
 /// The paths and addresses in a script, and in the files of its directory that it names.
 pub(super) fn named_by(script: &Path) -> BTreeSet<String> {
     let text = read_from(script, 0);
     let used: BTreeSet<&str> = words(&text).filter_map(|word| word.rsplit('/').next()).collect();
-    let beside = script.parent().and_then(|dir| fs::read_dir(dir).ok());
-    let beside = beside.into_iter().flatten().flatten();
-    let included = beside.filter(|file| file.file_name().to_str().is_some_and(|name| used.contains(name)));
-    let mut texts: Vec<String> = included.map(|file| read_from(&file.path(), 0)).collect();
+    let mut texts: Vec<String> = script
+        .parent()
+        .and_then(|dir| fs::read_dir(dir).ok())
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter(|file| file.file_name().to_str().is_some_and(|name| used.contains(name)))
+        .map(|file| read_from(&file.path(), 0))
+        .collect();
     texts.push(text.clone());
     let name = |word: &str| match word.split_once('/').map_or(word, |(first, _)| first) {
         "" => Some(word.trim_end_matches('/').to_string()),

@@ -35,13 +35,16 @@ pub fn holdings(paths: &Paths, package: &str) -> Holdings {
     if !matches!(state.read(), Ok(Some(_))) {
         return Holdings::default();
     }
-    let files = settings::package(paths, package).map(|config| (config.log_file(), config.run_script.value));
-    let (log, script) = files.unwrap_or_default();
+    let (log, script) = settings::package(paths, package)
+        .map(|config| (config.log_file(), config.run_script.value))
+        .unwrap_or_default();
     let mut record = StartRecord::load(&state, &script, &log, paths);
-    let marked = address::relocatable(paths).into_iter();
-    record
-        .addresses
-        .extend(marked.filter(|(_, owner)| owner == package).map(|(ip, _)| ip));
+    record.addresses.extend(
+        address::relocatable(paths)
+            .into_iter()
+            .filter(|(_, owner)| owner == package)
+            .map(|(ip, _)| ip),
+    );
     Holdings {
         mount_points: record.mounts.into_iter().map(|(mount, _)| mount.point.into()).collect(),
         addresses: record.addresses.into_iter().collect(),
@@ -50,10 +53,11 @@ pub fn holdings(paths: &Paths, package: &str) -> Holdings {
 
 /// The file systems of all packages that are up on this node.
 pub fn mount_points(paths: &Paths) -> BTreeSet<PathBuf> {
-    let mounts = StartRecord::of_others(paths, "")
+    StartRecord::of_others(paths, "")
         .into_iter()
-        .flat_map(|(_, record)| record.mounts);
-    mounts.map(|(mount, _)| mount.point.into()).collect()
+        .flat_map(|(_, record)| record.mounts)
+        .map(|(mount, _)| mount.point.into())
+        .collect()
 }
 
 /// Why a file system that appeared during the start counts as the package's. If several packages claim one, the strongest wins.
@@ -154,8 +158,9 @@ impl StartRecord {
                 own.then_some((mount, Claim::Presumed))
             }
         };
-        let relocatable = address::relocatable(paths).into_iter();
-        let unowned = relocatable.filter(|(ip, owner)| owner.is_empty() && named.contains(&ip.to_string()));
+        let unowned = address::relocatable(paths)
+            .into_iter()
+            .filter(|(ip, owner)| owner.is_empty() && named.contains(&ip.to_string()));
         StartRecord {
             baseline: None,
             mounts: table.iter().cloned().filter_map(claim).collect(),
@@ -236,9 +241,10 @@ impl StartRecord {
         }
         let now = address::all();
         self.addresses.retain(|ip| now.contains(ip));
-        let added = now.difference(&before.addresses);
-        self.addresses
-            .extend(added.filter(|ip| before.named.contains(&ip.to_string())));
+        self.addresses.extend(
+            now.difference(&before.addresses)
+                .filter(|ip| before.named.contains(&ip.to_string())),
+        );
         self.volume_groups.extend(logged.volume_groups);
         self
     }
@@ -251,8 +257,11 @@ impl StartRecord {
     }
 
     pub fn claim_on(&self, mount: &Mount) -> Option<Claim> {
-        let claims = self.mounts.iter().filter(|(own, _)| own == mount);
-        claims.map(|(_, claim)| *claim).max()
+        self.mounts
+            .iter()
+            .filter(|(own, _)| own == mount)
+            .map(|(_, claim)| *claim)
+            .max()
     }
 }
 

@@ -70,7 +70,10 @@ struct Inspector<'a> {
 
 impl Inspector<'_> {
     fn problem(&mut self, text: impl ToString) {
-        let text = String::from_iter(dsau_base::log::clean(&text.to_string()).chars().take(MAX_PROBLEM));
+        let text: String = dsau_base::log::clean(&text.to_string())
+            .chars()
+            .take(MAX_PROBLEM)
+            .collect();
         if !self.found.problems.contains(&text) {
             self.found.problems.push(text);
         }
@@ -86,7 +89,11 @@ impl Inspector<'_> {
         let is_activated = names.names.iter().any(|name| matches!(name, Name::Group(_)))
             || self.parts.iter().any(|part| part.module() == "sg/external_pre");
         let automatic = mounts::automatic(&fs::read_to_string(self.paths.at("/etc/fstab")).unwrap_or_default());
-        let file_systems = Vec::from_iter(config.modules.iter().flat_map(|modules| &modules.file_systems));
+        let file_systems: Vec<_> = config
+            .modules
+            .iter()
+            .flat_map(|modules| &modules.file_systems)
+            .collect();
         for fs in file_systems
             .iter()
             .filter(|fs| fs.is_disk() && automatic.contains(&fs.directory))
@@ -148,8 +155,13 @@ impl Inspector<'_> {
             let target = link.parent().unwrap_or(link).join(link.read_link().ok()?);
             Some(self.comes_with_start(&target.join(path.strip_prefix(link).ok()?), links + 1))
         };
-        let needed = self.config.dependencies.iter().filter(|dependency| dependency.up);
-        let needed = Vec::from_iter(needed.filter_map(|dependency| settings::package(self.paths, &dependency.package)));
+        let needed: Vec<_> = self
+            .config
+            .dependencies
+            .iter()
+            .filter(|dependency| dependency.up)
+            .filter_map(|dependency| settings::package(self.paths, &dependency.package))
+            .collect();
         // What a script mounts is not known.
         let has_scripts = |config: &PackageConfig| {
             !config.is_modular()
@@ -173,9 +185,8 @@ impl Inspector<'_> {
 
     fn program(&mut self, program: &Path) {
         if program.is_absolute() {
-            if let Some(why) = script::check(program)
-                .err()
-                .filter(|_| !self.comes_with_start(program, 0))
+            if let Some(why) = script::check(program).err()
+                && !self.comes_with_start(program, 0)
             {
                 self.problem(why);
             }
@@ -225,9 +236,9 @@ impl Inspector<'_> {
                     self.problem(format!("the unit {id} needs {}, which does not exist", file.display()));
                 }
             }
-            let accounts = [("user", needs.user), ("group", needs.group)].into_iter();
-            let named =
-                accounts.filter_map(|(kind, name)| Some((kind, name.filter(|name| name.parse::<u32>().is_err())?)));
+            let named = [("user", needs.user), ("group", needs.group)]
+                .into_iter()
+                .filter_map(|(kind, name)| Some((kind, name.filter(|name| name.parse::<u32>().is_err())?)));
             for account in named.map(|(kind, name)| format!("{kind} {name}")) {
                 if numbers(&account).is_empty() {
                     self.problem(format!("the {account} of the unit {id} does not exist"));
@@ -335,17 +346,23 @@ fn owners_of(point: &Path) -> BTreeSet<String> {
         let group = (meta.gid() != 0)
             .then(|| Group::from_gid(meta.gid().into()).ok()?)
             .flatten();
-        let user = user.map(|user| format!("user {}", user.name));
-        user.into_iter()
+        user.map(|user| format!("user {}", user.name))
+            .into_iter()
             .chain(group.map(|group| format!("group {}", group.name)))
     };
-    let own = BTreeSet::from_iter(point.metadata().into_iter().flat_map(accounts));
+    let own: BTreeSet<_> = point.metadata().into_iter().flat_map(accounts).collect();
     if !own.is_empty() {
         return own;
     }
-    let entries = point.read_dir().into_iter().flatten().flatten().take(1000);
-    let directories = entries.filter_map(|entry| entry.metadata().ok().filter(fs::Metadata::is_dir));
-    directories.flat_map(accounts).collect()
+    point
+        .read_dir()
+        .into_iter()
+        .flatten()
+        .flatten()
+        .take(1000)
+        .filter_map(|entry| entry.metadata().ok().filter(fs::Metadata::is_dir))
+        .flat_map(accounts)
+        .collect()
 }
 
 #[cfg(test)]

@@ -39,7 +39,7 @@ pub(crate) fn program(role: &str) -> Command {
 
 /// Makes `keeper` run the program and arguments of `service`, without an environment.
 pub(super) fn hand_over(service: &Command, keeper: &mut Command) -> io::Result<()> {
-    let argv = Vec::from_iter([service.get_program()].into_iter().chain(service.get_args()));
+    let argv: Vec<_> = [service.get_program()].into_iter().chain(service.get_args()).collect();
     keeper.env_clear().env(COMMAND, serde_json::to_string(&argv)?);
     Ok(())
 }
@@ -121,7 +121,10 @@ impl Keeper {
 
     fn finish(&mut self, daemons: &BTreeSet<Pid>) -> io::Result<WaitStatus> {
         // What the service starts later, in order to shut down, is spared.
-        let mut pending = BTreeSet::from_iter(session::descendants(daemons).iter().map(|process| process.group));
+        let mut pending: BTreeSet<_> = session::descendants(daemons)
+            .iter()
+            .map(|process| process.group)
+            .collect();
         loop {
             let end = self.end;
             let left = session::descendants(daemons);

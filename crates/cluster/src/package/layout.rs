@@ -56,8 +56,10 @@ pub fn is_shared_mount(paths: &Paths, package: &str, directory: &str) -> bool {
         let is_there = |fs: &FileSystem| !fs.is_disk() && resolve(&fs.directory, &table) == point;
         Some(record.phase != Phase::Halting && theirs.iter().any(is_there))
     };
-    let mut others = StateDir::packages(paths).into_iter().filter(|name| name != package);
-    others.any(|name| has_it(&name) == Some(true))
+    StateDir::packages(paths)
+        .into_iter()
+        .filter(|name| name != package)
+        .any(|name| has_it(&name) == Some(true))
 }
 
 /// Why these file systems of a package must not be mounted now: one would hide a mount of another package, or bind the local
@@ -69,8 +71,7 @@ pub(super) fn conflict(paths: &Paths, package: &str, own: &[FileSystem]) -> Opti
         StartRecord::of_others(paths, package)
             .iter()
             .find_map(|(other, record)| {
-                let mut theirs = record.mounts.iter();
-                let (hidden, _) = theirs.find(|(mount, claim)| {
+                let (hidden, _) = record.mounts.iter().find(|(mount, claim)| {
                     *claim > Claim::Presumed && table.contains(mount) && Path::new(&mount.point).starts_with(&point)
                 })?;
                 Some(format!(
@@ -82,17 +83,22 @@ pub(super) fn conflict(paths: &Paths, package: &str, own: &[FileSystem]) -> Opti
     let binds_too_early = |fs: &FileSystem| {
         let source = resolve(fs.bind_source()?, &table);
         let configuration = Configuration::load(paths)?;
-        let mut others = configuration.packages.iter().filter(|other| *other.name != package);
-        others.find_map(|other| {
-            let disks = configured(other).into_iter().filter(FileSystem::is_disk);
-            let mut points = disks.map(|disk| resolve(&disk.directory, &table));
-            let is_own = |point: &PathBuf| own.iter().any(|fs| resolve(&fs.directory, &table) == *point);
-            points.find(|point| source.starts_with(point) && !is_mounted(point, &table) && !is_own(point))?;
-            Some(format!(
-                "{} is on a disk of package {}, which is not mounted on this node",
-                fs.name, other.name
-            ))
-        })
+        configuration
+            .packages
+            .iter()
+            .filter(|other| *other.name != package)
+            .find_map(|other| {
+                let mut points = configured(other)
+                    .into_iter()
+                    .filter(FileSystem::is_disk)
+                    .map(|disk| resolve(&disk.directory, &table));
+                let is_own = |point: &PathBuf| own.iter().any(|fs| resolve(&fs.directory, &table) == *point);
+                points.find(|point| source.starts_with(point) && !is_mounted(point, &table) && !is_own(point))?;
+                Some(format!(
+                    "{} is on a disk of package {}, which is not mounted on this node",
+                    fs.name, other.name
+                ))
+            })
     };
     own.iter().find_map(|fs| hides(fs).or_else(|| binds_too_early(fs)))
 }
@@ -104,14 +110,15 @@ pub(super) fn cover<'a>(table: &'a [Mount], mount: &'a Mount) -> Option<&'a Moun
             .iter()
             .find(|other| other.id == child.parent && other.id != child.id)
     };
-    let mut chain = std::iter::successors(Some(mount), parent).take(table.len());
-    chain.find_map(|link| {
-        // A mount on / does not change the root directory of any process.
-        let is_above = |other: &Mount| other.point != "/" && other.point != link.point;
-        table.iter().find(|other| {
-            other.parent == link.parent && is_above(other) && Path::new(&link.point).starts_with(&other.point)
+    std::iter::successors(Some(mount), parent)
+        .take(table.len())
+        .find_map(|link| {
+            // A mount on / does not change the root directory of any process.
+            let is_above = |other: &Mount| other.point != "/" && other.point != link.point;
+            table.iter().find(|other| {
+                other.parent == link.parent && is_above(other) && Path::new(&link.point).starts_with(&other.point)
+            })
         })
-    })
 }
 
 #[cfg(test)]

@@ -53,8 +53,12 @@ impl Limits {
     pub(super) fn shell(&self, line: &str) -> Command {
         let own = Limits::current();
         let differs = |(name, limit): &(&String, &String)| own.resources.get(*name) != Some(limit);
-        let changed = self.resources.iter().filter(differs);
-        let options: Vec<String> = changed.map(|(name, limit)| format!("--{name}={limit}")).collect();
+        let options: Vec<String> = self
+            .resources
+            .iter()
+            .filter(differs)
+            .map(|(name, limit)| format!("--{name}={limit}"))
+            .collect();
         let mut command = Command::new(if options.is_empty() { "/bin/sh" } else { "prlimit" });
         if !options.is_empty() {
             command.args(options).arg("/bin/sh");

@@ -145,18 +145,20 @@ impl Head<'_> {
     }
 
     fn has_commands(&self) -> bool {
-        let bodies = [RUN, HALT].into_iter().flat_map(|name| &self.functions[name]);
-        let code = bodies.map(|line| match function_name(line) {
-            Some(_) => line.split_once('{').map_or("", |(_, rest)| rest),
-            None => line,
-        });
-        let mut code = code.map(|line| {
-            line.split('#')
-                .next()
-                .unwrap_or_default()
-                .trim_matches([' ', '\t', '{', '}', ':', ';'])
-        });
-        code.any(|line| !line.is_empty() && !line.starts_with("test_return"))
+        [RUN, HALT]
+            .into_iter()
+            .flat_map(|name| &self.functions[name])
+            .map(|line| match function_name(line) {
+                Some(_) => line.split_once('{').map_or("", |(_, rest)| rest),
+                None => line,
+            })
+            .map(|line| {
+                line.split('#')
+                    .next()
+                    .unwrap_or_default()
+                    .trim_matches([' ', '\t', '{', '}', ':', ';'])
+            })
+            .any(|line| !line.is_empty() && !line.starts_with("test_return"))
     }
 
     /// The variables, each as an array. Only the assignments run, in a restricted shell that finds no program.
@@ -260,10 +262,8 @@ impl Variables {
             }
         }
         modules.volume_groups = self.all("VG").map(|(_, name)| name.clone().into()).collect();
-        if let Some((_, command)) = self
-            .all("VGCHANGE")
-            .next()
-            .filter(|_| !modules.volume_groups.is_empty())
+        if let Some((_, command)) = self.all("VGCHANGE").next()
+            && !modules.volume_groups.is_empty()
         {
             storage.vgchange.clone_from(command);
         }
@@ -350,21 +350,23 @@ pub fn migrate(
         .config;
 
     let path = legacy.run_script.display();
-    let skipped = head
+    let mut warnings: Vec<String> = head
         .other
         .iter()
-        .map(|line| format!("{path}:{line}: this line was not converted"));
-    let mut warnings: Vec<String> = skipped.collect();
-    let dropped = legacy
-        .services
-        .iter()
-        .filter(|old| !config.services.iter().any(|new| new.name == old.name));
-    warnings.extend(dropped.map(|service| {
-        format!(
-            "the service {} has no SERVICE_CMD in the script and was omitted",
-            service.name
-        )
-    }));
+        .map(|line| format!("{path}:{line}: this line was not converted"))
+        .collect();
+    warnings.extend(
+        legacy
+            .services
+            .iter()
+            .filter(|old| !config.services.iter().any(|new| new.name == old.name))
+            .map(|service| {
+                format!(
+                    "the service {} has no SERVICE_CMD in the script and was omitted",
+                    service.name
+                )
+            }),
+    );
     // Our template has another node tried after a failure, Serviceguard's does not.
     let failure_status = if script.contains("\nstart_package() {") { 2 } else { 1 };
     Ok(Migrated {

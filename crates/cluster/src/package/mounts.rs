@@ -90,8 +90,11 @@ pub(super) fn automatic_entries(fstab: &str) -> Vec<(String, String)> {
 }
 
 fn processes() -> impl Iterator<Item = i32> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+    fs::read_dir("/proc")
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
 fn namespace(pid: &str) -> Option<PathBuf> {
@@ -108,8 +111,9 @@ pub(super) fn describe(pid: i32) -> String {
 pub(super) fn namespaces() -> impl Iterator<Item = (i32, Vec<Mount>)> {
     let mut seen = BTreeSet::from_iter(namespace("self"));
     let is_first = move |pid: &i32| namespace(&pid.to_string()).is_some_and(|namespace| seen.insert(namespace));
-    let first = processes().filter(is_first);
-    first.map(|pid| (pid, convert(Mounts::of_process(pid).unwrap_or_default())))
+    processes()
+        .filter(is_first)
+        .map(|pid| (pid, convert(Mounts::of_process(pid).unwrap_or_default())))
 }
 
 /// Those of them that have the device mounted.
@@ -129,20 +133,31 @@ pub(super) fn device_writers() -> impl Iterator<Item = (i32, String)> {
         let writes = link.metadata().ok()?.mode() & 0o200 != 0;
         (writes && fs::metadata(&path).ok()?.file_type().is_block_device()).then(|| path.to_string_lossy().into_owned())
     };
-    let others = processes().filter(|pid| !describe(*pid).ends_with("(multipathd)"));
-    others.flat_map(move |pid| {
-        let links = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-        links.filter_map(device).map(move |path| (pid, path))
-    })
+    processes()
+        .filter(|pid| !describe(*pid).ends_with("(multipathd)"))
+        .flat_map(move |pid| {
+            fs::read_dir(format!("/proc/{pid}/fd"))
+                .into_iter()
+                .flatten()
+                .flatten()
+                .filter_map(device)
+                .map(move |path| (pid, path))
+        })
 }
 
 /// The links in /proc to the files and directories that a process has open or mapped.
 fn open_files(pid: i32) -> impl Iterator<Item = PathBuf> {
     let dir = PathBuf::from(format!("/proc/{pid}"));
-    let listed = ["fd", "map_files"].map(|name| fs::read_dir(dir.join(name)));
-    let listed = listed.into_iter().flatten().flatten().flatten();
-    let single = ["cwd", "root", "exe"].map(|name| dir.join(name));
-    single.into_iter().chain(listed.map(|entry| entry.path()))
+    let listed = ["fd", "map_files"]
+        .map(|name| fs::read_dir(dir.join(name)))
+        .into_iter()
+        .flatten()
+        .flatten()
+        .flatten();
+    ["cwd", "root", "exe"]
+        .map(|name| dir.join(name))
+        .into_iter()
+        .chain(listed.map(|entry| entry.path()))
 }
 
 /// Whether a process uses something below a mount point.
@@ -154,8 +169,8 @@ pub(super) fn uses(pid: i32, point: &str) -> bool {
 /// another mount point, which for a bind mount may be all processes of the machine.
 pub(super) fn users(point: &str) -> Vec<i32> {
     let own = namespace("self");
-    let others = processes().filter(|pid| *pid != 1 && pid.unsigned_abs() != std::process::id());
-    others
+    processes()
+        .filter(|pid| *pid != 1 && pid.unsigned_abs() != std::process::id())
         .filter(|pid| namespace(&pid.to_string()) == own && uses(*pid, point))
         .collect()
 }
@@ -182,8 +197,11 @@ mod tests {
             b"21 1 254:1 / / rw,relatime shared:1 - ext4 /dev/vda1 rw\n22 21 0:5 / /proc rw - proc proc rw\n\
              30 21 7:0 / /my\\040data rw - ext4 /dev/loop0 rw\n31 30 7:0 /x /other ro master:3 - ext4 /dev/loop0 rw\n",
         ));
-        let disks = table.iter().filter(|mount| mount.is_disk());
-        let disks: Vec<_> = disks.map(|mount| (mount.point.as_str(), mount.writable)).collect();
+        let disks: Vec<_> = table
+            .iter()
+            .filter(|mount| mount.is_disk())
+            .map(|mount| (mount.point.as_str(), mount.writable))
+            .collect();
         assert_eq!(disks, [("/", true), ("/my data", true), ("/other", false)]);
         assert_eq!(children(&table, &table[2]), [&table[3]]);
     }

@@ -119,10 +119,16 @@ impl<'a> Release<'a> {
             }
         }
         self.note_unmounted();
-        let mut disks = self.holdings.disks.unmounted.iter();
-        disks.try_for_each(|disk| self.release_disk(disk))?;
-        let mut groups = self.holdings.volume_groups.iter().rev();
-        groups.try_for_each(|group| self.deactivate(group))
+        self.holdings
+            .disks
+            .unmounted
+            .iter()
+            .try_for_each(|disk| self.release_disk(disk))?;
+        self.holdings
+            .volume_groups
+            .iter()
+            .rev()
+            .try_for_each(|group| self.deactivate(group))
     }
 
     /// What the halt script has logged.
@@ -142,12 +148,19 @@ impl<'a> Release<'a> {
 
     fn note_unmounted(&mut self) {
         let table = mounts::table();
-        let claimed = self.holdings.mounts.iter().map(|(mount, _)| mount);
-        let gone = claimed.chain(&self.before).filter(|mount| !table.contains(mount));
+        let gone = self
+            .holdings
+            .mounts
+            .iter()
+            .map(|(mount, _)| mount)
+            .chain(&self.before)
+            .filter(|mount| !table.contains(mount));
         // Another package may halt at the same time.
         let theirs = |mount: &Mount| self.others.iter().any(|(_, other)| other.claim_on(mount).is_some());
-        let own = gone.filter(|mount| self.own_claim(mount).is_some() || !theirs(mount));
-        let disks: Vec<Disk> = own.filter_map(Disk::of).collect();
+        let disks: Vec<Disk> = gone
+            .filter(|mount| self.own_claim(mount).is_some() || !theirs(mount))
+            .filter_map(Disk::of)
+            .collect();
         self.holdings.disks.unmounted.extend(disks);
     }
 

@@ -46,9 +46,10 @@ fn configured(paths: &Paths, name: &str) -> Result<GenericResource, ResourceErro
     let packages = Configuration::load(paths)
         .map(|applied| applied.packages)
         .unwrap_or_default();
-    let mut resources = packages.iter().flat_map(|package| package.resources());
-    let found = resources.find(|resource| resource.name == name);
-    found
+    packages
+        .iter()
+        .flat_map(|package| package.resources())
+        .find(|resource| resource.name == name)
         .map(|resource| resource.value.clone())
         .ok_or_else(|| ResourceError::Unknown(name.to_string()))
 }
@@ -101,9 +102,12 @@ pub(super) fn publish_all(paths: &Paths) {
 
 /// The resources that are down and that the scheduler does not evaluate.
 fn down<'a>(paths: &'a Paths, running: &'a Running) -> impl Iterator<Item = (&'a GenericResource, String)> {
-    let during = running.resources.iter().filter(|resource| !resource.before_start);
-    let values = during.filter_map(|resource| Some((resource, stored(paths, &resource.name)?)));
-    values.filter(|(resource, value)| !resource.is_up(value))
+    running
+        .resources
+        .iter()
+        .filter(|resource| !resource.before_start)
+        .filter_map(|resource| Some((resource, stored(paths, &resource.name)?)))
+        .filter(|(resource, value)| !resource.is_up(value))
 }
 
 /// Why the package has failed, if one of its resources is down.

@@ -88,8 +88,10 @@ pub(super) fn run(
 ) -> io::Result<ScriptEnd> {
     let cancelled = Arc::new(AtomicBool::new(false));
     signal_hook::flag::register(SIGTERM, Arc::clone(&cancelled))?;
-    let shell = SHELLS.into_iter().find(|shell| Path::new(shell).exists());
-    let shell = shell.unwrap_or(SHELLS[1]);
+    let shell = SHELLS
+        .into_iter()
+        .find(|shell| Path::new(shell).exists())
+        .unwrap_or(SHELLS[1]);
     let mut command = Command::new(shell);
     command
         .args(["-c", WAIT_AND_EXEC, shell])

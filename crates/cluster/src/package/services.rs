@@ -315,7 +315,9 @@ impl Services {
             _ => return Err(format!("the service {name} is not running")),
         };
         service.halting = true;
-        if let Some(group) = service.group.filter(|_| !timeout.is_zero()) {
+        if let Some(group) = service.group
+            && !timeout.is_zero()
+        {
             let _ = kill(Pid::from_raw(group.pid), Signal::SIGTERM);
         }
         self.changed.notify_all();

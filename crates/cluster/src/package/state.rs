@@ -82,8 +82,10 @@ impl StateDir {
 
     /// The packages that have a directory.
     pub fn packages(paths: &Paths) -> Vec<String> {
-        let entries = fs::read_dir(StateDir::parent(paths)).into_iter().flatten().flatten();
-        entries
+        fs::read_dir(StateDir::parent(paths))
+            .into_iter()
+            .flatten()
+            .flatten()
             .filter_map(|entry| entry.file_name().into_string().ok())
             .collect()
     }

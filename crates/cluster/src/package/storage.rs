@@ -15,35 +15,38 @@ const READ_ONLY_TYPES: [&str; 6] = ["cramfs", "erofs", "iso9660", "romfs", "squa
 
 /// The mount points as the mount table has them: without symbolic links.
 pub(super) fn mount_points(parts: &[Part], table: &[Mount]) -> Vec<PathBuf> {
-    let points = layout::file_systems(parts).map(|fs| layout::resolve(&fs.directory, table));
-    points.collect()
+    layout::file_systems(parts)
+        .map(|fs| layout::resolve(&fs.directory, table))
+        .collect()
 }
 
 /// A disk that the start has found or left read-only, although its options do not say so. mount(8) only warns of a write-protected one.
 pub(super) fn read_only(file_systems: &[FileSystem]) -> Option<String> {
     let table = mounts::table();
-    let mut disks = file_systems.iter().filter(|fs| fs.is_disk() && !fs.is_read_only());
-    disks.find_map(|fs| {
-        let point = layout::resolve(&fs.directory, &table);
-        let mount = table.iter().rfind(|mount| Path::new(&mount.point) == point)?;
-        let is_wrong = !mount.writable && !READ_ONLY_TYPES.contains(&mount.kind.as_str());
-        is_wrong.then(|| format!("the file system {} is mounted read-only", fs.directory))
-    })
+    file_systems
+        .iter()
+        .filter(|fs| fs.is_disk() && !fs.is_read_only())
+        .find_map(|fs| {
+            let point = layout::resolve(&fs.directory, &table);
+            let mount = table.iter().rfind(|mount| Path::new(&mount.point) == point)?;
+            let is_wrong = !mount.writable && !READ_ONLY_TYPES.contains(&mount.kind.as_str());
+            is_wrong.then(|| format!("the file system {} is mounted read-only", fs.directory))
+        })
 }
 
 /// A file system of the package that cannot be reached by its path, and so cannot be unmounted.
 pub(super) fn hidden(record: &StartRecord) -> Option<String> {
     let table = mounts::table();
-    let mut own = table
+    table
         .iter()
-        .filter(|mount| record.claim_on(mount) > Some(Claim::Presumed));
-    own.find_map(|mount| {
-        let cover = &layout::cover(&table, mount)?.point;
-        Some(format!(
-            "the file system {} is hidden by a mount at {cover}",
-            mount.point
-        ))
-    })
+        .filter(|mount| record.claim_on(mount) > Some(Claim::Presumed))
+        .find_map(|mount| {
+            let cover = &layout::cover(&table, mount)?.point;
+            Some(format!(
+                "the file system {} is hidden by a mount at {cover}",
+                mount.point
+            ))
+        })
 }
 
 /// A process that uses anything below a new mount point. It would go on with the hidden directory.
@@ -125,17 +128,22 @@ pub(super) fn foreign_writer(parts: &[Part], log: &Path) -> Option<String> {
         let named = fs::metadata(&path).ok()?;
         (open.is_file() && (open.dev(), open.ino()) == (named.dev(), named.ino())).then_some(path)
     };
-    let processes = fs::read_dir("/proc").ok().filter(|_| !points.is_empty())?.flatten();
-    let mut pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-    pids.find_map(|pid| {
-        let mut links = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
-        let path = links.find_map(|link| written(link.path()))?;
-        let process = mounts::describe(pid);
-        Some(format!(
-            "process {process} is writing to {}, below a mount point of the package",
-            path.display()
-        ))
-    })
+    fs::read_dir("/proc")
+        .ok()
+        .filter(|_| !points.is_empty())?
+        .flatten()
+        .filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok())
+        .find_map(|pid| {
+            let path = fs::read_dir(format!("/proc/{pid}/fd"))
+                .ok()?
+                .flatten()
+                .find_map(|link| written(link.path()))?;
+            let process = mounts::describe(pid);
+            Some(format!(
+                "process {process} is writing to {}, below a mount point of the package",
+                path.display()
+            ))
+        })
 }
 
 #[cfg(test)]

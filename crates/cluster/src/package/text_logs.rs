@@ -76,9 +76,11 @@ pub fn unmounted(paths: &Paths) -> Vec<PathBuf> {
         return Vec::new();
     };
     let table = mounts::table();
-    let all = configuration.packages.iter().flat_map(layout::configured);
-    let points = all.map(|fs| layout::resolve(&fs.directory, &table));
-    points
+    configuration
+        .packages
+        .iter()
+        .flat_map(layout::configured)
+        .map(|fs| layout::resolve(&fs.directory, &table))
         .filter(|point| point.is_absolute() && !layout::is_mounted(point, &table))
         .collect()
 }

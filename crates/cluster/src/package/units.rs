@@ -34,15 +34,17 @@ pub enum UnitError {
 
 /// The units among the parts of a package.
 pub(super) fn names(parts: &[Part]) -> Vec<&str> {
-    let units = parts.iter().filter_map(|part| match part {
-        Part::Service {
-            name,
-            command: ServiceCommand::Unit,
-            ..
-        } => Some(name.as_str()),
-        _ => None,
-    });
-    units.collect()
+    parts
+        .iter()
+        .filter_map(|part| match part {
+            Part::Service {
+                name,
+                command: ServiceCommand::Unit,
+                ..
+            } => Some(name.as_str()),
+            _ => None,
+        })
+        .collect()
 }
 
 fn permit_of(state: &StateDir, name: &str) -> PathBuf {
@@ -62,9 +64,12 @@ pub(super) fn is_claimed(state: &StateDir) -> bool {
 
 /// The packages of this node that have units or disks, each with those parts.
 fn of_node<'a>(configuration: &'a Configuration, node: &str) -> Vec<(&'a PackageConfig, Vec<Part>)> {
-    let packages = configuration.packages.iter();
-    let packages = packages.filter(|package| package.nodes_in(&configuration.cluster).contains(&node));
-    let mut found: Vec<(_, Vec<Part>)> = packages.map(|package| (package, package.parts(None))).collect();
+    let mut found: Vec<(_, Vec<Part>)> = configuration
+        .packages
+        .iter()
+        .filter(|package| package.nodes_in(&configuration.cluster).contains(&node))
+        .map(|package| (package, package.parts(None)))
+        .collect();
     found.retain(|(_, parts)| !names(parts).is_empty() || file_systems(parts).any(FileSystem::is_disk));
     found
 }
@@ -146,8 +151,9 @@ pub fn guard_units(
             (Some(lock), None) => strays.push((lock, &package.name, units)),
             // An earlier version may have started it.
             (Some(_), Some(started)) => {
-                let mut units = names(&started.parts).into_iter();
-                units.try_for_each(|name| guard::permit(&permit_of(&state, name)))?;
+                names(&started.parts)
+                    .into_iter()
+                    .try_for_each(|name| guard::permit(&permit_of(&state, name)))?;
             }
         }
     }

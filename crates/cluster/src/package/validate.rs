@@ -69,8 +69,11 @@ pub enum ValidationError {
 
 /// Whether a path is on a file system of the package, and so visible only where it runs.
 pub(super) fn is_on_own_storage(config: &PackageConfig, path: &Path) -> bool {
-    let mut file_systems = config.modules.iter().flat_map(|modules| &modules.file_systems);
-    file_systems.any(|fs| path.starts_with(&fs.directory))
+    config
+        .modules
+        .iter()
+        .flat_map(|modules| &modules.file_systems)
+        .any(|fs| path.starts_with(&fs.directory))
 }
 
 /// What must be right: subnets, units, and the verdict of the external scripts.
@@ -161,8 +164,9 @@ pub(super) fn check_watchable(paths: &Paths, config: &PackageConfig, name: &str)
     check_unshared(paths, config, name, &unit)?;
     let parts = config.parts(None);
     let is_listed = |service: &&str| {
-        let mut listed = units::names(&parts).into_iter();
-        listed.any(|other| other.trim_end_matches(".service") == service.trim_end_matches(".service"))
+        units::names(&parts)
+            .into_iter()
+            .any(|other| other.trim_end_matches(".service") == service.trim_end_matches(".service"))
     };
     let loose: Vec<&str> = unit
         .loose_services()

@@ -102,11 +102,11 @@ impl WatchedService {
                 paths: paths.clone(),
             })
         };
-        let names = StateDir::packages(paths).into_iter();
-        let found = names
+        StateDir::packages(paths)
+            .into_iter()
             .filter(|name| package.is_none_or(|package| package == name))
-            .find_map(of_package);
-        found.ok_or_else(|| WatchError::Unknown(service.to_string()))
+            .find_map(of_package)
+            .ok_or_else(|| WatchError::Unknown(service.to_string()))
     }
 
     /// Waits until each health check of a package that is up has passed, or one has failed for its whole timeout.
@@ -203,7 +203,10 @@ impl WatchedService {
             let is_excused = observed.failure.is_some() && (was_suspended || is_in_maintenance(&self.package));
             observed.in_maintenance = observed.failure.is_some() && (observed.in_maintenance || is_excused);
             observed.save(&self.state, &self.name);
-            if let Some(why) = observed.failure.clone().filter(|_| !is_excused && !is_shutting_down()) {
+            if let Some(why) = observed.failure.clone()
+                && !is_excused
+                && !is_shutting_down()
+            {
                 warned.iter().for_each(|_| self.warn(None));
                 return self.down(why);
             }

@@ -56,10 +56,12 @@ pub fn cib_with_detached(
         .iter_mut()
         .find(|section| section.name == "constraints");
     if let Some(constraints) = constraints {
-        let manual = packages.iter().filter(|package| !package.auto_run);
-        constraints
-            .children
-            .extend(manual.map(|package| package::no_auto(&package.name)));
+        constraints.children.extend(
+            packages
+                .iter()
+                .filter(|package| !package.auto_run)
+                .map(|package| package::no_auto(&package.name)),
+        );
     }
     root.with([configuration, Element::new("status")]).to_string()
 }
@@ -87,8 +89,9 @@ fn sections(cluster: &ClusterConfig, packages: &[PackageConfig], applied: &Appli
         resources.push(package::resource(cluster, relations, fenced));
         constraints.extend(package::constraints(cluster, relations, &monitors));
     }
-    let options = options(cluster, packages).into_iter();
-    let options = options.map(|(name, value)| (name, value.to_string()));
+    let options = options(cluster, packages)
+        .into_iter()
+        .map(|(name, value)| (name, value.to_string()));
     let options = Element::pairs(
         "cluster_property_set",
         "sg-options",
@@ -137,8 +140,10 @@ fn options(cluster: &ClusterConfig, packages: &[PackageConfig]) -> Vec<(&'static
 fn nodes(cluster: &ClusterConfig, applied: &Applied) -> Vec<Element> {
     let mut ids = applied.clone();
     ids.number_nodes(cluster.nodes.iter().map(|node| node.name.as_str()));
-    let all = cluster.nodes.iter().flat_map(|node| &node.capacities);
-    let names: BTreeSet<&str> = all
+    let names: BTreeSet<&str> = cluster
+        .nodes
+        .iter()
+        .flat_map(|node| &node.capacities)
         .map(|capacity| capacity.name.as_str())
         .filter(|name| *name != PACKAGE_LIMIT)
         .collect();

@@ -88,8 +88,13 @@ impl<'a> Relations<'a> {
     /// The constraints of all its dependencies.
     pub fn constraints(&self) -> Vec<Element> {
         let name = self.package.name.as_str();
-        let needs = self.package.dependencies.iter().enumerate();
-        let mut constraints: Vec<Element> = needs.flat_map(|(index, need)| self.direct(index, need)).collect();
+        let mut constraints: Vec<Element> = self
+            .package
+            .dependencies
+            .iter()
+            .enumerate()
+            .flat_map(|(index, need)| self.direct(index, need))
+            .collect();
         let after = |(index, other): (usize, &str)| order(format!("sg-{name}-after-{}", index + 1), other, name);
         constraints.extend(self.indirect_needs().into_iter().enumerate().map(after));
         constraints
@@ -147,8 +152,11 @@ impl<'a> Relations<'a> {
     fn indirect_needs(&self) -> Vec<&'a str> {
         let needs = |name: &str| {
             let package = self.all.iter().find(|package| *package.name == name);
-            let needs = package.into_iter().flat_map(|package| &package.dependencies);
-            needs.filter(|need| need.up).map(|need| need.package.as_str())
+            package
+                .into_iter()
+                .flat_map(|package| &package.dependencies)
+                .filter(|need| need.up)
+                .map(|need| need.package.as_str())
         };
         let mut all: Vec<&str> = needs(&self.package.name).collect();
         let direct = all.len();

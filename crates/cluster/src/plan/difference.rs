@@ -26,8 +26,10 @@ pub fn difference(
     applied: &Applied,
 ) -> Result<String, XmlError> {
     let running = Element::parse(running)?;
-    let current = running.child("configuration").filter(|_| running.name == "cib");
-    let current = current.ok_or(XmlError::new("missing element <configuration>"))?;
+    let current = running
+        .child("configuration")
+        .filter(|_| running.name == "cib")
+        .ok_or(XmlError::new("missing element <configuration>"))?;
     let mut changes = vec![version_change(&running, applied.generation)];
     let mut deletions = Vec::new();
     for mut wanted in configuration(cluster, packages, applied).children {

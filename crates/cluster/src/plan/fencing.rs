@@ -109,13 +109,19 @@ fn node_device(node: &Node, level: usize, device: &FenceDevice, has_advantage: b
     let times = FenceTimes::of(device);
     let action = format!("{}s", times.action.as_secs());
     if times.action > times::ACTION {
-        let unset = times::ACTION_TIMEOUTS
-            .into_iter()
-            .filter(|timeout| !names().any(|name| name == *timeout));
-        parameters.extend(unset.map(|name| (name, action.as_str())));
+        parameters.extend(
+            times::ACTION_TIMEOUTS
+                .into_iter()
+                .filter(|timeout| !names().any(|name| name == *timeout))
+                .map(|name| (name, action.as_str())),
+        );
     }
-    let written = device.parameters.iter();
-    parameters.extend(written.map(|(name, value)| (name.as_str(), value.as_str())));
+    parameters.extend(
+        device
+            .parameters
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str())),
+    );
     let parameters = Element::pairs("instance_attributes", &format!("{id}-parameters"), parameters);
     Fencing {
         resource: fence_resource(&id, &device.agent, parameters, times),
@@ -135,15 +141,19 @@ pub(super) fn devices(cluster: &ClusterConfig) -> Vec<Fencing> {
     let undecided = cluster.nodes.len() == 2 && cluster.quorum_server.is_none();
     for (position, node) in cluster.nodes.iter().enumerate() {
         // Pacemaker has a built-in device for watchdogs.
-        let agents = (1..).zip(&node.fencing).filter(|(_, device)| !is_watchdog(device));
-        devices.extend(agents.map(|(level, device)| node_device(node, level, device, undecided && position == 0)));
+        devices.extend(
+            (1..)
+                .zip(&node.fencing)
+                .filter(|(_, device)| !is_watchdog(device))
+                .map(|(level, device)| node_device(node, level, device, undecided && position == 0)),
+        );
     }
     // One lock device serves all nodes: each reads there whether it must reset itself.
-    let luns = cluster
+    let luns: Vec<(&str, &str)> = cluster
         .nodes
         .iter()
-        .filter_map(|node| Some((node.name.as_str(), node.lock_lun.as_ref()?.to_str()?)));
-    let luns: Vec<(&str, &str)> = luns.collect();
+        .filter_map(|node| Some((node.name.as_str(), node.lock_lun.as_ref()?.to_str()?)))
+        .collect();
     if !luns.is_empty() {
         let id = "sg-fence-lock";
         let names: Vec<&str> = luns.iter().map(|(node, _)| *node).collect();

@@ -76,8 +76,11 @@ impl<'a> SubnetMonitors<'a> {
 
     /// The interface may have another name on each node.
     fn link_parameters<'s>(&'s self, id: &'s str, subnet: &Subnet) -> Vec<Element> {
-        let interfaces = self.cluster.nodes.iter();
-        let interfaces = interfaces.filter_map(|node| Some((node.name.as_str(), interface(node, subnet)?)));
+        let interfaces = self
+            .cluster
+            .nodes
+            .iter()
+            .filter_map(|node| Some((node.name.as_str(), interface(node, subnet)?)));
         by_node::parameters(id, interfaces, |interface| {
             [
                 ("interface", interface),
@@ -100,8 +103,9 @@ fn interface<'n>(node: &'n Node, subnet: &Subnet) -> Option<&'n str> {
         (std::net::IpAddr::V6(a), std::net::IpAddr::V6(b)) => u128::from(a) ^ u128::from(b),
         _ => u128::MAX,
     };
-    let nearest = inside.min_by_key(|(_, address)| distance(address.ip.value));
-    nearest.map(|(interface, _)| interface.name.as_str())
+    inside
+        .min_by_key(|(_, address)| distance(address.ip.value))
+        .map(|(interface, _)| interface.name.as_str())
 }
 
 /// The address of a subnet as part of an id, which cannot have colons.

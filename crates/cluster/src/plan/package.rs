@@ -54,8 +54,10 @@ pub(super) fn resource(cluster: &ClusterConfig, relations: Relations<'_>, fenced
         parameters.push(("subnets", subnets.join(" ")));
     }
     if !package.services.is_empty() {
-        let services = package.services.iter();
-        let services = services.map(|service| format!("{}={}", service.name.as_str(), service.halt_timeout.as_secs()));
+        let services = package
+            .services
+            .iter()
+            .map(|service| format!("{}={}", service.name.as_str(), service.halt_timeout.as_secs()));
         parameters.push(("services", services.collect::<Vec<_>>().join(" ")));
     }
     if package.is_modular() {
@@ -172,8 +174,10 @@ fn weights(cluster: &ClusterConfig, package: &PackageConfig) -> Vec<(String, u32
         of_limit.map_or(1, |weight| weight.value.0.div_ceil(1000).max(1)),
     )];
     let own = package.weights.iter().filter(|weight| !is_limit(weight));
-    let defaults = cluster.weight_defaults.iter();
-    let defaults = defaults.filter(|default| !package.weights.iter().any(|weight| weight.name == default.name));
+    let defaults = cluster
+        .weight_defaults
+        .iter()
+        .filter(|default| !package.weights.iter().any(|weight| weight.name == default.name));
     weights.extend(
         own.chain(defaults)
             .map(|weight| (weight_name(&weight.name), weight.value.0)),
@@ -248,8 +252,12 @@ pub(super) fn constraints(
             constraints.push(location);
         }
     }
-    let needed = package.resources().filter(|resource| resource.before_start);
-    constraints.extend(needed.flat_map(|resource| resource_bans(name, resource)));
+    constraints.extend(
+        package
+            .resources()
+            .filter(|resource| resource.before_start)
+            .flat_map(|resource| resource_bans(name, resource)),
+    );
     constraints.extend(relations.constraints());
     constraints
 }

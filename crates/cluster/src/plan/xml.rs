@@ -68,8 +68,10 @@ impl Element {
     }
 
     pub fn get(&self, name: &str) -> Option<&str> {
-        let found = self.attributes.iter().find(|(other, _)| other == name);
-        found.map(|(_, value)| value.as_str())
+        self.attributes
+            .iter()
+            .find(|(other, _)| other == name)
+            .map(|(_, value)| value.as_str())
     }
 
     pub fn id(&self) -> &str {

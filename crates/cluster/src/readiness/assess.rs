@@ -20,9 +20,11 @@ pub fn package_problems<'a>(
     owners: &[String],
     checks: &BTreeMap<&str, &Check>,
 ) -> Vec<(&'a str, String)> {
-    let nodes = package.nodes_in(cluster).into_iter();
-    let mut found =
-        Vec::from_iter(nodes.filter_map(|node| Some((node, checks.get(node)?.packages.get(&*package.name)?))));
+    let mut found: Vec<_> = package
+        .nodes_in(cluster)
+        .into_iter()
+        .filter_map(|node| Some((node, checks.get(node)?.packages.get(&*package.name)?)))
+        .collect();
     found.sort_by_key(|(node, _)| !owners.iter().any(|owner| owner == node));
     let mut problems = Vec::new();
     for (node, inspection) in &found {
@@ -54,8 +56,11 @@ impl Readiness<'_> {
     }
 
     fn online(&self) -> impl Iterator<Item = &str> {
-        let names = self.cluster.nodes.iter().map(|node| node.name.as_str());
-        names.filter(|name| self.is_online(name))
+        self.cluster
+            .nodes
+            .iter()
+            .map(|node| node.name.as_str())
+            .filter(|name| self.is_online(name))
     }
 
     /// The latest check of each running node.
@@ -88,8 +93,9 @@ impl Readiness<'_> {
     fn without_vote(&self) -> Vec<&str> {
         let server = self.cluster.quorum_server.as_ref();
         let lacks_vote = |node: &&str| {
-            let both = server.zip(self.reports.get(*node));
-            both.is_some_and(|(server, report)| !report.connections.has_vote_of(&server.host))
+            server
+                .zip(self.reports.get(*node))
+                .is_some_and(|(server, report)| !report.connections.has_vote_of(&server.host))
         };
         self.online().filter(lacks_vote).collect()
     }
@@ -105,9 +111,11 @@ impl Readiness<'_> {
     fn package_problems<'p>(&'p self, package: &'p PackageConfig) -> Vec<(&'p str, String)> {
         let owners = running_on(self.state, &package.name);
         let mut problems = package_problems(self.cluster, package, &owners, &self.checks());
-        let nodes = package.nodes_in(self.cluster).into_iter();
-        let standbys =
-            Vec::from_iter(nodes.filter(|node| self.is_online(node) && !owners.iter().any(|owner| owner == node)));
+        let standbys: Vec<_> = package
+            .nodes_in(self.cluster)
+            .into_iter()
+            .filter(|node| self.is_online(node) && !owners.iter().any(|owner| owner == node))
+            .collect();
         let view = self.view();
         problems.extend(
             standbys
@@ -116,10 +124,14 @@ impl Readiness<'_> {
         );
         // One node with room is enough, and a priority makes room.
         if package.kind == PackageType::Failover && package.priority.is_none() && !owners.is_empty() {
-            let full = standbys
-                .iter()
-                .map(|node| Some((*node, view.exhausted(package, node)?)));
-            problems.extend(full.collect::<Option<Vec<_>>>().into_iter().flatten());
+            problems.extend(
+                standbys
+                    .iter()
+                    .map(|node| Some((*node, view.exhausted(package, node)?)))
+                    .collect::<Option<Vec<_>>>()
+                    .into_iter()
+                    .flatten(),
+            );
         }
         problems
     }
@@ -135,9 +147,11 @@ impl Readiness<'_> {
             );
         }
         for (node, check) in self.checks() {
-            let own = check.problems.iter();
             troubles.extend(
-                own.map(|why| Trouble::new(format!("fencing is at risk on {node}: {why}"), RECHECK).of_node(node)),
+                check
+                    .problems
+                    .iter()
+                    .map(|why| Trouble::new(format!("fencing is at risk on {node}: {why}"), RECHECK).of_node(node)),
             );
             let neighbour = check.scope.neighbour.as_ref().filter(|name| self.is_online(name));
             if let Some((neighbour, why)) = neighbour.zip(check.fencing.as_ref()) {
@@ -176,10 +190,12 @@ impl Readiness<'_> {
             };
             let mut pairs: Vec<(&str, &str)> = Vec::new();
             for (index, one) in online.iter().enumerate() {
-                let later = online[index + 1..]
-                    .iter()
-                    .filter(|other| misses(one, other) || misses(other, one));
-                pairs.extend(later.map(|other| (*one, *other)));
+                pairs.extend(
+                    online[index + 1..]
+                        .iter()
+                        .filter(|other| misses(one, other) || misses(other, one))
+                        .map(|other| (*one, *other)),
+                );
             }
             let partners = |pairs: &[(&str, &str)], node: &str| {
                 let partner = |(one, other): &(&str, &str)| match node {
@@ -193,8 +209,13 @@ impl Readiness<'_> {
                 .max_by_key(|node| partners(&pairs, node).len())
                 .filter(|_| !pairs.is_empty())
             {
-                let position = self.cluster.nodes.iter().position(|other| *other.name == **node);
-                let address = position.map(|at| addresses[at].to_string()).unwrap_or_default();
+                let address = self
+                    .cluster
+                    .nodes
+                    .iter()
+                    .position(|other| *other.name == **node)
+                    .map(|at| addresses[at].to_string())
+                    .unwrap_or_default();
                 let what = format!(
                     "the heartbeat address {address} of {node} does not reach {}",
                     partners(&pairs, node).join(", ")

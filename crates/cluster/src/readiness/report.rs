@@ -55,8 +55,11 @@ pub struct Scope {
 /// The next running node in the order of the cluster file.
 pub(super) fn neighbour(cluster: &ClusterConfig, state: &EngineState, node: &str) -> Option<String> {
     let names = cluster.nodes.iter().map(|node| node.name.as_str());
-    let others = names.clone().skip_while(|name| *name != node).chain(names);
-    let mut running = others.filter(|name| *name != node && state.node(name).is_some_and(|node| node.online));
+    let mut running = names
+        .clone()
+        .skip_while(|name| *name != node)
+        .chain(names)
+        .filter(|name| *name != node && state.node(name).is_some_and(|node| node.online));
     running.next().map(String::from)
 }
 

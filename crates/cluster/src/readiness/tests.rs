@@ -101,8 +101,9 @@ impl Site {
 
     /// Each warning after its node.
     fn warnings(&self) -> Vec<String> {
-        let troubles = self.readiness().troubles().into_iter();
-        troubles
+        self.readiness()
+            .troubles()
+            .into_iter()
             .map(|one| format!("{}: {}", one.node.unwrap(), one.what))
             .collect()
     }

@@ -57,10 +57,14 @@ pub fn json(
     let node = |node: &NodeStatus| json!({"name": node.name, "status": node.status, "state": node.state, "summary": summary.node(node)});
     let package = |package: &PackageStatus| {
         let detail = details.packages.get(&package.name);
-        let services = detail.iter().flat_map(|detail| &detail.services);
-        let services = services.map(|one| json!({"name": one.name, "status": one.status, "restarts": one.restarts}));
-        let eligible = detail.iter().flat_map(|detail| &detail.nodes);
-        let eligible = eligible.map(|one| json!({"node": one.name, "enabled": one.switching, "ready": one.is_ready}));
+        let services = detail
+            .iter()
+            .flat_map(|detail| &detail.services)
+            .map(|one| json!({"name": one.name, "status": one.status, "restarts": one.restarts}));
+        let eligible = detail
+            .iter()
+            .flat_map(|detail| &detail.nodes)
+            .map(|one| json!({"node": one.name, "enabled": one.switching, "ready": one.is_ready}));
         json!({
             "name": package.name,
             "type": detail.map(|detail| detail.kind),

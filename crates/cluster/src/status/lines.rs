@@ -41,8 +41,11 @@ pub fn lines(cluster: &ClusterStatus, selection: &Selection, details: &Details, 
         text: String::new(),
         prefix: String::new(),
     };
-    let packages = cluster.packages.iter().filter(|package| selection.package(package));
-    let packages: Vec<&PackageStatus> = packages.collect();
+    let packages: Vec<&PackageStatus> = cluster
+        .packages
+        .iter()
+        .filter(|package| selection.package(package))
+        .collect();
     let one_package = selection.packages.len() == 1;
     let one_node = selection.nodes.len() == 1;
     let whole = selection.nodes.is_empty() && selection.packages.is_empty() && !selection.packages_only;

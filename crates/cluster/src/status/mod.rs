@@ -43,8 +43,11 @@ impl ClusterStatus {
             match mode {
                 Mode::Detached(nodes) => nodes.iter().for_each(|node| self.mark_detached(name, node)),
                 Mode::Maintenance { .. } => {
-                    let packages = self.packages.iter_mut().filter(|package| package.name == *name);
-                    let settled = packages.filter(|package| ["running", "halted", "failed"].contains(&package.state));
+                    let settled = self
+                        .packages
+                        .iter_mut()
+                        .filter(|package| package.name == *name)
+                        .filter(|package| ["running", "halted", "failed"].contains(&package.state));
                     settled.for_each(|package| package.state = "maintenance");
                 }
             }
@@ -53,11 +56,10 @@ impl ClusterStatus {
 
     /// Shows the packages that seem down as unknown: a node that was not asked may run them.
     pub fn mark_down_as_unknown(&mut self) {
-        let halted = self
-            .packages
+        self.packages
             .iter_mut()
-            .filter(|package| package.status == "down" && package.nodes.is_empty());
-        halted.for_each(|package| (package.status, package.state) = ("unknown", "unknown"));
+            .filter(|package| package.status == "down" && package.nodes.is_empty())
+            .for_each(|package| (package.status, package.state) = ("unknown", "unknown"));
     }
 
     /// Shows that a node which seems halted has not been asked.
@@ -209,8 +211,10 @@ fn node(name: &str, seen: Option<&EngineNode>) -> NodeStatus {
 
 fn package(name: &str, state: &EngineState) -> (&'static str, &'static str, Vec<String>) {
     let instances: Vec<&Resource> = state.instances(name).collect();
-    let active = instances.iter().flat_map(|instance| instance.nodes.iter().cloned());
-    let nodes: Vec<String> = active.collect();
+    let nodes: Vec<String> = instances
+        .iter()
+        .flat_map(|instance| instance.nodes.iter().cloned())
+        .collect();
     let any = |test: fn(&Resource) -> bool| instances.iter().any(|instance| test(instance));
     let background = state.starting_in_background(name).next().is_some();
     let failed = state.has_failed(name);

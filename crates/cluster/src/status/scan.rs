@@ -36,10 +36,8 @@ pub fn scan(member: &Member) -> Result<String, MemberError> {
             &format!("{} {state}{}", interface.name, addresses.collect::<String>()),
         );
     }
-    if let Some(links) = member
-        .run(EngineTool::CorosyncCfgtool, &["-s"], "")
-        .ok()
-        .filter(|_| info.corosync)
+    if let Some(links) = member.run(EngineTool::CorosyncCfgtool, &["-s"], "").ok()
+        && info.corosync
     {
         line("heartbeat links", "(corosync-cfgtool -s)");
         text.extend(links.stdout.lines().map(|link| format!("    {link}\n")));

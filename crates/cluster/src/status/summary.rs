@@ -69,17 +69,20 @@ fn word(is_degraded: bool) -> &'static str {
 
 impl Summary {
     pub fn of(cluster: &ClusterStatus, details: &Details, troubles: &[Trouble]) -> Summary {
-        let known = troubles.iter().cloned();
-        let mut reasons = Vec::from_iter(known.map(|trouble| {
-            Degradation::new(
-                if trouble.is_advisory {
-                    DegradationKind::State
-                } else {
-                    DegradationKind::Trouble
-                },
-                trouble,
-            )
-        }));
+        let mut reasons: Vec<_> = troubles
+            .iter()
+            .cloned()
+            .map(|trouble| {
+                Degradation::new(
+                    if trouble.is_advisory {
+                        DegradationKind::State
+                    } else {
+                        DegradationKind::Trouble
+                    },
+                    trouble,
+                )
+            })
+            .collect();
         if cluster.status != "up" {
             let what = format!("the status of the cluster is {}", cluster.status);
             if cluster.nodes.iter().all(|node| node.status != "up") {
@@ -149,33 +152,38 @@ fn of_node(node: &NodeStatus, details: &Details) -> Vec<Degradation> {
             )
         }];
     }
-    let interfaces = details.nodes.get(name).into_iter().flat_map(|node| &node.interfaces);
-    let mut reasons = Vec::from_iter(interfaces.filter_map(|interface| match interface.status {
-        "up" => None,
-        "unknown" => Some(reason(
-            format!("node {name} does not answer over ssh, so it cannot be checked"),
-            format!("as root, 'ssh {name} true' shows why"),
-        )),
-        _ => Some(reason(
-            format!("the interface {} of node {name} is down", interface.name),
-            "check its link, or remove it from the cluster file".into(),
-        )),
-    }));
+    let mut reasons: Vec<_> = details
+        .nodes
+        .get(name)
+        .into_iter()
+        .flat_map(|node| &node.interfaces)
+        .filter_map(|interface| match interface.status {
+            "up" => None,
+            "unknown" => Some(reason(
+                format!("node {name} does not answer over ssh, so it cannot be checked"),
+                format!("as root, 'ssh {name} true' shows why"),
+            )),
+            _ => Some(reason(
+                format!("the interface {} of node {name} is down", interface.name),
+                "check its link, or remove it from the cluster file".into(),
+            )),
+        })
+        .collect();
     reasons.dedup();
     reasons
 }
 
 /// The warning about a package with `auto_run no` that is down, unless it has never run or an administrator has halted it.
 pub fn lost(package: &str, events: &[Event]) -> Option<Trouble> {
-    let mut own = events
+    let is_lost = events
         .iter()
         .rev()
-        .filter(|event| event.package.as_deref() == Some(package));
-    let is_lost = own.find_map(|event| match event.kind {
-        EventKind::Halted => Some(event.user.is_none()),
-        EventKind::Started | EventKind::Moved | EventKind::Lost => Some(true),
-        _ => None,
-    })?;
+        .filter(|event| event.package.as_deref() == Some(package))
+        .find_map(|event| match event.kind {
+            EventKind::Halted => Some(event.user.is_none()),
+            EventKind::Started | EventKind::Moved | EventKind::Lost => Some(true),
+            _ => None,
+        })?;
     let what = format!("package {package} is down, though no administrator has halted it");
     let hint = format!("run 'cmrunpkg {package}', and then 'cmhaltpkg {package}' if it should stay down");
     is_lost.then(|| Trouble {

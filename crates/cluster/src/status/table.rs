@@ -151,8 +151,11 @@ fn package_sections(out: &mut String, package: &PackageStatus, detail: &PackageD
 
 /// The subnets and generic resources of a package, each with its word in the column ITEM.
 fn monitored(detail: &PackageDetail) -> impl Iterator<Item = (&str, &(String, BTreeMap<String, &'static str>))> {
-    let subnets = detail.subnets.iter().map(|subnet| ("Subnet", subnet));
-    subnets.chain(detail.resources.iter().map(|resource| ("Generic Resource", resource)))
+    detail
+        .subnets
+        .iter()
+        .map(|subnet| ("Subnet", subnet))
+        .chain(detail.resources.iter().map(|resource| ("Generic Resource", resource)))
 }
 
 fn items_of_running(out: &mut String, owner: &str, detail: &PackageDetail) {
@@ -240,8 +243,11 @@ pub fn table(cluster: &ClusterStatus, selection: &Selection, details: Option<&De
         header = details.is_some() || !owned.is_empty();
         package_rows(&mut out, &owned, details);
     }
-    let unowned = packages.iter().filter(|package| package.nodes.is_empty());
-    let unowned: Vec<&PackageStatus> = unowned.copied().collect();
+    let unowned: Vec<&PackageStatus> = packages
+        .iter()
+        .filter(|package| package.nodes.is_empty())
+        .copied()
+        .collect();
     if selection.nodes.is_empty() && !unowned.is_empty() {
         out.push_str("\nUNOWNED_PACKAGES\n");
         package_rows(&mut out, &unowned, details);

@@ -107,14 +107,17 @@ fn failed_package_is_unowned() {
 /// As crm_mon printed it, with another line for h3.
 fn with_h3(attributes: &str, history: &str) -> String {
     let xml = include_str!("../engine/recorded/running.xml");
-    let lines = xml.lines().map(|line| {
-        if line.trim_start().starts_with("<node name=\"h3\" id=") && line.contains("online=") {
-            format!("<node name=\"h3\" id=\"3\" {attributes}/>")
-        } else {
-            line.to_string()
-        }
-    });
-    let xml = lines.collect::<Vec<_>>().join("\n");
+    let xml = xml
+        .lines()
+        .map(|line| {
+            if line.trim_start().starts_with("<node name=\"h3\" id=") && line.contains("online=") {
+                format!("<node name=\"h3\" id=\"3\" {attributes}/>")
+            } else {
+                line.to_string()
+            }
+        })
+        .collect::<Vec<_>>()
+        .join("\n");
     xml.replace(
         "</pacemaker-result>",
         &format!("<fence_history>{history}</fence_history></pacemaker-result>"),

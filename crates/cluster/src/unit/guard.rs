@@ -29,9 +29,13 @@ impl Owner {
 
     /// The units that have a drop-in.
     pub fn guarded(self, paths: &Paths) -> Vec<String> {
-        let entries = fs::read_dir(paths.at(UNIT_DROP_INS)).into_iter().flatten().flatten();
-        let units = entries.filter_map(|entry| Some(entry.file_name().to_str()?.strip_suffix(".d")?.to_string()));
-        let mut units: Vec<String> = units.filter(|unit| self.drop_in(paths, unit).exists()).collect();
+        let mut units: Vec<String> = fs::read_dir(paths.at(UNIT_DROP_INS))
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter_map(|entry| Some(entry.file_name().to_str()?.strip_suffix(".d")?.to_string()))
+            .filter(|unit| self.drop_in(paths, unit).exists())
+            .collect();
         units.sort();
         units
     }
@@ -50,8 +54,9 @@ impl Owner {
         for (unit, text) in wanted {
             let path = self.drop_in(paths, unit);
             if fs::read_to_string(&path).ok().as_ref() != Some(text) {
-                let prepared = permit(&reload).and_then(|()| path.parent().map_or(Ok(()), fs::create_dir_all));
-                let written = prepared.and_then(|()| replace(&path, text.as_bytes(), 0o644));
+                let written = permit(&reload)
+                    .and_then(|()| path.parent().map_or(Ok(()), fs::create_dir_all))
+                    .and_then(|()| replace(&path, text.as_bytes(), 0o644));
                 let place = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
                 result = result.and(written.map_err(place));
             }

@@ -76,9 +76,8 @@ impl Needs {
         // An optional one begins with a sign.
         let directories = values("WorkingDirectory")
             .chain(words("ReadWritePaths"))
-            .chain(words("ReadOnlyPaths"));
-        let directories =
-            directories.filter(|path| !has_own_root && path.starts_with('/') && !is_created(Path::new(path)));
+            .chain(words("ReadOnlyPaths"))
+            .filter(|path| !has_own_root && path.starts_with('/') && !is_created(Path::new(path)));
         let units = ["Requires", "Requisite", "BindsTo"].into_iter().flat_map(words);
         let account = |name| {
             values(name)
@@ -113,14 +112,19 @@ fn checked_paths(text: &str, unit: &str) -> Vec<String> {
         .unwrap_or_default();
     let mut paths = Vec::new();
     for kind in ["Assert", "Condition"] {
-        let checks = text
+        let checks: Vec<_> = text
             .lines()
-            .filter_map(|line| line.trim().strip_prefix(kind)?.split_once('='));
-        let checks = Vec::from_iter(checks.map(|(check, value)| (check.trim(), value.trim())));
+            .filter_map(|line| line.trim().strip_prefix(kind)?.split_once('='))
+            .map(|(check, value)| (check.trim(), value.trim()))
+            .collect();
         // An empty value removes all earlier checks of its kind.
         let in_force = checks.rsplit(|(_, value)| value.is_empty()).next().unwrap_or_default();
-        let values = in_force.iter().filter(|(check, _)| PATH_CHECKS.contains(check));
-        paths.extend(values.map(|(_, value)| value.replace("%i", instance).replace("%I", &instance.replace('-', "/"))));
+        paths.extend(
+            in_force
+                .iter()
+                .filter(|(check, _)| PATH_CHECKS.contains(check))
+                .map(|(_, value)| value.replace("%i", instance).replace("%I", &instance.replace('-', "/"))),
+        );
     }
     paths.retain(|path| path.starts_with('/') && !path.starts_with("/run/") && !path.contains(['%', '\\']));
     paths

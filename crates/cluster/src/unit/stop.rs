@@ -33,8 +33,9 @@ pub(crate) fn stop(name: &str) -> Result<bool, SystemctlError> {
     // With `KillMode=process`, which all start scripts have, systemd leaves the other processes running.
     let group = unit.get("ControlGroup");
     let left = || {
-        let groups = HIERARCHIES.iter().filter(|_| group.ends_with(unit.id()));
-        groups
+        HIERARCHIES
+            .iter()
+            .filter(|_| group.ends_with(unit.id()))
             .flat_map(|top| processes(Path::new(&format!("{top}{group}"))))
             .collect::<Vec<Pid>>()
     };
@@ -66,8 +67,11 @@ fn processes(group: &Path) -> Vec<Pid> {
     let text = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
     // A process of another PID namespace is listed as 0.
     let pids = text.lines().filter_map(|line| line.parse().ok()).filter(|pid| *pid > 1);
-    let entries = fs::read_dir(group).into_iter().flatten().flatten();
-    let below = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    let below = fs::read_dir(group)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     pids.map(Pid::from_raw)
         .chain(below.flat_map(|entry| processes(&entry.path())))
         .collect()

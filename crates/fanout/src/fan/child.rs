@@ -271,8 +271,10 @@ impl Child {
 
     /// What to poll for room ([`ChildFd::Stdin`]), while there is something to write.
     pub fn writable_fd(&self) -> Option<BorrowedFd<'_>> {
-        let stdin = self.stdin.as_ref().filter(|stdin| stdin.has_data());
-        stdin.map(StdinWriter::fd)
+        self.stdin
+            .as_ref()
+            .filter(|stdin| stdin.has_data())
+            .map(StdinWriter::fd)
     }
 
     /// Writes as much of the input as there is room for.

@@ -83,8 +83,9 @@ pub fn collect_with_progress(
         on_done,
     };
     let reports = run(jobs, options, stop, &mut collector)?;
-    let pairs = reports.into_iter().zip(collector.hosts);
-    Ok(pairs
+    Ok(reports
+        .into_iter()
+        .zip(collector.hosts)
         .map(|(report, Collected { out, err, truncated })| HostOutput {
             report,
             out,

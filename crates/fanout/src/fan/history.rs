@@ -107,8 +107,9 @@ impl Rolling {
     }
 
     pub fn sizes(&self) -> Option<BatchSizes> {
-        let number = self.batch.map(|hosts| BatchSizes::of(hosts as usize));
-        number.or_else(|| self.batch_sizes.as_ref()?.parse().ok())
+        self.batch
+            .map(|hosts| BatchSizes::of(hosts as usize))
+            .or_else(|| self.batch_sizes.as_ref()?.parse().ok())
     }
 }
 
@@ -204,8 +205,11 @@ impl RunReport {
             HostFilter::Failed => kind == EndKind::Failed,
             HostFilter::Unreachable => matches!(kind, EndKind::Unreachable | EndKind::Stopped),
         };
-        let lines = self.hosts.iter().filter(|line| wanted(line.kind));
-        lines.map(|line| Host::parse(&line.host)).collect()
+        self.hosts
+            .iter()
+            .filter(|line| wanted(line.kind))
+            .map(|line| Host::parse(&line.host))
+            .collect()
     }
 
     /// The numbers that the hosts had.

@@ -174,27 +174,34 @@ impl Prober<'_> {
         }
         let mut cache = Cache::read(paths, self.ssh, self.gateways);
         if self.sudo != SudoUse::No && self.ssh.login_name().is_some_and(|name| name == "root") {
-            let with_user = candidates.iter().filter(|(host, recorded)| recorded.user != host.user);
-            let searches = Vec::from_iter(with_user.map(|(host, recorded)| {
-                let root = Host {
-                    user: None,
-                    ..recorded.clone()
-                };
-                Search::new(host, recorded.clone(), root, &cache)
-            }));
+            let searches: Vec<_> = candidates
+                .iter()
+                .filter(|(host, recorded)| recorded.user != host.user)
+                .map(|(host, recorded)| {
+                    let root = Host {
+                        user: None,
+                        ..recorded.clone()
+                    };
+                    Search::new(host, recorded.clone(), root, &cache)
+                })
+                .collect();
             let command = if self.sudo == SudoUse::WithPassword {
                 LOGIN_PROBE
             } else {
                 SUDO_PROBE
             };
-            let proven = self
-                .finish(searches, command, &mut cache)?
-                .into_iter()
-                .filter(|search| search.is_proven);
-            chosen.extend(proven.map(|search| (search.host.clone(), search.login)));
+            chosen.extend(
+                self.finish(searches, command, &mut cache)?
+                    .into_iter()
+                    .filter(|search| search.is_proven)
+                    .map(|search| (search.host.clone(), search.login)),
+            );
         }
-        let others = candidates.into_iter().filter(|(host, _)| !chosen.contains_key(*host));
-        let searches = Vec::from_iter(others.map(|(host, recorded)| Search::new(host, host.clone(), recorded, &cache)));
+        let searches: Vec<_> = candidates
+            .into_iter()
+            .filter(|(host, _)| !chosen.contains_key(*host))
+            .map(|(host, recorded)| Search::new(host, host.clone(), recorded, &cache))
+            .collect();
         for search in self.finish(searches, LOGIN_PROBE, &mut cache)? {
             chosen.insert(search.host.clone(), search.login);
         }

@@ -279,10 +279,12 @@ impl EventLoop<'_> {
         let ready = |fd: &PollFd<'_>| fd.revents().is_some_and(|events| !events.is_empty());
         let readable = match count {
             0 => Vec::new(),
-            _ => {
-                let pairs = fds[first..].iter().zip(sources);
-                pairs.filter(|(fd, _)| ready(fd)).map(|(_, source)| source).collect()
-            }
+            _ => fds[first..]
+                .iter()
+                .zip(sources)
+                .filter(|(fd, _)| ready(fd))
+                .map(|(_, source)| source)
+                .collect(),
         };
         let woken = fds[watched..first].iter().any(ready);
         drop(fds);
@@ -300,8 +302,11 @@ impl EventLoop<'_> {
             .filter_map(|child| child.next_wake(self.limit(child.job)));
         let room = self.running.len() < self.window();
         // Thousands may be queued: look at them only when one could start.
-        let turns = room.then_some(&self.waiting).into_iter().flatten();
-        let turns = turns.filter_map(|waiting| waiting.not_before);
+        let turns = room
+            .then_some(&self.waiting)
+            .into_iter()
+            .flatten()
+            .filter_map(|waiting| waiting.not_before);
         children.chain(turns).min()
     }
 

@@ -77,8 +77,12 @@ fn odd_lines_stay_whole() {
     ];
     let (_, record) = run_all(&jobs, &Options::default());
     let of = |host: &str, stream| -> Vec<Vec<u8>> {
-        let lines = record.lines.iter().filter(|(h, s, _)| h == host && *s == stream);
-        lines.map(|(_, _, line)| line.clone()).collect()
+        record
+            .lines
+            .iter()
+            .filter(|(h, s, _)| h == host && *s == stream)
+            .map(|(_, _, line)| line.clone())
+            .collect()
     };
     assert_eq!(of("a", Stream::Out), [b"x\0y".to_vec(), b"last".to_vec()]);
     assert_eq!(of("a", Stream::Err), [b"oops".to_vec()]);

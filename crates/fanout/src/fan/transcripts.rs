@@ -160,8 +160,11 @@ impl Transcripts {
     /// Groups jobs with the same text on this stream, largest group first. Jobs without output are in no group.
     pub fn gather(&self, stream: Stream) -> Vec<OutputGroup> {
         let said = |job: &usize| self.texts[*job][stream as usize].size > 0;
-        let jobs = (0..self.texts.len()).filter(said);
-        groups(jobs.map(|job| (job, self.texts[job][stream as usize].digest())))
+        groups(
+            (0..self.texts.len())
+                .filter(said)
+                .map(|job| (job, self.texts[job][stream as usize].digest())),
+        )
     }
 
     /// Groups jobs with the same text on both streams and the same status, largest group first. A job whose `status` is

@@ -37,8 +37,9 @@ pub fn widest_window() -> usize {
 /// `processes`: the limit, and how many are running.
 fn widest(files: u64, processes: Option<(u64, u64)>) -> usize {
     let by_files = files.saturating_sub(SPARE) / FILES;
-    let by_processes = processes.map(|(limit, running)| limit.saturating_sub(running + SPARE) / PROCESSES);
-    let widest = by_processes.map_or(by_files, |most| most.min(by_files));
+    let widest = processes
+        .map(|(limit, running)| limit.saturating_sub(running + SPARE) / PROCESSES)
+        .map_or(by_files, |most| most.min(by_files));
     usize::try_from(widest).unwrap_or(usize::MAX).max(1)
 }
 

@@ -251,8 +251,10 @@ mod tests {
     #[test]
     fn first_line_names_the_interpreter() {
         let of = |text: &'static str| -> Vec<String> {
-            let words = interpreter(text.as_bytes()).into_iter();
-            words.map(|word| String::from_utf8_lossy(word).into_owned()).collect()
+            interpreter(text.as_bytes())
+                .into_iter()
+                .map(|word| String::from_utf8_lossy(word).into_owned())
+                .collect()
         };
         assert_eq!(of("#!/usr/bin/env python3 -u\nx"), ["/usr/bin/env", "python3 -u"]);
         assert_eq!(of("#! /bin/bash\n"), ["/bin/bash"]);

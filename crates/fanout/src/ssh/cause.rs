@@ -188,8 +188,11 @@ pub fn explain(log: &[u8]) -> Option<SshFailure> {
     for (cause, signs) in SIGNS {
         let matches = |line: &&String| signs.iter().any(|sign| line.contains(sign));
         if all.iter().any(|line| matches(&line)) {
-            let said = lines.iter().find(matches).or(lines.last());
-            let said = said.map(|line| line.trim_start_matches("ssh: ").to_string());
+            let said = lines
+                .iter()
+                .find(matches)
+                .or(lines.last())
+                .map(|line| line.trim_start_matches("ssh: ").to_string());
             return Some(SshFailure {
                 cause: *cause,
                 said: said.unwrap_or_default(),

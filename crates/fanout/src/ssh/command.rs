@@ -127,11 +127,16 @@ impl Ssh {
 
     /// The user whom ssh logs in as on hosts that name none, unless ssh_config(5) has another.
     pub fn login_name(&self) -> Option<String> {
-        let mut options = self.options.iter().filter_map(|option| option.split_once('='));
-        let option = options.find(|(key, _)| key.eq_ignore_ascii_case("User"));
+        let option = self
+            .options
+            .iter()
+            .filter_map(|option| option.split_once('='))
+            .find(|(key, _)| key.eq_ignore_ascii_case("User"));
         let local = || nix::unistd::User::from_uid(nix::unistd::geteuid()).ok().flatten();
-        let user = self.user.clone().or_else(|| Some(option?.1.to_string()));
-        user.or_else(|| Some(local()?.name))
+        self.user
+            .clone()
+            .or_else(|| Some(option?.1.to_string()))
+            .or_else(|| Some(local()?.name))
     }
 
     pub(crate) fn has_option(&self, key: &str) -> bool {
@@ -162,8 +167,10 @@ impl Ssh {
 
     /// Options that undo what ssh_config(5) says for interactive logins, unless the caller has set them.
     fn undone(&self, wanted: fn(&str) -> bool) -> impl Iterator<Item = &String> {
-        let all = self.interactive.undone(&self.program).iter();
-        all.filter(move |(key, _)| wanted(key) && !self.has_option(key))
+        self.interactive
+            .undone(&self.program)
+            .iter()
+            .filter(move |(key, _)| wanted(key) && !self.has_option(key))
             .map(|(_, option)| option)
     }
 
@@ -195,8 +202,12 @@ impl Ssh {
         option("ServerAliveInterval=15".into());
         option("ServerAliveCountMax=3".into());
         let flags = [("-T", "RequestTTY"), ("-a", "ForwardAgent"), ("-x", "ForwardX11")];
-        let flags = flags.iter().filter(|(_, key)| !self.has_option(key));
-        argv.extend(flags.map(|(flag, _)| OsString::from(flag)));
+        argv.extend(
+            flags
+                .iter()
+                .filter(|(_, key)| !self.has_option(key))
+                .map(|(flag, _)| OsString::from(flag)),
+        );
         if let Some(port) = host.port {
             argv.extend([OsString::from("-p"), port.to_string().into()]);
         }

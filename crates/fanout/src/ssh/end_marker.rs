@@ -84,8 +84,9 @@ impl EndMarkerFilter {
         }
         // The end may be the beginning of a marker.
         let tail = bytes.len().saturating_sub(mark.len() - 1).max(from);
-        let begins = (tail..bytes.len()).find(|&at| mark.starts_with(&bytes[at..]));
-        let end = begins.unwrap_or(bytes.len());
+        let end = (tail..bytes.len())
+            .find(|&at| mark.starts_with(&bytes[at..]))
+            .unwrap_or(bytes.len());
         pass(&bytes[..end], give);
         self.held = bytes[end..].to_vec();
         None

@@ -51,8 +51,11 @@ impl PartialEq for InteractiveSettings {
 impl Eq for InteractiveSettings {}
 
 fn options(version: (u32, u32)) -> Vec<(&'static str, String)> {
-    let known = OPTIONS.iter().filter(|(since, ..)| version >= *since);
-    known.map(|(_, key, value)| (*key, format!("{key}={value}"))).collect()
+    OPTIONS
+        .iter()
+        .filter(|(since, ..)| version >= *since)
+        .map(|(_, key, value)| (*key, format!("{key}={value}")))
+        .collect()
 }
 
 #[cfg(test)]

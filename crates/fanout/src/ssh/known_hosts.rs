@@ -89,8 +89,11 @@ impl Pinned {
     /// Reads the known_hosts files of the user with this home directory, those of csshsetup and those of the machine.
     pub fn look(home: &Path) -> Self {
         let own = home.join(".ssh");
-        let groups = fs::read_dir(own.join("dsau/known_hosts.d"));
-        let groups = groups.into_iter().flatten().flatten().map(|entry| entry.path());
+        let groups = fs::read_dir(own.join("dsau/known_hosts.d"))
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path());
         let files = ["known_hosts", "known_hosts2"].map(|name| own.join(name));
         let system = ["ssh_known_hosts", "ssh_known_hosts2"].map(|name| Path::new("/etc/ssh").join(name));
         let mut pinned = Pinned::default();
@@ -104,9 +107,13 @@ impl Pinned {
         for line in text.lines() {
             // A marker (`@revoked`, `@cert-authority`).
             let names = line.fields().next().filter(|word| !word.starts_with_str("@"));
-            let names = names.into_iter().flat_map(|names| names.split_str(","));
-            let plain = names.filter(|name| name.find_byteset(b"#|*?!").is_none());
-            self.0.extend(plain.map(<[u8]>::to_ascii_lowercase));
+            self.0.extend(
+                names
+                    .into_iter()
+                    .flat_map(|names| names.split_str(","))
+                    .filter(|name| name.find_byteset(b"#|*?!").is_none())
+                    .map(<[u8]>::to_ascii_lowercase),
+            );
         }
     }
 

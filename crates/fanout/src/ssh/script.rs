@@ -34,8 +34,9 @@ pub const EXIT_IF_ABANDONED: &str = include_str!("shell/exit_if_abandoned.sh");
 
 /// A script without its comment lines, which would be visible in the process list.
 pub fn without_comments(text: &str) -> String {
-    let lines = text.split_inclusive('\n');
-    lines.filter(|line| !line.trim_start().starts_with('#')).collect()
+    text.split_inclusive('\n')
+        .filter(|line| !line.trim_start().starts_with('#'))
+        .collect()
 }
 
 /// Joins the lines of a script into one, without comments, as [`script`] needs it.

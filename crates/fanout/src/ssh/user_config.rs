@@ -199,8 +199,11 @@ fn words(line: &[u8]) -> Vec<String> {
         .filter(|word| !word.is_empty())
         .map(ToString::to_string)
         .collect();
-    let rest = rest.split_whitespace().map(|word| word.trim_matches('"').to_string());
-    words.extend(rest.filter(|word| !word.is_empty()));
+    words.extend(
+        rest.split_whitespace()
+            .map(|word| word.trim_matches('"').to_string())
+            .filter(|word| !word.is_empty()),
+    );
     words
 }
 

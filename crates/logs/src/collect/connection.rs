@@ -195,7 +195,9 @@ impl<'a> Connection<'a> {
                 1000
             };
             let (has_output, has_messages) = wait(&stdout, stderr.as_ref(), timeout);
-            if let Some(pipe) = stderr.as_mut().filter(|_| has_messages) {
+            if let Some(pipe) = stderr.as_mut()
+                && has_messages
+            {
                 match pipe.read(&mut buffer)? {
                     0 => stderr = None,
                     length => messages.extend_from_slice(&buffer[..length]),
@@ -301,8 +303,11 @@ fn request(state: &State) -> io::Result<io::PipeReader> {
 
 /// Whether each pipe can be read, after at most `timeout` milliseconds.
 fn wait(first: &impl AsFd, second: Option<&impl AsFd>, timeout: u16) -> (bool, bool) {
-    let fds = [Some(first.as_fd()), second.map(AsFd::as_fd)].into_iter().flatten();
-    let mut fds: Vec<PollFd> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
+    let mut fds: Vec<PollFd> = [Some(first.as_fd()), second.map(AsFd::as_fd)]
+        .into_iter()
+        .flatten()
+        .map(|fd| PollFd::new(fd, PollFlags::POLLIN))
+        .collect();
     let polled = poll(&mut fds, timeout).is_ok();
     let is_ready = |index: usize| polled && fds.get(index).and_then(PollFd::any) == Some(true);
     (is_ready(0), is_ready(1))

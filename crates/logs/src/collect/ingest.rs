@@ -71,8 +71,11 @@ impl<'a> Ingest<'a> {
             }
             return Ok(ControlFlow::Continue(()));
         };
-        let time = entry.number(Field::Time).map(Timestamp::from_microsecond);
-        let time = time.and_then(Result::ok).unwrap_or(now);
+        let time = entry
+            .number(Field::Time)
+            .map(Timestamp::from_microsecond)
+            .and_then(Result::ok)
+            .unwrap_or(now);
         let namespace = entry.get(Field::Namespace).to_str_lossy();
         let is_text = !entry.get(Field::Text).is_empty();
         let last = match &*namespace {
@@ -178,8 +181,11 @@ impl<'a> Ingest<'a> {
 /// Beyond the limit, the namespace with the oldest last entry is forgotten.
 fn set_namespace_cursor(cursors: &mut BTreeMap<String, String>, namespace: &str, cursor: &str) {
     if cursors.len() >= MAX_NAMESPACES && !cursors.contains_key(namespace) {
-        let oldest = cursors.iter().min_by_key(|(_, cursor)| cursor::time(cursor));
-        let oldest = oldest.map(|(name, _)| name.clone()).unwrap_or_default();
+        let oldest = cursors
+            .iter()
+            .min_by_key(|(_, cursor)| cursor::time(cursor))
+            .map(|(name, _)| name.clone())
+            .unwrap_or_default();
         cursors.remove(&oldest);
     }
     cursors.insert(namespace.to_string(), cursor.to_string());

@@ -193,7 +193,7 @@ pub struct Scope<'a> {
 
 /// The hosts for which the answer of a search may be incomplete, each with only the problems that bear on it.
 pub fn incomplete(store: &Store, scope: &Scope<'_>, now: Timestamp) -> Result<Vec<HostStatus>, Error> {
-    let listed = Vec::from_iter(store.hosts()?.into_iter().map(|host| host.name));
+    let listed: Vec<_> = store.hosts()?.into_iter().map(|host| host.name).collect();
     let is_collecting = store.try_is_collecting()?;
     let mut names = [store.stored_hosts()?, listed.clone()].concat();
     names.sort_by(|a, b| dsau_base::hosts::natural(a.as_bytes(), b.as_bytes()));
@@ -225,8 +225,8 @@ pub fn incomplete(store: &Store, scope: &Scope<'_>, now: Timestamp) -> Result<Ve
             host.problems.push(Problem::NoLabels);
         }
         if let Some(earliest) = since.or(until) {
-            let expired = expired.filter(|day| day_of(earliest) <= *day);
-            host.problems.extend(expired.map(Problem::Expired));
+            host.problems
+                .extend(expired.filter(|day| day_of(earliest) <= *day).map(Problem::Expired));
         } else {
             host.problems.retain(|problem| !matches!(problem, Problem::Clock(_)));
         }
@@ -246,8 +246,11 @@ pub fn host_status(store: &Store, name: &str, is_collecting: bool, now: Timestam
 fn status_since(store: &Store, name: &str, is_collecting: bool, since: i64, now: Timestamp) -> HostStatus {
     let dir = store.host_dir(name);
     let mut problems = Vec::new();
-    let state = State::load(&dir).map_err(|error| problems.push(Problem::Unreadable(error)));
-    let state = state.ok().flatten().unwrap_or_default();
+    let state = State::load(&dir)
+        .map_err(|error| problems.push(Problem::Unreadable(error)))
+        .ok()
+        .flatten()
+        .unwrap_or_default();
     let is_stale = |confirmed: i64| now.as_second().saturating_sub(confirmed) > MAX_SILENCE;
     if !is_collecting {
         problems.push(Problem::Server(ServerProblem::NotRunning));
@@ -274,8 +277,11 @@ fn status_since(store: &Store, name: &str, is_collecting: bool, since: i64, now:
     problems.extend(recent(state.missing).map(Problem::Missing));
     problems.extend(recent(state.suppressed).map(Problem::Suppressed));
     let losses = state.text_losses.into_iter();
-    let losses = losses.filter(|(noticed, _)| *noticed >= since);
-    problems.extend(losses.map(|(_, message)| Problem::TextLost(message)));
+    problems.extend(
+        losses
+            .filter(|(noticed, _)| *noticed >= since)
+            .map(|(_, message)| Problem::TextLost(message)),
+    );
     let report = state.report.filter(|_| connected);
     let (text_logs, reported) = report.map(|report| (report.text_logs, report.problems)).unzip();
     problems.extend(reported.into_iter().flatten().map(Problem::Reported));

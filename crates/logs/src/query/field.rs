@@ -29,10 +29,10 @@ impl Field {
     ];
 
     pub fn named(name: &str) -> Option<Field> {
-        let found = Field::NAMES
+        Field::NAMES
             .iter()
-            .find(|(short, journal, _)| name == *short || name == *journal);
-        found.map(|(.., field)| *field)
+            .find(|(short, journal, _)| name == *short || name == *journal)
+            .map(|(.., field)| *field)
     }
 
     /// The values in a record of the log `name`, escaped as they are stored.

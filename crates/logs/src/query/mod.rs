@@ -58,8 +58,10 @@ pub fn logs(store: &Store) -> Result<Vec<Log>, Error> {
             }
             _ => {
                 let devices = store::subdirectories(&dir).unwrap_or_default();
-                let logs = std::iter::once(OWN_LOG.to_string()).chain(devices);
-                logs.map(|log| (log, None)).collect()
+                std::iter::once(OWN_LOG.to_string())
+                    .chain(devices)
+                    .map(|log| (log, None))
+                    .collect()
             }
         };
         logs.extend(ends.into_iter().map(|(log, end)| Log {
@@ -200,8 +202,9 @@ pub fn search<'a>(
     let mut errors = Vec::new();
     let mut readers = BinaryHeap::new();
     for (index, log) in logs.iter().enumerate() {
-        let days = store::days(&log.dir).map_err(|error| errors.push(error));
-        let mut days = days.unwrap_or_default();
+        let mut days = store::days(&log.dir)
+            .map_err(|error| errors.push(error))
+            .unwrap_or_default();
         let first = first.max(log.start.map(|start| start.day));
         let end = log.end.map(|end| end.day);
         days.retain(|day| Some(*day) >= first && last.into_iter().chain(end).all(|last| *day <= last));

@@ -103,7 +103,7 @@ impl Wizard<'_> {
             }
         }
         roster.save()?;
-        let hosts = Vec::from_iter(candidates.iter().map(|candidate| candidate.host.clone()));
+        let hosts: Vec<_> = candidates.iter().map(|candidate| candidate.host.clone()).collect();
         let outputs = match &addition.host_key {
             Some(key) => hosts.iter().map(|_| Ok(key.to_string())).collect(),
             None => self.authorize(store, &hosts, addition.member_dir.as_deref())?,
@@ -140,7 +140,10 @@ impl Wizard<'_> {
             let _ = self.revoke_keys(store, &new_hosts);
         }
         saved?;
-        let added = Vec::from_iter(added.into_iter().map(|(name, candidate)| (name, candidate.host)));
+        let added: Vec<_> = added
+            .into_iter()
+            .map(|(name, candidate)| (name, candidate.host))
+            .collect();
         if addition.host_key.is_none() {
             self.deliver_text_logs(&mut roster, &added)?;
         }

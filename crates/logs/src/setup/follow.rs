@@ -76,8 +76,11 @@ impl Wizard<'_> {
 
     /// Marks the listed hosts of the site as clients, and gives them its names. Returns the name of each in the store. No host is contacted.
     fn adopt(&mut self, roster: &mut Roster, site: &[SiteHost]) -> Result<Vec<Option<String>>, SetupError> {
-        let entries = roster.entries_of(site).into_iter();
-        let mut names = Vec::from_iter(entries.map(|entry| Some(entry?.name.clone())));
+        let mut names: Vec<_> = roster
+            .entries_of(site)
+            .into_iter()
+            .map(|entry| Some(entry?.name.clone()))
+            .collect();
         let excluded = std::mem::take(&mut roster.records.excluded);
         let mut failures = std::mem::take(&mut roster.records.failures);
         for (client, _) in site.iter().zip(&names).filter(|(_, name)| name.is_none()) {
@@ -111,8 +114,11 @@ impl Wizard<'_> {
         let mut hosts = Vec::new();
         let mut stopped = Vec::new();
         for (name, machine) in roster.records.machines.clone() {
-            let login = machine.client.and_then(|login| Host::parse(&login).ok());
-            let Some(mut host) = login.filter(|host| site.iter().all(|client| client.name != host.name)) else {
+            let Some(mut host) = machine
+                .client
+                .and_then(|login| Host::parse(&login).ok())
+                .filter(|host| site.iter().all(|client| client.name != host.name))
+            else {
                 continue;
             };
             if roster.unlist(&name).is_some() {

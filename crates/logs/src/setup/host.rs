@@ -52,10 +52,14 @@ pub(super) fn stored_name(name: &str) -> String {
 /// The entry of a member of the cluster. The resolver is not asked, because a node's name may lead to a private network.
 pub(super) fn of_member<'a>(roster: &'a Roster, member: &Host) -> Option<&'a HostEntry> {
     let is_alike = |name: &String| HostName::new(&member.name).is_alike(name);
-    let entries = roster.hosts.iter();
-    let mut alike = entries.filter(|entry| is_alike(&entry.name) || roster.aliases(&entry.name).any(is_alike));
-    let exact = alike.clone().find(|entry| same_host(&entry.name, &member.name));
-    exact.or_else(|| alike.next().filter(|_| alike.next().is_none()))
+    let mut alike = roster
+        .hosts
+        .iter()
+        .filter(|entry| is_alike(&entry.name) || roster.aliases(&entry.name).any(is_alike));
+    alike
+        .clone()
+        .find(|entry| same_host(&entry.name, &member.name))
+        .or_else(|| alike.next().filter(|_| alike.next().is_none()))
 }
 
 /// The key in the last line of the output; login scripts can print lines before it.
@@ -78,8 +82,10 @@ pub(super) fn of_entry(entry: &HostEntry) -> Host {
 
 /// The problems that `clog_host` has printed.
 pub(super) fn warnings_in(output: &str) -> impl Iterator<Item = String> {
-    let warnings = output.lines().filter_map(|line| line.strip_prefix("warning: "));
-    warnings.map(crate::report::printable)
+    output
+        .lines()
+        .filter_map(|line| line.strip_prefix("warning: "))
+        .map(crate::report::printable)
 }
 
 pub(super) fn result(output: Result<ScriptOutput, RemoteError>) -> Result<String, HostError> {
@@ -112,8 +118,11 @@ impl Wizard<'_> {
         let mut command = Command::new(ssh::program("DSAU_SSH", "ssh"));
         let output = run_with_input(command.args(["-G", "--", &name]), b"").unwrap_or_default();
         let config = HostConfig::parse(&String::from_utf8_lossy(&output.stdout), Path::new("/"));
-        let moved = self.remote.address(&host.name).map(|address| address.to_string());
-        let address = moved.or(Some(config.hostname).filter(|address| Host::named(address).is_ok()));
+        let address = self
+            .remote
+            .address(&host.name)
+            .map(|address| address.to_string())
+            .or(Some(config.hostname).filter(|address| Host::named(address).is_ok()));
         (address.unwrap_or(name), host.port.unwrap_or(config.port))
     }
 

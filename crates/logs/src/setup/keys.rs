@@ -33,8 +33,9 @@ pub(super) fn create_first(store: &Store) -> Result<(), SetupError> {
     let otherwise = |result: Result<(), SetupError>, kind| result.or_else(|_| generate(kind));
     others.into_iter().fold(generate(best), otherwise)?;
     for path in [&private, &public] {
-        let synced = fs::File::open(path).and_then(|file| file.sync_all());
-        synced.map_err(Error::io("sync", path))?;
+        fs::File::open(path)
+            .and_then(|file| file.sync_all())
+            .map_err(Error::io("sync", path))?;
     }
     Ok(())
 }
@@ -73,9 +74,12 @@ impl Wizard<'_> {
         }
         let mut outputs = allow(hosts, &first);
         for kind in KEY_TYPES.into_iter().filter(|kind| !has_type(&first, kind)) {
-            let all = hosts.iter().cloned().zip(&mut outputs);
-            let refused = all.filter(|(_, output)| matches!(output, Err(HostError::KeyType(_))));
-            let (refusing, results): (Vec<_>, Vec<_>) = refused.unzip();
+            let (refusing, results): (Vec<_>, Vec<_>) = hosts
+                .iter()
+                .cloned()
+                .zip(&mut outputs)
+                .filter(|(_, output)| matches!(output, Err(HostError::KeyType(_))))
+                .unzip();
             if refusing.is_empty() {
                 break;
             }
@@ -111,8 +115,12 @@ impl Wizard<'_> {
         let mut outputs: Outputs = hosts.iter().map(|_| Ok(String::new())).collect();
         for name in store.key_names() {
             let key = public_key(store, &name)?.to_string();
-            let pending = hosts.iter().zip(&mut outputs).filter(|(_, output)| output.is_ok());
-            let (pending, results): (Vec<_>, Vec<_>) = pending.map(|(host, result)| (host.clone(), result)).unzip();
+            let (pending, results): (Vec<_>, Vec<_>) = hosts
+                .iter()
+                .zip(&mut outputs)
+                .filter(|(_, output)| output.is_ok())
+                .map(|(host, result)| (host.clone(), result))
+                .unzip();
             for (result, output) in results.into_iter().zip(self.on_hosts(&pending, &["revoke", &key])) {
                 *result = output;
             }

@@ -77,8 +77,8 @@ pub(super) fn write_limits(store: &Store, settings: &Settings) -> Result<(), Err
 impl Wizard<'_> {
     /// Whether the cluster has the package clog.
     pub fn has_package(&self) -> Result<bool, SetupError> {
-        let applied = Applied::read(&self.paths.at("/etc/cmcluster/cmclconfig"));
-        let applied = applied.map_err(|error| SetupError::Cluster(error.into()))?;
+        let applied = Applied::read(&self.paths.at("/etc/cmcluster/cmclconfig"))
+            .map_err(|error| SetupError::Cluster(error.into()))?;
         Ok(applied.is_some_and(|applied| applied.packages.contains_key(PACKAGE)))
     }
 
@@ -111,8 +111,10 @@ impl Wizard<'_> {
         settings: &Settings,
     ) -> Result<(), SetupError> {
         let members = self.members()?;
-        let own = members.iter().find(|member| host::is_own(&member.name));
-        let own = own.ok_or(SetupError::NotMember)?;
+        let own = members
+            .iter()
+            .find(|member| host::is_own(&member.name))
+            .ok_or(SetupError::NotMember)?;
         let path = self.paths.at(PACKAGE_FILE);
         let text = storage.package_file(dir)?;
         // Each member must be able to run the package.
@@ -121,22 +123,22 @@ impl Wizard<'_> {
             output.map_err(|source| SetupError::Host { host, source })?;
         }
         self.say("Configuring the \"clog\" Serviceguard package.")?;
-        let written =
-            fs::create_dir_all(path.with_file_name("")).and_then(|()| sys::replace(&path, text.as_bytes(), 0o644));
-        written.map_err(Error::io("write", &path))?;
+        fs::create_dir_all(path.with_file_name(""))
+            .and_then(|()| sys::replace(&path, text.as_bytes(), 0o644))
+            .map_err(Error::io("write", &path))?;
         self.cluster_command("cmapplyconf", &["-f", "-P", &path.to_string_lossy()])?;
         self.say("Starting the \"clog\" Serviceguard package.")?;
-        let started = self
+        let added = self
             .cluster_command("cmrunpkg", &["-n", &own.name, PACKAGE])
             .and_then(|()| self.cluster_command("cmmodpkg", &["-e", PACKAGE]))
-            .and_then(|()| self.enroll_members(store, dir, settings));
-        let added = started.map_err(|cause| match self.delete_package() {
-            Ok(()) => cause,
-            Err(rollback) => SetupError::Rollback {
-                cause: cause.into(),
-                rollback: rollback.into(),
-            },
-        })?;
+            .and_then(|()| self.enroll_members(store, dir, settings))
+            .map_err(|cause| match self.delete_package() {
+                Ok(()) => cause,
+                Err(rollback) => SetupError::Rollback {
+                    cause: cause.into(),
+                    rollback: rollback.into(),
+                },
+            })?;
         self.say("Successfully created the \"clog\" Serviceguard package.")?;
         self.await_connections(store, added)
     }

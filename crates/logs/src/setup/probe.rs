@@ -73,8 +73,10 @@ impl Wizard<'_> {
             let output = run_with_input(Command::new("/bin/sh").args(["-c", SCRIPT]), b"");
             host::result(output.map_err(RemoteError::from))
         };
-        let outputs = self.run_on(hosts, SCRIPT, &[], locally).into_iter();
-        outputs.map(|output| Ok(Probe::parse(&output?))).collect()
+        self.run_on(hosts, SCRIPT, &[], locally)
+            .into_iter()
+            .map(|output| Ok(Probe::parse(&output?)))
+            .collect()
     }
 }
 

@@ -77,9 +77,11 @@ impl Wizard<'_> {
 
     /// Gives up on a former client on which the collector's login could not be ended.
     fn forget_login(&mut self, roster: &mut Roster, name: String) -> Result<(), SetupError> {
-        let mut machines = roster.records.machines.iter_mut();
-        let Some((known, machine)) =
-            machines.find(|(known, machine)| machine.client.is_some() && HostName::new(known).is_alike(&name))
+        let Some((known, machine)) = roster
+            .records
+            .machines
+            .iter_mut()
+            .find(|(known, machine)| machine.client.is_some() && HostName::new(known).is_alike(&name))
         else {
             return Err(SetupError::UnknownHost(name));
         };
@@ -143,7 +145,7 @@ impl Wizard<'_> {
         let is_package = self.has_package()?;
         match self.store() {
             Ok(store) => {
-                let list = Vec::from_iter(store.hosts()?.iter().map(host::of_entry));
+                let list: Vec<_> = store.hosts()?.iter().map(host::of_entry).collect();
                 let answers = self.probe(&list);
                 for (entry, answer) in list.iter().zip(answers) {
                     if let Some(source) = answer.err().filter(|error| self.may_be_mistyped(&entry.name, error)) {

@@ -129,8 +129,12 @@ impl Wizard<'_> {
                 .pending_logs
                 .retain(|log| machine.text_logs.iter().all(|known| known.path != log.path));
             for from_end in [false, true] {
-                let logs = machine.pending_logs.iter().filter(|log| log.from_end == from_end);
-                let paths = Vec::from_iter(logs.map(|log| log.path.to_string_lossy().into_owned()));
+                let paths: Vec<_> = machine
+                    .pending_logs
+                    .iter()
+                    .filter(|log| log.from_end == from_end)
+                    .map(|log| log.path.to_string_lossy().into_owned())
+                    .collect();
                 if !paths.is_empty() {
                     batches.entry((paths, from_end)).or_default().push(target.clone());
                 }
@@ -174,7 +178,7 @@ impl Wizard<'_> {
         args.extend(logs.add.iter().map(|path| format!("--add={path}")));
         args.extend(logs.remove.iter().map(|path| format!("--remove={path}")));
         args.extend(logs.from_end.then(|| "--from-end".to_string()));
-        let hosts = Vec::from_iter(targets.iter().map(|(_, host)| host.clone()));
+        let hosts: Vec<_> = targets.iter().map(|(_, host)| host.clone()).collect();
         let outputs = self.on_hosts(&hosts, &args.iter().map(String::as_str).collect::<Vec<_>>());
         let results = targets.iter().zip(outputs).map(|((name, _), output)| match output {
             Ok(output) => {

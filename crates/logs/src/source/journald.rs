@@ -29,8 +29,11 @@ pub struct Journals {
 }
 
 fn names(dir: &Path) -> impl Iterator<Item = String> + use<> {
-    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    entries.map(|entry| entry.file_name().to_string_lossy().into_owned())
+    fs::read_dir(dir)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.file_name().to_string_lossy().into_owned())
 }
 
 pub fn machine_id(paths: &Paths) -> String {
@@ -113,8 +116,10 @@ impl Journals {
         if namespace.is_none() {
             let words = fs::read_to_string(paths.at("/proc/cmdline")).unwrap_or_default();
             let value = |word: &str| priority(word.strip_prefix("systemd.journald.max_level_store=")?);
-            let given = words.split_whitespace().rev().find_map(value);
-            level = given
+            level = words
+                .split_whitespace()
+                .rev()
+                .find_map(value)
                 .map(|level| (level, "the kernel command line".to_string()))
                 .or(level);
         }
@@ -154,8 +159,11 @@ fn deafness(paths: &Paths) -> Option<String> {
 }
 
 fn priority(value: &str) -> Option<usize> {
-    let number = value.parse().ok().filter(|number| *number < PRIORITIES.len());
-    number.or_else(|| PRIORITIES.iter().position(|name| *name == value))
+    value
+        .parse()
+        .ok()
+        .filter(|number| *number < PRIORITIES.len())
+        .or_else(|| PRIORITIES.iter().position(|name| *name == value))
 }
 
 /// The main file and the drop-ins, in the order in which they apply.
@@ -168,8 +176,12 @@ fn config_files(paths: &Paths, name: &str) -> Vec<PathBuf> {
             drop_ins.entry(name).or_insert(path);
         }
     }
-    let main = places.into_iter().find(|place| place.exists());
-    main.into_iter().chain(drop_ins.into_values()).collect()
+    places
+        .into_iter()
+        .find(|place| place.exists())
+        .into_iter()
+        .chain(drop_ins.into_values())
+        .collect()
 }
 
 #[cfg(test)]

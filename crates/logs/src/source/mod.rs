@@ -204,12 +204,15 @@ impl<W: Write + AsFd> Source<'_, W> {
     /// The time of the oldest entry at hand, and its journal: 0 is the main one, and `None` the spool.
     fn oldest(&mut self, patience: Duration) -> Option<(i64, Option<usize>)> {
         let namespaces = self.namespaces.values_mut().map(|namespace| namespace.journal.as_mut());
-        let journals = [Some(&mut self.main)].into_iter().chain(namespaces).enumerate();
-        let heads = journals.filter_map(|(index, journal)| {
-            let journal = journal?;
-            journal.fill(patience);
-            Some((journal.items.front()?.time, Some(index)))
-        });
+        let heads = [Some(&mut self.main)]
+            .into_iter()
+            .chain(namespaces)
+            .enumerate()
+            .filter_map(|(index, journal)| {
+                let journal = journal?;
+                journal.fill(patience);
+                Some((journal.items.front()?.time, Some(index)))
+            });
         let line = self.lines.front().filter(|_| self.may_send_text);
         heads.chain(line.map(|line| (line.time, None))).min()
     }

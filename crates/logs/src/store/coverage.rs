@@ -46,7 +46,10 @@ impl Store {
         let mut lookups = 0;
         for host in typed {
             let is_alike = |name: &String| HostName::new(&host.name).is_alike(name);
-            let mut names = Vec::from_iter(stored.iter().filter(|name| roster.aliases(name).any(is_alike)));
+            let mut names: Vec<_> = stored
+                .iter()
+                .filter(|name| roster.aliases(name).any(is_alike))
+                .collect();
             if names.is_empty() && !stored.iter().any(is_alike) {
                 let client = site
                     .hosts
@@ -82,8 +85,12 @@ impl Roster {
                 } else {
                     Vec::new()
                 };
-                let mut open = hosts.iter().zip(&mut found).filter(|(_, place)| place.is_none());
-                let Some((_, place)) = open.find(|(host, _)| names.iter().any(|name| is_match(host, name))) else {
+                let Some((_, place)) = hosts
+                    .iter()
+                    .zip(&mut found)
+                    .filter(|(_, place)| place.is_none())
+                    .find(|(host, _)| names.iter().any(|name| is_match(host, name)))
+                else {
                     return true;
                 };
                 *place = Some(*entry);

@@ -126,9 +126,12 @@ pub fn expire(store: &Store, settings: &Settings, now: Timestamp) -> Result<Hash
     // Only hosts above an equal share lose days, so a flood does not evict the history of the others.
     let share = limit / hosts.len().max(1) as u64;
     while total(&hosts) > limit {
-        let over = hosts.iter_mut().filter(|host| host.bytes > share);
-        let largest = over.filter(|host| !host.removable.is_empty());
-        let Some(host) = largest.max_by_key(|host| host.bytes) else {
+        let Some(host) = hosts
+            .iter_mut()
+            .filter(|host| host.bytes > share)
+            .filter(|host| !host.removable.is_empty())
+            .max_by_key(|host| host.bytes)
+        else {
             break;
         };
         if let Some((day, path, bytes)) = host.removable.pop_front() {

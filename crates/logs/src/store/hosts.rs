@@ -36,8 +36,10 @@ pub fn is_valid_name(name: &str) -> bool {
 
 fn parse(line: &str) -> Result<HostEntry, &'static str> {
     let mut words = line.split_whitespace();
-    let name = words.next().filter(|name| is_valid_name(name));
-    let name = name.ok_or("invalid host name")?;
+    let name = words
+        .next()
+        .filter(|name| is_valid_name(name))
+        .ok_or("invalid host name")?;
     let key = words.by_ref().take(2).collect::<Vec<_>>().join(" ");
     let mut host = HostEntry {
         name: name.to_string(),

@@ -82,8 +82,10 @@ impl Store {
 
     /// The collector's private keys in `.clog`: `key`, and `key-TYPE` for hosts that refuse its type.
     pub fn key_names(&self) -> Vec<String> {
-        let others = KEY_TYPES.iter().map(|kind| format!("key-{kind}"));
-        let others = others.filter(|name| self.config(&format!("{name}.pub")).exists() && self.config(name).exists());
+        let others = KEY_TYPES
+            .iter()
+            .map(|kind| format!("key-{kind}"))
+            .filter(|name| self.config(&format!("{name}.pub")).exists() && self.config(name).exists());
         std::iter::once("key".to_string()).chain(others).collect()
     }
 
@@ -108,8 +110,11 @@ impl Store {
     /// Takes the collector's lock, which lasts as long as the file is open.
     pub fn lock(&self) -> Result<File, Error> {
         let path = self.config("lock");
-        let file = File::options().append(true).create(true).open(&path);
-        let file = file.map_err(Error::io("open", &path))?;
+        let file = File::options()
+            .append(true)
+            .create(true)
+            .open(&path)
+            .map_err(Error::io("open", &path))?;
         // `is_collecting` holds the lock for a moment.
         let is_taken = lock::exclusive_within(&file, Duration::from_secs(1)).map_err(Error::io("lock", &path))?;
         is_taken.then_some(file).ok_or_else(|| Error::Locked(self.dir.clone()))
@@ -221,6 +226,7 @@ pub fn day_of(time: Timestamp) -> Date {
 }
 
 fn sync_dir(dir: &Path) -> Result<(), Error> {
-    let synced = File::open(dir).and_then(|dir| dir.sync_all());
-    synced.map_err(Error::io("sync", dir))
+    File::open(dir)
+        .and_then(|dir| dir.sync_all())
+        .map_err(Error::io("sync", dir))
 }

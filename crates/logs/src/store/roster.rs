@@ -200,10 +200,11 @@ impl Roster {
             &|entry| self.aliases(&entry.name).any(|alias| typed.is_same_host(alias)),
             &|entry| client.is_some_and(|client| client.is_called(&entry.name)),
         ];
-        let mut found = tests
+        tests
             .iter()
-            .map(|test| Vec::from_iter(self.hosts.iter().filter(|entry| test(entry))));
-        found.find(|entries| !entries.is_empty()).unwrap_or_default()
+            .map(|test| Vec::from_iter(self.hosts.iter().filter(|entry| test(entry))))
+            .find(|entries| !entries.is_empty())
+            .unwrap_or_default()
     }
 
     /// The hosts, listed or removed, that are the machine which answers under this name, address and port. The one with its logs
@@ -284,8 +285,9 @@ impl Roster {
         self.save()?;
         if self.store.host_dir(new).exists() {
             let label = HostName::new(new).short().replace(['.', ':'], "-");
-            let mut names = (1..u32::MAX).map(|number| format!("{label}-former{number}"));
-            let free = names.find(|name| !self.store.host_dir(name).exists());
+            let free = (1..u32::MAX)
+                .map(|number| format!("{label}-former{number}"))
+                .find(|name| !self.store.host_dir(name).exists());
             self.move_directory(new, &free.unwrap_or_default())?;
         }
         self.move_directory(old, new)?;

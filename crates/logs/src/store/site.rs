@@ -33,8 +33,9 @@ pub struct SiteHost {
 
 impl SiteHost {
     pub(crate) fn is_called(&self, name: &str) -> bool {
-        let mut names = std::iter::once(&self.name).chain(&self.aliases);
-        names.any(|own| HostName::new(own).is_same_host(name))
+        std::iter::once(&self.name)
+            .chain(&self.aliases)
+            .any(|own| HostName::new(own).is_same_host(name))
     }
 }
 

@@ -83,8 +83,10 @@ impl State {
     pub fn load(dir: &Path) -> Result<Option<State>, Error> {
         let path = dir.join("state");
         let bytes = optional(read_record(&path)).map_err(Error::io("read", &path))?;
-        let state = bytes.map(|bytes| serde_json::from_slice(&bytes)).transpose();
-        let mut state: Option<State> = state.map_err(|source| Error::State { path, source })?;
+        let mut state: Option<State> = bytes
+            .map(|bytes| serde_json::from_slice(&bytes))
+            .transpose()
+            .map_err(|source| Error::State { path, source })?;
         if let Some(state) = state.as_mut().filter(|state| state.namespaces.is_empty()) {
             let copy = read_record(&dir.join(NAMESPACES)).unwrap_or_default();
             state.namespaces = serde_json::from_slice(&copy).unwrap_or_default();
@@ -102,8 +104,9 @@ impl State {
     /// Confirms that the saved state still holds. A collector that hangs, or cannot write, shows by the lack of this.
     pub(crate) fn touch(dir: &Path) -> Result<(), Error> {
         let path = dir.join("state");
-        let touched = File::open(&path).and_then(|file| file.set_modified(SystemTime::now()));
-        touched.map_err(Error::io("write", &path))
+        File::open(&path)
+            .and_then(|file| file.set_modified(SystemTime::now()))
+            .map_err(Error::io("write", &path))
     }
 
     /// When the state was last saved or touched, in seconds since the epoch.

@@ -50,8 +50,9 @@ impl Writer {
 
     pub fn commit(&mut self) -> Result<(), Error> {
         for (_, (path, mut file)) in self.open.drain() {
-            let synced = file.flush().and_then(|()| file.get_ref().sync_data());
-            synced.map_err(Error::io("write", &path))?;
+            file.flush()
+                .and_then(|()| file.get_ref().sync_data())
+                .map_err(Error::io("write", &path))?;
         }
         self.state.save(&self.dir)
     }
@@ -76,8 +77,10 @@ impl Writer {
         if !path.exists() {
             create(&dir, end.day)?;
         }
-        let file = File::options().append(true).open(&path);
-        let file = file.map_err(Error::io("open", &path))?;
+        let file = File::options()
+            .append(true)
+            .open(&path)
+            .map_err(Error::io("open", &path))?;
         // The file is shorter if it has expired or an administrator has emptied it.
         let found = length(&path)?;
         end.offset = end.offset.min(found);

@@ -129,10 +129,18 @@ impl Disks {
     fn read_table(&self) -> Table {
         let mounts = std::cell::LazyCell::new(|| Mounts::read().unwrap_or_default());
         let is_mounted = |point: &&PathBuf| mounts.at(point.as_os_str().as_bytes()).is_some();
-        let known = self.digests.keys().filter(is_mounted);
-        let mut table: BTreeMap<_, _> = known.map(|point| (point.clone(), None)).collect();
-        let of_packages = self.cluster.mounted().into_iter();
-        table.extend(of_packages.map(|mount| (mount.point.clone(), Some(mount))));
+        let mut table: BTreeMap<_, _> = self
+            .digests
+            .keys()
+            .filter(is_mounted)
+            .map(|point| (point.clone(), None))
+            .collect();
+        table.extend(
+            self.cluster
+                .mounted()
+                .into_iter()
+                .map(|mount| (mount.point.clone(), Some(mount))),
+        );
         Table(table)
     }
 
@@ -162,14 +170,16 @@ impl Disks {
     }
 
     pub fn problems(&self) -> impl Iterator<Item = String> {
-        let late = self.waiting.iter().filter(|(_, since)| since.elapsed() > MAX_DELAY);
-        let late = late.map(|(point, _)| {
-            format!(
-                "the logs in {} wait for their package to start or halt",
-                point.display()
-            )
-        });
-        late.chain(self.open.values().filter_map(|disk| disk.problem.clone()))
+        self.waiting
+            .iter()
+            .filter(|(_, since)| since.elapsed() > MAX_DELAY)
+            .map(|(point, _)| {
+                format!(
+                    "the logs in {} wait for their package to start or halt",
+                    point.display()
+                )
+            })
+            .chain(self.open.values().filter_map(|disk| disk.problem.clone()))
     }
 
     /// Parks the files that cannot be followed now, and brings back those that can.
@@ -246,11 +256,12 @@ impl Tailer {
             ..
         } = &mut self.disks;
         let logs = found.logs.keys().chain(found.packed.keys()).map(PathBuf::as_path);
-        let used = logs
+        let (ready, unready): (BTreeSet<_>, BTreeSet<_>) = logs
             .filter_map(table.disks_of_logs())
-            .chain(parked.iter().flat_map(|file| &file.disk));
-        let closed = used.filter(|point| table.0.contains_key(*point) && !open.contains_key(*point));
-        let (ready, unready): (BTreeSet<_>, BTreeSet<_>) = closed.cloned().partition(|point| table.is_ready(point));
+            .chain(parked.iter().flat_map(|file| &file.disk))
+            .filter(|point| table.0.contains_key(*point) && !open.contains_key(*point))
+            .cloned()
+            .partition(|point| table.is_ready(point));
         waiting.retain(|point, _| unready.contains(point));
         for point in unready {
             waiting.entry(point).or_insert_with(Instant::now);
@@ -263,13 +274,12 @@ impl Tailer {
         for logs in [&mut found.logs, &mut found.packed] {
             logs.retain(|log, _| disk_of(log).is_none_or(|point| self.disks.open.contains_key(point)));
         }
-        let with_logs = HashSet::<_>::from_iter(
-            found
-                .logs
-                .keys()
-                .chain(found.packed.keys())
-                .filter_map(|log| disk_of(log)),
-        );
+        let with_logs: HashSet<_> = found
+            .logs
+            .keys()
+            .chain(found.packed.keys())
+            .filter_map(|log| disk_of(log))
+            .collect();
         for (point, disk) in &mut self.disks.open {
             disk.has_logs = with_logs.contains(point);
         }

@@ -50,11 +50,11 @@ pub fn parent_identity(path: &Path) -> Option<(u64, u64)> {
 
 /// The number of components of the mount point that `path` is on, or would be on.
 pub fn mount_depth(path: &Path) -> usize {
-    let devices = path
+    let devices: Vec<u64> = path
         .ancestors()
         .skip(1)
-        .filter_map(|dir| Some(fs::metadata(dir).ok()?.dev()));
-    let devices: Vec<u64> = devices.collect();
+        .filter_map(|dir| Some(fs::metadata(dir).ok()?.dev()))
+        .collect();
     devices.iter().skip_while(|device| **device == devices[0]).count()
 }
 
@@ -177,10 +177,8 @@ impl Followed {
 
     /// Makes the lines that have been read durable.
     pub fn sync(&mut self) -> io::Result<()> {
-        if let Some(content) = self
-            .content
-            .as_ref()
-            .filter(|_| self.synced != self.progress.mark.offset)
+        if let Some(content) = self.content.as_ref()
+            && self.synced != self.progress.mark.offset
         {
             content.sync()?;
             self.synced = self.progress.mark.offset;
@@ -320,10 +318,9 @@ fn next_line<'a>(input: &mut &'a [u8], is_last: bool) -> Option<&'a [u8]> {
     *input = &input[input.iter().take_while(|byte| **byte == 0).count()..];
     let length = match input[..input.len().min(MAX_MESSAGE + 1)].find_byte(b'\n') {
         Some(end) => end + 1,
-        None if input.len() > MAX_MESSAGE => {
-            let boundary = (MAX_MESSAGE - 3..=MAX_MESSAGE).rfind(|at| input[*at] & 0xc0 != 0x80);
-            boundary.unwrap_or(MAX_MESSAGE)
-        }
+        None if input.len() > MAX_MESSAGE => (MAX_MESSAGE - 3..=MAX_MESSAGE)
+            .rfind(|at| input[*at] & 0xc0 != 0x80)
+            .unwrap_or(MAX_MESSAGE),
         None if is_last && !input.is_empty() => input.len(),
         None => return None,
     };

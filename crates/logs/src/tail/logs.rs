@@ -163,13 +163,14 @@ impl Found {
     fn add_packed(&mut self, paths: &Paths, setting: &TextLogSetting, directories: &BTreeSet<PathBuf>) {
         // The problems of these directories are reported already.
         let mut search = Found::default();
-        let own = search.expand(&setting.path).into_iter().filter(|path| path.is_dir());
-        let mut places: Vec<_> = own.map(|dir| (dir, OsStr::new("*.log"))).collect();
-        if let Some((parent, name)) = setting
-            .path
-            .parent()
-            .zip(setting.path.file_name())
-            .filter(|_| !setting.path.is_dir())
+        let mut places: Vec<_> = search
+            .expand(&setting.path)
+            .into_iter()
+            .filter(|path| path.is_dir())
+            .map(|dir| (dir, OsStr::new("*.log")))
+            .collect();
+        if let Some((parent, name)) = setting.path.parent().zip(setting.path.file_name())
+            && !setting.path.is_dir()
         {
             places.extend(search.expand(parent).into_iter().map(|dir| (dir, name)));
         }
@@ -224,8 +225,10 @@ impl Found {
     }
 
     fn list(&mut self, dir: &Path) -> Vec<PathBuf> {
-        let paths = fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
-        paths.inspect_err(|error| self.failed(dir, error)).unwrap_or_default()
+        fs::read_dir(dir)
+            .and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect())
+            .inspect_err(|error| self.failed(dir, error))
+            .unwrap_or_default()
     }
 
     fn logs_in(&mut self, dir: &Path) -> Vec<PathBuf> {
@@ -307,9 +310,12 @@ pub(super) fn former_names(path: &Path, infix: bool) -> Vec<PathBuf> {
     let extension = name.rfind('.').filter(|_| infix).map(|dot| name.split_at(dot));
     for (stem, extension) in [(name, "")].into_iter().chain(extension) {
         let number = without_number(stem);
-        let starts = (number.len().max(1)..stem.len().saturating_sub(1)).rev();
-        let starts = starts.filter(|at| b".-_".contains(&stem.as_bytes()[*at]));
-        names.extend(starts.map(|at| path.with_file_name(format!("{}{extension}", &stem[..at]))));
+        names.extend(
+            (number.len().max(1)..stem.len().saturating_sub(1))
+                .rev()
+                .filter(|at| b".-_".contains(&stem.as_bytes()[*at]))
+                .map(|at| path.with_file_name(format!("{}{extension}", &stem[..at]))),
+        );
     }
     names
 }

@@ -82,15 +82,17 @@ impl Scan<'_> {
             file.note_head();
         }
         let known = self.files.iter().map(|file| &file.progress.log);
-        let missing = known.filter(|log| !self.found.logs.contains_key(&log.path) && !log.path.exists());
-        let logs = missing.chain(
-            self.found
-                .logs
-                .values()
-                .chain(self.found.packed.values())
-                .map(|(log, _)| log),
-        );
-        let mut logs: BTreeMap<PathBuf, TextLog> = logs.map(|log| (log.path.clone(), log.clone())).collect();
+        let mut logs: BTreeMap<PathBuf, TextLog> = known
+            .filter(|log| !self.found.logs.contains_key(&log.path) && !log.path.exists())
+            .chain(
+                self.found
+                    .logs
+                    .values()
+                    .chain(self.found.packed.values())
+                    .map(|(log, _)| log),
+            )
+            .map(|log| (log.path.clone(), log.clone()))
+            .collect();
         // While a log is missing, a wildcard matches its rotations as logs of their own.
         let is_missing = |name: &PathBuf| logs.contains_key(name) && !self.found.logs.contains_key(name);
         let rotations = logs
@@ -112,8 +114,12 @@ impl Scan<'_> {
         for entry in &entries {
             by_inode.entry(entry.metadata.ino()).or_default().push(entry);
         }
-        let open = self.files.iter().filter_map(Followed::metadata);
-        self.claimed.extend(open.map(|metadata| identity(&metadata)));
+        self.claimed.extend(
+            self.files
+                .iter()
+                .filter_map(Followed::metadata)
+                .map(|metadata| identity(&metadata)),
+        );
         // First, because a copy may have the inode of a file that is gone.
         self.postpone_copies(&entries)?;
         let mut lost = Vec::new();
@@ -150,14 +156,17 @@ impl Scan<'_> {
             self.give_up(index, &entries)?;
         }
         for entry in &entries {
-            if let Some(log) = entry.log.as_ref().filter(|_| self.is_free(entry)) {
+            if let Some(log) = entry.log.as_ref()
+                && self.is_free(entry)
+            {
                 self.adopt(entry, log, since.get(&log.path).copied())?;
             }
         }
-        let free = entries
+        let free: HashSet<u64> = entries
             .iter()
-            .filter(|entry| !self.claimed.contains(&identity(&entry.metadata)));
-        let free: HashSet<u64> = free.map(|entry| entry.metadata.ino()).collect();
+            .filter(|entry| !self.claimed.contains(&identity(&entry.metadata)))
+            .map(|entry| entry.metadata.ino())
+            .collect();
         self.copies.retain(|(inode, _)| free.contains(inode));
         self.files.sort_by_key(|file| !file.progress.rotated);
         Ok(())
@@ -168,8 +177,11 @@ impl Scan<'_> {
         let mut entries = Vec::new();
         let mut unlisted = HashSet::new();
         let named = |entries: &[Entry]| -> BTreeSet<(PathBuf, u64)> {
-            let named = entries.iter().filter(|entry| entry.log.is_some());
-            named.map(|entry| (entry.path.clone(), entry.metadata.ino())).collect()
+            entries
+                .iter()
+                .filter(|entry| entry.log.is_some())
+                .map(|entry| (entry.path.clone(), entry.metadata.ino()))
+                .collect()
         };
         let mut dirs: BTreeSet<PathBuf> = logs.keys().filter_map(|log| Some(log.parent()?.into())).collect();
         let real: HashSet<PathBuf> = dirs.iter().filter_map(|dir| dir.canonicalize().ok()).collect();
@@ -251,7 +263,9 @@ impl Scan<'_> {
                 file.progress.directory = file.content.as_ref().and_then(Content::directory);
             }
             // It has the name of another log now, such as `app-1.log`. The lines from before are still those of its old one.
-            if let Some(log) = name.filter(|_| file.progress.stamp == Some(stamp(&metadata))) {
+            if let Some(log) = name
+                && file.progress.stamp == Some(stamp(&metadata))
+            {
                 file.progress.log.clone_from(log);
             }
             return Ok(true);

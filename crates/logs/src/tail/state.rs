@@ -122,8 +122,10 @@ impl StateFile {
     }
 
     fn parts(&self, files: &[Progress]) -> Vec<Part> {
-        let indices = self.base.iter().enumerate();
-        let indices: HashMap<_, _> = indices
+        let indices: HashMap<_, _> = self
+            .base
+            .iter()
+            .enumerate()
             .map(|(index, file)| ((&file.log.path, file.inode), index))
             .collect();
         let mut parts = Vec::new();
@@ -178,8 +180,12 @@ fn write(path: &Path, value: &impl Serialize) -> Result<Vec<u8>, Error> {
 fn journal_offset(id: &str) -> Option<u64> {
     let mut command = Command::new("journalctl");
     command.args(["-q", "-n1", "-oexport", "--output-fields=CLOG_OFFSET", "_UID=0"]);
-    let output = command.arg(format!("CLOG_FILE_ID={id}")).stdin(Stdio::null()).output();
-    let output = output.ok()?.stdout;
+    let output = command
+        .arg(format!("CLOG_FILE_ID={id}"))
+        .stdin(Stdio::null())
+        .output()
+        .ok()?
+        .stdout;
     let offset = output.lines().find_map(|line| line.strip_prefix(b"CLOG_OFFSET="));
     offset?.to_str().ok()?.parse().ok()
 }

@@ -26,7 +26,10 @@ impl Connector {
 
     /// Where a host is tried first. The master itself is called at its own address.
     pub(super) fn addresses_of(&self, host: &CfrunHost) -> Vec<IpAddr> {
-        let known = self.addresses.get(&host.name).filter(|_| host.own_address.is_none());
-        known.cloned().unwrap_or_default()
+        self.addresses
+            .get(&host.name)
+            .filter(|_| host.own_address.is_none())
+            .cloned()
+            .unwrap_or_default()
     }
 }

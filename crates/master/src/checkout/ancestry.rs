@@ -29,16 +29,19 @@ fn is_same(one: &[u8], other: &[u8]) -> bool {
 }
 
 fn has_ancestor(push: &Push, hash: &str) -> bool {
-    let mut ancestors = push.ancestors.iter();
-    ancestors.any(|ancestor| is_same(ancestor.as_bytes(), hash.as_bytes()))
+    push.ancestors
+        .iter()
+        .any(|ancestor| is_same(ancestor.as_bytes(), hash.as_bytes()))
 }
 
 /// What the pushes of a revision have found out about the commit of an earlier one. `None` if they did not miss it.
 pub(crate) fn recorded_ancestry(pushes: &[Push], revision: u64, earlier: u64) -> Option<Ancestry> {
     let own = || pushes.iter().filter(|push| push.tree == revision);
     own().next().filter(|first| first.lacks.contains(&earlier))?;
-    let first = pushes.iter().find(|push| push.tree == earlier);
-    let hash = first.and_then(|push| hash_of(&push.commit));
+    let hash = pushes
+        .iter()
+        .find(|push| push.tree == earlier)
+        .and_then(|push| hash_of(&push.commit));
     if hash.is_some_and(|hash| own().any(|push| has_ancestor(push, hash))) {
         return Some(Ancestry::Contained);
     }
@@ -79,8 +82,11 @@ impl Repository {
         let mut commits = Vec::new();
         for oldest in self.ask(&["rev-list", "--max-parents=0", "HEAD", "--"], b"")?.lines() {
             let text = self.ask(&[b"cat-file", &b"commit"[..], oldest], b"")?;
-            let header = text.lines().take_while(|line| !line.is_empty());
-            commits.extend(header.filter_map(|line| line.strip_prefix(b"parent ").map(BString::from)));
+            commits.extend(
+                text.lines()
+                    .take_while(|line| !line.is_empty())
+                    .filter_map(|line| line.strip_prefix(b"parent ").map(BString::from)),
+            );
         }
         if commits.is_empty() {
             return Ok(None);

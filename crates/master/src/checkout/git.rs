@@ -38,8 +38,10 @@ pub(super) fn is_repository(dir: &Path) -> bool {
 
 /// Text from git on one line, with at most `length` characters.
 pub(super) fn printable(text: &[u8], length: usize) -> String {
-    let chars = text.chars().map(|c| if c.is_control() { ' ' } else { c });
-    chars.take(length).collect()
+    text.chars()
+        .map(|c| if c.is_control() { ' ' } else { c })
+        .take(length)
+        .collect()
 }
 
 /// The records of an output with `-z`.

@@ -140,11 +140,18 @@ impl Checkout {
             if entries.peek().is_none() && self.repository.is_some() {
                 self.empty_directories.push(path.clone());
             }
-            let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-            let names = BTreeSet::from_iter(directories.map(|entry| entry.file_name().into_encoded_bytes()));
-            let paths = names.iter().filter(|name| !is_work_file(name));
-            let paths = paths.map(|name| joined(&path, name));
-            pending.extend(paths.filter(|path| !self.ignored.contains(path)));
+            let names = BTreeSet::from_iter(
+                entries
+                    .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
+                    .map(|entry| entry.file_name().into_encoded_bytes()),
+            );
+            pending.extend(
+                names
+                    .iter()
+                    .filter(|name| !is_work_file(name))
+                    .map(|name| joined(&path, name))
+                    .filter(|path| !self.ignored.contains(path)),
+            );
         }
         Ok(())
     }

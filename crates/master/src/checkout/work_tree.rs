@@ -65,28 +65,32 @@ impl WorkTree {
         // Only this also names a directory that has nothing but ignored files.
         let ignored_whole = ask("ls-files -z --others --ignored --exclude-standard --directory")?.stdout;
         let ignored = ignored.iter().map(|line| &line[3..]).chain(records(&ignored_whole));
-        let mut warnings = status.stderr.lines();
-        let unread = warnings.find(|line| UNREAD.iter().any(|text| line.contains_str(text)));
+        let unread = status
+            .stderr
+            .lines()
+            .find(|line| UNREAD.iter().any(|text| line.contains_str(text)));
 
         let index = ask("ls-files -z -v --stage")?.stdout;
-        let index = Option::<Vec<_>>::from_iter(records(&index).map(IndexEntry::parse));
-        let index = index.ok_or_else(|| repository.failure(b"cannot parse the output of 'git ls-files'"))?;
+        let index = Option::<Vec<_>>::from_iter(records(&index).map(IndexEntry::parse))
+            .ok_or_else(|| repository.failure(b"cannot parse the output of 'git ls-files'"))?;
         let config = Config::read(repository)?;
         let mut gaps = find_gaps(repository, &config, &index)?;
         if gaps.is_empty() {
             let is_edited = |path: &[u8]| changes.iter().any(|line| line.get(3..) == Some(path));
             let converted = ask("ls-files -z --eol")?.stdout;
-            let mut converted = Vec::from_iter(records(&converted).filter_map(path_with_other_line_ends));
+            let mut converted: Vec<_> = records(&converted).filter_map(path_with_other_line_ends).collect();
             converted.retain(|path| !is_edited(path));
             let filters = filters::names(repository, converted.iter().copied())?;
-            let unfiltered = converted
-                .into_iter()
-                .zip(filters)
-                .filter(|(_, filter)| filter.is_none());
-            gaps.extend(unfiltered.map(|(path, _)| Gap {
-                path: path.into(),
-                kind: GapKind::LineEnds,
-            }));
+            gaps.extend(
+                converted
+                    .into_iter()
+                    .zip(filters)
+                    .filter(|(_, filter)| filter.is_none())
+                    .map(|(path, _)| Gap {
+                        path: path.into(),
+                        kind: GapKind::LineEnds,
+                    }),
+            );
         }
         gaps.iter_mut().for_each(|gap| gap.path = below(&gap.path));
         if index.is_empty() && changes.iter().any(|line| line.starts_with(b"D")) {

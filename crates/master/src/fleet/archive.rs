@@ -307,7 +307,7 @@ impl Archive {
     pub fn retire(&self, host: &str) -> io::Result<usize> {
         let has_address = |stored: &StoredReport| !host.is_empty() && stored.address == host;
         let found = self.select(|stored| has_address(stored) || index_key(&stored.name) == index_key(host))?;
-        let reports = Vec::from_iter(found.iter().map(|(_, stored)| stored));
+        let reports: Vec<_> = found.iter().map(|(_, stored)| stored).collect();
         let own = found
             .iter()
             .filter(|(_, stored)| has_address(stored) || is_name_of(&stored.name, host, &reports));
@@ -374,8 +374,11 @@ fn is_name_of(recorded: &str, host: &str, reports: &[&StoredReport]) -> bool {
         return !host.is_empty();
     }
     let addresses = |name: &str| {
-        let own = reports.iter().filter(|stored| same_host(&stored.name, name));
-        Vec::from_iter(own.map(|stored| stored.address.as_str()))
+        reports
+            .iter()
+            .filter(|stored| same_host(&stored.name, name))
+            .map(|stored| stored.address.as_str())
+            .collect::<Vec<_>>()
     };
     let theirs = addresses(recorded);
     let own = addresses(host);

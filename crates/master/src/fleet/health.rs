@@ -29,8 +29,11 @@ pub struct Collection {
 impl Collection {
     /// The hosts whose logs do not arrive.
     pub fn stopped(&self) -> Vec<&str> {
-        let stopped = self.hosts.iter().filter(|(_, logs)| !logs.collected);
-        stopped.map(|(name, _)| name.as_str()).collect()
+        self.hosts
+            .iter()
+            .filter(|(_, logs)| !logs.collected)
+            .map(|(name, _)| name.as_str())
+            .collect()
     }
 
     /// Each problem once, with its hosts.

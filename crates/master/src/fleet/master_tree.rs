@@ -68,10 +68,11 @@ impl MasterTree {
             let whole = self.whole.get_or_init(|| self.golden_files());
             return (whole.newest.0 >= started).then(|| whole.newest.1.clone());
         };
-        let differing = sources
+        sources
             .iter()
-            .filter_map(|source| self.differs(source, report, started));
-        differing.max().map(|(_, path)| path)
+            .filter_map(|source| self.differs(source, report, started))
+            .max()
+            .map(|(_, path)| path)
     }
 
     fn differs(&self, source: &SourceDigest, report: &RunReport, started: i64) -> Option<(i64, String)> {
@@ -112,9 +113,12 @@ impl MasterTree {
         let at = relevant().map(|entry| entry.ctime).max().unwrap_or_default();
         // Saving a file changes its directory a moment later; the file says more.
         let is_recent_file = |entry: &&Entry| entry.kind != Kind::Dir && at - entry.ctime < 1_000_000_000;
-        let named = relevant().filter(is_recent_file).max_by_key(|entry| entry.ctime);
-        let named = named.or_else(|| relevant().max_by_key(|entry| entry.ctime));
-        let below = named.map(|entry| entry.path.to_path_lossy()).unwrap_or_default();
+        let below = relevant()
+            .filter(is_recent_file)
+            .max_by_key(|entry| entry.ctime)
+            .or_else(|| relevant().max_by_key(|entry| entry.ctime))
+            .map(|entry| entry.path.to_path_lossy())
+            .unwrap_or_default();
         let path: PathBuf = root.join(below).components().collect();
         Listing {
             digest: source::digest(&entries, None),

@@ -71,8 +71,9 @@ pub(super) fn last_run<'a>(records: &[&'a StoredReport], now: i64) -> Option<&'a
     let all = || records.iter().copied();
     let newest = all().max_by_key(|stored| (!is_superseded(stored), stored.position(now)))?;
     // A pushed run is reported twice. The copy of cfservd knows the revision of an older client.
-    let copies = all().filter(|stored| stored.report.is_same_run(&newest.report));
-    copies.max_by_key(|stored| (!stored.address.is_empty(), stored.position(now)))
+    all()
+        .filter(|stored| stored.report.is_same_run(&newest.report))
+        .max_by_key(|stored| (!stored.address.is_empty(), stored.position(now)))
 }
 
 #[cfg(test)]

@@ -101,12 +101,11 @@ impl PromiseNote {
 
     /// The first error, and the number of failed objects after it.
     pub(super) fn first_and_more(&self) -> (&str, u64) {
-        let parts = self
-            .text
+        self.text
             .strip_suffix(" more)")
-            .and_then(|text| text.rsplit_once(" (and "));
-        let parts = parts.and_then(|(first, more)| Some((first, more.parse().ok()?)));
-        parts.unwrap_or((&self.text, self.more.unwrap_or(0)))
+            .and_then(|text| text.rsplit_once(" (and "))
+            .and_then(|(first, more)| Some((first, more.parse().ok()?)))
+            .unwrap_or((&self.text, self.more.unwrap_or(0)))
     }
 
     /// A digest of the words of a cause that stay the same from run to run: those without digits, and paths other than the rule's.

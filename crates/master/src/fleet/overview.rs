@@ -331,8 +331,12 @@ impl Sources {
 
     /// The reports with the host's name, and those from its addresses that do not have the name of another expected host.
     fn reports_of(&self, host: &ExpectedHost, index: &Index<'_>) -> Vec<usize> {
-        let named = index.by_name.get(&index_key(&host.name)).into_iter().flatten().copied();
-        let mut found: Vec<usize> = named
+        let mut found: Vec<usize> = index
+            .by_name
+            .get(&index_key(&host.name))
+            .into_iter()
+            .flatten()
+            .copied()
             .filter(|at| index.namesakes.means(&self.reports[*at].name, &host.name))
             .collect();
         for address in &host.addresses {
@@ -352,12 +356,17 @@ impl Sources {
         let mut records: Vec<&StoredReport> = found.iter().map(|at| &self.reports[*at]).collect();
         records.sort_by_key(|stored| stored.position(self.now));
         let stored = last_run(&records, self.now);
-        let known = records.iter().rev().map(|stored| &stored.address);
-        let mut addresses = known.filter(|address| !address.is_empty()).chain(&host.addresses);
+        let mut addresses = records
+            .iter()
+            .rev()
+            .map(|stored| &stored.address)
+            .filter(|address| !address.is_empty())
+            .chain(&host.addresses);
         let address = addresses.clone().next().cloned().unwrap_or_default();
         let contact = addresses.find_map(|address| self.contacts.get(address));
-        let intervals = records.iter().filter(|stored| !stored.address.is_empty());
-        let interval = intervals
+        let interval = records
+            .iter()
+            .filter(|stored| !stored.address.is_empty())
             .map(|stored| &stored.interval)
             .max_by_key(|interval| interval.count);
         let evidence = Evidence {
@@ -409,8 +418,12 @@ impl Sources {
         view.pause = stored.pause(self.now);
         let age = u64::try_from(self.now / 1000 - stored.received).unwrap_or(0);
         view.facts = report.facts.clone().map(|facts| facts.aged(age));
-        let leftovers = report.leftovers.iter().map(|leftover| leftover.text.clone());
-        view.leftovers = leftovers.chain(report.further_leftovers()).collect();
+        view.leftovers = report
+            .leftovers
+            .iter()
+            .map(|leftover| leftover.text.clone())
+            .chain(report.further_leftovers())
+            .collect();
         view.leftover_count = report.leftover_count;
         if report.has_failed() {
             view.failures = report.failures.iter().chain(&report.owed).cloned().collect();
@@ -419,8 +432,12 @@ impl Sources {
             let first = view.runs.iter().rev().take_while(failed).last();
             let last_good = view.runs.iter().rfind(|run| !failed(run)).map_or(0, |run| run.at);
             let recorded = Some(stored.failing_since).filter(|since| *since > last_good);
-            let candidates = first.map(|run| run.at).into_iter().chain(recorded);
-            view.failing_since = candidates.min().unwrap_or(stored.received);
+            view.failing_since = first
+                .map(|run| run.at)
+                .into_iter()
+                .chain(recorded)
+                .min()
+                .unwrap_or(stored.received);
         }
         view
     }
@@ -429,8 +446,9 @@ impl Sources {
 impl Index<'_> {
     fn attempt(&self, name: &str) -> Option<&Attempt> {
         let known = self.attempts.get(&index_key(name))?.iter();
-        let own = known.filter(|(known, _)| self.namesakes.means(known, name));
-        own.map(|(_, attempt)| *attempt)
+        known
+            .filter(|(known, _)| self.namesakes.means(known, name))
+            .map(|(_, attempt)| *attempt)
             .max_by_key(|attempt| position(attempt.sequence, attempt.ended(), self.now))
     }
 }

@@ -81,12 +81,16 @@ pub fn page(overview: &Overview, fold: Fold) -> Result<String, PageError> {
 /// The problems of logs, and what follows the colon in a reason of the cluster, may quote programs and name private files.
 fn health_notes(overview: &Overview, fold: Fold) -> Vec<String> {
     let public = |note: &String| Vec::from_iter(note.split(": ").take(2)).join(": ");
-    let mut notes = Vec::from_iter(overview.cluster_notes().iter().map(public));
+    let mut notes: Vec<_> = overview.cluster_notes().iter().map(public).collect();
     notes.dedup();
     for (collected, what) in [(false, "are not being collected"), (true, "may be incomplete")] {
-        let hosts = overview.logs.hosts.iter();
-        let hosts = hosts.filter(|(_, logs)| logs.collected == collected && !logs.problems.is_empty());
-        let names = Vec::from_iter(hosts.map(|(name, _)| name.as_str()));
+        let names: Vec<_> = overview
+            .logs
+            .hosts
+            .iter()
+            .filter(|(_, logs)| logs.collected == collected && !logs.problems.is_empty())
+            .map(|(name, _)| name.as_str())
+            .collect();
         if !names.is_empty() {
             notes.push(format!("logs of {} {what}; 'cfshow --fleet' says why", fold(&names)));
         }
@@ -96,8 +100,12 @@ fn health_notes(overview: &Overview, fold: Fold) -> Vec<String> {
 
 /// The page only counts leftovers: their lines may name private files.
 fn notes(overview: &Overview) -> Vec<String> {
-    let hosts = overview.hosts.iter().filter(|host| host.leftover_count > 0);
-    let hosts = Vec::from_iter(hosts.map(|host| format!("{} ({})", host.name, host.leftover_count)));
+    let hosts: Vec<_> = overview
+        .hosts
+        .iter()
+        .filter(|host| host.leftover_count > 0)
+        .map(|host| format!("{} ({})", host.name, host.leftover_count))
+        .collect();
     let note = format!(
         "left behind or not undone on {}; 'cfshow --fleet' lists it",
         hosts.join(", ")
@@ -113,11 +121,12 @@ fn notes(overview: &Overview) -> Vec<String> {
 /// The hosts that need a reboot, and those with pending updates.
 fn upkeep(overview: &Overview, fold: Fold) -> Vec<String> {
     let line = |title: &str, holds: fn(&Facts) -> bool| {
-        let hosts = overview
+        let names: Vec<_> = overview
             .hosts
             .iter()
-            .filter(|host| host.facts.as_ref().is_some_and(holds));
-        let names = Vec::from_iter(hosts.map(|host| host.name.as_str()));
+            .filter(|host| host.facts.as_ref().is_some_and(holds))
+            .map(|host| host.name.as_str())
+            .collect();
         (!names.is_empty()).then(|| format!("{title}: {}", fold(&names)))
     };
     let reboots = line("reboot needed", |facts| facts.reboot_needed == Some(true));

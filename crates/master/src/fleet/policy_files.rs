@@ -33,14 +33,21 @@ pub(super) fn stale_file(tree: &dyn PolicyTree, report: &RunReport) -> Option<St
             }
     };
     // The list of hosts is served from the working tree, whatever the revision has.
-    let mut files = report.files.iter().filter(|(name, _)| name.as_bytes() != HOST_LIST);
-    files.find(is_stale).map(|(name, _)| name.clone())
+    report
+        .files
+        .iter()
+        .filter(|(name, _)| name.as_bytes() != HOST_LIST)
+        .find(is_stale)
+        .map(|(name, _)| name.clone())
 }
 
 fn has_other_source(tree: &dyn PolicyTree, copies: &[PolicyCopy], name: &Path, digest: &str) -> bool {
     let in_tree = |copy: &PolicyCopy| {
-        let mut below = tree.tops().iter().map(|top| Path::new(&copy.source).strip_prefix(top));
-        below.find_map(Result::ok).map(Path::to_path_buf)
+        tree.tops()
+            .iter()
+            .map(|top| Path::new(&copy.source).strip_prefix(top))
+            .find_map(Result::ok)
+            .map(Path::to_path_buf)
     };
     copies.iter().any(|copy| {
         let Ok(rest) = name.strip_prefix(&copy.dest) else {

@@ -61,9 +61,12 @@ impl Revisions {
 
     /// A path of the master's tree that the host has copied without getting a revision.
     pub(super) fn unstaged_source<'r>(&self, report: &'r RunReport) -> Option<&'r Path> {
-        let roots = report.sources.iter().flatten();
-        let mut roots = roots.map(|source| Path::new(&source.selection.root));
-        roots.find(|root| self.tops.iter().any(|top| root.starts_with(top)))
+        report
+            .sources
+            .iter()
+            .flatten()
+            .map(|source| Path::new(&source.selection.root))
+            .find(|root| self.tops.iter().any(|top| root.starts_with(top)))
     }
 
     pub(super) fn edits_since(&self, revision: &ReportedRevision) -> Edits {
@@ -73,9 +76,10 @@ impl Revisions {
                 .ok()
                 .filter(|tree| tree.id() == revision.id)?;
             let changes = frozen.changes(&TreeState::read(self.master.tree(), &frozen).ok()?);
-            let mut paths = changes.iter().map(|(path, _)| path.to_string());
             Some(
-                paths
+                changes
+                    .iter()
+                    .map(|(path, _)| path.to_string())
                     .find(|path| path != "inputs/cfrun.hosts")
                     .map_or(Edits::None, Edits::Path),
             )

@@ -23,8 +23,11 @@ pub(crate) fn class_name(name: &[u8]) -> String {
 
 /// The names in `master_files`.
 pub(crate) fn top_names(tree: &TreeState) -> impl Iterator<Item = BString> {
-    let names = tree.objects.keys().filter_map(|key| key.strip_prefix("master_files/"));
-    names.filter(|name| !name.contains('/')).map(path_of)
+    tree.objects
+        .keys()
+        .filter_map(|key| key.strip_prefix("master_files/"))
+        .filter(|name| !name.contains('/'))
+        .map(path_of)
 }
 
 /// The class that decides who gets a path: a name in `master_files`, or one in `values`.
@@ -41,11 +44,13 @@ pub(crate) fn class_of(path: &BStr) -> Option<&BStr> {
 impl TreeState {
     /// The directories in `roles` that have rules.
     pub(crate) fn roles(&self) -> BTreeSet<String> {
-        let keys = self.objects.range(format!("{ROLES}/")..).map(|(key, _)| key);
-        let rules = keys
+        self.objects
+            .range(format!("{ROLES}/")..)
+            .map(|(key, _)| key)
             .map_while(|key| RolePath::of(key.as_bytes()))
-            .filter(|path| path.part == RolePart::Rules);
-        rules.map(|path| path.role.into()).collect()
+            .filter(|path| path.part == RolePart::Rules)
+            .map(|path| path.role.into())
+            .collect()
     }
 
     /// The values in a file of TOML, which may be the defaults of a role. `None` if it has an error.
@@ -64,12 +69,10 @@ impl TreeState {
 }
 
 pub(crate) fn value_classes(tree: &TreeState) -> BTreeSet<BString> {
-    let paths = tree
-        .objects
+    tree.objects
         .keys()
         .filter(|key| key.starts_with("values/"))
-        .map(|key| path_of(key));
-    paths
+        .map(|key| path_of(key))
         .filter_map(|path| class_of(path.as_bstr()).map(BString::from))
         .collect()
 }

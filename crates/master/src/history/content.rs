@@ -90,8 +90,10 @@ impl Contents {
     pub fn missing<'d>(&self, wanted: impl Iterator<Item = (&'d str, u64)>) -> HashSet<String> {
         let dir = Dir::open(&self.dir).ok();
         let size_of = |digest: &str| Some(dir.as_ref()?.look_through(digest.into()).ok()??.size());
-        let missing = wanted.filter(|(digest, size)| size_of(digest) != Some(*size));
-        missing.map(|(digest, _)| digest.into()).collect()
+        wanted
+            .filter(|(digest, size)| size_of(digest) != Some(*size))
+            .map(|(digest, _)| digest.into())
+            .collect()
     }
 
     /// Begins to add contents of `size` bytes in all.
@@ -140,8 +142,12 @@ impl Contents {
     }
 
     pub fn size(&self) -> u64 {
-        let files = fs::read_dir(&self.dir).into_iter().flatten().flatten();
-        files.filter_map(|file| Some(file.metadata().ok()?.len())).sum()
+        fs::read_dir(&self.dir)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter_map(|file| Some(file.metadata().ok()?.len()))
+            .sum()
     }
 
     /// As [`Contents::size`], but from the last call if nobody else has changed the directory since. `cache` keeps that result.
@@ -176,8 +182,12 @@ impl Contents {
     }
 
     pub fn names(&self) -> HashSet<String> {
-        let files = fs::read_dir(&self.dir).into_iter().flatten().flatten();
-        files.filter_map(|file| file.file_name().into_string().ok()).collect()
+        fs::read_dir(&self.dir)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter_map(|file| file.file_name().into_string().ok())
+            .collect()
     }
 
     /// Removes contents that nothing refers to.

@@ -66,8 +66,12 @@ impl TreeState {
     /// Tells the paths that some host may get from those that only lie in the repository, such as its README.
     pub(crate) fn delivered(&self, contents: &Contents) -> impl Fn(&[u8]) -> bool + use<> {
         let outlines = ["update.conf", "cfagent.conf"].map(|entry| self.outline(entry, contents));
-        let rules = outlines.iter().flat_map(|outline| outline.rules_for(b""));
-        let sources = Vec::from_iter(rules.flat_map(|rule| rule.copies).map(|(source, _)| source));
+        let sources: Vec<_> = outlines
+            .iter()
+            .flat_map(|outline| outline.rules_for(b""))
+            .flat_map(|rule| rule.copies)
+            .map(|(source, _)| source)
+            .collect();
         let copies_all = sources.iter().any(|source| source.ends_with(b"/cfengine_master"));
         let roles = self.roles();
         move |path| {
@@ -118,7 +122,7 @@ fn fixed_part(pattern: &[u8]) -> Option<BString> {
 impl Search<'_> {
     /// Adds the golden files and the rules of a path. Returns the other paths of the host that these rules read.
     fn add_path(&mut self, path: BString, outlines: &[Arc<Outline>]) -> Vec<BString> {
-        let rules = Vec::from_iter(outlines.iter().flat_map(|outline| outline.rules_for(&path)));
+        let rules: Vec<_> = outlines.iter().flat_map(|outline| outline.rules_for(&path)).collect();
         self.path = path;
         self.add_copy(b"master_files", b"", true);
         let mut read = Vec::new();

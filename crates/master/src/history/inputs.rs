@@ -70,17 +70,23 @@ impl<'a> Inputs<'a> {
                 let path = resolve(tree, name)?;
                 tree.get(&path).filter(|object| object.kind == ObjectKind::Dir)?;
                 let prefix = key_of(&path) + "/";
-                let below = tree
-                    .objects
-                    .range(prefix.clone()..)
-                    .map_while(|(key, _)| key.strip_prefix(&prefix));
-                Some(below.filter(|key| !key.contains('/')).map(path_of).collect())
+                Some(
+                    tree.objects
+                        .range(prefix.clone()..)
+                        .map_while(|(key, _)| key.strip_prefix(&prefix))
+                        .filter(|key| !key.contains('/'))
+                        .map(path_of)
+                        .collect(),
+                )
             }
-            Place::Directory(inputs) => {
-                let entries = fs::read_dir(inputs.join(name.to_path().ok()?)).ok()?.flatten();
-                let names = entries.map(|entry| BString::from(entry.file_name().as_bytes()));
-                Some(names.filter(|name| !is_work_file(name)).collect())
-            }
+            Place::Directory(inputs) => Some(
+                fs::read_dir(inputs.join(name.to_path().ok()?))
+                    .ok()?
+                    .flatten()
+                    .map(|entry| BString::from(entry.file_name().as_bytes()))
+                    .filter(|name| !is_work_file(name))
+                    .collect(),
+            ),
         }
     }
 }
@@ -104,14 +110,13 @@ impl PolicyFiles for Inputs<'_> {
     fn roles(&mut self) -> BTreeSet<String> {
         match self.place {
             Place::Frozen(tree, _) | Place::Unfrozen(tree, _) => tree.roles(),
-            Place::Directory(inputs) => {
-                let entries = fs::read_dir(inputs.with_file_name(ROLES))
-                    .into_iter()
-                    .flatten()
-                    .flatten();
-                let roles = entries.filter(|entry| entry.path().join(ROLE_RULES).exists());
-                roles.filter_map(|entry| entry.file_name().into_string().ok()).collect()
-            }
+            Place::Directory(inputs) => fs::read_dir(inputs.with_file_name(ROLES))
+                .into_iter()
+                .flatten()
+                .flatten()
+                .filter(|entry| entry.path().join(ROLE_RULES).exists())
+                .filter_map(|entry| entry.file_name().into_string().ok())
+                .collect(),
         }
     }
 

@@ -175,8 +175,10 @@ impl PushLog {
     /// The tree of a push.
     pub fn tree_at(&self, number: u64) -> io::Result<TreeState> {
         let pushes = self.pushes()?;
-        let push = pushes.iter().find(|push| push.number == number);
-        let push = push.ok_or_else(|| not_found("no such push"))?;
+        let push = pushes
+            .iter()
+            .find(|push| push.number == number)
+            .ok_or_else(|| not_found("no such push"))?;
         if matches!(push.outcome, Outcome::Placeholder(_)) {
             return Err(not_found("it is only the empty policy of a new host"));
         }
@@ -206,10 +208,10 @@ impl PushLog {
             return Ok(!pushes.is_empty());
         };
         let now = TreeState::read(&self.tree, &self.newest()?)?;
-        let mut trees = pushes[last..]
+        Ok(!pushes[last..]
             .iter()
-            .filter_map(|push| self.tree(push.tree).ok().flatten());
-        Ok(!trees.any(|tree| tree.differs_only_in_clients(&now)))
+            .filter_map(|push| self.tree(push.tree).ok().flatten())
+            .any(|tree| tree.differs_only_in_clients(&now)))
     }
 
     /// Stores the contents of the working tree as it is now.
@@ -250,8 +252,10 @@ impl PushLog {
                 let has_changes = !paths.is_empty();
                 // Between a checkout and the working tree the owners of all files differ, which no host sees.
                 let is_seen = |(path, _): &(BString, Change)| {
-                    let objects = old.get(path).zip(new.get(path)).filter(|_| has_checkouts);
-                    objects.is_none_or(|(old, new)| old.differs_on_hosts(new, path))
+                    old.get(path)
+                        .zip(new.get(path))
+                        .filter(|_| has_checkouts)
+                        .is_none_or(|(old, new)| old.differs_on_hosts(new, path))
                 };
                 changes.extend(paths.into_iter().filter(is_seen));
                 has_changes
@@ -260,8 +264,11 @@ impl PushLog {
             changes.extend(changes_since(last).1);
         }
         push.left_out = changes.len().saturating_sub(MAX_PATHS);
-        let named = changes.into_iter().take(MAX_PATHS);
-        push.changes = named.map(|(path, change)| (change.letter(), key_of(&path))).collect();
+        push.changes = changes
+            .into_iter()
+            .take(MAX_PATHS)
+            .map(|(path, change)| (change.letter(), key_of(&path)))
+            .collect();
         if push.tree == number {
             self.store.put(&file_of(number), frozen)?;
             self.recent
@@ -300,10 +307,9 @@ impl PushLog {
 
     /// The numbers of the trees that are kept.
     fn trees(&self) -> io::Result<BTreeSet<u64>> {
-        let names = std::fs::read_dir(self.store.dir())?
+        Ok(std::fs::read_dir(self.store.dir())?
             .flatten()
-            .map(|entry| entry.file_name());
-        Ok(names
+            .map(|entry| entry.file_name())
             .filter_map(|name| name.to_str()?.strip_prefix(TREE)?.parse().ok())
             .collect())
     }
@@ -315,9 +321,13 @@ impl PushLog {
         // Several at once, because all trees are read to find unused contents.
         if surplus >= PRUNE_STEP {
             // Pushes without a change go first, so that a frequent job does not push the changes out.
-            let older = pushes.iter().take(pushes.len() - KEPT_IDLE);
-            let idle = older.filter(|push| push.changes.is_empty() && push.restores == 0);
-            let idle: HashSet<u64> = idle.take(surplus).map(|push| push.number).collect();
+            let idle: HashSet<u64> = pushes
+                .iter()
+                .take(pushes.len() - KEPT_IDLE)
+                .filter(|push| push.changes.is_empty() && push.restores == 0)
+                .take(surplus)
+                .map(|push| push.number)
+                .collect();
             pushes.retain(|push| !idle.contains(&push.number));
             pushes.drain(..surplus - idle.len());
             self.store
@@ -351,11 +361,14 @@ impl PushLog {
     }
 
     fn size_of_trees(&self) -> u64 {
-        let files = std::fs::read_dir(self.store.dir()).into_iter().flatten().flatten();
-        let trees = files
+        std::fs::read_dir(self.store.dir())
+            .into_iter()
+            .flatten()
+            .flatten()
             .filter_map(|file| file.metadata().ok())
-            .filter(std::fs::Metadata::is_file);
-        trees.map(|meta| meta.len()).sum()
+            .filter(std::fs::Metadata::is_file)
+            .map(|meta| meta.len())
+            .sum()
     }
 
     /// Without staging, the push whose tree a rollback restores. The pushes that changed something are a stack, from which each
@@ -406,13 +419,13 @@ impl PushLog {
     fn restoration(&self, wanted: &TreeState) -> io::Result<(TreeState, TreeState)> {
         let now = TreeState::read(&self.tree, &self.newest()?)?;
         let mut wanted = wanted.clone().without_clients();
-        let kept = MASTER_ONLY
-            .iter()
-            .chain([&MEMBERS])
-            .filter_map(|key| now.objects.get_key_value(*key));
-        wanted
-            .objects
-            .extend(kept.map(|(key, object)| (key.clone(), object.clone())));
+        wanted.objects.extend(
+            MASTER_ONLY
+                .iter()
+                .chain([&MEMBERS])
+                .filter_map(|key| now.objects.get_key_value(*key))
+                .map(|(key, object)| (key.clone(), object.clone())),
+        );
         Ok((now, wanted))
     }
 

@@ -47,9 +47,13 @@ impl PushLog {
     /// The pushes that changed something at or below a path of the tree, of a checkout or of the hosts, or that may have.
     pub fn pushes_of(&self, path: &Path) -> io::Result<Vec<PathChange>> {
         let pushes = self.pushes()?;
-        let checkouts = pushes.iter().filter(|push| !push.from.is_empty());
-        let mut in_checkouts = checkouts.filter_map(|push| path.strip_prefix(&push.from).ok());
-        let path = in_checkouts.next().or(path.strip_prefix(".").ok()).unwrap_or(path);
+        let path = pushes
+            .iter()
+            .filter(|push| !push.from.is_empty())
+            .filter_map(|push| path.strip_prefix(&push.from).ok())
+            .next()
+            .or(path.strip_prefix(".").ok())
+            .unwrap_or(path);
         let path = PathBuf::from_iter(path.components())
             .into_os_string()
             .into_encoded_bytes();
@@ -112,11 +116,12 @@ impl Search<'_> {
         if (push.left_out > 0 || moves > 1 && !named.is_empty())
             && let Some((old, new)) = self.tree(step.from).zip(self.tree(step.to))
         {
-            let changes = old
+            return old
                 .changes(&new)
                 .into_iter()
-                .filter(|(path, _)| is_meant(path, &self.wanted));
-            return changes.map(|(path, change)| (change.letter(), key_of(&path))).collect();
+                .filter(|(path, _)| is_meant(path, &self.wanted))
+                .map(|(path, change)| (change.letter(), key_of(&path)))
+                .collect();
         }
         named
     }

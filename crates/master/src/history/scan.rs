@@ -113,8 +113,13 @@ impl TreeState {
     ) -> (Self, Vec<Entry>) {
         let mut objects = Vec::with_capacity(entries.len());
         let mut unknown = Vec::new();
-        let members = before.objects.get(MEMBERS).filter(|object| reuse(object));
-        objects.extend(members.map(|object| (MEMBERS.into(), object.clone())));
+        objects.extend(
+            before
+                .objects
+                .get(MEMBERS)
+                .filter(|object| reuse(object))
+                .map(|object| (MEMBERS.into(), object.clone())),
+        );
         for entry in entries.iter().filter(|entry| !entry.path.is_empty()) {
             let key = key_of(entry.path);
             let object = match entry.kind {

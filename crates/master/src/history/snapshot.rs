@@ -89,12 +89,13 @@ impl Snapshot {
 
     /// Stores the contents that are not stored yet.
     pub fn store(&self, contents: &Contents) -> io::Result<()> {
-        let files = self
+        let new: Vec<_> = self
             .tree
             .objects
             .iter()
-            .filter(|(_, object)| object.kind == ObjectKind::File);
-        let new = Vec::from_iter(files.filter(|(_, object)| !contents.has(&object.digest, object.size)));
+            .filter(|(_, object)| object.kind == ObjectKind::File)
+            .filter(|(_, object)| !contents.has(&object.digest, object.size))
+            .collect();
         let batch = contents.batch(new.iter().map(|(_, object)| object.size).sum())?;
         for (key, _) in new {
             batch.add(&mut File::open(self.path(key))?)?;

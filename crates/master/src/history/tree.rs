@@ -286,8 +286,9 @@ impl TreeState {
                 .nth(2)
                 .is_some_and(|file| newer.objects.contains_key(&format!("master_files/all/{file}")))
         };
-        let golden = self.objects.keys().filter(|key| key.starts_with("master_files/"));
-        golden
+        self.objects
+            .keys()
+            .filter(|key| key.starts_with("master_files/"))
             .filter(|key| !newer.objects.contains_key(*key) && !is_replaced(key))
             .map(|key| path_of(key))
             .collect()

@@ -21,12 +21,17 @@ impl Prepared<'_> {
         let mark = log.contents.mark();
         let stored = source.store(&log).map_err(|error| source.failure(error))?;
         let is_in_place = stored.is_none();
-        let frozen = stored.map_or_else(|| log.freeze(Retention::Revision), Ok);
-        let frozen = frozen.map_err(StagingError::Freeze)?;
+        let frozen = stored
+            .map_or_else(|| log.freeze(Retention::Revision), Ok)
+            .map_err(StagingError::Freeze)?;
         let newest = log.newest().map_err(PushError::History)?;
-        let hosts = request.hosts.iter();
-        let replaced = BTreeSet::from_iter(hosts.map(|host| staging.targets().revision_of(host).number));
-        let replaced = replaced.into_iter().map(|number| log.tree_or_empty(number));
+        let replaced = request
+            .hosts
+            .iter()
+            .map(|host| staging.targets().revision_of(host).number)
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .map(|number| log.tree_or_empty(number));
         // A rollback is checked less strictly.
         let input = (request.kind == Kind::Push).then(|| CheckInput::new(&frozen, request.managed, replaced));
         drop(log);

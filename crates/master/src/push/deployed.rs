@@ -52,8 +52,9 @@ impl<'a> Deployed<'a> {
         let mut entries = self.pushes.iter().filter(|push| push.tree == revision);
         let first = entries.next()?;
         let is_dirty = !first.from.is_empty() && hash_of(&first.commit).is_none();
-        let committed = entries.find(|push| is_dirty && !push.from.is_empty() && hash_of(&push.commit).is_some());
-        committed.or(Some(first))
+        entries
+            .find(|push| is_dirty && !push.from.is_empty() && hash_of(&push.commit).is_some())
+            .or(Some(first))
     }
 
     /// That of a revision from a checkout.
@@ -81,8 +82,7 @@ impl<'a> Deployed<'a> {
     fn required_commit(&self, revision: u64, title: &str) -> String {
         let edits = self.first_with(revision).map_or(&[][..], |push| &push.edits);
         let is_edit = |path: &BString| {
-            let mut edits = edits.iter().map(|key| path_of(key));
-            edits.any(|edit| {
+            edits.iter().map(|key| path_of(key)).any(|edit| {
                 path.strip_prefix(edit.as_slice())
                     .is_some_and(|rest| matches!(rest, [] | [b'/', ..]))
             })
@@ -100,8 +100,9 @@ impl<'a> Deployed<'a> {
 
     /// The revisions that the hosts of the push have now.
     fn replaced(&self) -> BTreeSet<u64> {
-        let hosts = self.request.hosts.iter();
-        hosts
+        self.request
+            .hosts
+            .iter()
             .map(|host| self.staging.targets().revision_of(host).number)
             .collect()
     }

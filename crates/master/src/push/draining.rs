@@ -116,11 +116,11 @@ fn may_interrupt(rule: &Rule, service: &str) -> bool {
 /// Whether a path has the usual name of a unit file, a drop-in or an environment file of a service.
 fn is_unit_file(path: &[u8], service: &str) -> bool {
     let stem = service.split(['@', '.']).next().unwrap_or_default();
-    let mut rests = ["/systemd/", "/etc/default/", "/etc/sysconfig/"]
+    ["/systemd/", "/etc/default/", "/etc/sysconfig/"]
         .into_iter()
-        .filter_map(|dir| path.split_once_str(dir));
-    rests.any(|(_, rest)| {
-        rest.split(|byte| b"/@.".contains(byte))
-            .any(|word| word == stem.as_bytes())
-    })
+        .filter_map(|dir| path.split_once_str(dir))
+        .any(|(_, rest)| {
+            rest.split(|byte| b"/@.".contains(byte))
+                .any(|word| word == stem.as_bytes())
+        })
 }

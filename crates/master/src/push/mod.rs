@@ -405,18 +405,19 @@ impl<'a> Prepared<'a> {
                 }
                 observe(event);
             })?;
-            if let Some(number) = self.number.filter(|_| !withheld.is_empty()) {
+            if let Some(number) = self.number
+                && !withheld.is_empty()
+            {
                 let hosts = run
                     .hosts
                     .iter()
                     .enumerate()
                     .filter(|(host, _)| !withheld.contains(host));
                 let moves = plan.moves(&Vec::from_iter(hosts.map(|(_, host)| host.name.as_str())));
-                let amended = self
-                    .master
+                self.master
                     .push_log()
-                    .and_then(|log| log.amend(number, |push| push.moves = Some(moves)));
-                amended.map_err(StagingError::from)?;
+                    .and_then(|log| log.amend(number, |push| push.moves = Some(moves)))
+                    .map_err(StagingError::from)?;
             }
             return Ok(ended);
         }

@@ -36,7 +36,11 @@ pub(super) fn check(
     };
     // After a failover, such a node would serve all roles to all hosts, and no download.
     if master.is_package() && needs_new_master {
-        let nodes = Vec::from_iter(operator.cluster_nodes().into_iter().filter(|node| is_old(node)));
+        let nodes: Vec<_> = operator
+            .cluster_nodes()
+            .into_iter()
+            .filter(|node| is_old(node))
+            .collect();
         if !nodes.is_empty() {
             return Err(PushError::OldNodes(nodes));
         }
@@ -57,12 +61,12 @@ pub(super) fn check(
         };
         outline.reads_attribute("drain", &outline.classes_with(registry.known_host(&name), &other))
     };
-    let old = request
+    let (with_roles, mut others): (Vec<_>, Vec<_>) = request
         .hosts
         .iter()
         .filter(|host| is_old(host))
-        .map(ToString::to_string);
-    let (with_roles, mut others): (Vec<_>, Vec<_>) = old.partition(|host| gets_role(host));
+        .map(ToString::to_string)
+        .partition(|host| gets_role(host));
     if !with_roles.is_empty() {
         return Err(PushError::OldAgents(with_roles));
     }

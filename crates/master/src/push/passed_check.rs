@@ -124,9 +124,10 @@ impl<'a> CheckInput<'a> {
         if has_suspects.ok()?.contains(&true) {
             return None;
         }
-        let closed = passed.closed_by_rules.iter();
         Some(
-            closed
+            passed
+                .closed_by_rules
+                .iter()
                 .map(|(key, needs_values)| (path_of(key), *needs_values))
                 .collect(),
         )

@@ -42,8 +42,9 @@ impl<'a> Replaced<'a> {
         let revisions = staging.targets().revisions_before_push(request.hosts);
         let mut replaced = Replaced::read(staging.master(), request, revisions)?;
         for (path, change) in replaced.trees.iter().flat_map(|tree| tree.changes(frozen)) {
-            let place = place_of(&path).filter(|_| change == Change::Removed);
-            replaced.removed.extend(place.map(BString::from));
+            replaced
+                .removed
+                .extend(place_of(&path).filter(|_| change == Change::Removed).map(BString::from));
         }
         if request.kind != Kind::Push || matches!(source.origin(), Origin::Revision(_)) {
             replaced.trees.clear();
@@ -60,7 +61,7 @@ impl<'a> Replaced<'a> {
             return None;
         }
         let read = |number| log.as_ref()?.tree(number).ok()?;
-        let trees = Vec::from_iter(revisions.into_iter().filter_map(read));
+        let trees: Vec<_> = revisions.into_iter().filter_map(read).collect();
         let mut values = ValueNames::new();
         for tree in &trees {
             tree.add_value_names(&master.contents(), &mut values);

@@ -16,8 +16,11 @@ fn moves<'a>(plan: &Plan, hosts: &[&'a str]) -> Vec<Move<'a>> {
         let to = plan.revision_of(host).number;
         moves.entry((from, to)).or_default().push(host);
     }
-    let moves = moves.into_iter().filter(|((from, to), _)| from != to);
-    moves.map(|((from, to), hosts)| Move { hosts, from, to }).collect()
+    moves
+        .into_iter()
+        .filter(|((from, to), _)| from != to)
+        .map(|((from, to), hosts)| Move { hosts, from, to })
+        .collect()
 }
 
 impl Prepared<'_> {

@@ -190,9 +190,13 @@ impl Source {
                 .is_some_and(|top| matches!(top, b"inputs" | b"master_files" | b"values" | b"roles"))
                 && !names.any(is_work_file)
         };
-        let left_out = self.git().iter().filter(|_| self.origin != Origin::WorkingTree);
-        let left_out = left_out.flat_map(|checkout| &checkout.ignored);
-        left_out.filter(is_of_site).cloned().collect()
+        self.git()
+            .iter()
+            .filter(|_| self.origin != Origin::WorkingTree)
+            .flat_map(|checkout| &checkout.ignored)
+            .filter(is_of_site)
+            .cloned()
+            .collect()
     }
 
     /// What a checkout has beyond its commit. An empty class directory gives a host nothing.
@@ -204,8 +208,10 @@ impl Source {
             .empty_directories
             .iter()
             .filter(|path| path.find_iter("/").count() > 1);
-        let paths = checkout.edits.iter().chain(directories);
-        paths
+        checkout
+            .edits
+            .iter()
+            .chain(directories)
             .filter(|path| !path.split_str("/").any(is_work_file))
             .cloned()
             .collect()

@@ -87,28 +87,46 @@ impl Registry {
     ) -> Findings {
         let mut findings = Findings::default();
         self.check_short_names(added, &mut findings);
-        let asked = self.hosts_to_look_up(listed, hosts).into_iter();
-        let mut answers = Vec::from_iter(asked.map(|name| (name, BTreeSet::new(), false)));
+        let mut answers: Vec<_> = self
+            .hosts_to_look_up(listed, hosts)
+            .into_iter()
+            .map(|name| (name, BTreeSet::new(), false))
+            .collect();
         while_answering(
             answers.iter_mut().collect(),
             LOOKUP_TIME,
             |(name, found, is_complete)| {
-                let answers = Vec::from_iter(self.known_host(name).addresses.iter().map(|address| resolver(*address)));
+                let answers: Vec<_> = self
+                    .known_host(name)
+                    .addresses
+                    .iter()
+                    .map(|address| resolver(*address))
+                    .collect();
                 *is_complete = answers.iter().all(|names| names.is_complete);
                 found.extend(answers.into_iter().flat_map(|names| names.confirmed));
                 !found.is_empty()
             },
         );
         let taken = self.listed_classes();
-        let mut gained = BTreeSet::from_iter(added.iter().flat_map(|name| HostName::new(name).own_classes()));
+        let mut gained: BTreeSet<_> = added
+            .iter()
+            .flat_map(|name| HostName::new(name).own_classes())
+            .collect();
         for (name, mut found, is_complete) in answers {
             let (Some(record), Some(declared)) = (self.identities.get_mut(name), listed.get(name)) else {
                 continue;
             };
             let claims = own_directories(record.host(name));
             if !is_complete {
-                let earlier = record.aliases.iter().flatten().chain(&record.conflicts);
-                found.extend(earlier.filter(|alias| !record.declared.contains(alias)).cloned());
+                found.extend(
+                    record
+                        .aliases
+                        .iter()
+                        .flatten()
+                        .chain(&record.conflicts)
+                        .filter(|alias| !record.declared.contains(alias))
+                        .cloned(),
+                );
             }
             found.extend(declared.iter().cloned());
             found.remove(name);
@@ -153,8 +171,10 @@ impl Registry {
     /// Those of `hosts` whose names are due, and a sample of the others.
     fn hosts_to_look_up<'h>(&self, listed: &Listed, hosts: &'h [String]) -> Vec<&'h String> {
         let is_due = |name: &&String| {
-            let known = self.identities.get(*name).zip(listed.get(*name));
-            known.is_some_and(|(record, declared)| record.needs_names(declared))
+            self.identities
+                .get(*name)
+                .zip(listed.get(*name))
+                .is_some_and(|(record, declared)| record.needs_names(declared))
         };
         let (mut asked, mut others): (Vec<_>, Vec<_>) = hosts.iter().partition(is_due);
         let random = RandomState::new();
@@ -179,13 +199,14 @@ impl Registry {
         let mut owners = BTreeMap::new();
         for host in self.known_hosts().filter(|_| !added.is_empty()) {
             let [_, own] = HostName::new(host.name).own_classes();
-            let labels = host
-                .aliases
-                .iter()
-                .map(|alias| HostName::new(alias).own_classes())
-                .map(|[_, label]| label);
-            let labels = labels.filter(|label| *label != own && self.private.contains(label));
-            owners.extend(labels.map(|label| (label, host.name.to_string())));
+            owners.extend(
+                host.aliases
+                    .iter()
+                    .map(|alias| HostName::new(alias).own_classes())
+                    .map(|[_, label]| label)
+                    .filter(|label| *label != own && self.private.contains(label))
+                    .map(|label| (label, host.name.to_string())),
+            );
         }
         for name in added {
             let [full, short] = HostName::new(name).own_classes();
@@ -212,12 +233,14 @@ impl Registry {
                 .conflicts
                 .extend(aliases.extract_if(.., |alias| is_taken(alias, name, taken)));
             // The directory of such a full name must not become public.
-            let full_names = record
-                .conflicts
-                .iter()
-                .map(|alias| HostName::new(alias).own_classes())
-                .map(|[full, _]| full);
-            self.private.extend(full_names.filter(|full| !taken.contains(full)));
+            self.private.extend(
+                record
+                    .conflicts
+                    .iter()
+                    .map(|alias| HostName::new(alias).own_classes())
+                    .map(|[full, _]| full)
+                    .filter(|full| !taken.contains(full)),
+            );
         }
         let is_lost = |name: &str| {
             HostName::new(name)

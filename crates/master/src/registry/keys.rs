@@ -36,8 +36,11 @@ pub(super) struct Observed {
 impl Observed {
     /// Whether one of `keys` is that of this host alone.
     pub fn has_own_key_in(&self, name: &str, keys: &BTreeSet<String>) -> bool {
-        let mut own = self.hosts.get(name).into_iter().flat_map(|host| &host.keys);
-        own.any(|key| keys.contains(key) && self.shared_key.as_ref() != Some(key))
+        self.hosts
+            .get(name)
+            .into_iter()
+            .flat_map(|host| &host.keys)
+            .any(|key| keys.contains(key) && self.shared_key.as_ref() != Some(key))
     }
 }
 
@@ -47,7 +50,7 @@ impl Registry {
         let store = KeyStore::at(paths.ppkeys());
         let renamed = self.renamed(&store, &due);
         due.extend(renamed.iter().cloned());
-        let mut lines = Vec::from_iter(due.into_iter().map(|name| (name, Vec::new(), None)));
+        let mut lines: Vec<_> = due.into_iter().map(|name| (name, Vec::new(), None)).collect();
         look_up(lines.iter_mut(), |(name, resolved, found)| {
             *resolved = addresses_of(name);
             resolved.retain(|address| address.is_loopback() || is_reachable_by_others(*address));
@@ -61,11 +64,12 @@ impl Registry {
             shared_key: store.load_local().ok().map(|key| key.public().fingerprint()),
         };
         let named = LazyCell::new(|| {
-            let valid = store
+            store
                 .all_named()
                 .into_iter()
-                .filter_map(|named| store.named(&named.name));
-            BTreeMap::from_iter(valid.map(|named| (named.key.fingerprint(), named)))
+                .filter_map(|named| store.named(&named.name))
+                .map(|named| (named.key.fingerprint(), named))
+                .collect::<BTreeMap<_, _>>()
         });
         let is_listed = |name: &String| {
             self.identities.contains_key(name) || lines.binary_search_by(|line| line.0.cmp(name)).is_ok()
@@ -85,8 +89,9 @@ impl Registry {
             }
             let found = by_address(&store, resolved);
             let has_left = |other: &NamedKey| {
-                let location = Location::read(paths, &other.name).map(|location| location.address);
-                location.is_some_and(|address| !resolved.contains(&address) && !other.addresses.contains(&address))
+                Location::read(paths, &other.name)
+                    .map(|location| location.address)
+                    .is_some_and(|address| !resolved.contains(&address) && !other.addresses.contains(&address))
             };
             let mut owners = found.keys.iter().filter_map(|key| named.get(key));
             match owners.find(|other| is_listed(&other.name) || has_left(other)) {
@@ -99,8 +104,12 @@ impl Registry {
                 None => unnamed.push((name.clone(), found)),
             }
         }
-        let found = lines.into_iter().filter_map(|(name, _, found)| Some((name, found?)));
-        observed.hosts.extend(found.chain(unnamed));
+        observed.hosts.extend(
+            lines
+                .into_iter()
+                .filter_map(|(name, _, found)| Some((name, found?)))
+                .chain(unnamed),
+        );
         self.locate_master(&store, &mut observed);
         observed
     }
@@ -109,11 +118,13 @@ impl Registry {
     fn renamed(&self, store: &KeyStore, names: &BTreeSet<String>) -> BTreeSet<String> {
         let key_of = |name: &str| store.named(name).map(|named| named.key.fingerprint());
         let by_key = LazyCell::new(|| {
-            let hosts = self.identities.iter();
-            BTreeMap::from_iter(hosts.flat_map(|(name, known)| known.keys.iter().map(move |key| (key, name))))
+            self.identities
+                .iter()
+                .flat_map(|(name, known)| known.keys.iter().map(move |key| (key, name)))
+                .collect::<BTreeMap<_, _>>()
         });
         let mut renamed = BTreeSet::new();
-        let mut pending = Vec::from_iter(names.iter().cloned());
+        let mut pending: Vec<_> = names.iter().cloned().collect();
         while let Some(name) = pending.pop() {
             let is_new = |key: &String| self.identities.get(&name).is_none_or(|known| !known.keys.contains(key));
             if let Some(key) = key_of(&name).filter(is_new)
@@ -135,17 +146,20 @@ impl Registry {
             return;
         }
         let known = self.identities.values().map(|host| &host.addresses);
-        let others = observed
+        let sources: BTreeSet<_> = observed
             .hosts
             .values()
             .map(|host| &host.addresses)
             .chain(known)
-            .flatten();
-        let others = others.filter(|address| !address.is_loopback());
-        let sources = BTreeSet::from_iter(others.filter_map(|address| source_address(*address)));
+            .flatten()
+            .filter(|address| !address.is_loopback())
+            .filter_map(|address| source_address(*address))
+            .collect();
         let mut own = Vec::from_iter(sources);
         own.retain(|address| by_address(store, &[*address]).keys.first() == observed.shared_key.as_ref());
-        if let Some(key) = observed.shared_key.as_ref().filter(|_| !own.is_empty()) {
+        if let Some(key) = observed.shared_key.as_ref()
+            && !own.is_empty()
+        {
             for host in observed
                 .hosts
                 .values_mut()
@@ -171,7 +185,7 @@ fn by_address(store: &KeyStore, addresses: &[IpAddr]) -> Found {
 
 fn by_name(paths: &Paths, named: &NamedKey, resolved: &[IpAddr], known: Option<&Record>) -> Found {
     let location = Location::read(paths, &named.name).map(|location| location.address);
-    let seen = Vec::from_iter(named.addresses.iter().copied().chain(location));
+    let seen: Vec<_> = named.addresses.iter().copied().chain(location).collect();
     let recorded = known.map_or(&[][..], |known| &known.addresses);
     let among = |all: &[IpAddr], is_kept: &dyn Fn(&IpAddr) -> bool| Vec::from_iter(all.iter().copied().filter(is_kept));
     let mut addresses = among(resolved, &|address| {

@@ -48,8 +48,9 @@ pub(crate) fn own_directories(host: KnownHost<'_>) -> Vec<String> {
 
 /// Whether a directory, as a class name in lower case, is that of a domain or network of the host.
 pub(crate) fn is_in_domain_or_network(host: KnownHost<'_>, class: &str) -> bool {
-    let names = names(host).filter(|name| !is_address(name));
-    let mut domains = names.flat_map(|name| name.match_indices('.').map(move |(at, _)| &name[at + 1..]));
+    let mut domains = names(host)
+        .filter(|name| !is_address(name))
+        .flat_map(|name| name.match_indices('.').map(move |(at, _)| &name[at + 1..]));
     domains.any(|domain| domain.len() == class.len() && class_name(domain.as_bytes()) == class)
         || host.has_address_class(class.into())
 }

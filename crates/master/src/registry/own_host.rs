@@ -39,7 +39,11 @@ impl Registry {
     /// The listed hosts that are this master: by their names, or by the key that the members of a cluster share.
     pub(crate) fn masters(&self) -> BTreeSet<&str> {
         let machine = this_machine(&HostFacts::detect());
-        let own = Vec::from_iter(self.identities.iter().filter(|(name, _)| self.is_own(name, &machine)));
+        let own: Vec<_> = self
+            .identities
+            .iter()
+            .filter(|(name, _)| self.is_own(name, &machine))
+            .collect();
         let is_master = |(name, record): &(&String, &Record)| {
             own.iter()
                 .any(|(own, master)| own == name || !master.keys.is_disjoint(&record.keys))

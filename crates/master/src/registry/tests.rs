@@ -12,11 +12,10 @@ fn names_after(steps: &str) -> (String, Findings) {
     for step in steps.split(';') {
         let (private, hosts): (Vec<_>, Vec<_>) = step.split_whitespace().partition(|word| word.starts_with('+'));
         let fields = |host: &str| {
-            Vec::from_iter(
-                host.trim_end_matches(['?', '!'])
-                    .split(['=', ':', ','])
-                    .map(String::from),
-            )
+            host.trim_end_matches(['?', '!'])
+                .split(['=', ':', ','])
+                .map(String::from)
+                .collect::<Vec<_>>()
         };
         let address = |host: &str| IpAddr::from([192, 0, 2, host.as_bytes()[0]]);
         let mut listed = Listed::new();

@@ -59,7 +59,7 @@ fn shows(result: &CallResult, evidence: &Evidence, has_effect: bool) -> bool {
 
 impl<'a> Canaries<'a> {
     pub fn new(mut changes: Changes<'a>, names: Vec<&'a str>, limit: usize) -> Self {
-        let kinds = Vec::from_iter(names.iter().map(|name| changes.kind_of(name, name)));
+        let kinds: Vec<_> = names.iter().map(|name| changes.kind_of(name, name)).collect();
         let subjects = |(kind, numbers): (usize, &Vec<usize>)| {
             let whole = (!numbers.is_empty()).then_some(Subject::Kind(kind));
             whole
@@ -142,12 +142,13 @@ impl<'a> Canaries<'a> {
             }
             // This host may lack changes that the others have had for long.
             let of_others = known.entry(revision_before(*host)).or_insert_with(|| {
-                let others = self
+                let kinds: HashSet<usize> = self
                     .good
                     .iter()
                     .map(|good| self.names[*good])
-                    .chain(self.changes.holders(model));
-                let kinds = HashSet::<usize>::from_iter(others.map(|other| self.changes.kind_of(other, model)));
+                    .chain(self.changes.holders(model))
+                    .map(|other| self.changes.kind_of(other, model))
+                    .collect();
                 HashSet::<usize>::from_iter(kinds.into_iter().flat_map(|kind| self.changes.kinds[kind].clone()))
             });
             let is_untested = |number: &usize| !(self.changes.all[*number].is_certain && of_others.contains(number));

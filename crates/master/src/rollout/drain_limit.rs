@@ -60,10 +60,10 @@ pub(crate) struct DrainLimit {
 
 impl DrainLimit {
     pub fn new(staging: &Staging<'_>, plan: &Plan, run: &Run<'_>) -> DrainLimit {
-        let called = BTreeSet::from_iter(run.hosts.iter().map(|host| &host.name));
+        let called: BTreeSet<_> = run.hosts.iter().map(|host| &host.name).collect();
         let others = run.list.hosts.iter().filter(|host| !called.contains(&host.name));
-        let hosts = Vec::from_iter(run.hosts.iter().copied().chain(others));
-        let names = Vec::from_iter(hosts.iter().map(|host| host.name.as_str()));
+        let hosts: Vec<_> = run.hosts.iter().copied().chain(others).collect();
+        let names: Vec<_> = hosts.iter().map(|host| host.name.as_str()).collect();
         let mut limit = DrainLimit::default();
         let rules = hosts_of_rules(staging, plan, &names);
         if rules.is_empty() {
@@ -94,11 +94,14 @@ impl DrainLimit {
 
     /// A host may have been drained, or its service may have crashed, since its last report. The first `called` hosts get a run.
     fn survey(&mut self, run: &Run<'_>, called: usize) {
-        let pools = self
-            .of_services
-            .values()
-            .filter(|pool| pool.first().is_some_and(|host| *host < called));
-        let hosts = Vec::from_iter(BTreeSet::from_iter(pools.flatten().copied()));
+        let hosts = Vec::from_iter(
+            self.of_services
+                .values()
+                .filter(|pool| pool.first().is_some_and(|host| *host < called))
+                .flatten()
+                .copied()
+                .collect::<BTreeSet<_>>(),
+        );
         run.each(&hosts, &|host| run.health(host), &mut |progress| {
             let Progress::Ended(host, Some(health)) = progress else {
                 return;
@@ -117,8 +120,10 @@ impl DrainLimit {
     }
 
     fn pools_of(&self, host: usize) -> impl Iterator<Item = &BTreeSet<usize>> {
-        let pools = self.of_rules.iter().chain(self.of_services.values());
-        pools.filter(move |pool| pool.contains(&host))
+        self.of_rules
+            .iter()
+            .chain(self.of_services.values())
+            .filter(move |pool| pool.contains(&host))
     }
 
     /// Takes the result of a call.
@@ -166,7 +171,7 @@ impl DrainLimit {
     /// Whether a host may be called together with these. The first host of a pool always may.
     pub fn admits(&self, host: usize, batch: &[usize]) -> bool {
         self.pools_of(host).all(|pool| {
-            let called = Vec::from_iter(batch.iter().filter(|other| pool.contains(other)));
+            let called: Vec<_> = batch.iter().filter(|other| pool.contains(other)).collect();
             let going = called.iter().filter(|other| !self.out.contains(other)).count();
             // A host may be back since its last report, so those that are out keep to the limit too.
             let absent = if self.out.contains(&host) {
@@ -289,9 +294,13 @@ mod tests {
         let mut rest = Vec::from_iter(0..5);
         let mut batches = Vec::new();
         while !rest.is_empty() {
-            batches.push(String::from_iter(
-                limit.next_batch(&mut rest).iter().map(usize::to_string),
-            ));
+            batches.push(
+                limit
+                    .next_batch(&mut rest)
+                    .iter()
+                    .map(usize::to_string)
+                    .collect::<String>(),
+            );
         }
         batches.join(" ")
     }

@@ -116,12 +116,12 @@ impl Rollout<'_> {
         let sizes = &self.batches.sizes;
         let clients = rest.len();
         let all = Vec::from_iter(0..self.run.hosts.len());
-        let last = Vec::from_iter(
-            rest.iter()
-                .chain(&master)
-                .copied()
-                .filter(|host| drains.stays_last(*host)),
-        );
+        let last: Vec<_> = rest
+            .iter()
+            .chain(&master)
+            .copied()
+            .filter(|host| drains.stays_last(*host))
+            .collect();
         self.spare_last(staging, &last, &drains)?;
         let limit = if self.rules.single_canary {
             1
@@ -202,10 +202,10 @@ impl Rollout<'_> {
             }
         }
         let touched = BTreeSet::from_iter(touched);
-        let skipped = Vec::from_iter(
-            all.into_iter()
-                .filter(|host| !touched.contains(host) && self.plan.is_push()),
-        );
+        let skipped: Vec<_> = all
+            .into_iter()
+            .filter(|host| !touched.contains(host) && self.plan.is_push())
+            .collect();
         let untested = canaries.untested(&skipped, &|host| self.plan.revision_before(self.name(host)).number);
         let withheld = if self.rules.withholds_untested {
             untested.values().flatten().copied().collect()

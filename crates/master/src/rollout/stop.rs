@@ -58,8 +58,10 @@ impl Rollout<'_> {
         };
         staging.take_back(self.plan, &self.names(touched), &self.names(failed))?;
         // The master goes first: with the revision it may not serve the others.
-        let moved = touched.iter().filter(|host| self.moves(**host));
-        let (master, clients): (Vec<usize>, _) = moved.partition(|host| Some(**host) == self.batches.master);
+        let (master, clients): (Vec<usize>, _) = touched
+            .iter()
+            .filter(|host| self.moves(**host))
+            .partition(|host| Some(**host) == self.batches.master);
         for hosts in [master, clients] {
             self.call_back(staging, hosts, drains, &mut stopped, observe);
         }

@@ -17,9 +17,13 @@ pub(super) struct Witnesses<'a> {
 
 /// The copies that failed in a run, each with its cause.
 fn failed_copies(result: &CallResult) -> BTreeMap<String, String> {
-    let notes = result.report.iter().flat_map(|report| &report.failures);
-    let copies = notes.filter(|note| note.promise.starts_with("copy "));
-    copies.map(|note| (note.promise.clone(), note.text.clone())).collect()
+    result
+        .report
+        .iter()
+        .flat_map(|report| &report.failures)
+        .filter(|note| note.promise.starts_with("copy "))
+        .map(|note| (note.promise.clone(), note.text.clone()))
+        .collect()
 }
 
 fn rehearse(clients: &Run<'_>, hosts: &[usize]) -> BTreeMap<usize, CallResult> {
@@ -68,10 +72,9 @@ impl<'a> Witnesses<'a> {
         let after = rehearse(self.clients, &Vec::from_iter(self.before.keys().copied()));
         after.into_iter().find_map(|(client, result)| {
             let before = self.before.get(&client)?;
-            let copy = failed_copies(&result)
+            let why = failed_copies(&result)
                 .into_iter()
-                .find(|(promise, _)| !before.contains_key(promise));
-            let why = copy
+                .find(|(promise, _)| !before.contains_key(promise))
                 .map(|(_, why)| dsau_base::log::clean(&why))
                 .or(result.failure.map(|(_, why)| why))?;
             let client = &self.clients.hosts[client].name;

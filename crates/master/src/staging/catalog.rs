@@ -57,8 +57,10 @@ impl Catalog {
         } else {
             None
         };
-        let preview = preview.map(|snapshot| Assignment::of(snapshot, client));
-        let mut offered = preview.into_iter().chain(assignment.earlier().next());
+        let mut offered = preview
+            .map(|snapshot| Assignment::of(snapshot, client))
+            .into_iter()
+            .chain(assignment.earlier().next());
         offered
             .find(|offered| offered.revision.id == id)
             .ok_or(StagingError::Withdrawn)

@@ -122,19 +122,17 @@ impl Side {
 
     /// The rules that a host has or may have, each with its digest.
     fn rules<'a>(&'a self, host: &'a HostClasses<'_>) -> impl Iterator<Item = (&'a Rule, u64, Membership)> {
-        let all = self
-            .outline
+        self.outline
             .all_rules()
             .zip(&self.digests)
-            .zip(self.outline.memberships_of_rules(host));
-        all.map(|((rule, digest), applies)| (rule, *digest, applies))
+            .zip(self.outline.memberships_of_rules(host))
+            .map(|((rule, digest), applies)| (rule, *digest, applies))
             .filter(|(.., applies)| *applies != Membership::No)
     }
 
     /// The paths that rules name, on a host or below the master's tree, each with the digest of its rule.
     fn paths(&self, named: impl Fn(&Rule) -> Vec<&BString>) -> Vec<(BString, u64)> {
-        let rules = self.outline.all_rules().zip(&self.digests);
-        let paths = rules.flat_map(|(rule, digest)| {
+        let paths = self.outline.all_rules().zip(&self.digests).flat_map(|(rule, digest)| {
             named(rule)
                 .into_iter()
                 .map(|path| (self.outline.expand(path.as_bstr()), *digest))
@@ -209,8 +207,12 @@ impl Difference {
         let trees = [load(from), load(to)];
         let contents = master.contents();
         let [old, new] = trees.each_ref().map(|tree| Side::of(tree, &contents));
-        let variables = old.outline.changed_variables(&new.outline).into_iter();
-        let mut shared = Vec::from_iter(variables.map(|name| format!("the variable {name}")));
+        let mut shared: Vec<_> = old
+            .outline
+            .changed_variables(&new.outline)
+            .into_iter()
+            .map(|name| format!("the variable {name}"))
+            .collect();
         let mut by_class = HashMap::<_, ClassChanges>::new();
         let mut public_classes = BTreeSet::new();
         let mut copiers = HashSet::new();
@@ -241,10 +243,12 @@ impl Difference {
                         .extend(triggers.filter(|class| new.outline.asks_for(class.as_bstr())));
                     changes.watchers.extend(covering(&watched, place));
                     // Any member of a download may have changed.
-                    let within = watched
-                        .iter()
-                        .filter(|(named, _)| matches!(named.strip_prefix(place), Some([b'/', ..])));
-                    changes.watchers.extend(within.map(|(_, digest)| *digest));
+                    changes.watchers.extend(
+                        watched
+                            .iter()
+                            .filter(|(named, _)| matches!(named.strip_prefix(place), Some([b'/', ..])))
+                            .map(|(_, digest)| *digest),
+                    );
                     if served_path(&path).is_some() {
                         changes.triggers.extend(classes_of_members(&new.outline, place));
                     }
@@ -275,16 +279,22 @@ impl Difference {
 
     /// The classes with changed files that a host has or may have.
     fn classes(&self, host: KnownHost<'_>, sides: &[HostClasses<'_>; 2]) -> BTreeMap<String, Membership> {
-        let own = own_directories(host).into_iter().chain(["all".into()]);
-        let own = own.map(|class| (class, Membership::Yes));
-        let groups = sides.iter().flat_map(|side| side.groups().possible());
-        let groups = groups.map(|(group, is)| (class_name(group), is));
+        let own = own_directories(host)
+            .into_iter()
+            .chain(["all".into()])
+            .map(|class| (class, Membership::Yes));
+        let groups = sides
+            .iter()
+            .flat_map(|side| side.groups().possible())
+            .map(|(group, is)| (class_name(group), is));
         let public = self
             .public_classes
             .iter()
             .map(|class| (class_name(class), sides[1].has(canonify(class).as_bstr())));
-        let variants = self.variants.iter();
-        let variants = variants.map(|(key, role)| (key.clone(), sides[1].has(role.as_bstr()).min(Membership::Unknown)));
+        let variants = self
+            .variants
+            .iter()
+            .map(|(key, role)| (key.clone(), sides[1].has(role.as_bstr()).min(Membership::Unknown)));
         let mut classes = BTreeMap::new();
         for (class, is) in own.chain(groups).chain(public).chain(variants) {
             if is != Membership::No && self.by_class.contains_key(&class) {
@@ -335,12 +345,14 @@ impl Difference {
             );
         }
         // A rule that a changed file triggers counts as a new one.
-        let triggers =
-            HashSet::<&BStr>::from_iter(changed().flat_map(|class| &class.triggers).map(|class| class.as_bstr()));
+        let triggers: HashSet<&BStr> = changed()
+            .flat_map(|class| &class.triggers)
+            .map(|class| class.as_bstr())
+            .collect();
         let other = |class: &BStr| fixed_class(class).or(triggers.contains(class).then_some(Membership::Yes));
         let triggered = self.new.outline.classes_with(host, &other);
         let mut gone = HashMap::<_, _>::from_iter(self.old.rules(&sides[0]).map(|(rule, digest, _)| (digest, rule)));
-        let had = HashSet::<u64>::from_iter(gone.keys().copied());
+        let had: HashSet<u64> = gone.keys().copied().collect();
         for (rule, digest, applies) in self.new.rules(&triggered) {
             gone.remove(&digest);
             let uses_change = self.copiers.contains(&digest) || changed().any(|class| class.watchers.contains(&digest));
@@ -391,13 +403,16 @@ impl<'a> Changes<'a> {
         let [old_groups, groups] = sides
             .each_ref()
             .map(|side| format!("{:?}", Vec::from_iter(side.groups().possible())));
-        let own = sides[1].own().chain(sides[1].by_alias());
-        let asked = BTreeSet::from_iter(own.filter(|class| outlines.iter().any(|outline| outline.asks_for(class))));
-        let addresses = Vec::from_iter(
-            host.addresses
-                .iter()
-                .filter(|_| outlines.iter().any(|outline| outline.asks_for_addresses())),
-        );
+        let asked: BTreeSet<_> = sides[1]
+            .own()
+            .chain(sides[1].by_alias())
+            .filter(|class| outlines.iter().any(|outline| outline.asks_for(class)))
+            .collect();
+        let addresses: Vec<_> = host
+            .addresses
+            .iter()
+            .filter(|_| outlines.iter().any(|outline| outline.asks_for_addresses()))
+            .collect();
         let key = format!(
             "{old_groups} {groups} {asked:?} {addresses:?} {:?}",
             difference.classes(host, &sides)

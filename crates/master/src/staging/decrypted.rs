@@ -53,8 +53,12 @@ impl Decrypted {
             if self.0.contains_key(entry.path) {
                 return false;
             }
-            let plain = entry.path.strip_suffix(SECRET_SUFFIX.as_bytes()).map(BStr::new);
-            let Some((path, content)) = plain.and_then(|path| Some((path, self.0.get(path)?))) else {
+            let Some((path, content)) = entry
+                .path
+                .strip_suffix(SECRET_SUFFIX.as_bytes())
+                .map(BStr::new)
+                .and_then(|path| Some((path, self.0.get(path)?)))
+            else {
                 return true;
             };
             let content = content.as_deref().ok();

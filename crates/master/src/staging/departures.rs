@@ -70,7 +70,7 @@ impl Targets {
                 .each_ref()
                 .map(|outline| BTreeSet::from_iter(groups_of(outline, &self.registry, self.registry.known_host(name))))
         };
-        let moved = BTreeSet::from_iter(moved.iter().map(|name| normalized_host_name(name)));
+        let moved: BTreeSet<_> = moved.iter().map(|name| normalized_host_name(name)).collect();
         let served = LazyCell::new(|| BTreeSet::from_iter(moved.iter().flat_map(|name| groups(name)).flatten()));
         let mut regrouped = Departures::new();
         for name in self
@@ -111,7 +111,7 @@ impl Targets {
         is_earlier: &dyn Fn(u64) -> bool,
     ) -> Departures {
         let contents = master.contents();
-        let members = BTreeSet::from_iter(members.iter().map(|name| normalized_host_name(name)));
+        let members: BTreeSet<_> = members.iter().map(|name| normalized_host_name(name)).collect();
         let outline = LazyCell::new(|| tree.outline("cfagent.conf", &contents));
         let groups_now = |name: &str| groups_of(&outline, &self.registry, self.registry.known_host(name));
         let served = LazyCell::new(|| BTreeSet::from_iter(members.iter().flat_map(|name| groups_now(name))));

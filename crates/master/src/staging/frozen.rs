@@ -89,9 +89,11 @@ impl FrozenTree {
         let top = part.clone().next().map(|number| self.entries.at(number));
         let top = top.filter(|top| part.len() > 1 || top.kind != Kind::Dir);
         top.map(|top| top.path).into_iter().flat_map(|top| {
-            let following = self.secrets.0.range(top.to_owned()..);
-            let prefixed = following.take_while(move |(path, _)| path.starts_with(top));
-            prefixed.filter(move |(path, _)| below(top, path.as_bstr()).is_some())
+            self.secrets
+                .0
+                .range(top.to_owned()..)
+                .take_while(move |(path, _)| path.starts_with(top))
+                .filter(move |(path, _)| below(top, path.as_bstr()).is_some())
         })
     }
 

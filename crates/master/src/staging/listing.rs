@@ -36,8 +36,13 @@ struct Outlines(HashMap<u64, Arc<Outline>>);
 impl Outlines {
     fn of(&mut self, master: &Master, revision: u64) -> &Outline {
         self.0.entry(revision).or_insert_with(|| {
-            let tree = master.push_log().and_then(|log| log.tree(revision)).ok().flatten();
-            tree.unwrap_or_default().outline("cfagent.conf", &master.contents())
+            master
+                .push_log()
+                .and_then(|log| log.tree(revision))
+                .ok()
+                .flatten()
+                .unwrap_or_default()
+                .outline("cfagent.conf", &master.contents())
         })
     }
 }
@@ -81,8 +86,13 @@ impl Master {
             let access = Site::new(&outline, &outline.groups(), &targets.registry).access(host);
             let is_known =
                 |path: &BString| class_of(path.as_bstr()).is_some_and(|class| access.is_entrusted(class, host));
-            let encrypted = tree.objects.keys().filter(|key| key.ends_with(SECRET_SUFFIX));
-            secrets.extend(encrypted.map(|key| path_of(key)).filter(is_known));
+            secrets.extend(
+                tree.objects
+                    .keys()
+                    .filter(|key| key.ends_with(SECRET_SUFFIX))
+                    .map(|key| path_of(key))
+                    .filter(is_known),
+            );
         }
         Ok(Vec::from_iter(secrets))
     }
@@ -93,7 +103,7 @@ impl Master {
         let differs = |(listed, own): &(&str, &str)| {
             !own.is_empty() && !same_host(HostName::new(listed).short(), HostName::new(own).short())
         };
-        let reported = Vec::from_iter(reported.into_iter().filter(differs));
+        let reported: Vec<_> = reported.into_iter().filter(differs).collect();
         let targets = (!reported.is_empty()).then(|| Targets::read(self).ok()?).flatten();
         let (Some(targets), mut outlines) = (targets, Outlines::default()) else {
             return Vec::new();

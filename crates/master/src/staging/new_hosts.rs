@@ -55,15 +55,17 @@ impl<'a> Grouping<'a> {
     fn peers(&self, groups: &[String]) -> Vec<&'a str> {
         let sharing = |least: usize| {
             let shares = |own: &[String]| groups.iter().filter(|group| own.contains(group)).count() >= least;
-            Vec::from_iter(
-                self.clients
-                    .iter()
-                    .filter(|(_, own)| shares(own))
-                    .map(|(name, _)| *name),
-            )
+            self.clients
+                .iter()
+                .filter(|(_, own)| shares(own))
+                .map(|(name, _)| *name)
+                .collect::<Vec<_>>()
         };
-        let mut choices = [groups.len(), 1, 0].into_iter().map(sharing);
-        choices.find(|peers| !peers.is_empty()).unwrap_or_default()
+        [groups.len(), 1, 0]
+            .into_iter()
+            .map(sharing)
+            .find(|peers| !peers.is_empty())
+            .unwrap_or_default()
     }
 }
 
@@ -76,10 +78,10 @@ impl Staging<'_> {
         }
         let mut in_doubt = Vec::new();
         for (peers, names) in self.by_peers(&new)? {
-            let peers = Vec::from_iter(peers.iter().map(|name| self.targets.target_of(name)));
+            let peers: Vec<_> = peers.iter().map(|name| self.targets.target_of(name)).collect();
             let mut first = Target::common(&peers);
             if peers.iter().any(|peer| peer.origin() != peers[0].origin()) {
-                let revisions = BTreeSet::from_iter(peers.iter().map(|peer| peer.revision));
+                let revisions: BTreeSet<_> = peers.iter().map(|peer| peer.revision).collect();
                 let waits = self.site_rules().new_hosts_wait;
                 if waits && !is_dry {
                     first = Some(self.placeholder(revisions.first().copied().unwrap_or_default(), &names)?);
@@ -109,13 +111,17 @@ impl Staging<'_> {
     fn by_peers(&self, new: &[String]) -> Result<BTreeMap<Vec<String>, Vec<String>>, StagingError> {
         let targets = &self.targets;
         let masters = self.targets.registry.masters();
-        let is_new = BTreeSet::from_iter(new.iter().map(String::as_str));
-        let known = targets.registry.identities.keys().map(String::as_str);
-        let known = known.filter(|name| !is_new.contains(name) && !targets.is_waiting(name));
-        let (own, clients): (Vec<&str>, Vec<&str>) = known.partition(|name| masters.contains(name));
+        let is_new: BTreeSet<_> = new.iter().map(String::as_str).collect();
+        let (own, clients): (Vec<&str>, Vec<&str>) = targets
+            .registry
+            .identities
+            .keys()
+            .map(String::as_str)
+            .filter(|name| !is_new.contains(name) && !targets.is_waiting(name))
+            .partition(|name| masters.contains(name));
         let clients = if clients.is_empty() { &own } else { &clients };
         let log = self.master.push_log()?;
-        let revisions = BTreeSet::from_iter(clients.iter().map(|name| targets.target_of(name).revision));
+        let revisions: BTreeSet<_> = clients.iter().map(|name| targets.target_of(name).revision).collect();
         // With one revision the groups make no difference.
         let distinct = revisions.iter().rev().filter(|_| revisions.len() > 1);
         let groupings = Vec::from_iter(distinct.map(|number| {

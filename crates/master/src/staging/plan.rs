@@ -33,12 +33,10 @@ impl Plan {
 
     /// Notes that the entries of this push came from a checkout.
     pub(crate) fn set_checkout(&mut self, push: u64) {
-        let entries = self
-            .wanted
+        self.wanted
             .targets_mut(None)
             .into_iter()
-            .flat_map(|target| &mut target.stack);
-        entries
+            .flat_map(|target| &mut target.stack)
             .filter(|entry| entry.push == push)
             .for_each(|entry| entry.is_checkout = true);
     }

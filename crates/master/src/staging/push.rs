@@ -72,8 +72,7 @@ impl Targets {
                     .registry
                     .identities
                     .keys()
-                    .filter(|other| !before.is_waiting(other));
-                let others = others
+                    .filter(|other| !before.is_waiting(other))
                     .map(|other| self.target_of(other))
                     .filter(|other| other.origin() == origin);
                 let mut stack = Target::common(&Vec::from_iter(others)).unwrap_or_default().stack;

@@ -12,8 +12,10 @@ impl Staging<'_> {
     /// Returns the new hosts whose revision is in doubt.
     pub fn register(&mut self, managed: &[&str], called: &[&str], is_dry: bool) -> Result<Vec<NewHosts>, StagingError> {
         let lines = lines(self.master)?;
-        let names = managed.iter().map(|name| normalized_host_name(name).into_owned());
-        let listed = names.map(|name| (name.clone(), lines.get(&name).cloned().unwrap_or_default()));
+        let listed = managed
+            .iter()
+            .map(|name| normalized_host_name(name).into_owned())
+            .map(|name| (name.clone(), lines.get(&name).cloned().unwrap_or_default()));
         self.register_as(&listed.collect(), called)?;
         self.place_new_hosts(is_dry)
     }

@@ -144,12 +144,12 @@ pub struct Review {
 
 /// The golden files and the files of values, with their digests. `is_wanted` gets the escaped path and the digest.
 fn files_of_classes(tree: &TreeState, is_wanted: impl Fn(&str, &str) -> bool) -> BTreeMap<BString, &str> {
-    let files = tree
-        .objects
+    tree.objects
         .iter()
-        .filter(|(key, object)| object.kind == ObjectKind::File && is_wanted(key, &object.digest));
-    let files = files.map(|(key, object)| (path_of(key), object.digest.as_str()));
-    files.filter(|(path, _)| tree.class_of(path).is_some()).collect()
+        .filter(|(key, object)| object.kind == ObjectKind::File && is_wanted(key, &object.digest))
+        .map(|(key, object)| (path_of(key), object.digest.as_str()))
+        .filter(|(path, _)| tree.class_of(path).is_some())
+        .collect()
 }
 
 fn golden_files(tree: &TreeState) -> BTreeMap<BString, &str> {
@@ -171,20 +171,21 @@ fn mass_deletion(old: &TreeState, new: &TreeState, gone: &BTreeSet<BString>) -> 
     let after = golden_files(new);
     // A file that has moved is not lost.
     let kept: BTreeSet<&str> = after.values().copied().collect();
-    let digests = gone.iter().filter_map(|path| before.get(path));
-    let deleted = digests.filter(|digest| !kept.contains(*digest)).count();
+    let deleted = gone
+        .iter()
+        .filter_map(|path| before.get(path))
+        .filter(|digest| !kept.contains(*digest))
+        .count();
     let is_most = deleted >= MANY_DELETIONS && deleted * 2 > before.len();
     (is_most || deleted > 0 && after.is_empty()).then_some((deleted, before.len()))
 }
 
 fn newly_personal(old: &TreeState, new: &TreeState, persons: &PersonalIds) -> Option<BString> {
-    let mut files = new
-        .objects
+    new.objects
         .iter()
-        .filter(|(key, object)| object.kind == ObjectKind::File && key.starts_with("master_files/"));
-    let found = files
-        .find(|(key, file)| persons.has_user(file.uid) && old.objects.get(*key).is_none_or(|old| old.uid != file.uid));
-    found.map(|(key, _)| path_of(key))
+        .filter(|(key, object)| object.kind == ObjectKind::File && key.starts_with("master_files/"))
+        .find(|(key, file)| persons.has_user(file.uid) && old.objects.get(*key).is_none_or(|old| old.uid != file.uid))
+        .map(|(key, _)| path_of(key))
 }
 
 /// What follows the directory of the class; the whole path if it has none.
@@ -237,13 +238,19 @@ impl Review {
         let is_secret =
             |path: &BString| old.is_private(path) || path.ends_with(SECRET_SUFFIX.as_bytes()) || known.has(path);
         written.retain(|(path, _)| !is_restricted(path));
-        let digests = BTreeSet::from_iter(written.iter().map(|(_, digest)| *digest));
+        let digests: BTreeSet<_> = written.iter().map(|(_, digest)| *digest).collect();
         let twins = files_of_classes(old, |_, digest| digests.contains(digest));
-        let twins = twins.iter().filter(|(path, _)| is_secret(path) && is_restricted(path));
-        let by_digest: HashMap<&str, &BString> = twins.map(|(path, digest)| (*digest, path)).collect();
+        let by_digest: HashMap<&str, &BString> = twins
+            .iter()
+            .filter(|(path, _)| is_secret(path) && is_restricted(path))
+            .map(|(path, digest)| (*digest, path))
+            .collect();
         // Age never gives the same file twice.
-        let gone = gone.iter().filter(|path| is_secret(path) && is_restricted(path));
-        let by_place: HashMap<&[u8], &BString> = gone.map(|path| (below_class(path), path)).collect();
+        let by_place: HashMap<&[u8], &BString> = gone
+            .iter()
+            .filter(|path| is_secret(path) && is_restricted(path))
+            .map(|path| (below_class(path), path))
+            .collect();
         for (path, digest) in &written {
             let moved = || {
                 by_place
@@ -315,8 +322,11 @@ impl Staging<'_> {
         let sides = sites
             .each_ref()
             .map(|(tree, groups, outline)| losses::Side::new(tree, Site::new(outline, groups, &self.targets.registry)));
-        let names = Vec::from_iter(hosts.iter().map(|host| normalized_host_name(host)));
-        let hosts = Vec::from_iter(names.iter().map(|name| self.targets.registry.known_host(name)));
+        let names: Vec<_> = hosts.iter().map(|host| normalized_host_name(host)).collect();
+        let hosts: Vec<_> = names
+            .iter()
+            .map(|name| self.targets.registry.known_host(name))
+            .collect();
         Ok(Review {
             warnings: losses::lost_secrets(sides.each_ref(), &hosts),
             ..Review::default()
@@ -344,14 +354,15 @@ impl Staging<'_> {
         let rules = outline.site_rules();
         let list = rules
             .confirms_losses
-            .then(|| CfrunHosts::read(&self.master.tree().join("inputs/cfrun.hosts")));
-        let list = list.and_then(Result::ok).unwrap_or_default();
+            .then(|| CfrunHosts::read(&self.master.tree().join("inputs/cfrun.hosts")))
+            .and_then(Result::ok)
+            .unwrap_or_default();
         let users = HashMap::<_, _>::from_iter(
             list.hosts
                 .iter()
                 .map(|host| (normalized_host_name(&host.name), host.ssh_user.as_deref())),
         );
-        let names = Vec::from_iter(hosts.iter().map(|host| normalized_host_name(host)));
+        let names: Vec<_> = hosts.iter().map(|host| normalized_host_name(host)).collect();
         for number in revisions {
             // A push is the remedy for a lost revision, so that must not prevent it.
             let old = log.tree(number).ok().flatten().unwrap_or_default();
@@ -362,8 +373,11 @@ impl Staging<'_> {
                 &losses::Side::new(&old, Site::new(&old_outline, &old_groups, &targets.registry)),
                 &new,
             ];
-            let moving = names.iter().filter(|name| targets.target_of(name).revision == number);
-            let moving = Vec::from_iter(moving.map(|name| targets.registry.known_host(name)));
+            let moving: Vec<_> = names
+                .iter()
+                .filter(|name| targets.target_of(name).revision == number)
+                .map(|name| targets.registry.known_host(name))
+                .collect();
             change.warnings.extend(losses::lost_secrets(sides, &moving));
             if rules.confirms_losses {
                 let lost = |host: &KnownHost<'_>| {
@@ -386,20 +400,24 @@ impl Staging<'_> {
             review.mass_deletion = review.mass_deletion.max(change.mass_deletion);
             review.private_by_rule.extend(change.private_by_rule);
             review.only_ruled.extend(change.only_ruled);
-            let warnings = change.warnings.into_iter();
-            review
-                .warnings
-                .extend(warnings.filter(|warning| seen.insert(warning.to_string())));
+            review.warnings.extend(
+                change
+                    .warnings
+                    .into_iter()
+                    .filter(|warning| seen.insert(warning.to_string())),
+            );
         }
         let privacy = Privacy::new(frozen, Site::new(&outline, &groups, &targets.registry), &inputs);
         for finding in privacy.findings().into_iter().chain(privacy.findings_about_values()) {
             review.warnings.extend(finding.warning);
             review.refusals.extend(finding.refusal);
         }
-        let changed = self.findings.changed_names.iter();
-        review
-            .warnings
-            .extend(changed.filter_map(|(host, aliases)| privacy.other_names(host, aliases)));
+        review.warnings.extend(
+            self.findings
+                .changed_names
+                .iter()
+                .filter_map(|(host, aliases)| privacy.other_names(host, aliases)),
+        );
         Ok(review)
     }
 }

@@ -44,9 +44,11 @@ impl Rollback {
 
     /// The push to which one more rollback of these hosts would return.
     pub fn further(&self, hosts: &[&str]) -> Option<u64> {
-        let targets = hosts.iter().map(|host| self.plan.wanted.target_of(host));
-        let targets = targets.filter(|target| target.previous().is_some());
-        let newest = targets.max_by_key(|target| target.stack.last().map(|top| top.push))?;
+        let newest = hosts
+            .iter()
+            .map(|host| self.plan.wanted.target_of(host))
+            .filter(|target| target.previous().is_some())
+            .max_by_key(|target| target.stack.last().map(|top| top.push))?;
         newest.previous().map(|entry| entry.push)
     }
 }
@@ -66,8 +68,8 @@ pub enum RollbackError {
 impl Staging<'_> {
     pub(crate) fn tree_of(&self, revision: u64) -> Result<TreeState, RollbackError> {
         let tree = self.master.push_log().and_then(|log| log.tree(revision));
-        let tree = tree.and_then(|tree| tree.ok_or_else(|| lost("the tree", revision)));
-        tree.map_err(|error| RollbackError::Lost(revision, error))
+        tree.and_then(|tree| tree.ok_or_else(|| lost("the tree", revision)))
+            .map_err(|error| RollbackError::Lost(revision, error))
     }
 
     /// A tree with the wizard's settings of the revision `current`, and whether that has changed it.
@@ -75,11 +77,10 @@ impl Staging<'_> {
         let old = self.tree_of(revision)?;
         let current = self.tree_of(current)?;
         let mut tree = old.clone();
-        let kept = self
-            .master
+        self.master
             .push_log()
-            .and_then(|log| log.with_site(&mut tree, Some(&current)));
-        kept.map_err(|error| RollbackError::Lost(revision, error))?;
+            .and_then(|log| log.with_site(&mut tree, Some(&current)))
+            .map_err(|error| RollbackError::Lost(revision, error))?;
         let has_changed = tree != old;
         Ok((tree, has_changed))
     }
@@ -110,9 +111,11 @@ impl Staging<'_> {
         };
         // The default revision counts only if no known host has one to withdraw.
         let newest_of = |hosts: &mut dyn Iterator<Item = &str>| {
-            let targets = hosts.map(|host| self.targets.target_of(host));
-            let tops = targets.filter_map(|target| target.previous().and(target.stack.last()));
-            tops.max_by_key(|top| top.push).map(|top| top.origin)
+            hosts
+                .map(|host| self.targets.target_of(host))
+                .filter_map(|target| target.previous().and(target.stack.last()))
+                .max_by_key(|top| top.push)
+                .map(|top| top.origin)
         };
         let newest = match hosts {
             Some(hosts) => newest_of(&mut hosts.iter().copied()),
@@ -150,8 +153,8 @@ impl Staging<'_> {
         self.update_settings(&mut plan, is_dry)?;
         plan.mark_rolled_back();
         let wanted = &plan.wanted;
-        let entry = wanted.newest(|entry| !wanted.rolled_back.contains(&entry.origin));
-        let entry = entry
+        let entry = wanted
+            .newest(|entry| !wanted.rolled_back.contains(&entry.origin))
             .or_else(|| wanted.newest(|_| true))
             .ok_or(RollbackError::NoEarlier)?;
         let tree = match &plan.candidate {
@@ -197,8 +200,11 @@ impl Staging<'_> {
             |old: &Entry| old.push == to || old.origin == revision || self.targets.ids.get(&old.revision) == Some(&id);
         for target in plan.wanted.targets_mut(hosts) {
             // A later push of the same tree does not remove what was added in between.
-            let earlier = target.stack.iter().rposition(|old| old.push <= to && is_wanted(old));
-            let found = earlier.or_else(|| target.stack.iter().rposition(is_wanted));
+            let found = target
+                .stack
+                .iter()
+                .rposition(|old| old.push <= to && is_wanted(old))
+                .or_else(|| target.stack.iter().rposition(is_wanted));
             let older = target.stack.iter().take_while(|old| old.push < to).count();
             withdrawn.extend(target.truncate(found.map_or(older, |at| at + 1)));
             if found.is_none() {

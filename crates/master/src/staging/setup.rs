@@ -36,8 +36,9 @@ pub fn enable(master: &Master) -> Result<u64, StagingError> {
     let path = master.records().join(PRIVATE);
     let private = Store::peek(&path).map_err(|source| StagingError::Read { path, source })?;
     let path = master.records().join(KNOWN_HOSTS);
-    let known = Store::peek(&path).map_err(|source| StagingError::Read { path, source })?;
-    let (identities, former) = known.unwrap_or_default();
+    let (identities, former) = Store::peek(&path)
+        .map_err(|source| StagingError::Read { path, source })?
+        .unwrap_or_default();
     let targets = Targets {
         registry: Registry {
             private: private.unwrap_or_default(),
@@ -114,13 +115,15 @@ pub fn amend(master: &Master, what: &str, paths: &[&str], edit: &mut Edit<'_>) -
         for number in staging.targets.current() {
             if let Some(tree) = edited(master, number, paths, edit)? {
                 staging.protect(&tree);
-                let hosts = staging
-                    .targets
-                    .registry
-                    .identities
-                    .keys()
-                    .filter(|host| staging.targets.target_of(host).revision == number);
-                let moves = HostMove::of(hosts.map(|host| (host.as_str(), number, 0)));
+                let moves = HostMove::of(
+                    staging
+                        .targets
+                        .registry
+                        .identities
+                        .keys()
+                        .filter(|host| staging.targets.target_of(host).revision == number)
+                        .map(|host| (host.as_str(), number, 0)),
+                );
                 let is_partial = number != staging.targets.default.revision;
                 let revision = staging.record(&tree, Outcome::Settings(what.into()), is_partial, Some(moves))?;
                 staging.targets.ids.insert(revision.number, revision.id);

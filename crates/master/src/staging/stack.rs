@@ -188,8 +188,11 @@ impl Target {
             let is_same =
                 |entry: &Entry| ids.get(&entry.revision) == ids.get(&revision) || Some(entry.push) == restored;
             let is_amended = push.is_some_and(|push| push.outcome.is_amendment());
-            let replaced = self.stack.iter().rposition(is_same);
-            let replaced = replaced.or(self.stack.len().checked_sub(1).filter(|_| is_amended));
+            let replaced = self.stack.iter().rposition(is_same).or(self
+                .stack
+                .len()
+                .checked_sub(1)
+                .filter(|_| is_amended));
             let push = replaced.map_or(restored.unwrap_or(revision), |at| self.stack[at].push);
             let origin = replaced.map_or(revision, |at| self.stack[at].origin);
             self.stack.retain(|entry| entry.push < push);

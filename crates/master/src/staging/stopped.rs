@@ -89,8 +89,10 @@ impl Stopped {
         let mut paths: Vec<BString> = base.changes(&stopped).into_iter().map(|(path, _)| path).collect();
         paths.retain(|path| MASTER_ONLY.iter().chain([&MEMBERS]).all(|own| path != own));
         let is_directory = |path: &BString| {
-            let mut objects = [&base, &stopped].into_iter().filter_map(|tree| tree.get(path));
-            objects.all(|object| object.kind == ObjectKind::Dir)
+            [&base, &stopped]
+                .into_iter()
+                .filter_map(|tree| tree.get(path))
+                .all(|object| object.kind == ObjectKind::Dir)
         };
         // What no host gets, and the directories that git does not store, must not make the change seem partial.
         let is_delivered = [&base, &stopped].map(|tree| tree.delivered(&log.contents));
@@ -121,12 +123,12 @@ impl Staging<'_> {
         hosts: &[&str],
         causes: &[StopCause],
     ) -> Result<Option<StoppedChange>, StagingError> {
-        let marks = Vec::from_iter(
-            self.targets
-                .stopped
-                .iter()
-                .filter(|stopped| causes.contains(&stopped.cause)),
-        );
+        let marks: Vec<_> = self
+            .targets
+            .stopped
+            .iter()
+            .filter(|stopped| causes.contains(&stopped.cause))
+            .collect();
         if marks.is_empty() {
             return Ok(None);
         }
@@ -158,10 +160,11 @@ impl Staging<'_> {
             .iter()
             .filter(|stopped| stopped.cause == StopCause::Rollback)
         {
-            let holders = hosts
+            let holders: Vec<_> = hosts
                 .iter()
-                .filter(|host| self.targets.target_of(host).revision == stopped.revision);
-            let holders = Vec::from_iter(holders.map(ToString::to_string));
+                .filter(|host| self.targets.target_of(host).revision == stopped.revision)
+                .map(ToString::to_string)
+                .collect();
             if !holders.is_empty() && stopped.found_in(tree, &self.master.push_log()?).is_none() {
                 return Ok(Some((stopped.revision, holders)));
             }
@@ -177,7 +180,10 @@ impl Staging<'_> {
 
     /// The same for a rollout to some hosts, and the changes whose rollouts it completes.
     pub fn forgive_completed(&self, plan: &mut Plan, tree: &TreeState, hosts: &[&str]) -> Result<(), StagingError> {
-        let hosts = BTreeSet::from_iter(hosts.iter().map(|host| normalized_host_name(host).into_owned()));
+        let hosts: BTreeSet<_> = hosts
+            .iter()
+            .map(|host| normalized_host_name(host).into_owned())
+            .collect();
         self.unmark(plan, tree, |stopped| {
             !stopped.hosts.is_empty() && stopped.hosts.is_subset(&hosts)
         })

@@ -110,7 +110,9 @@ impl Targets {
     /// The targets as they hold now; `None` without staging. Damaged or lost ones are an error, never a reason to serve the working tree.
     pub fn read(master: &Master) -> Result<Option<Targets>, StagingError> {
         let mut targets = Targets::read_stored(master)?;
-        if let Some(targets) = targets.as_mut().filter(|_| !is_active(master)) {
+        if let Some(targets) = targets.as_mut()
+            && !is_active(master)
+        {
             targets.expire();
         }
         Ok(targets)
@@ -161,8 +163,11 @@ impl Targets {
         };
         hosts.iter().for_each(|host| _ = self.target_mut(host));
         let named: BTreeSet<_> = hosts.iter().map(|host| normalized_host_name(host)).collect();
-        let targets = self.hosts.iter_mut().filter(|(name, _)| named.contains(name.as_str()));
-        targets.map(|(_, target)| target).collect()
+        self.hosts
+            .iter_mut()
+            .filter(|(name, _)| named.contains(name.as_str()))
+            .map(|(_, target)| target)
+            .collect()
     }
 
     /// The revision that a host of `cfrun.hosts` should have.
@@ -223,21 +228,24 @@ impl Targets {
 
     /// The most recently pushed entry that a listed host has on top.
     pub(super) fn newest_top(&self) -> Option<Entry> {
-        let tops = self
-            .registry
+        self.registry
             .identities
             .keys()
-            .filter_map(|name| self.target_of(name).stack.last());
-        tops.max_by_key(|top| top.push).or(self.default.stack.last()).copied()
+            .filter_map(|name| self.target_of(name).stack.last())
+            .max_by_key(|top| top.push)
+            .or(self.default.stack.last())
+            .copied()
     }
 
     /// The revisions from checkouts that the working tree may lack: those of these hosts, and the newest of all hosts.
     pub(crate) fn of_checkouts(&self, hosts: &[&str]) -> BTreeSet<u64> {
-        let tops = hosts
+        hosts
             .iter()
-            .filter_map(|host| self.target_of(host).stack.last().copied());
-        let tops = tops.chain(self.newest_top());
-        tops.filter(|top| top.is_checkout).map(|top| top.revision).collect()
+            .filter_map(|host| self.target_of(host).stack.last().copied())
+            .chain(self.newest_top())
+            .filter(|top| top.is_checkout)
+            .map(|top| top.revision)
+            .collect()
     }
 
     /// The revisions that a push to these hosts replaces. For a new host that waits, the newest one takes that place.
@@ -260,10 +268,12 @@ impl Targets {
 
     /// The most recently pushed entry that `is_wanted` accepts. The stacks of removed hosts do not count.
     pub(super) fn newest(&self, is_wanted: impl Fn(&Entry) -> bool) -> Option<Entry> {
-        let listed = self.hosts.iter().filter(|(name, _)| !self.registry.is_removed(name));
-        let targets = listed.map(|(_, target)| target).chain([&self.default]);
-        let entries = targets.flat_map(|target| &target.stack);
-        entries
+        self.hosts
+            .iter()
+            .filter(|(name, _)| !self.registry.is_removed(name))
+            .map(|(_, target)| target)
+            .chain([&self.default])
+            .flat_map(|target| &target.stack)
             .filter(|entry| is_wanted(entry))
             .max_by_key(|entry| entry.push)
             .copied()
@@ -277,8 +287,10 @@ impl Targets {
         cause: StopCause,
         hosts: BTreeSet<String>,
     ) {
-        let newest = self.newest(|entry| entry.origin != revision && !self.rolled_back.contains(&entry.origin));
-        let newest = newest.filter(|entry| !entry.is_placeholder).map(|entry| entry.revision);
+        let newest = self
+            .newest(|entry| entry.origin != revision && !self.rolled_back.contains(&entry.origin))
+            .filter(|entry| !entry.is_placeholder)
+            .map(|entry| entry.revision);
         self.stopped.retain(|stopped| stopped.revision != revision);
         for base in BTreeSet::from_iter(bases.into_iter().chain(newest)) {
             self.add_stopped(Stopped {
@@ -312,11 +324,10 @@ impl Targets {
     /// After a registration: a target follows its host to a new name, and is dropped when the registry forgets the host.
     pub(super) fn follow_registry(&mut self, handovers: &[Handover]) {
         // All are removed first, because two hosts may have exchanged their names.
-        let moved = Vec::from_iter(
-            handovers
-                .iter()
-                .filter_map(|Handover { from, to }| to.clone().zip(self.hosts.remove(from))),
-        );
+        let moved: Vec<_> = handovers
+            .iter()
+            .filter_map(|Handover { from, to }| to.clone().zip(self.hosts.remove(from)))
+            .collect();
         self.hosts.extend(moved);
         self.hosts
             .retain(|name, _| self.registry.identities.contains_key(name) || self.registry.is_removed(name));

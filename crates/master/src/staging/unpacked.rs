@@ -31,8 +31,11 @@ impl Unpacked {
             };
             entries.retain(|entry| entry.path != name.as_bstr());
             let index = pinned.map_err(|error| error.to_string()).and_then(|pinned| {
-                let index = store.index(&pinned.key).ok().flatten();
-                let index = index.ok_or("the master does not have this download; the next push fetches it")?;
+                let index = store
+                    .index(&pinned.key)
+                    .ok()
+                    .flatten()
+                    .ok_or("the master does not have this download; the next push fetches it")?;
                 Ok((index, pinned.download.take.is_none() && file.mode & 0o100 != 0))
             });
             let placeholder = (Index::from([(String::new(), Stored::Directory)]), false);
@@ -54,11 +57,9 @@ impl Unpacked {
     /// Whether two served downloads are directories for one path of a host.
     pub fn has_rivals(&self, is_served: impl Fn(&BStr) -> bool) -> bool {
         let mut places = HashSet::new();
-        let trees = self
-            .0
+        self.0
             .iter()
-            .filter(|(path, download)| **download == Ok(true) && is_served(path.as_bstr()));
-        trees
+            .filter(|(path, download)| **download == Ok(true) && is_served(path.as_bstr()))
             .filter_map(|(path, _)| place_of(path))
             .any(|place| !places.insert(place))
     }
@@ -67,13 +68,15 @@ impl Unpacked {
 /// Adds the members at the path of `file`, and with its times. The objects and downloads that the site has there replace members. `is_program` makes a
 /// single file executable.
 fn add(entries: &mut Manifest, file: &Entry, members: &Index, is_program: bool) -> io::Result<()> {
-    let of_site = entries.iter().filter(|entry| entry.path.starts_with(&file.path));
-    let of_site: HashMap<BString, Entry> = of_site
+    let of_site: HashMap<BString, Entry> = entries
+        .iter()
+        .filter(|entry| entry.path.starts_with(&file.path))
         .map(|entry| (installed_name(entry.path).into(), entry.to_entry()))
         .collect();
     let is_covered = |path: &[u8]| {
-        let mut above = path.find_iter("/").filter_map(|end| of_site.get(path[..end].as_bstr()));
-        above.any(|entry| entry.kind != Kind::Dir || entry.download_depth().is_some())
+        path.find_iter("/")
+            .filter_map(|end| of_site.get(path[..end].as_bstr()))
+            .any(|entry| entry.kind != Kind::Dir || entry.download_depth().is_some())
     };
     let uid = nix::unistd::geteuid().as_raw();
     let gid = nix::unistd::getegid().as_raw();

@@ -234,11 +234,15 @@ impl<'a> Staging<'a> {
         for host in hosts {
             self.targets.target_mut(host).return_to(plan.before.target_of(host));
         }
-        if let Some(rollout) = self.targets.rollout.as_mut().filter(|_| plan.pushed.is_some()) {
+        if let Some(rollout) = self.targets.rollout.as_mut()
+            && plan.pushed.is_some()
+        {
             rollout.state = RolloutState::Stopped;
             let revision = rollout.revision;
-            let bases = failed.iter().map(|host| plan.before.target_of(host));
-            let bases = bases.filter(|base| base.origin() != revision && !base.is_waiting());
+            let bases = failed
+                .iter()
+                .map(|host| plan.before.target_of(host))
+                .filter(|base| base.origin() != revision && !base.is_waiting());
             let failed = normalized(Some(failed)).unwrap_or_default();
             self.targets
                 .mark_stopped(revision, bases.map(|base| base.revision), StopCause::Failure, failed);

@@ -36,7 +36,7 @@ impl ValueIndex {
     /// The paths that a host with these own directories may be served, in the order of a manifest.
     pub fn candidates(&self, own: &[String]) -> Vec<&BStr> {
         let own = own.iter().filter_map(|class| self.by_owner.get(class)).flatten();
-        let mut paths = Vec::from_iter(self.others.iter().chain(own).map(|path| path.as_bstr()));
+        let mut paths: Vec<_> = self.others.iter().chain(own).map(|path| path.as_bstr()).collect();
         paths.sort_by(|one, other| manifest_order(one, other));
         paths.dedup();
         paths

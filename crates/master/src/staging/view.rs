@@ -227,9 +227,12 @@ impl RevisionView {
     /// The files and directories in `values` that the client is served, each with all that lies below it.
     fn served_values(&self) -> Vec<Range<usize>> {
         let index = self.assignment.snapshot.value_index(&self.revision().id, &self.tree);
-        let served = index.candidates(&self.access.own).into_iter();
-        let served = served.filter(|path| !self.is_hidden(path));
-        served.map(|path| self.tree.subtree(path)).collect()
+        index
+            .candidates(&self.access.own)
+            .into_iter()
+            .filter(|path| !self.is_hidden(path))
+            .map(|path| self.tree.subtree(path))
+            .collect()
     }
 
     /// The entries that a listing of `root` has to look at, as whole subtrees or single entries.
@@ -258,16 +261,22 @@ impl RevisionView {
         );
         // The names in `master_files`, which every run asks for, are the same for all hosts.
         if root.is_empty() || root == GOLDEN && (select.recurse > 1 || select.digest) {
-            let directories = self.tree.directories.iter().enumerate();
-            let served = directories.filter(|(_, name)| self.is_served(name.as_bstr()));
+            let served = self
+                .tree
+                .directories
+                .iter()
+                .enumerate()
+                .filter(|(_, name)| self.is_served(name.as_bstr()));
             key += &format!(" {:?}", served.map(|(at, _)| at).collect::<Vec<_>>());
         }
         if root.is_empty() || root == ROLES {
             key += &format!(" {:?}", Vec::from_iter(self.access.roles(&self.tree.outline)));
         }
         if root.is_empty() || root == VALUES {
-            let values = self.served_values().into_iter();
-            let paths = values.filter_map(|mut part| Some(self.tree.entries.at(part.next()?).path));
+            let paths = self
+                .served_values()
+                .into_iter()
+                .filter_map(|mut part| Some(self.tree.entries.at(part.next()?).path));
             key += &format!(" {:?}", Vec::from_iter(paths));
         }
         if let Some((_, text)) = self
@@ -318,8 +327,9 @@ impl RevisionView {
             let is_left_out = is_hidden && below(GOLDEN.into(), found.path).is_none();
             let mut is_listed = (path.is_empty() || is_selected(select, path, found)) && !is_left_out;
             if is_listed && found.is_secret() {
-                let why = is_hidden.then(|| LookupError::Private.to_string());
-                let why = why.or_else(|| self.tree.secrets.failure(found.path));
+                let why = is_hidden
+                    .then(|| LookupError::Private.to_string())
+                    .or_else(|| self.tree.secrets.failure(found.path));
                 is_listed = why.is_none();
                 unread.extend(why.map(|why| (path.into(), why)));
             }
@@ -352,8 +362,10 @@ impl RevisionView {
 
     fn ctime(&self, entry: &EntryRef<'_>) -> i128 {
         let differs = |tree: &FrozenTree| tree.get(entry.path).is_none_or(|old| old.digest != entry.digest);
-        let changed = self.earlier.iter().find(|(tree, _)| differs(tree));
-        changed.map_or(entry.ctime, |(_, end)| entry.ctime.max((*end).into()))
+        self.earlier
+            .iter()
+            .find(|(tree, _)| differs(tree))
+            .map_or(entry.ctime, |(_, end)| entry.ctime.max((*end).into()))
     }
 
     /// Opens the content of the plain file at `path` below a resolved root. Mode, owner and times are those of the entry.
@@ -382,8 +394,11 @@ impl RevisionView {
 
 /// The number of names in a path below the root of a listing.
 fn depth(path: &BStr) -> u32 {
-    let names = path.split(|byte| *byte == b'/').filter(|name| !name.is_empty());
-    names.count().try_into().unwrap_or(u32::MAX)
+    path.split(|byte| *byte == b'/')
+        .filter(|name| !name.is_empty())
+        .count()
+        .try_into()
+        .unwrap_or(u32::MAX)
 }
 
 /// A secret matches by its own name, and by that of its encrypted file.

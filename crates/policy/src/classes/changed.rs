@@ -7,6 +7,8 @@ use super::expression::canonify;
 /// The class of an absolute path, and then those of the directories above it: `etc_motd_changed`, `etc_changed`.
 pub fn changed_classes(path: &[u8]) -> impl Iterator<Item = BString> {
     let path = path.strip_prefix(b"/").unwrap_or(path);
-    let ends = [path.len()].into_iter().chain(path.rfind_iter("/"));
-    ends.map(|end| [&canonify(&path[..end]), &b"_changed"[..]].concat().into())
+    [path.len()]
+        .into_iter()
+        .chain(path.rfind_iter("/"))
+        .map(|end| [&canonify(&path[..end]), &b"_changed"[..]].concat().into())
 }

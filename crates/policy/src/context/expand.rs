@@ -173,10 +173,10 @@ impl Context {
             })
             .collect();
         if tie.iter().all(Option::is_none) && count(&left) == count(&right) {
-            let pairs = product(&left, MAX_PRODUCTS)
+            return product(&left, MAX_PRODUCTS)
                 .into_iter()
-                .zip(product(&right, MAX_PRODUCTS));
-            return pairs.collect();
+                .zip(product(&right, MAX_PRODUCTS))
+                .collect();
         }
         tie.resize(right.len(), None);
         let mut odometer = CartesianProduct::new(&left);

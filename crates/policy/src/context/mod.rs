@@ -164,13 +164,13 @@ impl Context {
     /// The keys and unexpanded values of the variables `name[key]`.
     pub(crate) fn array(&self, name: &str) -> impl Iterator<Item = (&BStr, &BStr)> {
         let prefix = format!("{name}[");
-        let all = [Scope::Global, self.scope]
+        [Scope::Global, self.scope]
             .into_iter()
-            .flat_map(|scope| &self.variables[scope as usize]);
-        all.filter_map(move |(name, value)| {
-            let key = name.strip_prefix(prefix.as_bytes())?.strip_suffix(b"]")?;
-            Some((key.as_bstr(), value.as_bstr()))
-        })
+            .flat_map(|scope| &self.variables[scope as usize])
+            .filter_map(move |(name, value)| {
+                let key = name.strip_prefix(prefix.as_bytes())?.strip_suffix(b"]")?;
+                Some((key.as_bstr(), value.as_bstr()))
+            })
     }
 
     /// The scope of unqualified names.

@@ -70,8 +70,9 @@ impl Evaluation<'_> {
                     } else {
                         word.split(|byte| *byte == b',').collect()
                     };
-                    let members = members.into_iter().filter(|member| !member.is_empty());
                     members
+                        .into_iter()
+                        .filter(|member| !member.is_empty())
                         .map(|member| self.member_of(name, member.as_bstr(), pos))
                         .collect()
                 }

@@ -129,7 +129,9 @@ fn read_files(
                         role_scope::confine(&mut parsed, &source, role, &program.context.role_directory(role));
                         program.context.roles.push(role.clone());
                     }
-                    if let Some(import) = next.as_ref().filter(|_| program.is_survey) {
+                    if let Some(import) = next.as_ref()
+                        && program.is_survey
+                    {
                         let others = queue.iter().filter(|other| other.name == import.name);
                         let guard = others.fold(import.class.clone(), |guard, other| guard.or(&other.class));
                         restrict(&mut parsed.stmts, &guard);

@@ -45,12 +45,11 @@ impl RoleFiles {
 
     /// The files of one kind, each with its role.
     fn of_part(&self, part: RolePart<'static>) -> impl Iterator<Item = (&str, &BString)> {
-        let paths = self
-            .names
+        self.names
             .iter()
-            .filter_map(|name| Some((RolePath::below_roles(name)?, name)));
-        let paths = paths.filter(move |(path, _)| path.part == part && canonify(path.role) == path.role);
-        paths.map(|(path, name)| (path.role, name))
+            .filter_map(|name| Some((RolePath::below_roles(name)?, name)))
+            .filter(move |(path, _)| path.part == part && canonify(path.role) == path.role)
+            .map(|(path, name)| (path.role, name))
     }
 
     /// Each `role.cf` under the class of its role.

@@ -34,9 +34,12 @@ pub(super) fn apply_values(
     program.context.set_values(values);
     let rules = std::mem::take(&mut program.rules);
     let mut made = instantiate(program, rules, &program.context);
-    let due = made.rules.iter().filter(|rule| program.context.holds(&rule.class));
-    made.errors
-        .extend(due.filter_map(|rule| rule.origin.as_ref()?.error.clone()));
+    made.errors.extend(
+        made.rules
+            .iter()
+            .filter(|rule| program.context.holds(&rule.class))
+            .filter_map(|rule| rule.origin.as_ref()?.error.clone()),
+    );
     (program.rules, program.sets) = (made.rules, made.sets);
     if made.errors.is_empty() {
         Ok(())
@@ -96,8 +99,9 @@ fn read_layers(
         let Some(rank) = Rank::of(name.as_str().into(), |class| context.has(class), &world.host_facts()) else {
             continue;
         };
-        let read = world.read_policy(path.as_os_str().as_encoded_bytes().as_bstr());
-        let read = read.map_err(|cause| unreadable(&path, cause));
+        let read = world
+            .read_policy(path.as_os_str().as_encoded_bytes().as_bstr())
+            .map_err(|cause| unreadable(&path, cause));
         match read.and_then(|(_, text)| Layer::defaults(role, &path.to_string_lossy(), &text)) {
             Ok(layer) => layers.push((rank, name, Arc::new(layer))),
             Err(error) => errors.push(error),

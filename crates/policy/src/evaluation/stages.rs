@@ -40,19 +40,24 @@ pub(crate) fn arrange(program: &mut Program) {
     let start = program.sequence.iter().position(is_dependent).unwrap_or(0);
     let mut rest = program.sequence.split_off(start);
 
-    let all = program.sequence.iter().chain(&rest);
-    let early = all.filter(|entry| entry.is_plain(&FILE_ACTIONS) || entry.is_plain(&OTHER_ACTIONS));
-    let mut early: Vec<_> = early.map(|entry| entry.in_stage(Stage::BeforePackages)).collect();
+    let mut early: Vec<_> = program
+        .sequence
+        .iter()
+        .chain(&rest)
+        .filter(|entry| entry.is_plain(&FILE_ACTIONS) || entry.is_plain(&OTHER_ACTIONS))
+        .map(|entry| entry.in_stage(Stage::BeforePackages))
+        .collect();
     // useradd(8) reads some of the files, and a package must not take a fixed user ID.
     early.sort_by_key(|entry| (!entry.is_plain(&FILE_ACTIONS), !entry.is_of("users")));
     program.sequence.extend(early);
     program
         .sequence
         .extend(rest.extract_if(.., |entry| entry.is_plain(&["packages"])));
-    let users = rest.iter().filter(|entry| entry.is_plain(&["users"]));
-    program
-        .sequence
-        .extend(users.map(|entry| entry.in_stage(Stage::Accounts)));
+    program.sequence.extend(
+        rest.iter()
+            .filter(|entry| entry.is_plain(&["users"]))
+            .map(|entry| entry.in_stage(Stage::Accounts)),
+    );
 
     // Keys, passwords and shells may be golden files.
     let files_end = rest.iter().rposition(|entry| entry.is_plain(&FILE_ACTIONS));
@@ -84,8 +89,8 @@ fn add_unnamed(program: &mut Program) {
         let next = program
             .sequence
             .iter()
-            .position(|entry| entry.is_plain(&order[rank + 1..]));
-        let next = next.unwrap_or(program.sequence.len());
+            .position(|entry| entry.is_plain(&order[rank + 1..]))
+            .unwrap_or(program.sequence.len());
         program.sequence.splice(next..next, entries);
     }
     program.unnamed_sections = sections;

@@ -107,10 +107,10 @@ fn last_words(mentions: &mut [Mention]) -> Vec<String> {
 
 fn autodefined(program: &Program, path: &BStr) -> Vec<String> {
     let bound = program.context.bound("autodefine");
-    let fits = bound
+    bound
         .into_iter()
-        .filter(|(_, pattern)| dsau_base::text::wildcard::matches(&program.context.expand(pattern.as_bstr()), path));
-    fits.map(|(class, _)| format!("autodefine: copying to it sets the class {} first", class.text()))
+        .filter(|(_, pattern)| dsau_base::text::wildcard::matches(&program.context.expand(pattern.as_bstr()), path))
+        .map(|(class, _)| format!("autodefine: copying to it sets the class {} first", class.text()))
         .collect()
 }
 
@@ -219,11 +219,11 @@ fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
             .find(|text| names_path(text, path))
             .and_then(|text| reads(format!("runs {}", uses::shown(&text)))),
         Section::Services => {
-            let mut watched = rule
+            let top = rule
                 .attrs
                 .all("watch")
-                .flat_map(|attr| context.iterate(attr.value.as_bstr()));
-            let top = watched.find(|top| reach(top, path).is_some())?;
+                .flat_map(|attr| context.iterate(attr.value.as_bstr()))
+                .find(|top| reach(top, path).is_some())?;
             reads(format!(
                 "watches {top} for the service {}",
                 context.expand(rule.promiser.as_bstr())

@@ -86,8 +86,9 @@ pub(super) fn depth(program: &Program, rule: &Rule) -> usize {
 pub(super) fn left_out(program: &Program, rule: &Rule, path: &BStr, levels: usize) -> Option<String> {
     let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
     let values = |attribute: &'static str| -> Vec<BString> {
-        let all = rule.attrs.all(attribute);
-        all.flat_map(|attr| program.context.iterate(attr.value.as_bstr()))
+        rule.attrs
+            .all(attribute)
+            .flat_map(|attr| program.context.iterate(attr.value.as_bstr()))
             .take(1000)
             .collect()
     };

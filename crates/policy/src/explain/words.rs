@@ -71,9 +71,8 @@ pub(super) fn class(program: &Program, word: &BStr) -> Explained {
         Some(expr) => expr.names().into_iter().map(BString::from).collect(),
         None => vec![word.into()],
     };
-    if let Some(expr) = expr
-        .as_ref()
-        .filter(|_| names.len() > 1 || names.first().is_none_or(|name| name != word))
+    if let Some(expr) = expr.as_ref()
+        && (names.len() > 1 || names.first().is_none_or(|name| name != word))
     {
         let holds = if program.context.holds(expr) {
             "holds now"

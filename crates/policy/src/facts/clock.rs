@@ -22,8 +22,11 @@ pub fn now() -> Zoned {
 
 fn local() -> Option<TimeZone> {
     let mut rules = Vec::with_capacity(4096);
-    let file = std::fs::File::open(LOCALTIME).ok()?;
-    file.take(MAX_ZONE_FILE).read_to_end(&mut rules).ok()?;
+    std::fs::File::open(LOCALTIME)
+        .ok()?
+        .take(MAX_ZONE_FILE)
+        .read_to_end(&mut rules)
+        .ok()?;
     TimeZone::tzif("Local", &rules).ok()
 }
 

@@ -88,8 +88,10 @@ impl HostFacts {
     /// Those of its interfaces, and those by which its master knows it.
     pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         let told = self.identity.iter().flat_map(|identity| &identity.addresses);
-        let own = self.interfaces.iter().map(|interface| interface.address);
-        own.chain(told.copied().filter(|address| !address.is_loopback()))
+        self.interfaces
+            .iter()
+            .map(|interface| interface.address)
+            .chain(told.copied().filter(|address| !address.is_loopback()))
     }
 
     /// Records the full name, for the runs in which the resolver does not answer.

@@ -103,8 +103,9 @@ impl Machine {
 
     /// What [`Machine::give_policy`] has provided, sorted by path.
     pub fn given_policy(&self) -> impl Iterator<Item = (&Path, &[u8])> {
-        let given = self.policy_overrides.iter();
-        given.map(|(path, content)| (path.as_path(), content.as_slice()))
+        self.policy_overrides
+            .iter()
+            .map(|(path, content)| (path.as_path(), content.as_slice()))
     }
 
     /// Changes the facts, and with them the classes and variables of a context. A variable that the policy has set stays.
@@ -173,14 +174,15 @@ impl World for Machine {
 
     fn files_below(&self, dir: &Path) -> io::Result<Vec<BString>> {
         crate::values::directory::files_below(dir, &|dir| {
-            let entries = fs::read_dir(dir)?.map(|entry| {
-                let entry = entry?;
-                Ok((
-                    entry.file_name().into_encoded_bytes().into(),
-                    entry.file_type()?.is_dir(),
-                ))
-            });
-            entries.collect()
+            fs::read_dir(dir)?
+                .map(|entry| {
+                    let entry = entry?;
+                    Ok((
+                        entry.file_name().into_encoded_bytes().into(),
+                        entry.file_type()?.is_dir(),
+                    ))
+                })
+                .collect()
         })
     }
 

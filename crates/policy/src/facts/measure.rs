@@ -97,8 +97,9 @@ impl Measure {
         }
         let side = if distance > 0.0 { "high" } else { "low" };
         let steps = [(1.0, "dev1"), (2.0, "dev2"), (3.0, "anomaly")];
-        let beyond = steps.into_iter().filter(|(least, _)| distance.abs() > *least);
-        beyond
+        steps
+            .into_iter()
+            .filter(|(least, _)| distance.abs() > *least)
             .map(|(_, step)| format!("{}_{side}_{step}", self.class))
             .collect()
     }

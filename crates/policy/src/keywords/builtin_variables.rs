@@ -181,8 +181,11 @@ pub(crate) fn nearly(name: &[u8]) -> Option<&'static str> {
         _ => 2,
     };
     let name = name.to_ascii_lowercase();
-    let all = SCALARS.iter().chain(LISTS).copied();
-    all.filter(|own| own.len().abs_diff(name.len()) <= most)
+    SCALARS
+        .iter()
+        .chain(LISTS)
+        .copied()
+        .filter(|own| own.len().abs_diff(name.len()) <= most)
         .map(|own| (dsau_base::text::distance(&name, own.as_bytes()), own))
         .filter(|(far, _)| *far <= most)
         .min()

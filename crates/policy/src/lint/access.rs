@@ -76,7 +76,9 @@ pub(super) fn check(lint: &mut Lint<'_>) {
         let private = PRIVATE.iter().find(|(path, _)| admit.path == *path);
         let keys = admit.path.ends_with(b"/ppkeys") || admit.path.ends_with(b"localhost.priv");
         let why = private.map(|(_, why)| *why).or(keys.then_some("the server's keys"));
-        if let Some(why) = why.filter(|_| admit.for_all()) {
+        if let Some(why) = why
+            && admit.for_all()
+        {
             let message = format!("any host can read {}: {why}", admit.path);
             found.push((
                 "open-admit",
@@ -105,8 +107,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
 fn access_paths<'a>(lint: &Lint<'a>, section: Section) -> Vec<AccessPath<'a>> {
     let context = &lint.program.context;
     let split = |text: BString| -> Vec<BString> {
-        let words = text.split(|byte| *byte == b',' || byte.is_ascii_whitespace());
-        words
+        text.split(|byte| *byte == b',' || byte.is_ascii_whitespace())
             .filter(|word| !word.is_empty())
             .map(|word| word.to_ascii_lowercase().into())
             .collect()
@@ -120,12 +121,15 @@ fn access_paths<'a>(lint: &Lint<'a>, section: Section) -> Vec<AccessPath<'a>> {
                     hosts.extend(context.iterate(word.as_bstr()).into_iter().take(1000).flat_map(split));
                 }
             }
-            let paths = context.iterate(rule.promiser.as_bstr()).into_iter().take(1000);
-            paths.map(move |path| AccessPath {
-                rule,
-                path: trimmed(&path),
-                hosts: hosts.clone(),
-            })
+            context
+                .iterate(rule.promiser.as_bstr())
+                .into_iter()
+                .take(1000)
+                .map(move |path| AccessPath {
+                    rule,
+                    path: trimmed(&path),
+                    hosts: hosts.clone(),
+                })
         })
         .collect()
 }

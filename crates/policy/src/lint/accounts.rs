@@ -27,7 +27,8 @@ pub(super) fn check(lint: &mut Lint<'_>) {
         let present = rules
             .iter()
             .find(|one| one.rule.class.is_any() && !one.is("state", "absent"));
-        if let Some(account) = present.filter(|_| lint.program.is_survey)
+        if let Some(account) = present
+            && lint.program.is_survey
             && let Some(uid) = account.value("uid").filter(|uid| !uid.contains(&b'$'))
             && let Some(other) = by_uid.insert(uid.clone(), name)
         {

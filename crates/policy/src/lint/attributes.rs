@@ -30,8 +30,11 @@ const WORDS: &[(Section, &str, &[&str])] = &[
 
 pub(super) fn check(lint: &mut Lint<'_>) {
     let context = &lint.program.context;
-    let filters = lint.program.section(Section::Filters);
-    let filters: Vec<BString> = filters.map(|rule| context.expand(rule.promiser.as_bstr())).collect();
+    let filters: Vec<BString> = lint
+        .program
+        .section(Section::Filters)
+        .map(|rule| context.expand(rule.promiser.as_bstr()))
+        .collect();
     let mut found = Vec::new();
     for rule in &lint.program.rules {
         for attr in &rule.attrs.0 {
@@ -78,8 +81,10 @@ fn wrong_patterns(lint: &Lint<'_>, found: &mut Vec<(Pos, String, String)>) {
                     name.contains("Matching") && !name.ends_with("FileItems")
                         || ["ReplaceAll", "ReplaceFirst"].contains(&name)
                 };
-                let commands = commands.iter().filter(|command| takes_pattern(command.name));
-                commands.for_each(|command| check(&command.arg, &command.pos));
+                commands
+                    .iter()
+                    .filter(|command| takes_pattern(command.name))
+                    .for_each(|command| check(&command.arg, &command.pos));
             }
             Body::SetOptionString => {}
             _ if rule.section == Section::Processes => check(&rule.promiser, &rule.pos),

@@ -30,8 +30,12 @@ pub(super) fn check(lint: &mut Lint<'_>) {
 
 /// The times at which cfexecd starts the agent.
 fn schedule(lint: &Lint<'_>) -> Vec<(ClassExpr, Pos)> {
-    let assignments = lint.program.text.iter().flat_map(|text| &text.assignments);
-    let schedules = assignments.filter(|one| !one.groups && one.name.eq_ignore_ascii_case(b"schedule"));
+    let schedules = lint
+        .program
+        .text
+        .iter()
+        .flat_map(|text| &text.assignments)
+        .filter(|one| !one.groups && one.name.eq_ignore_ascii_case(b"schedule"));
     let class = |value: &Value| match value {
         Value::Word(word, pos) | Value::Text(word, pos) if !word.contains(&b'$') => {
             Some((ClassExpr::parse(word).ok()?, pos.clone()))
@@ -101,8 +105,11 @@ fn hosts(lint: &Lint<'_>) -> BTreeSet<BString> {
 
 fn unknown(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
     let mut places: BTreeMap<&BStr, (&Pos, usize)> = BTreeMap::new();
-    let members = members::plain(lint.program).filter(|_| lint.is_closed);
-    let members = BTreeSet::from_iter(members.map(|member| member.pos));
+    let members = BTreeSet::from_iter(
+        members::plain(lint.program)
+            .filter(|_| lint.is_closed)
+            .map(|member| member.pos),
+    );
     for (class, pos) in asked.iter().filter(|(_, pos)| !members.contains(pos)) {
         for name in class.names() {
             places.entry(name).or_insert((pos, 0)).1 += 1;

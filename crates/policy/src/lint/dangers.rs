@@ -65,8 +65,9 @@ pub(super) fn check(lint: &mut Lint<'_>) {
     for assignment in lint.program.text.iter().flat_map(|text| &text.assignments) {
         for value in &assignment.values {
             let runs = |call: &&Call| {
-                let mut names = functions.iter();
-                names.any(|name| call.name.eq_ignore_ascii_case(name.as_bytes()))
+                functions
+                    .iter()
+                    .any(|name| call.name.eq_ignore_ascii_case(name.as_bytes()))
             };
             for call in value.calls().iter().filter(runs) {
                 command(lint, call.whole.as_bstr(), &call.pos);

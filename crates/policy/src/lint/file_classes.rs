@@ -75,8 +75,10 @@ impl<'a> Classes<'a> {
     }
 
     pub(super) fn suggestion(&self, class: &BString) -> Option<String> {
-        let known = self.known.iter().filter_map(|name| name.to_str().ok());
-        let meant = known
+        let meant = self
+            .known
+            .iter()
+            .filter_map(|name| name.to_str().ok())
             .chain(
                 hard_classes::well_known()
                     .map(|name| -> &str { name })

@@ -22,9 +22,12 @@ pub(super) fn near(lint: &Lint<'_>, name: &BStr) -> Option<String> {
         return None;
     }
     let letters = |text: &[u8]| -> Vec<u8> { text.iter().filter(|byte| !byte.is_ascii_digit()).copied().collect() };
-    let own = lint.definers.by_name.keys().chain(&lint.host_classes);
-    let own = own.filter_map(|known| known.to_str().ok());
-    let known: Vec<&str> = own
+    let known: Vec<&str> = lint
+        .definers
+        .by_name
+        .keys()
+        .chain(&lint.host_classes)
+        .filter_map(|known| known.to_str().ok())
         .chain(hard_classes::well_known().map(|word| -> &str { word }))
         .collect();
     let alike = |known: &&str| {
@@ -41,11 +44,11 @@ pub(super) fn near(lint: &Lint<'_>, name: &BStr) -> Option<String> {
         };
         !numbered && !last(known.as_bytes()) && !last(name) && is_close
     };
-    let closest = known
+    known
         .into_iter()
         .filter(alike)
-        .min_by_key(|known| distance(known.as_bytes(), name));
-    closest.map(|known| format!("did you mean '{known}'?"))
+        .min_by_key(|known| distance(known.as_bytes(), name))
+        .map(|known| format!("did you mean '{known}'?"))
 }
 
 /// Stricter than the hints for language keywords, because class names are often similar.

@@ -39,10 +39,8 @@ pub(super) fn plain(program: &Program) -> impl Iterator<Item = Member<'_>> {
         })
     });
     words.flat_map(|(group, word, pos)| {
-        let names = word
-            .split_str(",")
-            .map(|name| name.trim_with(|c| c == '-' || c == '.').as_bstr());
-        names
+        word.split_str(",")
+            .map(|name| name.trim_with(|c| c == '-' || c == '.').as_bstr())
             .filter(|name| !name.is_empty())
             .map(move |name| Member { group, name, pos })
     })
@@ -53,7 +51,11 @@ pub(super) fn check(lint: &mut Lint<'_>, hosts: &[String]) {
     if hosts.is_empty() {
         return;
     }
-    let without_domain = BTreeSet::from_iter(hosts.iter().filter(|host| !host.contains('.')).map(String::as_bytes));
+    let without_domain: BTreeSet<_> = hosts
+        .iter()
+        .filter(|host| !host.contains('.'))
+        .map(String::as_bytes)
+        .collect();
     let is_class = |name: &[u8]| {
         let class = canonify(name);
         is_known(lint, class.as_bstr())
@@ -65,13 +67,15 @@ pub(super) fn check(lint: &mut Lint<'_>, hosts: &[String]) {
         is_class(member.name) || parts().all(is_class) || parts().take(1).any(|short| without_domain.contains(short))
     };
     let (known, unknown): (Vec<_>, Vec<_>) = plain(lint.program).partition(exists);
-    let populated = BTreeSet::from_iter(known.iter().map(|member| member.group));
+    let populated: BTreeSet<_> = known.iter().map(|member| member.group).collect();
     // Very short names are all alike, so they count only for a host that no group has.
-    let named = BTreeSet::from_iter(known.iter().filter_map(|member| member.name.split_str(".").next()));
+    let named: BTreeSet<_> = known
+        .iter()
+        .filter_map(|member| member.name.split_str(".").next())
+        .collect();
     let resembling = |name: &BStr| {
         let name = name.split_str(".").next()?;
-        let mut candidates = hosts.iter().map(|host| HostName::new(host).short());
-        let host = candidates.find(|host| {
+        let host = hosts.iter().map(|host| HostName::new(host).short()).find(|host| {
             distance(name, host.as_bytes()) <= 1 && (host.len() > 2 || !named.contains(host.as_bytes()))
         })?;
         Some(format!("list it in cfrun.hosts, or remove it; did you mean '{host}'?"))

@@ -126,8 +126,11 @@ impl SiteNames for NoSite {}
 
 /// The classes that hosts have by their names: `db-1.example.org` has `db_1`, `db_1_example_org`, `example_org` and `org`.
 fn host_classes(hosts: &[String]) -> BTreeSet<BString> {
-    let classes = hosts.iter().flat_map(|host| HostName::new(host).classes());
-    classes.map(BString::from).collect()
+    hosts
+        .iter()
+        .flat_map(|host| HostName::new(host).classes())
+        .map(BString::from)
+        .collect()
 }
 
 /// `hosts` are the managed hosts, as far as they are known. The program must have been read with [`crate::Options::keep_text`].

@@ -326,8 +326,8 @@ fn names_of_managed_hosts_are_classes() {
     let hosts = ["web-1.example.org", "frontend.example.org"].map(String::from);
     let messages = |class: &str| -> Vec<String> {
         let policy = format!("control: actionsequence = ( files )\nfiles:\n {class}::\n /x mode=600 action=warnall\n");
-        let findings = judge_with_hosts(&policy, Phase::Main, &hosts).into_iter();
-        findings
+        judge_with_hosts(&policy, Phase::Main, &hosts)
+            .into_iter()
             .map(|finding| format!("{:?} {}", finding.severity, finding.what.hint.unwrap_or_default()))
             .collect()
     };
@@ -339,8 +339,10 @@ fn names_of_managed_hosts_are_classes() {
     }
     let group = |member: &str| {
         let policy = format!("groups: shops = ( {member} )\nfiles:\n shops::\n /x mode=600 action=warnall\n");
-        let mut findings = judge_with_hosts(&policy, Phase::Main, &hosts).into_iter();
-        findings.next().and_then(|finding| finding.what.hint)
+        judge_with_hosts(&policy, Phase::Main, &hosts)
+            .into_iter()
+            .next()
+            .and_then(|finding| finding.what.hint)
     };
     assert_eq!(group("fronted").as_deref(), Some("did you mean 'frontend'?"));
     for fine in [
@@ -373,8 +375,11 @@ fn every_check_has_a_test() {
 
 /// The hint of the first finding about a value.
 fn hint_for_value(policy: &str) -> Option<String> {
-    let mut findings = judge(policy, Phase::Main).into_iter();
-    findings.find(|finding| finding.check == "unknown-value")?.what.hint
+    judge(policy, Phase::Main)
+        .into_iter()
+        .find(|finding| finding.check == "unknown-value")?
+        .what
+        .hint
 }
 
 #[test]
@@ -387,8 +392,10 @@ fn negated_function_may_hold() {
 fn rule_that_chooses_nothing_is_found() {
     let found = |rules: &str| {
         let policy = format!("control: actionsequence = ( tidy disable )\n{rules}\n");
-        let findings = judge(&policy, Phase::Main).into_iter();
-        findings.filter(|finding| finding.check == "chooses-nothing").count()
+        judge(&policy, Phase::Main)
+            .into_iter()
+            .filter(|finding| finding.check == "chooses-nothing")
+            .count()
     };
     assert_eq!(found("tidy:\n /srv age=3"), 1);
     assert_eq!(found("disable:\n /srv/*.core"), 1);

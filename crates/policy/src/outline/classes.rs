@@ -137,9 +137,13 @@ impl<'a> HostClasses<'a> {
 
     /// With `is_indexed`, a plain name that is not one of the host is known to be false.
     fn evaluate(mut self, outline: &Outline, counts: impl Fn(&Group) -> bool, is_indexed: bool) -> Self {
-        let own = self.own.iter().chain(&self.by_alias);
-        let named = own.filter_map(|class| outline.index.by_name.get(&first_class(class)));
-        let named: Vec<&(usize, usize)> = named.flatten().collect();
+        let named: Vec<&(usize, usize)> = self
+            .own
+            .iter()
+            .chain(&self.by_alias)
+            .filter_map(|class| outline.index.by_name.get(&first_class(class)))
+            .flatten()
+            .collect();
         for (line, group) in outline.groups.iter().enumerate().filter(|(_, group)| counts(group)) {
             if is_indexed && group.others.is_empty() && named.iter().all(|(of, _)| *of != line) {
                 self.groups.values[group.number].get_or_insert(Membership::No);
@@ -147,8 +151,13 @@ impl<'a> HostClasses<'a> {
             }
             let values = &group.assignment.values;
             let mut members: Vec<usize> = if is_indexed {
-                let named = named.iter().filter(|(of, _)| *of == line).map(|(_, at)| at);
-                named.chain(&group.others).copied().collect()
+                named
+                    .iter()
+                    .filter(|(of, _)| *of == line)
+                    .map(|(_, at)| at)
+                    .chain(&group.others)
+                    .copied()
+                    .collect()
             } else if self.is_offline {
                 // Any name may be its own, so one stands for all.
                 [&group.samples[..], &group.others].concat()
@@ -157,8 +166,12 @@ impl<'a> HostClasses<'a> {
             };
             members.sort_unstable();
             members.dedup();
-            let guards = group.guards.iter().filter(|_| !members.is_empty());
-            let applies = guards.map(|guard| self.passes(guard)).min();
+            let applies = group
+                .guards
+                .iter()
+                .filter(|_| !members.is_empty())
+                .map(|guard| self.passes(guard))
+                .min();
             let before = self.groups.values[group.number].unwrap_or(Membership::No);
             let mut now = before;
             if applies != Some(Membership::No) {
@@ -213,8 +226,10 @@ impl<'a> HostClasses<'a> {
 
     /// The classes of its aliases. They yield to groups and to the classes of systems.
     pub fn by_alias(&self) -> impl Iterator<Item = &BStr> {
-        let classes = self.by_alias.iter().map(|class| class.as_bstr());
-        classes.filter(|class| self.group(class).is_none() && !Outline::is_hard_class(class) && *class != "all")
+        self.by_alias
+            .iter()
+            .map(|class| class.as_bstr())
+            .filter(|class| self.group(class).is_none() && !Outline::is_hard_class(class) && *class != "all")
     }
 
     /// The classes of its name.
@@ -257,8 +272,10 @@ impl<'a> HostClasses<'a> {
             }
         };
         let names = || self.names().filter(|name| name.parse::<IpAddr>().is_err());
-        let by_full_name = names().filter(|name| name.contains('.')).map(imports_as).max();
-        by_full_name
+        names()
+            .filter(|name| name.contains('.'))
+            .map(imports_as)
+            .max()
             .or_else(|| names().map(imports_as).max())
             .unwrap_or(Membership::Unknown)
     }

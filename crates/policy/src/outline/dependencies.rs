@@ -60,8 +60,9 @@ pub fn may_be_within(pattern: &[u8], path: &[u8]) -> bool {
 
 fn words(text: &[u8]) -> impl Iterator<Item = String> {
     let with_hyphens = text.fields_with(|c| !c.is_alphanumeric() && c != '_' && c != '-');
-    let words = with_hyphens.flat_map(|word| [word].into_iter().chain(word.split_str("-")));
-    words.map(|word| word.to_str_lossy().into_owned())
+    with_hyphens
+        .flat_map(|word| [word].into_iter().chain(word.split_str("-")))
+        .map(|word| word.to_str_lossy().into_owned())
 }
 
 impl Statement {
@@ -123,8 +124,12 @@ impl Outline {
             let is_named = match rule.section {
                 Section::Copy => {
                     let destination = rule.attrs.get("destination")?.value.as_bstr();
-                    let pairs = self.constants.iterate_tied(promiser, destination).into_iter();
-                    copies.extend(pairs.map(|(from, to)| (pattern_of(from.as_bstr()), pattern_of(to.as_bstr()))));
+                    copies.extend(
+                        self.constants
+                            .iterate_tied(promiser, destination)
+                            .into_iter()
+                            .map(|(from, to)| (pattern_of(from.as_bstr()), pattern_of(to.as_bstr()))),
+                    );
                     copies.retain(|(_, to)| reaches(to, is_recursive));
                     !copies.is_empty()
                 }
@@ -147,8 +152,10 @@ impl Outline {
                 Body::Edit(commands) => commands.as_slice(),
                 _ => &[],
             };
-            let inserts = commands.iter().filter(|command| command.name.contains("File"));
-            let inserts = inserts.map(|command| pattern_of(self.expand(command.arg.as_bstr()).as_bstr()));
+            let inserts = commands
+                .iter()
+                .filter(|command| command.name.contains("File"))
+                .map(|command| pattern_of(self.expand(command.arg.as_bstr()).as_bstr()));
             is_named.then(|| PathRule {
                 inserts: inserts.filter(|file| file.starts_with(b"/")).collect(),
                 statement: Statement::of_rule(rule, guards),
@@ -169,7 +176,7 @@ impl Outline {
             let name = name.rsplit_str(".").next().unwrap_or_default().to_str_lossy();
             by_name.entry(name.into()).or_default().push((assignment, guards));
         }
-        let mut pending = Vec::from_iter(names.iter().cloned());
+        let mut pending: Vec<_> = names.iter().cloned().collect();
         let mut found = Vec::new();
         while let Some(name) = pending.pop() {
             for (assignment, guards) in by_name.remove(&name).unwrap_or_default() {

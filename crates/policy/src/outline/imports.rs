@@ -67,10 +67,11 @@ struct Import {
 /// The name relative to `inputs`. An absolute name is that of the copy on each host.
 pub fn relative_import(name: &BStr) -> &BStr {
     let is_rooted = matches!(name.as_bytes(), [b'/' | b'$', ..]);
-    let split = name
+    let name = name
         .split_once_str("/cfengine/inputs/")
-        .or_else(|| name.rsplit_once_str("/inputs/"));
-    let name = split.filter(|_| is_rooted).map_or(name.as_bytes(), |(_, name)| name);
+        .or_else(|| name.rsplit_once_str("/inputs/"))
+        .filter(|_| is_rooted)
+        .map_or(name.as_bytes(), |(_, name)| name);
     name.strip_prefix(b"./").unwrap_or(name).as_bstr()
 }
 
@@ -152,8 +153,13 @@ impl Outline {
                 role_scope::confine(&mut parsed, &source, role, &outline.constants.role_directory(role));
                 outline.asked.insert(role.as_str().into());
             }
-            let asked = parsed.predicates.iter().flat_map(|predicate| predicate.class.names());
-            outline.asked.extend(asked.map(BString::from));
+            outline.asked.extend(
+                parsed
+                    .predicates
+                    .iter()
+                    .flat_map(|predicate| predicate.class.names())
+                    .map(BString::from),
+            );
             for stmt in parsed.stmts {
                 match stmt {
                     Stmt::Import { class, name, pos } => {

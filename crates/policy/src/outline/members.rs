@@ -105,8 +105,12 @@ impl Outline {
         if !parsed.errors.is_empty() {
             return text;
         }
-        let mixed = self.groups.iter().filter(|group| group.is_mixed);
-        let mixed: HashSet<&BString> = mixed.map(|group| &group.assignment.name).collect();
+        let mixed: HashSet<&BString> = self
+            .groups
+            .iter()
+            .filter(|group| group.is_mixed)
+            .map(|group| &group.assignment.name)
+            .collect();
         // A final dot may be an error.
         let is_plain = |member: &[u8]| self.index.is_host_name(member) && !member.ends_with(b".");
         let is_name = |value: &Value| matches!(value, Value::Word(word, _) if members_of(word).all(is_plain));
@@ -128,9 +132,13 @@ impl Outline {
                 }
             }
         }
-        let lines = source.bytes.lines_with_terminator().enumerate();
-        let lines = lines.map(|(number, line)| without(line, spare.get(&number).map_or(&[], Vec::as_slice)));
-        lines.flatten().collect()
+        source
+            .bytes
+            .lines_with_terminator()
+            .enumerate()
+            .map(|(number, line)| without(line, spare.get(&number).map_or(&[], Vec::as_slice)))
+            .flatten()
+            .collect()
     }
 }
 

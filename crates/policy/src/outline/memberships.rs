@@ -105,7 +105,10 @@ impl Memberships {
 
     /// The groups to which the host belongs or may belong.
     pub fn possible(&self) -> impl Iterator<Item = (&BStr, Membership)> {
-        let all = self.names.names.iter().zip(&self.values);
-        all.filter_map(|(name, value)| Some((name.as_bstr(), value.filter(|is| *is != Membership::No)?)))
+        self.names
+            .names
+            .iter()
+            .zip(&self.values)
+            .filter_map(|(name, value)| Some((name.as_bstr(), value.filter(|is| *is != Membership::No)?)))
     }
 }

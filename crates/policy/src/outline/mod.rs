@@ -187,8 +187,11 @@ impl Outline {
 
     /// As [`Outline::assigns`], for one host.
     pub fn may_set(&self, name: &str, host: &HostClasses<'_>) -> bool {
-        let mut assignments = self.variables.get(name.as_bytes().as_bstr()).into_iter().flatten();
-        assignments.any(|guards| guards.iter().all(|guard| host.passes(guard) != Membership::No))
+        self.variables
+            .get(name.as_bytes().as_bstr())
+            .into_iter()
+            .flatten()
+            .any(|guards| guards.iter().all(|guard| host.passes(guard) != Membership::No))
     }
 
     /// They are strict only if `StrictSite` is on for all hosts.
@@ -208,14 +211,16 @@ impl Outline {
 
     /// The paths that every host copies from a server, whatever its classes.
     pub fn common_sources(&self) -> impl Iterator<Item = BString> {
-        let sources = self.common_sources.iter();
-        sources.flat_map(|source| self.constants.iterate(source.as_bstr()))
+        self.common_sources
+            .iter()
+            .flat_map(|source| self.constants.iterate(source.as_bstr()))
     }
 
     /// Whether all rules with `classdirs=` copy to `/`, so that a class directory is laid out like a machine.
     pub fn class_dirs_map_to_root(&self) -> bool {
-        let mut destinations = self.class_dir_destinations.iter();
-        destinations.all(|path| self.constants.expand(path.as_bstr()) == "/")
+        self.class_dir_destinations
+            .iter()
+            .all(|path| self.constants.expand(path.as_bstr()) == "/")
     }
 
     /// The value of a variable that is the same on all hosts.
@@ -246,8 +251,9 @@ impl Outline {
 
     /// Whether a group depends on the addresses of a host.
     pub fn uses_addresses(&self) -> bool {
-        let values = self.groups.iter().flat_map(|group| &group.assignment.values);
-        values
+        self.groups
+            .iter()
+            .flat_map(|group| &group.assignment.values)
             .flat_map(Value::calls)
             .any(|call| call.name.eq_ignore_ascii_case(b"iprange"))
     }

@@ -41,8 +41,10 @@ impl RuleOutline {
 impl Outline {
     /// The rules that a host has or may have, each with which of the two.
     pub fn rules_of<'a>(&'a self, host: &'a HostClasses<'_>) -> impl Iterator<Item = (&'a RuleOutline, Membership)> {
-        let all = self.rules.iter().map(|rule| (rule, host.passes_all(&rule.guards)));
-        all.filter(|(_, applies)| *applies != Membership::No)
+        self.rules
+            .iter()
+            .map(|rule| (rule, host.passes_all(&rule.guards)))
+            .filter(|(_, applies)| *applies != Membership::No)
     }
 
     /// The rules of all sections.
@@ -71,20 +73,23 @@ impl Outline {
 
     /// The variables that another policy assigns differently. The results of functions count as equal.
     pub fn changed_variables<'a>(&'a self, other: &'a Outline) -> BTreeSet<&'a BString> {
-        let names = self.texts.keys().chain(other.texts.keys());
-        names
+        self.texts
+            .keys()
+            .chain(other.texts.keys())
             .filter(|name| self.texts.get(*name) != other.texts.get(*name))
             .collect()
     }
 
     /// Whether the source of some copy has the name of the host in it.
     pub fn has_source_by_host(&self) -> bool {
-        let mut copies = self.rules.iter().filter(|rule| rule.section == Section::Copy);
-        copies.any(|rule| {
-            crate::program::uses::references(&rule.promiser)
-                .iter()
-                .any(|used| used.name == "host" || used.name == "fqhost")
-        })
+        self.rules
+            .iter()
+            .filter(|rule| rule.section == Section::Copy)
+            .any(|rule| {
+                crate::program::uses::references(&rule.promiser)
+                    .iter()
+                    .any(|used| used.name == "host" || used.name == "fqhost")
+            })
     }
 
     /// A text with the variables that are the same on all hosts.

@@ -142,9 +142,11 @@ impl Definers {
                         self.list(program, text, "AddClasses", DefinerKind::AddClasses, pos);
                     } else {
                         let text = program.context.expand(text.as_ref());
-                        let names = class_list(&text).into_iter();
-                        self.announced
-                            .extend(names.map(|name| (crate::canonify(name), pos.clone())));
+                        self.announced.extend(
+                            class_list(&text)
+                                .into_iter()
+                                .map(|name| (crate::canonify(name), pos.clone())),
+                        );
                     }
                 }
             }

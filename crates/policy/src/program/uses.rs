@@ -251,8 +251,10 @@ pub(crate) fn named_elsewhere(program: &Program) -> Vec<BString> {
 pub(crate) fn looks_at_all(program: &Program) -> bool {
     let Some(text) = &program.text else { return true };
     let matches = |value: &Value| {
-        let mut calls = value.calls().iter();
-        calls.any(|call| call.name.eq_ignore_ascii_case(b"ClassMatch"))
+        value
+            .calls()
+            .iter()
+            .any(|call| call.name.eq_ignore_ascii_case(b"ClassMatch"))
     };
     let classes = |source: &crate::syntax::source::Source| source.bytes.to_ascii_lowercase().contains_str("allclasses");
     text.assignments

@@ -163,9 +163,9 @@ fn word(value: &str, before: &[u8], after: &[u8]) -> Result<String, &'static str
         return Err(CODE);
     }
     let wanted: Vec<BString> = words.iter().map(|word| word.replace("\0", value).into()).collect();
-    let mut forms = ["", "\"", "'"]
+    ["", "\"", "'"]
         .into_iter()
-        .map(|quote| format!("{quote}{value}{quote}"));
-    let form = forms.find(|form| split(form) == wanted);
-    form.ok_or("as one argument with useshell=false; put the reference in quotes")
+        .map(|quote| format!("{quote}{value}{quote}"))
+        .find(|form| split(form) == wanted)
+        .ok_or("as one argument with useshell=false; put the reference in quotes")
 }

@@ -74,10 +74,9 @@ pub(crate) fn top_name(reference: &[u8]) -> &str {
 
 /// The references of a text, including those within others.
 pub(crate) fn all_references(text: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let all = text
-        .find_iter("$")
-        .map(|at| &text[at..at + Cursor::reference_len(&text[at..])]);
-    all.filter(|reference| !reference.is_empty())
+    text.find_iter("$")
+        .map(|at| &text[at..at + Cursor::reference_len(&text[at..])])
+        .filter(|reference| !reference.is_empty())
 }
 
 /// The parts of the name in a reference. One that has a reference itself may be any element.

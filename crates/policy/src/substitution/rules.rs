@@ -95,11 +95,12 @@ fn misuses(program: &Program, context: &Context) -> Vec<PolicyError> {
     let early = program
         .early_uses
         .iter()
-        .filter(|(reference, _)| names_value(reference, context, 0));
-    let early = early.map(|(reference, pos)| {
-        let hint = "classes, imports, functions and settings are evaluated first; use it in a rule or a template";
-        PolicyError::new(pos, format!("{reference} is a value, which is not known yet")).with_hint(Some(hint.into()))
-    });
+        .filter(|(reference, _)| names_value(reference, context, 0))
+        .map(|(reference, pos)| {
+            let hint = "classes, imports, functions and settings are evaluated first; use it in a rule or a template";
+            PolicyError::new(pos, format!("{reference} is a value, which is not known yet"))
+                .with_hint(Some(hint.into()))
+        });
     assigned.chain(early).collect()
 }
 

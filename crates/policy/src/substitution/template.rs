@@ -47,10 +47,11 @@ impl TemplateInput<'_> {
         let data = self.data(template)?;
         let content = render(&data)?;
         // A table may have a secret that the template does not use.
-        let other = self.data_with(template, &|secret| {
-            format!("{}-", secret.map_or("", |secret| &secret.0))
-        });
-        let other = other.map_err(|why| template.error(why))?;
+        let other = self
+            .data_with(template, &|secret| {
+                format!("{}-", secret.map_or("", |secret| &secret.0))
+            })
+            .map_err(|why| template.error(why))?;
         let is_secret = other != data && render(&other).ok().as_ref() != Some(&content);
         Ok(Rendering { content, is_secret })
     }
@@ -138,10 +139,10 @@ impl TemplateInput<'_> {
             } else if context.has(name) {
                 data.set(written, true.into());
             } else {
-                let array = context
+                let array: serde_json::Map<String, Value> = context
                     .array(name)
-                    .map(|(key, text)| (key.to_string(), context.expand(text).to_string().into()));
-                let array: serde_json::Map<String, Value> = array.collect();
+                    .map(|(key, text)| (key.to_string(), context.expand(text).to_string().into()))
+                    .collect();
                 if !array.is_empty() {
                     data.set(written, array.into());
                 }

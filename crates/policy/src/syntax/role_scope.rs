@@ -108,18 +108,19 @@ fn tokens(mut text: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 /// The names in a text that have no reference.
 fn fixed_names(text: &[u8]) -> impl Iterator<Item = BString> {
-    let names = tokens(text).filter(|token| name_len(token) > 0 && !token.contains(&b'$'));
-    names.map(BString::from)
+    tokens(text)
+        .filter(|token| name_len(token) > 0 && !token.contains(&b'$'))
+        .map(BString::from)
 }
 
 /// The texts of a rule besides its promiser, each with the keyword before it.
 fn parts_of(rule: &mut Rule) -> Vec<(&[u8], &mut BString)> {
-    let mut parts = Vec::from_iter(
-        rule.attrs
-            .0
-            .iter_mut()
-            .map(|attr| (attr.name.as_bytes(), &mut attr.value)),
-    );
+    let mut parts: Vec<_> = rule
+        .attrs
+        .0
+        .iter_mut()
+        .map(|attr| (attr.name.as_bytes(), &mut attr.value))
+        .collect();
     let none: &[u8] = b"";
     match &mut rule.body {
         Body::Link { to: text, .. } | Body::Restart(text) => parts.push((none, text)),

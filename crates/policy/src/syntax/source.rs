@@ -72,10 +72,14 @@ impl Source {
 
     /// The source line of a position, cut at 200 bytes.
     pub fn line(&self, pos: &Pos) -> BString {
-        let marked = self.marks.iter().rev().find_map(|(from, number, file)| {
-            (*file == pos.file && *number <= pos.line).then(|| from + (pos.line - number))
-        });
-        let index = marked.map_or(pos.line as usize, |line| line as usize + 1);
+        let index = self
+            .marks
+            .iter()
+            .rev()
+            .find_map(|(from, number, file)| {
+                (*file == pos.file && *number <= pos.line).then(|| from + (pos.line - number))
+            })
+            .map_or(pos.line as usize, |line| line as usize + 1);
         let start = self.lines[index.clamp(1, self.lines.len()) - 1] as usize;
         let rest = &self.bytes[start..];
         let end = rest.find_byte(b'\n').unwrap_or(rest.len()).min(200);

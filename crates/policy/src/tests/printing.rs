@@ -13,11 +13,14 @@ fn parsed(text: &[u8]) -> Vec<Rule> {
     let source = Source::new("p".into(), text.to_vec());
     let parsed = parse(&source, &mut ClassCache::new());
     assert!(parsed.errors.is_empty(), "{}\n{}", parsed.errors[0], text.as_bstr());
-    let rules = parsed.stmts.into_iter().filter_map(|stmt| match stmt {
-        Stmt::Rule(rule, _) => Some(rule.without_positions()),
-        _ => None,
-    });
-    rules.collect()
+    parsed
+        .stmts
+        .into_iter()
+        .filter_map(|stmt| match stmt {
+            Stmt::Rule(rule, _) => Some(rule.without_positions()),
+            _ => None,
+        })
+        .collect()
 }
 
 fn nowhere() -> Pos {

@@ -21,8 +21,11 @@ impl AccountRule<'_> {
     }
 
     pub fn values(&self, name: &str) -> Vec<BString> {
-        let attrs = self.rule.attrs.all(name);
-        attrs.map(|attr| self.context.expand(attr.value.as_bstr())).collect()
+        self.rule
+            .attrs
+            .all(name)
+            .map(|attr| self.context.expand(attr.value.as_bstr()))
+            .collect()
     }
 
     /// Whether an attribute has this keyword.
@@ -40,8 +43,12 @@ impl AccountRule<'_> {
     pub fn groups(&self) -> BTreeSet<BString> {
         let lists = self.values("groups");
         let is_separator = |byte: &u8| b",: ".contains(byte) || *byte == self.context.split();
-        let names = lists.iter().flat_map(|list| list.split(is_separator));
-        names.filter(|name| !name.is_empty()).map(BString::from).collect()
+        lists
+            .iter()
+            .flat_map(|list| list.split(is_separator))
+            .filter(|name| !name.is_empty())
+            .map(BString::from)
+            .collect()
     }
 
     /// Why both rules cannot be kept, apart from their keys. The text has no values, because one may be a password hash.

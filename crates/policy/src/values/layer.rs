@@ -120,8 +120,9 @@ fn decode(pos: &Pos, bytes: &[u8]) -> Result<String, PolicyError> {
     }
     let text = text::read(bytes).map_err(|error| at_line(error.line(), error.to_string()))?;
     let line_of = |at: usize| text[..at].find_iter("\n").count() + 1;
-    let decoded = text.to_str();
-    let decoded = decoded.map_err(|error| at_line(line_of(error.valid_up_to()), "the text is not UTF-8".into()))?;
+    let decoded = text
+        .to_str()
+        .map_err(|error| at_line(line_of(error.valid_up_to()), "the text is not UTF-8".into()))?;
     match decoded.find('\0') {
         Some(at) => Err(at_line(line_of(at), "the text contains a NUL byte".into())),
         None => Ok(decoded.into()),
@@ -329,12 +330,11 @@ impl Parser {
             DeValue::Boolean(truth) => Kind::Single((*truth).into()),
             DeValue::Datetime(time) => Kind::Single(time.to_string().into()),
             _ if depth >= MAX_DEPTH => return Err(too_deep(&pos)),
-            DeValue::Array(list) => {
-                let nodes = list
-                    .iter()
-                    .map(|one| self.node(one, self.pos(one.span().start), depth + 1));
-                Kind::List(Arc::new(nodes.collect::<Result<_, _>>()?))
-            }
+            DeValue::Array(list) => Kind::List(Arc::new(
+                list.iter()
+                    .map(|one| self.node(one, self.pos(one.span().start), depth + 1))
+                    .collect::<Result<_, _>>()?,
+            )),
             DeValue::Table(table) => Kind::Table(Arc::new(self.table(table, depth + 1)?)),
         };
         Ok(Node { kind, pos })

@@ -31,8 +31,8 @@ fn uses(text: &[u8], is_template: bool) -> Vec<Option<String>> {
         if is_used && !rest.first().is_some_and(is_name) {
             let name = [".[", ".", "["]
                 .iter()
-                .find_map(|start| rest.strip_prefix(start.as_bytes()));
-            let name = name.unwrap_or_default();
+                .find_map(|start| rest.strip_prefix(start.as_bytes()))
+                .unwrap_or_default();
             let length = name.iter().take_while(|byte| is_name(byte)).count();
             found.push((length > 0).then(|| name[..length].to_str_lossy().into_owned()));
         }

@@ -32,8 +32,11 @@ impl Values {
         precedence.sort(&mut layers, |(rank, class, _)| (*rank, class.as_bytes()));
         let mut errors = Vec::new();
         let remaining = unset::apply(&layers, precedence, &mut errors);
-        let tables = layers.iter().zip(&remaining);
-        let tables = Vec::from_iter(tables.map(|((rank, class, _), table)| (*rank, class.as_str(), &**table)));
+        let tables: Vec<_> = layers
+            .iter()
+            .zip(&remaining)
+            .map(|((rank, class, _), table)| (*rank, class.as_str(), &**table))
+            .collect();
         let root = merge_tables(&tables, "", precedence, &mut errors);
         if errors.is_empty() {
             Ok(Values { root, layers })
@@ -65,8 +68,9 @@ impl Values {
         let mut found = Vec::new();
         for (at, (.., layer)) in self.layers.iter().enumerate() {
             for (name, pos) in &layer.empty_tables {
-                let earlier = self.layers[..at].iter().filter(|(rank, ..)| *rank != Rank::Possible);
-                let mut inherited = earlier
+                let mut inherited = self.layers[..at]
+                    .iter()
+                    .filter(|(rank, ..)| *rank != Rank::Possible)
                     .filter_map(|(.., other)| table_at(&other.table, name))
                     .flat_map(Table::keys);
                 if let Some(key) =
@@ -83,12 +87,15 @@ impl Values {
 
     /// The texts of all secrets.
     pub fn secrets(&self) -> BTreeSet<&str> {
-        let nodes = self.layers.iter().flat_map(|(_, _, layer)| layer.table.values());
-        let texts = nodes.flat_map(Node::secrets).filter_map(|node| match &node.kind {
-            Kind::Secret(text) => Some(text.as_ref()?.0.as_str()),
-            _ => None,
-        });
-        texts.collect()
+        self.layers
+            .iter()
+            .flat_map(|(_, _, layer)| layer.table.values())
+            .flat_map(Node::secrets)
+            .filter_map(|node| match &node.kind {
+                Kind::Secret(text) => Some(text.as_ref()?.0.as_str()),
+                _ => None,
+            })
+            .collect()
     }
 
     /// Each value at or below a dotted name: its name, its text, and where it comes from.
@@ -115,13 +122,12 @@ impl Values {
             }
             return;
         }
-        let others = self
+        let replaced: String = self
             .layers
             .iter()
             .rev()
-            .filter_map(|(_, _, layer)| at_path(&layer.table, &path));
-        let others = others.filter(|other| other.pos != node.pos);
-        let replaced: String = others
+            .filter_map(|(_, _, layer)| at_path(&layer.table, &path))
+            .filter(|other| other.pos != node.pos)
             .map(|other| format!(", over {} in {}", other.shown(), other.place()))
             .collect();
         lines.push((path.join("."), node.shown(), node.place() + &replaced));
@@ -152,11 +158,13 @@ fn merge_tables(
             candidates.entry(key).or_default().push(Candidate { rank, class, node });
         }
     }
-    let merged = candidates.into_iter().filter_map(|(key, candidates)| {
-        let node = merge_nodes(&candidates, &format!("{prefix}{key}"), precedence, errors)?;
-        Some((key.clone(), node))
-    });
-    merged.collect()
+    candidates
+        .into_iter()
+        .filter_map(|(key, candidates)| {
+            let node = merge_nodes(&candidates, &format!("{prefix}{key}"), precedence, errors)?;
+            Some((key.clone(), node))
+        })
+        .collect()
 }
 
 fn merge_nodes(
@@ -190,11 +198,14 @@ fn merge_nodes(
         };
         errors.push(PolicyError::new(&winner.node.pos, message).with_hint(Some(hint)));
     }
-    let tables = candidates.iter().rev().map_while(|one| match &one.node.kind {
-        Kind::Table(table) => Some((one.rank, one.class, table.as_ref())),
-        _ => None,
-    });
-    let mut tables: Vec<_> = tables.collect();
+    let mut tables: Vec<_> = candidates
+        .iter()
+        .rev()
+        .map_while(|one| match &one.node.kind {
+            Kind::Table(table) => Some((one.rank, one.class, table.as_ref())),
+            _ => None,
+        })
+        .collect();
     if tables.len() < 2 {
         return Some(winner.node.clone());
     }

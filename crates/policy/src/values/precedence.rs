@@ -42,23 +42,27 @@ pub struct Subgroups(BTreeSet<(BString, BString)>);
 impl Subgroups {
     /// For a member of `group` that holds. `has` evaluates the alternatives of `a|b`.
     pub(crate) fn add(&mut self, group: &BStr, member: &[u8], has: impl Fn(&BStr) -> bool) {
-        let names = member
-            .split_str("|")
-            .filter(|name| name.find_byteset(b".&!()").is_none());
-        let names = names.map(canonify).filter(|name| name != group && has(name.as_bstr()));
-        self.0.extend(names.map(|name| (group.into(), name)));
+        self.0.extend(
+            member
+                .split_str("|")
+                .filter(|name| name.find_byteset(b".&!()").is_none())
+                .map(canonify)
+                .filter(|name| name != group && has(name.as_bstr()))
+                .map(|name| (group.into(), name)),
+        );
     }
 
     fn is_below(&self, member: &BString, group: &BString) -> bool {
         let mut seen = BTreeSet::new();
         let mut pending = vec![group];
         while let Some(group) = pending.pop() {
-            let members = self
-                .0
-                .iter()
-                .filter(|(parent, _)| parent == group)
-                .map(|(_, member)| member);
-            pending.extend(members.filter(|member| seen.insert(*member)));
+            pending.extend(
+                self.0
+                    .iter()
+                    .filter(|(parent, _)| parent == group)
+                    .map(|(_, member)| member)
+                    .filter(|member| seen.insert(*member)),
+            );
         }
         seen.contains(member)
     }
@@ -104,7 +108,11 @@ impl<'a> Precedence<'a> {
 
     /// Puts each class after all that it overrides, and otherwise in the order of their names.
     pub fn sort<T>(&self, items: &mut [T], class_of: impl Fn(&T) -> Ranked<'_>) {
-        let all = BTreeSet::from_iter(items.iter().map(&class_of).map(|(rank, name)| (rank, name.to_vec())));
+        let all: BTreeSet<_> = items
+            .iter()
+            .map(&class_of)
+            .map(|(rank, name)| (rank, name.to_vec()))
+            .collect();
         items.sort_by_cached_key(|item| {
             let (rank, name) = class_of(item);
             let below = all
@@ -169,7 +177,7 @@ mod tests {
             ..SiteRules::default()
         };
         let precedence = Precedence::new(site_rules, &subgroups);
-        let mut items = Vec::from_iter(names.split(' ').map(|name| (rank, name)));
+        let mut items: Vec<_> = names.split(' ').map(|name| (rank, name)).collect();
         precedence.sort(&mut items, |(rank, name)| (*rank, name.as_bytes()));
         let rivals = precedence.rivals(&items, |(rank, name)| (*rank, name.as_bytes()));
         Vec::from_iter(items.last().into_iter().chain(rivals).map(|(_, name)| *name)).join(" ")

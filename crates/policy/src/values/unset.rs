@@ -13,7 +13,7 @@ pub(super) fn apply<'l>(
     precedence: Precedence<'_>,
     errors: &mut Vec<PolicyError>,
 ) -> Vec<Cow<'l, Table>> {
-    let mut tables = Vec::from_iter(layers.iter().map(|(.., layer)| Cow::Borrowed(&layer.table)));
+    let mut tables: Vec<_> = layers.iter().map(|(.., layer)| Cow::Borrowed(&layer.table)).collect();
     let ranked = |at: usize| (layers[at].0, layers[at].1.as_bytes());
     let overrides = |one: usize, other: usize| precedence.overrides(ranked(one), ranked(other));
     // The most specific class comes first, because it settles the ties of the others.

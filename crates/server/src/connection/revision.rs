@@ -122,8 +122,11 @@ impl Connection<'_> {
             Served::Clone => Err(Refusal::request(Code::Refused, CLONE, CLONE)),
             Served::Revision(_, Some(view)) => Ok(Some(Arc::clone(view))),
             Served::Revision(assignment, cached) => {
-                let view = self.context.catalog.view(assignment, !self.session.revisions());
-                let view = view.map_err(|error| unavailable(&error))?;
+                let view = self
+                    .context
+                    .catalog
+                    .view(assignment, !self.session.revisions())
+                    .map_err(|error| unavailable(&error))?;
                 if view.site_rules().serves_only_listed && assignment.host().is_none() && !has_own_key {
                     return Err(Refusal::request(Code::Refused, UNLISTED, UNLISTED));
                 }

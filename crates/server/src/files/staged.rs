@@ -55,8 +55,10 @@ impl AccessView<'_> {
 
     /// The paths of the working tree and of the records, which no client reads directly while staging is on.
     pub(super) fn withheld(&self) -> impl Iterator<Item = &BStr> {
-        let paths = self.revision.into_iter().flat_map(RevisionView::withheld);
-        paths.map(|path| path.as_os_str().as_bytes().as_bstr())
+        self.revision
+            .into_iter()
+            .flat_map(RevisionView::withheld)
+            .map(|path| path.as_os_str().as_bytes().as_bstr())
     }
 
     pub(super) fn is_withheld(&self, real: &BStr) -> bool {

@@ -26,8 +26,9 @@ pub(super) struct Sudo {
 impl Sudo {
     /// Empty if the host gets none.
     pub fn password_for(&self, host: &str) -> &[u8] {
-        let password = self.password.get().and_then(Option::as_deref);
-        password
+        self.password
+            .get()
+            .and_then(Option::as_deref)
             .filter(|_| self.hosts.borrow().contains(host))
             .unwrap_or_default()
     }
@@ -60,11 +61,10 @@ pub(super) fn result(output: ScriptOutput) -> Result<ScriptOutput, RemoteError> 
         return Ok(output);
     }
     let text = String::from_utf8_lossy(&output.stderr);
-    let said = text
-        .lines()
-        .map(str::trim)
-        .rfind(|line| !line.is_empty() && !line.starts_with(REFUSED));
     Err(RemoteError::Sudo(dsau_base::log::clean(
-        said.unwrap_or("it gave no reason"),
+        text.lines()
+            .map(str::trim)
+            .rfind(|line| !line.is_empty() && !line.starts_with(REFUSED))
+            .unwrap_or("it gave no reason"),
     )))
 }

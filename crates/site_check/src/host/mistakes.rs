@@ -108,9 +108,12 @@ impl Host<'_> {
     /// `None` if all hosts have the action of a rule, or none has.
     fn has_turn(&self, rule: &Rule, program: &Program) -> Option<bool> {
         let classes = |program: &Program| {
-            let entries = program.main_sequence();
-            let entries = entries.filter(|entry| actions_of(rule.section).iter().any(|action| entry.is_of(action)));
-            Vec::from_iter(entries.map(|entry| entry.class.clone()))
+            Vec::from_iter(
+                program
+                    .main_sequence()
+                    .filter(|entry| actions_of(rule.section).iter().any(|action| entry.is_of(action)))
+                    .map(|entry| entry.class.clone()),
+            )
         };
         let all = classes(self.site.survey().main().next()?);
         let differs = !all.is_empty() && !all.iter().any(ClassExpr::is_any);
@@ -177,11 +180,12 @@ impl Host<'_> {
         let mut likely = self.possible_classes();
         likely
             .retain(|class| program.context.has(canonify(class)) || !Outline::is_hard_class(canonify(class).as_bstr()));
-        let likely = likely
+        let likely: Vec<_> = likely
             .iter()
             .map(|class| Assumed::One(class.as_bstr()))
-            .chain([Assumed::None]);
-        let likely = Vec::from_iter(likely.filter_map(|assumed| self.values(assumed).ok()));
+            .chain([Assumed::None])
+            .filter_map(|assumed| self.values(assumed).ok())
+            .collect();
         let removed = |&(name, class, pos): &(&str, &ClassExpr, &Pos)| {
             let membership = self.holds_at_times(class);
             let applies = membership != Membership::No && (has_read(program, pos) || !outline.has_variable_imports());

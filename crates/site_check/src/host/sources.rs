@@ -82,8 +82,13 @@ impl Host<'_> {
                 let names = self.class_names(&path);
                 let mut dirs: Vec<_> = self.candidates(&names).collect();
                 if path == GOLDEN {
-                    let of_roles = self.site.tree.role_directories.iter();
-                    dirs.extend(of_roles.filter_map(|dir| Some((self.rank(dir)?, dir))));
+                    dirs.extend(
+                        self.site
+                            .tree
+                            .role_directories
+                            .iter()
+                            .filter_map(|dir| Some((self.rank(dir)?, dir))),
+                    );
                 }
                 self.precedence().sort(&mut dirs, |(rank, name)| (*rank, name));
                 for (rank, name) in dirs {
@@ -116,8 +121,10 @@ impl Host<'_> {
             return Vec::from_iter(is_rendered.then(|| source.path.clone()));
         }
         let is_selected = selection(source.rule, context);
-        let templates = Tree::below(&self.site.tree.templates, &source.path).filter(|(name, ..)| is_selected(name));
-        templates.map(|(_, path, _)| path.clone()).collect()
+        Tree::below(&self.site.tree.templates, &source.path)
+            .filter(|(name, ..)| is_selected(name))
+            .map(|(_, path, _)| path.clone())
+            .collect()
     }
 }
 
@@ -146,8 +153,10 @@ pub fn selection(rule: &Rule, context: &Context) -> impl Fn(&BStr) -> bool + use
 /// The path below the top of the site, of a path on the master.
 pub fn in_site(path: &[u8]) -> Option<BString> {
     let path = [path, b"/"].concat();
-    let start = path.find("/master_files/").map(|at| at + 1);
-    let start = start.or_else(|| Some(path.find("/cfengine_master/")? + "/cfengine_master/".len()))?;
+    let start = path
+        .find("/master_files/")
+        .map(|at| at + 1)
+        .or_else(|| Some(path.find("/cfengine_master/")? + "/cfengine_master/".len()))?;
     let names = path[start..].split_str("/").filter(|name| !matches!(*name, b"" | b"."));
     Some(bstr::join("/", names).into())
 }

@@ -193,9 +193,11 @@ impl Host<'_> {
                     Some(_) => winner.rank == Rank::Role,
                     None => winner.rank <= Rank::System,
                 };
-                let possible = possible.iter().filter(may_win);
-                let possible = possible.map(|one| format!(", or {} if the host has that class", one.entry.path));
-                let source = String::from_iter([rule.clone()].into_iter().chain(replaced).chain(possible));
+                let possible = possible
+                    .iter()
+                    .filter(may_win)
+                    .map(|one| format!(", or {} if the host has that class", one.entry.path));
+                let source: String = [rule.clone()].into_iter().chain(replaced).chain(possible).collect();
                 lines.push((path.display().to_string(), winner.entry.path.to_string(), source));
             }
         }

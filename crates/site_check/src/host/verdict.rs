@@ -215,13 +215,16 @@ impl Host<'_> {
                 };
                 let tree = &self.site.tree;
                 let own = BString::from([&source.path, ENCRYPTED].concat());
-                let files = Tree::below(&tree.entries, &source.path).map(|(_, path, _)| path);
-                let mut files = files.chain(tree.entries.get_key_value(&own).map(|(path, _)| path));
-                let secret = files
+                let secret = Tree::below(&tree.entries, &source.path)
+                    .map(|(_, path, _)| path)
+                    .chain(tree.entries.get_key_value(&own).map(|(path, _)| path))
                     .find(|path| tree.has_secrets && path.ends_with(ENCRYPTED))
                     .cloned();
-                let mut templates = self.templates_of(source, &prepared.context).into_iter();
-                let path = templates.find(uses_values).or(secret)?;
+                let path = self
+                    .templates_of(source, &prepared.context)
+                    .into_iter()
+                    .find(uses_values)
+                    .or(secret)?;
                 Some(self.site.tree.pos(&path, 1))
             })
         };

@@ -37,14 +37,13 @@ impl Tree {
 
     /// The objects in `master_files` and in [`Tree::role_directories`], each with its name as `CLASS/PATH`.
     pub fn golden_files(&self) -> impl Iterator<Item = (BString, &Entry)> {
-        let of_roles = self
-            .role_directories
+        self.role_directories
             .iter()
-            .flat_map(|dir| Tree::below(&self.entries, dir));
-        let of_roles = of_roles.filter_map(|(_, path, entry)| {
-            let path = RolePath::of(path)?;
-            Some(([path.role.as_bytes(), path.place()?].concat().into(), entry))
-        });
-        of_roles.chain(Tree::below(&self.entries, GOLDEN.as_bytes()).map(|(name, _, entry)| (name.into(), entry)))
+            .flat_map(|dir| Tree::below(&self.entries, dir))
+            .filter_map(|(_, path, entry)| {
+                let path = RolePath::of(path)?;
+                Some(([path.role.as_bytes(), path.place()?].concat().into(), entry))
+            })
+            .chain(Tree::below(&self.entries, GOLDEN.as_bytes()).map(|(name, _, entry)| (name.into(), entry)))
     }
 }

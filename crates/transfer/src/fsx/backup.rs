@@ -103,8 +103,13 @@ impl Saved {
 
 /// A path as one name: every `/` becomes the given character.
 pub fn canonical(path: &Path, rep_char: u8) -> BString {
-    let bytes = path.as_os_str().as_bytes().iter();
-    fitted(bytes.map(|byte| if *byte == b'/' { rep_char } else { *byte }).collect())
+    fitted(
+        path.as_os_str()
+            .as_bytes()
+            .iter()
+            .map(|byte| if *byte == b'/' { rep_char } else { *byte })
+            .collect(),
+    )
 }
 
 /// A name that is too long for a directory becomes its digest and its end, which has the suffix.

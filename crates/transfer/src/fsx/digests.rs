@@ -246,10 +246,13 @@ impl Digests {
         let known = memory.known.all();
         // A change after this process has ended must give another stamp, also where somebody sets mtime back.
         let tick = clock::last_tick();
-        let late = known.iter().map(Known::stamp).filter(|stamp| stamp.ctime >= tick);
-        let (size, newest) = late.fold((0, 0), |(size, newest), stamp| {
-            (size + PER_FILE + stamp.size, stamp.ctime.max(newest))
-        });
+        let (size, newest) = known
+            .iter()
+            .map(Known::stamp)
+            .filter(|stamp| stamp.ctime >= tick)
+            .fold((0, 0), |(size, newest), stamp| {
+                (size + PER_FILE + stamp.size, stamp.ctime.max(newest))
+            });
         if size >= WORTH_A_TICK {
             clock::wait_for_tick_after(newest);
         }

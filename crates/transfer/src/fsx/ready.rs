@@ -106,7 +106,7 @@ pub fn make_ready<T: Sync>(
         }
         Ok(ready)
     })?;
-    let ready = Vec::from_iter(written.into_iter().flatten());
+    let ready: Vec<_> = written.into_iter().flatten().collect();
     sync_staged(ready.iter().map(|file| (&*file.dir, file.temp.as_bstr())))?;
     Ok(ready)
 }

@@ -266,7 +266,11 @@ pub trait Source {
         /// Entries that are decoded at a time.
         const STEP: usize = 1024;
         (0..wanted.len()).step_by(STEP).try_for_each(|start| {
-            let entries = Vec::from_iter(wanted.slice(start..start + STEP).iter().map(EntryRef::to_entry));
+            let entries: Vec<_> = wanted
+                .slice(start..start + STEP)
+                .iter()
+                .map(EntryRef::to_entry)
+                .collect();
             self.fetch(root, &Vec::from_iter(&entries), deliver)
         })
     }

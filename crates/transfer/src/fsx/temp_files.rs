@@ -170,10 +170,9 @@ fn parts_of(dir: &Dir, mark: &[u8]) -> Vec<(u64, BString)> {
 
 /// Opens the parts of a file that earlier runs left. Their content is unverified.
 pub fn parts(dir: &Dir, name: &BStr) -> Vec<File> {
-    let parts = parts_of(dir, mark(name).as_bytes())
+    parts_of(dir, mark(name).as_bytes())
         .into_iter()
-        .filter(|(size, _)| *size >= LARGE);
-    parts
+        .filter(|(size, _)| *size >= LARGE)
         .take(MAX_PARTS)
         .filter_map(|(_, part)| dir.read(part.as_ref()).ok())
         .collect()

@@ -45,9 +45,11 @@ impl Location {
 
     /// The hosts that have moved, by the names of their keys.
     pub fn all(paths: &Paths) -> Vec<(String, Location)> {
-        let files = fs::read_dir(Location::directory(paths)).into_iter().flatten().flatten();
-        let names = files.filter_map(|file| file.file_name().into_string().ok());
-        names
+        fs::read_dir(Location::directory(paths))
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter_map(|file| file.file_name().into_string().ok())
             .filter_map(|name| Some((name.clone(), Location::read(paths, &name)?)))
             .collect()
     }

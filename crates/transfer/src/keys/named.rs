@@ -71,8 +71,9 @@ impl KeyStore {
 
     /// Creates or replaces the file.
     pub fn store_named(&self, named: &NamedKey) -> Result<(), KeyError> {
-        let file = self.named_file(&named.name);
-        let file = file.ok_or_else(|| KeyError::Host(named.name.clone()))?;
+        let file = self
+            .named_file(&named.name)
+            .ok_or_else(|| KeyError::Host(named.name.clone()))?;
         let addresses: String = named.addresses.iter().map(|address| format!(" {address}")).collect();
         let text = format!("{ADDRESSES}{addresses}\n{}", named.key.pem());
         sys::replace(&file, text.as_bytes(), 0o600).map_err(|error| KeyError::Io { file, error })
@@ -81,8 +82,9 @@ impl KeyStore {
     /// The key of root on a host: by its name, or else by one of its addresses.
     pub fn key_of(&self, host: &str, addresses: &[IpAddr]) -> Option<PublicKey> {
         let at = |address: &IpAddr| self.trusted("root", *address).ok().flatten();
-        let named = self.named(host).map(|named| named.key);
-        named.or_else(|| addresses.iter().find_map(at))
+        self.named(host)
+            .map(|named| named.key)
+            .or_else(|| addresses.iter().find_map(at))
     }
 }
 

@@ -69,8 +69,10 @@ fn has_open(pid: i32, wanted: &fs::Metadata) -> io::Result<bool> {
         Err(error) => return Err(error),
     };
     // Descriptors may be closed meanwhile.
-    let mut metas = open.flatten().filter_map(|fd| fs::metadata(fd.path()).ok());
-    Ok(metas.any(|meta| meta.dev() == wanted.dev() && meta.ino() == wanted.ino()))
+    Ok(open
+        .flatten()
+        .filter_map(|fd| fs::metadata(fd.path()).ok())
+        .any(|meta| meta.dev() == wanted.dev() && meta.ino() == wanted.ino()))
 }
 
 fn read_holder(file: &mut File, now: i64) -> io::Result<LockHolder> {

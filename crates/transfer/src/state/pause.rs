@@ -127,8 +127,11 @@ impl fmt::Display for Pause {
             write!(f, " until {}", time(until))?;
         }
         write!(f, ": {}", clean(&self.reason))?;
-        let mut others = self.others.iter().rev().filter(|other| !other.is_over);
-        others.try_for_each(|other| write!(f, "; {other}"))
+        self.others
+            .iter()
+            .rev()
+            .filter(|other| !other.is_over)
+            .try_for_each(|other| write!(f, "; {other}"))
     }
 }
 

@@ -102,8 +102,12 @@ fn locate(named: &NamedKey, options: &Options) -> Result<Vec<SocketAddr>, Source
 fn connect_once(server: &str, options: &Options) -> Result<Remote, SourceError> {
     let store = KeyStore::at(options.paths.ppkeys());
     let named = store.named(server);
-    let known = options.known_addresses.iter().filter(|_| named.is_some());
-    let known = Vec::from_iter(known.map(|address| SocketAddr::new(*address, options.port)));
+    let known: Vec<_> = options
+        .known_addresses
+        .iter()
+        .filter(|_| named.is_some())
+        .map(|address| SocketAddr::new(*address, options.port))
+        .collect();
     let mut unresolved = None;
     let resolved = std::iter::once_with(|| {
         let found = match &named {

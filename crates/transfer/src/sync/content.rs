@@ -107,8 +107,7 @@ impl<'a> Content<'a> {
 
     /// Reads the next frame; of a data frame only the header.
     fn frame(&mut self) -> io::Result<()> {
-        let result = self.next();
-        result.inspect_err(|error| self.lost = Some(error.kind()))
+        self.next().inspect_err(|error| self.lost = Some(error.kind()))
     }
 
     fn next(&mut self) -> io::Result<()> {

@@ -27,8 +27,10 @@ impl Compress {
     pub fn named(word: &[u8]) -> Option<Self> {
         let words: [(&[u8], Self); 3] = [(b"auto", Self::Auto), (b"on", Self::On), (b"off", Self::Off)];
         let word = word.trim_ascii();
-        let found = words.iter().find(|(name, _)| word.eq_ignore_ascii_case(name));
-        found.map(|(_, value)| *value)
+        words
+            .iter()
+            .find(|(name, _)| word.eq_ignore_ascii_case(name))
+            .map(|(_, value)| *value)
     }
 
     /// For a server with that round trip.

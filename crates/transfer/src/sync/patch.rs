@@ -27,11 +27,12 @@ impl Remote {
         let mut begin = 0;
         while begin < wanted.len() {
             // All files before the next one with a basis file come in one stream.
-            let rest = (begin..).zip(wanted.skip(begin).iter());
-            let next =
-                rest.filter(|(_, entry)| self.supports_chunks() && (LARGE..=MAX_CHUNKED_SIZE).contains(&entry.size));
-            let found = next.map(|(at, _)| (at, olds(at))).find(|(_, files)| !files.is_empty());
-            let (end, files) = found.unwrap_or((wanted.len(), Vec::new()));
+            let (end, files) = (begin..)
+                .zip(wanted.skip(begin).iter())
+                .filter(|(_, entry)| self.supports_chunks() && (LARGE..=MAX_CHUNKED_SIZE).contains(&entry.size))
+                .map(|(at, _)| (at, olds(at)))
+                .find(|(_, files)| !files.is_empty())
+                .unwrap_or((wanted.len(), Vec::new()));
             self.fetch_whole(root, wanted.slice(begin..end), deliver)?;
             begin = end;
             if let Some(entry) = wanted.get(end) {

@@ -40,8 +40,11 @@ impl Old for Vec<u8> {
     }
 
     fn read_at(&self, buffer: &mut [u8], at: u64) -> io::Result<usize> {
-        let rest = usize::try_from(at).ok().and_then(|at| self.get(at..));
-        rest.unwrap_or_default().read(buffer)
+        usize::try_from(at)
+            .ok()
+            .and_then(|at| self.get(at..))
+            .unwrap_or_default()
+            .read(buffer)
     }
 }
 

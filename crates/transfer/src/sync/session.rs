@@ -152,7 +152,9 @@ impl ConnectParams {
                     let told = Request::Policy(policy.clone()).encode(0, stream.buffer());
                     told.map_err(|e| SourceError::Protocol(e.to_string()))?;
                 }
-                if let Some(machine) = self.credentials.machine.filter(|_| features & wire::MACHINES != 0) {
+                if let Some(machine) = self.credentials.machine
+                    && features & wire::MACHINES != 0
+                {
                     let told = Request::Machine(machine.0).encode(0, stream.buffer());
                     told.map_err(|e| SourceError::Protocol(e.to_string()))?;
                 }

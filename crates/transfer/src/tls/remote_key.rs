@@ -96,8 +96,10 @@ struct FixedNonceRng;
 impl SecureRandom for FixedNonceRng {
     fn fill(&self, space: &mut [u8]) -> Result<(), GetRandomFailed> {
         let nonce = HANDSHAKE.with_borrow_mut(|handshake| {
-            let wanted = handshake.as_mut().filter(|_| space.len() == 32);
-            wanted.and_then(|handshake| handshake.nonce.take())
+            handshake
+                .as_mut()
+                .filter(|_| space.len() == 32)
+                .and_then(|handshake| handshake.nonce.take())
         });
         match nonce {
             Some(nonce) => {

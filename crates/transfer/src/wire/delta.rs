@@ -44,8 +44,12 @@ impl Delta {
 
     /// Makes the new manifest of the old one, in place. The caller must check its order and digest.
     pub fn apply(&self, manifest: &mut Manifest) -> io::Result<()> {
-        let removed = self.removed.iter().map(|path| path.as_bstr());
-        let outdated: HashSet<&BStr> = removed.chain(self.changed.iter().map(|entry| entry.path)).collect();
+        let outdated: HashSet<&BStr> = self
+            .removed
+            .iter()
+            .map(|path| path.as_bstr())
+            .chain(self.changed.iter().map(|entry| entry.path))
+            .collect();
         manifest.retain(|entry| !outdated.contains(entry.path));
         manifest.merge(&self.changed)
     }

@@ -54,8 +54,11 @@ pub(crate) fn own_clients(
     let trust = Trust::read(paths);
     let mut interfaces = names.interfaces();
     interfaces.retain(|address| !address.is_loopback());
-    let master_key = KeyStore::at(paths.ppkeys()).load_local().ok();
-    let master_key = master_key.map(|key| key.public().pem()).unwrap_or_default();
+    let master_key = KeyStore::at(paths.ppkeys())
+        .load_local()
+        .ok()
+        .map(|key| key.public().pem())
+        .unwrap_or_default();
     let leaving: Vec<String> = fleet.members.iter().map(|member| member.host.name.clone()).collect();
     let stays = |name: &&str| !leaving.iter().any(|one| one == name) && site.clients.iter().any(|one| one == name);
     let mut own = BTreeMap::new();
@@ -131,7 +134,7 @@ fn uncleaned_file(paths: &Paths) -> PathBuf {
 /// The removed clients that still have their policy. Their logins are used from now on, unless others are.
 pub(crate) fn uncleaned(env: Environment<'_>) -> Vec<String> {
     let text = std::fs::read_to_string(uncleaned_file(env.paths)).unwrap_or_default();
-    let hosts = Vec::from_iter(text.lines().filter_map(logins::parse));
+    let hosts: Vec<_> = text.lines().filter_map(logins::parse).collect();
     hosts
         .iter()
         .for_each(|host| logins::use_recorded_login(env.names, env.remote, host.clone()));

@@ -103,10 +103,15 @@ pub(crate) fn check_connections(env: Environment<'_>, all: Vec<&mut ClientHealth
         } else {
             None
         };
-        let mut twins = health.key.iter().filter_map(|key| owners.get(key)).flatten();
-        let twin = twins.find(|name| **name != health.client);
-        let copied = twin.map(|twin| format!("it has the same key as {twin}"));
-        let copied = copied.or_else(|| Location::read(env.paths, &health.client)?.suspicion(now));
+        let twin = health
+            .key
+            .iter()
+            .filter_map(|key| owners.get(key))
+            .flatten()
+            .find(|name| **name != health.client);
+        let copied = twin
+            .map(|twin| format!("it has the same key as {twin}"))
+            .or_else(|| Location::read(env.paths, &health.client)?.suspicion(now));
         let fetch = fetch.map(|failure| reach::fetch_problem(env.paths, env.host, failure));
         health.trouble.extend([copied, fetch, push].into_iter().flatten());
         health.ok = health.trouble.is_empty();

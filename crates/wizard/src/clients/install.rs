@@ -130,8 +130,10 @@ fn install_packages(fleet: &mut Fleet<'_>, systems: &HashMap<String, System>, pa
             |member| {
                 let name = &member.host.name;
                 let is_open = matches!(results.get(name), None | Some(Installed::OtherArchitecture(_)));
-                let system = systems.get(name).filter(|its| is_open && its.format == package.format);
-                Ok(system.map(|its| client::install_package(name, package.format, &package.bytes, &its.version)))
+                Ok(systems
+                    .get(name)
+                    .filter(|its| is_open && its.format == package.format)
+                    .map(|its| client::install_package(name, package.format, &package.bytes, &its.version)))
             },
             |member, result| new.push((member.host.name.clone(), result)),
         );

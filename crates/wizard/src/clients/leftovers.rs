@@ -54,11 +54,10 @@ pub(super) fn report(paths: &Paths, site: &CurrentConfig, name: &str, reached: b
     let values = own_names
         .iter()
         .flat_map(|class| [format!("values/{class}.toml"), format!("values/{class}")]);
-    let own = own_names
+    let mut here: Vec<String> = own_names
         .iter()
         .map(|dir| golden.join(dir))
-        .chain(values.map(|path| paths.master().join(path)));
-    let mut here: Vec<String> = own
+        .chain(values.map(|path| paths.master().join(path)))
         .filter(|path| path.exists())
         .map(|path| format!("  {}", path.display()))
         .collect();
@@ -112,8 +111,12 @@ fn collect_files(dir: &Path, installed: &Path, files: &mut Vec<PathBuf>) {
 
 /// The lines of the policy that name the host, as in a group.
 fn mentions(inputs: &Path, name: &str) -> Vec<String> {
-    let entries = fs::read_dir(inputs).into_iter().flatten().flatten();
-    let mut files: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
+    let mut files: Vec<PathBuf> = fs::read_dir(inputs)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path())
+        .collect();
     files.sort();
     let class = name.replace(['-', '.'], "_");
     let mut found = Vec::new();
@@ -166,12 +169,11 @@ mod tests {
             };
             let prefix = format!("  {}/", paths.master().display());
             let lines = report(&paths, &site, "web.dc2", true);
-            Vec::from_iter(
-                lines
-                    .iter()
-                    .filter_map(|line| line.strip_prefix(&prefix))
-                    .map(String::from),
-            )
+            lines
+                .iter()
+                .filter_map(|line| line.strip_prefix(&prefix))
+                .map(String::from)
+                .collect::<Vec<_>>()
         };
         assert_eq!(
             left_beside("web.dc1"),

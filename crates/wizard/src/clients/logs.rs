@@ -242,8 +242,9 @@ fn follow_with(
         }
     }
     // Status 4 says that nothing else has failed.
-    let exits = errors.iter().map(WizardError::exit);
-    Ok(exits
+    Ok(errors
+        .iter()
+        .map(WizardError::exit)
         .min_by_key(|exit| *exit == Exit::Unreachable)
         .unwrap_or(Exit::Done))
 }
@@ -289,18 +290,22 @@ pub(crate) fn problems(paths: &Paths) -> Result<BTreeMap<String, String>, Wizard
     }
     let site = log_site(paths)?;
     let Some(store) = log_store(paths) else {
-        let names = site.hosts.into_iter().map(|host| host.name);
-        return Ok(names
+        return Ok(site
+            .hosts
+            .into_iter()
+            .map(|host| host.name)
             .map(|name| (name, WizardError::CollectorElsewhere.to_string()))
             .collect());
     };
     let roster = store.roster().map_err(SetupError::from)?;
     let (listed, mut missing) = roster.coverage(&site);
     missing.retain(|host| !host.is_excluded);
-    let mut problems = BTreeMap::from_iter(missing.into_iter().map(|host| (host.name, host.reason)));
+    let mut problems: BTreeMap<_, _> = missing.into_iter().map(|host| (host.name, host.reason)).collect();
     for (client, name) in listed {
         let status = host_status(&store, &name, store.is_collecting(), jiff::Timestamp::now());
-        if let Some(problem) = status.problems.first().filter(|_| !status.connected) {
+        if let Some(problem) = status.problems.first()
+            && !status.connected
+        {
             problems.insert(client, problem.to_string());
         }
     }

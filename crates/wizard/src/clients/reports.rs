@@ -13,8 +13,10 @@ use crate::names::{NameService, ResolvedHost};
 use crate::site::current_config::CurrentConfig;
 
 fn archives(paths: &Paths) -> Vec<Archive> {
-    let records = Master::find(paths).map(|master| master.records().to_path_buf());
-    let dirs = records.into_iter().chain([paths.state()]);
+    let dirs = Master::find(paths)
+        .map(|master| master.records().to_path_buf())
+        .into_iter()
+        .chain([paths.state()]);
     dirs.filter(|dir| dir.exists())
         .map(|dir| Archive::below(&dir))
         .collect()
@@ -28,11 +30,12 @@ pub(crate) fn reported_addresses(
     site: &CurrentConfig,
     master: &ResolvedHost,
 ) -> Vec<IpAddr> {
-    let reports = archives(paths)
+    let mut addresses: BTreeSet<IpAddr> = archives(paths)
         .into_iter()
-        .flat_map(|archive| archive.all().unwrap_or_default());
-    let own = reports.filter(|stored| same_host(&stored.name, name));
-    let mut addresses: BTreeSet<IpAddr> = own.filter_map(|stored| stored.address.parse().ok()).collect();
+        .flat_map(|archive| archive.all().unwrap_or_default())
+        .filter(|stored| same_host(&stored.name, name))
+        .filter_map(|stored| stored.address.parse().ok())
+        .collect();
     let clients = site.clients.iter().flat_map(|client| names.addresses(client));
     for used in clients.chain(master.addresses.iter().copied()) {
         addresses.remove(&used);

@@ -22,8 +22,13 @@ struct AddressOwners(HashMap<IpAddr, String>);
 
 impl AddressOwners {
     fn of(master: &ResolvedHost) -> Self {
-        let own = master.addresses.iter().map(|address| (*address, master.name.clone()));
-        AddressOwners(own.collect())
+        AddressOwners(
+            master
+                .addresses
+                .iter()
+                .map(|address| (*address, master.name.clone()))
+                .collect(),
+        )
     }
 
     fn take(&mut self, host: &ResolvedHost) -> Result<(), WizardError> {
@@ -150,10 +155,11 @@ fn host_to_add(
 
 /// The names that are worth recording.
 pub(crate) fn without_refused(env: Environment<'_>, names: &[String], lost: &[String]) -> Vec<String> {
-    let kept = names
+    names
         .iter()
-        .filter(|name| !lost.contains(name) || may_resolve(env, name));
-    kept.cloned().collect()
+        .filter(|name| !lost.contains(name) || may_resolve(env, name))
+        .cloned()
+        .collect()
 }
 
 /// Resolves the name of a client.

@@ -47,10 +47,10 @@ fn read_list(file: &Path) -> Result<Vec<(Host, RetryOptions)>, WizardError> {
     let text = dsau_base::text::read(&bytes).unwrap_or(bytes.as_slice().into());
     let answers = |line: &[u8]| Answers::parse(&RcFile::parse(FILE, line, UnknownLines::Refuse).ok()?).ok();
     let clients = text.lines().filter_map(answers).flat_map(|answers| answers.clients);
-    let comments = text
+    let options: BTreeMap<&str, &str> = text
         .lines()
-        .filter_map(|line| line.to_str().ok()?.strip_prefix(OPTIONS)?.split_once(' '));
-    let options: BTreeMap<&str, &str> = comments.collect();
+        .filter_map(|line| line.to_str().ok()?.strip_prefix(OPTIONS)?.split_once(' '))
+        .collect();
     let with_options = |host: Host| {
         let own = options
             .get(&*host.name)
@@ -93,8 +93,12 @@ pub(crate) fn load_retries(paths: &Paths) -> Result<Vec<String>, WizardError> {
 }
 
 pub(crate) fn retry_options(paths: &Paths) -> BTreeMap<String, RetryOptions> {
-    let lists = retry_files(paths).into_iter().filter_map(|file| read_list(&file).ok());
-    lists.flatten().map(|(host, options)| (host.name, options)).collect()
+    retry_files(paths)
+        .into_iter()
+        .filter_map(|file| read_list(&file).ok())
+        .flatten()
+        .map(|(host, options)| (host.name, options))
+        .collect()
 }
 
 /// `failed`: the clients that failed in this run, with its options. `given`: the options of clients that have none yet; its

@@ -54,8 +54,9 @@ pub(crate) fn member_names(paths: &Paths, resolver: &dyn NameService) -> Result<
         return Ok(Vec::new());
     };
     let names = cluster.node_names();
-    let names = names.map(|name| Ok(names::find_qualified(resolver, name, name == cluster.here)?.name));
-    names.collect()
+    names
+        .map(|name| Ok(names::find_qualified(resolver, name, name == cluster.here)?.name))
+        .collect()
 }
 
 /// The master under the package's name: the one that is wanted, the one that its address has, or `csync` in the domain of

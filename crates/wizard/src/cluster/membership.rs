@@ -50,8 +50,13 @@ impl Cluster {
             return Ok(None);
         };
         let Configuration { cluster, packages } = Configuration::read(&applied).map_err(|problems| {
-            let first = problems.into_iter().next();
-            wrong(first.map(|problem| problem.message).unwrap_or_default())
+            wrong(
+                problems
+                    .into_iter()
+                    .next()
+                    .map(|problem| problem.message)
+                    .unwrap_or_default(),
+            )
         })?;
         let own = names.own().unwrap_or_default();
         Ok(Some(Cluster {
@@ -73,8 +78,10 @@ impl Cluster {
 
     /// The members without this one.
     pub(crate) fn others(&self) -> Vec<ResolvedHost> {
-        let others = self.config.nodes.iter().filter(|node| *node.name != self.here);
-        others
+        self.config
+            .nodes
+            .iter()
+            .filter(|node| *node.name != self.here)
             .map(|node| ResolvedHost {
                 name: node.name.to_string(),
                 addresses: node.addresses().map(|(_, address)| address.ip.value).collect(),
@@ -84,8 +91,10 @@ impl Cluster {
 
     /// The addresses of all members.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
-        let nodes = self.config.nodes.iter();
-        nodes.flat_map(|node| node.addresses().map(|(_, address)| address.ip.value))
+        self.config
+            .nodes
+            .iter()
+            .flat_map(|node| node.addresses().map(|(_, address)| address.ip.value))
     }
 
     /// Whether the package is configured.

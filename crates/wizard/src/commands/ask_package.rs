@@ -149,9 +149,10 @@ fn ask_address(
             dialog.say(&format!("'{answer}' is neither an IP address nor a resolvable name."))?;
             continue;
         };
-        let free = cluster.subnet_of(env.host, address);
-        let free = free.and_then(|_| cluster.check_free(env.host, address));
-        let named = free.map_err(WizardError::from);
+        let named = cluster
+            .subnet_of(env.host, address)
+            .and_then(|_| cluster.check_free(env.host, address))
+            .map_err(WizardError::from);
         match named.and_then(|()| lookup::package_host(env.paths, env.names, address, name.as_deref())) {
             Ok(host) => return Ok((address, host)),
             Err(error) => {

@@ -50,8 +50,12 @@ impl Wizard<'_> {
         let is_down = site.running.is_none() && !is_package;
         let is_staged = staging::staged_master(self.paths).is_some();
         let mut all = Vec::new();
-        let names = others.iter().chain(is_package.then_some(&own));
-        let width = names.map(String::len).max().unwrap_or(0);
+        let width = others
+            .iter()
+            .chain(is_package.then_some(&own))
+            .map(String::len)
+            .max()
+            .unwrap_or(0);
         for (output, member) in &results {
             let name = &member.host.name;
             let mut health = match (&member.fault, output) {

@@ -41,10 +41,13 @@ impl Wizard<'_> {
         }
         let (managed, others): (Vec<_>, Vec<_>) =
             names.into_iter().partition(|name| managed_name(&site, name).is_some());
-        let removed = Vec::from_iter(others.iter().filter_map(|name| find_name(&uncleaned, name)));
+        let removed: Vec<_> = others.iter().filter_map(|name| find_name(&uncleaned, name)).collect();
         let find_waiting = |name: String| find_name(&waiting, &name).ok_or(WizardError::NotClient(name));
-        let others = others.into_iter().filter(|name| find_name(&uncleaned, name).is_none());
-        let never_added = others.map(find_waiting).collect::<Result<Vec<_>, _>>()?;
+        let never_added = others
+            .into_iter()
+            .filter(|name| find_name(&uncleaned, name).is_none())
+            .map(find_waiting)
+            .collect::<Result<Vec<_>, _>>()?;
         let mut exit = before;
         if !managed.is_empty() {
             exit = worst_exit(remove::remove(self, &managed, IfUnreachable::Remove)?, before);

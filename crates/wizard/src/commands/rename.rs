@@ -55,7 +55,7 @@ impl Wizard<'_> {
             _ if is_name(new) => new.to_ascii_lowercase(),
             _ => return Err(NameError::Form(new.into()).into()),
         };
-        let others = Vec::from_iter(site.clients.iter().filter(|client| **client != old).cloned());
+        let others: Vec<_> = site.clients.iter().filter(|client| **client != old).cloned().collect();
         let meant = resolve::listed_name(self.env(), &others, &new)?;
         let taken = site.clients.iter().find(|client| **client == meant);
         match (&listed, taken) {

@@ -41,9 +41,13 @@ impl Wizard<'_> {
             self.options = given.clone();
             self.options.no_run |= stored.no_run;
             if stored.install && !given.install {
-                let packages = stored.packages.iter().map(|path| Package::read(path));
-                let packages = packages.collect::<Result<_, _>>().map_err(std::io::Error::other);
-                self.options.packages = packages.map_err(WizardError::io("cannot repeat the installation"))?;
+                self.options.packages = stored
+                    .packages
+                    .iter()
+                    .map(|path| Package::read(path))
+                    .collect::<Result<_, _>>()
+                    .map_err(std::io::Error::other)
+                    .map_err(WizardError::io("cannot repeat the installation"))?;
                 self.options.install = true;
             }
             exit = worst_exit(add(self, &clients)?, exit);

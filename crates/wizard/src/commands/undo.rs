@@ -141,8 +141,11 @@ impl Wizard<'_> {
 /// Refuses the policy of a master that this system is not, such as the package of a cluster that was deleted since: clients
 /// would ask an address that nobody has.
 fn refuse_other_master(paths: &Paths, names: &dyn NameService, saved: &[SavedFile]) -> Result<(), WizardError> {
-    let update = saved.iter().find(|saved| saved.name == "update.conf");
-    let Some((_, text)) = update.and_then(|saved| saved.content.as_ref()) else {
+    let Some((_, text)) = saved
+        .iter()
+        .find(|saved| saved.name == "update.conf")
+        .and_then(|saved| saved.content.as_ref())
+    else {
         return Ok(());
     };
     let Some(policy) = value(text, "policyhost") else {

@@ -78,12 +78,11 @@ pub fn needs(paths: &Paths) -> Vec<Need> {
         .flatten()
         .map(|group| group.mem)
         .unwrap_or_default();
-    let users = BTreeSet::from_iter(
-        pushes
-            .iter()
-            .map(|push| push.user.clone())
-            .filter(|user| user != "root"),
-    );
+    let users: BTreeSet<_> = pushes
+        .iter()
+        .map(|push| push.user.clone())
+        .filter(|user| user != "root")
+        .collect();
     let programs: [(bool, &[&str]); 4] = [
         (secrets::is_enabled(&master), &["age"]),
         (master.has_downloads(), &["curl", "git", "gzip", "xz", "zstd", "bzip2"]),
@@ -127,10 +126,11 @@ pub fn needs(paths: &Paths) -> Vec<Need> {
 
 /// What this member, `node`, lacks.
 pub fn shortfalls(paths: &Paths, node: &str, needs: &[Need]) -> Vec<Shortfall> {
-    let known = needs
+    let unmet: BTreeMap<_, _> = needs
         .iter()
-        .filter_map(|need| Some((Item::deserialize(&need.item).ok()?, &need.value)));
-    let unmet = BTreeMap::from_iter(known.filter(|(item, value)| item.value(paths).as_ref() != Some(value)));
+        .filter_map(|need| Some((Item::deserialize(&need.item).ok()?, &need.value)))
+        .filter(|(item, value)| item.value(paths).as_ref() != Some(value))
+        .collect();
 
     let shortages = needs
         .iter()
@@ -146,8 +146,12 @@ pub fn shortfalls(paths: &Paths, node: &str, needs: &[Need]) -> Vec<Shortfall> {
         hint: "make room there; pushes, reports and collected logs need it on any node".into(),
         is_fatal: false,
     });
-    let lacking = unmet.keys().map(|item| item.shortfall(node));
-    lacking.chain(shortages).chain(of_package).collect()
+    unmet
+        .keys()
+        .map(|item| item.shortfall(node))
+        .chain(shortages)
+        .chain(of_package)
+        .collect()
 }
 
 /// Whether cfservd is running on this member, and so should be reachable.
@@ -175,15 +179,14 @@ fn alert_programs(paths: &Paths) -> Vec<String> {
             .map(String::from),
         None => line.contains("FleetAlertMail").then(|| "sendmail".into()),
     };
-    let files = paths
+    paths
         .inputs()
         .read_dir()
         .into_iter()
         .flatten()
         .flatten()
-        .map(|file| file.path());
-    let current = files.filter(|file| file.extension().is_none_or(|extension| extension != "cfsaved"));
-    current
+        .map(|file| file.path())
+        .filter(|file| file.extension().is_none_or(|extension| extension != "cfsaved"))
         .flat_map(|file| active_lines(&file))
         .filter_map(program)
         .collect()
@@ -235,12 +238,10 @@ impl Item {
                         .flat_map(|file| active_lines(&paths.at(file)))
                         .any(|line| line.contains("cfexecd"))
             }
-            Item::Program(name) => {
-                let mut found = environment::PATH
-                    .iter()
-                    .filter_map(|dir| paths.at(dir).join(name).metadata().ok());
-                found.any(|file| file.is_file() && file.permissions().mode() & 0o100 != 0)
-            }
+            Item::Program(name) => environment::PATH
+                .iter()
+                .filter_map(|dir| paths.at(dir).join(name).metadata().ok())
+                .any(|file| file.is_file() && file.permissions().mode() & 0o100 != 0),
             Item::Account(name) => User::from_name(name).is_ok_and(|user| user.is_some()),
             Item::Viewer(name) => Group::from_name(VIEWERS).ok()??.mem.contains(name),
             Item::ViewerRule => {

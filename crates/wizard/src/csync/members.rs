@@ -152,8 +152,11 @@ impl Members<'_> {
             },
             Err(error) => return vec![error],
         };
-        let here = local::distrust(&store, &member.addresses).err().map(MemberError::from);
-        let here = here.into_iter().chain(self.list(host, false).err());
+        let here = local::distrust(&store, &member.addresses)
+            .err()
+            .map(MemberError::from)
+            .into_iter()
+            .chain(self.list(host, false).err());
         let there = self.others.iter().filter(|other| *other != host).filter_map(|other| {
             let done = client::distrust(other, &member).run(self.remote);
             done.err().map(|source| MemberError::Member {
@@ -166,15 +169,17 @@ impl Members<'_> {
 
     /// Has the other members trust the new one, which has the same key as they.
     fn trust_elsewhere(&self, member: &ResolvedHost, key: &PublicKey) -> Vec<MemberError> {
-        let others = self.others.iter().filter(|other| **other != member.name);
-        let failed = others.filter_map(|other| {
-            let done = client::trust(other, member, key).run(self.remote);
-            done.err().map(|source| MemberError::Member {
-                member: other.clone(),
-                source,
+        self.others
+            .iter()
+            .filter(|other| **other != member.name)
+            .filter_map(|other| {
+                let done = client::trust(other, member, key).run(self.remote);
+                done.err().map(|source| MemberError::Member {
+                    member: other.clone(),
+                    source,
+                })
             })
-        });
-        failed.collect()
+            .collect()
     }
 
     /// The addresses of a deleted member: those of its name, and those for which the members' common key is stored although no member
@@ -191,11 +196,18 @@ impl Members<'_> {
             used.extend(addresses);
             used.extend(self.names.addresses(node));
         }
-        let named = self.names.addresses(host).into_iter();
-        let mut found: Vec<IpAddr> = named.filter(|address| !address.is_loopback()).collect();
+        let mut found: Vec<IpAddr> = self
+            .names
+            .addresses(host)
+            .into_iter()
+            .filter(|address| !address.is_loopback())
+            .collect();
         let trusted = store.all_trusted().map_err(WizardError::from)?.into_iter();
-        let common = trusted.filter(|trusted| trusted.user == local::USER && trusted.key == own);
-        found.extend(common.map(|trusted| trusted.address));
+        found.extend(
+            trusted
+                .filter(|trusted| trusted.user == local::USER && trusted.key == own)
+                .map(|trusted| trusted.address),
+        );
         found.retain(|address| !used.contains(address));
         found.sort();
         found.dedup();
@@ -203,8 +215,12 @@ impl Members<'_> {
     }
 
     fn resolve(&self, host: &str) -> Result<ResolvedHost, MemberError> {
-        let found = self.names.addresses(host).into_iter();
-        let mut addresses: Vec<IpAddr> = found.filter(|address| !address.is_loopback()).collect();
+        let mut addresses: Vec<IpAddr> = self
+            .names
+            .addresses(host)
+            .into_iter()
+            .filter(|address| !address.is_loopback())
+            .collect();
         addresses.sort();
         addresses.dedup();
         if addresses.is_empty() {

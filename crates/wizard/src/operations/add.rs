@@ -76,11 +76,11 @@ pub(crate) fn add_again(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exi
     let no_run = wizard.options.no_run;
     let mut exit = Ok(Exit::Done);
     for was_scheduled in [true, false] {
-        let names = own
+        let names: Vec<String> = own
             .iter()
             .filter(|(_, its)| **its == was_scheduled)
-            .map(|(name, _)| name.clone());
-        let names: Vec<String> = names.collect();
+            .map(|(name, _)| name.clone())
+            .collect();
         if let (Ok(before), false) = (&exit, names.is_empty()) {
             wizard.options.no_run = no_run || !was_scheduled;
             exit = add(wizard, &names).map(|added| worst_exit(added, *before));

@@ -62,8 +62,12 @@ pub(super) fn plan_package<'w>(
     let site = CurrentConfig::read(wizard.paths)?;
     // If a standalone master becomes a package, it keeps its clients.
     let mut wanted: Vec<String> = answers.clients.clone();
-    let old = site.clients.iter().filter(|old| !answers.clients.contains(old));
-    wanted.extend(old.cloned());
+    wanted.extend(
+        site.clients
+            .iter()
+            .filter(|old| !answers.clients.contains(old))
+            .cloned(),
+    );
     wanted.retain(|name| !cluster.has(wizard.names, name));
     let (clients, lost) = resolve::resolve_all(wizard.env(), wizard.dialog, &wanted, &master, &site.clients)?;
     let mut clients = Fleet::new(wizard.remote, clients);
@@ -171,8 +175,12 @@ pub(super) fn plan_single<'w>(
         .as_ref()
         .is_some_and(|old| *old != master.name || !has_key || has_left_an_address(wizard.paths, &master))
     {
-        let old = site.clients.iter().filter(|old| !answers.clients.contains(old));
-        wanted.extend(old.cloned());
+        wanted.extend(
+            site.clients
+                .iter()
+                .filter(|old| !answers.clients.contains(old))
+                .cloned(),
+        );
     }
     let (members, lost) = resolve::resolve_all(wizard.env(), wizard.dialog, &wanted, &master, &site.clients)?;
     let mut clients = Fleet::new(wizard.remote, members);

@@ -58,7 +58,7 @@ pub(crate) fn remove(
     }
     let faulty = Vec::from_iter(fleet.failed().map(|(member, _)| member.host.name.clone()));
     let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
-    let going = Vec::from_iter(fleet.members.iter().map(|member| member.host.name.clone()));
+    let going: Vec<_> = fleet.members.iter().map(|member| member.host.name.clone()).collect();
     let known_secrets = leftovers::known_secrets(wizard.paths, &going);
     let asked = Answers {
         action: Action::Remove,

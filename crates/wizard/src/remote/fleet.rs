@@ -115,8 +115,8 @@ impl<'a> Fleet<'a> {
 
     /// The logins of the clients that csshsetup(1) would help.
     pub fn without_login(&self) -> Vec<String> {
-        let locked = self.failed().filter(|(_, fault)| fault.needs_login());
-        locked
+        self.failed()
+            .filter(|(_, fault)| fault.needs_login())
             .map(|(member, _)| self.remote.login(&member.host.name).to_string())
             .collect()
     }
@@ -188,8 +188,9 @@ pub(crate) fn named<'w>(remote: &'w dyn ScriptRunner, names: &[String]) -> Fleet
 
 /// The addresses of all clients.
 pub(crate) fn addresses(fleet: &Fleet<'_>) -> Vec<IpAddr> {
-    let members = fleet.members.iter();
-    members
+    fleet
+        .members
+        .iter()
         .flat_map(|member| member.host.addresses.iter().copied())
         .collect()
 }

@@ -84,8 +84,9 @@ fn annotate(text: &[u8], login_of: impl Fn(&str) -> Option<Login>) -> Vec<u8> {
 fn recorded(paths: &Paths) -> Vec<Login> {
     let text = fs::read(paths.master().join("inputs/cfrun.hosts"));
     // A standby has a copy, which it needs to recover a run.
-    let text = text.or_else(|_| fs::read(paths.inputs().join("cfrun.hosts")));
-    let text = text.unwrap_or_default();
+    let text = text
+        .or_else(|_| fs::read(paths.inputs().join("cfrun.hosts")))
+        .unwrap_or_default();
     text.lines().filter_map(parse_line).map(|(_, login)| login).collect()
 }
 

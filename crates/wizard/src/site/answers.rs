@@ -108,8 +108,9 @@ impl Answers {
             match setting.key {
                 "ACTION" if action.is_some() => return Err(bad("ACTION is set more than once".to_string())),
                 "ACTION" => {
-                    let known = Action::ALL.iter().find(|(_, word)| word.eq_ignore_ascii_case(value));
-                    let (found, _) = known
+                    let (found, _) = Action::ALL
+                        .iter()
+                        .find(|(_, word)| word.eq_ignore_ascii_case(value))
                         .ok_or_else(|| bad(format!("ACTION must be master, add, remove or keys, not '{value}'")))?;
                     action = Some(*found);
                 }

@@ -80,12 +80,15 @@ pub(crate) fn own_host() -> SiteHost {
 /// The hosts of the site, without its groups.
 pub fn log_site(paths: &Paths) -> Result<Site, WizardError> {
     let mut seen = HashSet::new();
-    let clients = CfrunHosts::read(&paths.cfrun_hosts())?.hosts.into_iter();
-    let clients = clients.filter(|host| seen.insert(host.name.to_ascii_lowercase()));
-    let mut hosts = Vec::from_iter(clients.map(|host| SiteHost {
-        name: host.name,
-        aliases: host.aliases,
-    }));
+    let mut hosts: Vec<_> = CfrunHosts::read(&paths.cfrun_hosts())?
+        .hosts
+        .into_iter()
+        .filter(|host| seen.insert(host.name.to_ascii_lowercase()))
+        .map(|host| SiteHost {
+            name: host.name,
+            aliases: host.aliases,
+        })
+        .collect();
     let own = own_host();
     let is_followed = is_clog_enabled(paths);
     if is_followed
@@ -127,11 +130,13 @@ impl LogCoverage {
 /// No host is contacted. A user who cannot read the master's files gets the site as of the last push.
 pub fn log_coverage(paths: &Paths) -> LogCoverage {
     let store = log_store(paths);
-    let site = store.as_ref().map(|store| match log_site(paths) {
-        Ok(site) if switch_file(paths).try_exists().is_ok() => site,
-        _ => store.site(),
-    });
-    let site = site.unwrap_or_default();
+    let site = store
+        .as_ref()
+        .map(|store| match log_site(paths) {
+            Ok(site) if switch_file(paths).try_exists().is_ok() => site,
+            _ => store.site(),
+        })
+        .unwrap_or_default();
     let roster = store.as_ref().and_then(|store| store.roster().ok());
     let (listed, missing) = roster.map(|roster| roster.coverage(&site)).unwrap_or_default();
     LogCoverage {

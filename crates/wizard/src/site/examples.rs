@@ -106,8 +106,10 @@ pub(crate) fn edit_examples(
             // A cf.main that is older than the example gets it from the template.
             None if on => {
                 let template = template(paths)?;
-                let found = parse(&template).into_iter().find(|example| example.name == *name);
-                let example = found.ok_or_else(|| WizardError::NoExample(name.clone()))?;
+                let example = parse(&template)
+                    .into_iter()
+                    .find(|example| example.name == *name)
+                    .ok_or_else(|| WizardError::NoExample(name.clone()))?;
                 let head = format!("\n## Example {name}: {}\n", example.about);
                 // The empty line keeps rules that are appended later out of the example.
                 let added = [&text, head.as_bytes(), &template[example.start..example.end], b"\n"].concat();
@@ -153,8 +155,10 @@ pub(crate) fn edit_examples(
 
 /// The files that `rules` import and that have a template: their place in the policy, and the template's text.
 fn imports(paths: &Paths, rules: &[u8]) -> Vec<(PathBuf, Vec<u8>)> {
-    let lines = rules.lines().filter_map(|line| line.to_str().ok());
-    let names = lines.map(|line| line.trim_start_matches('#').trim());
+    let names = rules
+        .lines()
+        .filter_map(|line| line.to_str().ok())
+        .map(|line| line.trim_start_matches('#').trim());
     let import = |name: &str| {
         let text = fs::read(paths.templates().join(format!("{name}.template"))).ok()?;
         Some((paths.master().join("inputs").join(name), text))
@@ -179,17 +183,23 @@ fn install_imports(paths: &Paths, example: &[u8]) -> Result<Vec<u8>, WizardError
 
 /// The sources of copy rules that do not exist yet.
 fn missing_golden_files(paths: &Paths, rules: &[u8]) -> Vec<PathBuf> {
-    let words = rules.lines().filter_map(|line| line.fields().next()?.to_str().ok());
-    let sources = words.filter_map(|word| word.strip_prefix("$(master_files)/"));
-    let paths = sources.map(|source| paths.master().join("master_files").join(source));
-    paths.filter(|path| !path.exists()).collect()
+    rules
+        .lines()
+        .filter_map(|line| line.fields().next()?.to_str().ok())
+        .filter_map(|word| word.strip_prefix("$(master_files)/"))
+        .map(|source| paths.master().join("master_files").join(source))
+        .filter(|path| !path.exists())
+        .collect()
 }
 
 /// The names of the examples that are switched on.
 pub(crate) fn enabled_examples(paths: &Paths) -> Vec<String> {
     let text = main_policy(paths).unwrap_or_default();
-    let enabled = parse(&text).into_iter().filter(|example| example.is_on);
-    enabled.map(|example| example.name.to_string()).collect()
+    parse(&text)
+        .into_iter()
+        .filter(|example| example.is_on)
+        .map(|example| example.name.to_string())
+        .collect()
 }
 
 /// Whether an example runs the agent regularly.

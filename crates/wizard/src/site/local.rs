@@ -152,16 +152,17 @@ pub(crate) fn tmpdir(paths: &Paths) -> io::Result<std::path::PathBuf> {
 
 /// Prevents two wizards at once.
 pub(crate) fn lock(paths: &Paths) -> Result<lock::LockGuard, WizardError> {
-    let held = tmpdir(paths).and_then(|dir| {
-        fs::OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .mode(0o600)
-            .open(dir.join("csync_wizard.lock"))
-    });
-    let file = held.map_err(WizardError::io("cannot create the lock file"))?;
+    let file = tmpdir(paths)
+        .and_then(|dir| {
+            fs::OpenOptions::new()
+                .read(true)
+                .write(true)
+                .create(true)
+                .truncate(false)
+                .mode(0o600)
+                .open(dir.join("csync_wizard.lock"))
+        })
+        .map_err(WizardError::io("cannot create the lock file"))?;
     if !lock::try_exclusive(&file).map_err(WizardError::io("cannot lock"))? {
         return Err(WizardError::Busy(holder(file)));
     }

@@ -172,8 +172,9 @@ impl PackageSettings {
 
     /// The lines of the answer file.
     pub(crate) fn to_text(&self) -> String {
-        let lines = FIELDS.iter().zip(self.values());
-        lines
+        FIELDS
+            .iter()
+            .zip(self.values())
             .map(|(field, value)| match (field.key, value.as_str()) {
                 ("VOLUME_GROUP", "") => "VOLUME_GROUP=none\n".to_string(),
                 (key, value) if value.contains(' ') => format!("{key}=\"{value}\"\n"),

@@ -43,11 +43,10 @@ impl<'a> Trust<'a> {
 
     /// Another host that is known by this key.
     pub fn other_owner(&self, name: &str, key: &PublicKey) -> Option<&str> {
-        let other = self
-            .named
+        self.named
             .iter()
-            .find(|named| named.key == *key && !same_host(&named.name, name));
-        other.map(|named| named.name.as_str())
+            .find(|named| named.key == *key && !same_host(&named.name, name))
+            .map(|named| named.name.as_str())
     }
 
     /// Trusts a key that came over ssh, in the place of the host's earlier one.
@@ -101,8 +100,11 @@ impl<'a> Trust<'a> {
         let trusted = self
             .trusted
             .get_or_init(|| self.store.all_trusted().unwrap_or_default());
-        let own = trusted.iter().filter(|one| one.user == USER && one.key == named.key);
-        own.map(|one| one.address).collect()
+        trusted
+            .iter()
+            .filter(|one| one.user == USER && one.key == named.key)
+            .map(|one| one.address)
+            .collect()
     }
 
     /// The files on which the keys of these hosts depend.

@@ -46,11 +46,10 @@ pub(crate) fn transact<R>(
 ) -> Result<R, WizardError> {
     let saved_files = files_to_save(env.paths, &journal.touched, keys)?;
     let mut journal = journal.clone();
-    let logins = journal
+    journal.logins = journal
         .touched
         .iter()
-        .map(|name| (name, logins::with_login(env.names, env.remote, name)));
-    journal.logins = logins
+        .map(|name| (name, logins::with_login(env.names, env.remote, name)))
         .filter(|(name, login)| *name != login)
         .map(|(_, login)| login)
         .collect();
@@ -61,8 +60,10 @@ pub(crate) fn transact<R>(
         backups: Backups::at(env.paths.backups()),
         is_copy: false,
     };
-    let begun = run.backups.begin(&saved_files);
-    let begun = begun.map_err(WizardError::io("cannot save the configuration files"));
+    let begun = run
+        .backups
+        .begin(&saved_files)
+        .map_err(WizardError::io("cannot save the configuration files"));
     if let Err(error) = begun.and_then(|()| journal_copy::copy_journal(env.paths, env.remote, &run)) {
         journal_copy::end_run(env, &run)?;
         return Err(error);

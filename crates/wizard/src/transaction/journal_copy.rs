@@ -97,8 +97,13 @@ pub(crate) fn end_run(env: Environment<'_>, run: &Interrupted) -> Result<(), Wiz
         .map_err(WizardError::io("cannot finish the backup"))?;
     let journal = &run.journal;
     let here = own_short_name(env.names)?;
-    let all = journal.members.iter().chain(&journal.origin);
-    let others: Vec<String> = all.filter(|node| **node != here).cloned().collect();
+    let others: Vec<String> = journal
+        .members
+        .iter()
+        .chain(&journal.origin)
+        .filter(|node| **node != here)
+        .cloned()
+        .collect();
     // A member that cannot be reached now will ask the others before it uses its copy.
     fleet::named(env.remote, &others).all(|node| client::end_run(&node.host.name, &journal.run));
     // This is done last: after an interruption, the next wizard here needs the journal to complete this step.

@@ -58,8 +58,9 @@ pub(super) fn prepare_members(
     let here = own_short_name(env.names)?;
     let this = ThisNode::new(env.host, env.paths);
     let prepared = client::prepare(&here, id, master, &key).run(&this);
-    let stored = prepared.and_then(|_| node_step::store(&here, true, package, &files).run(&this));
-    stored.map_err(|source| ClusterError::node(&here, source))?;
+    prepared
+        .and_then(|_| node_step::store(&here, true, package, &files).run(&this))
+        .map_err(|source| ClusterError::node(&here, source))?;
     run.nodes.each(
         |node| Ok(client::prepare(&node.host.name, id, master, &key)),
         |node, (_, rc)| node.rc = rc,
@@ -87,9 +88,10 @@ pub(super) fn restore_members(
     let id = &run.journal.run;
     let here = own_short_name(env.names)?;
     let this = ThisNode::new(env.host, env.paths);
-    let restored = node_step::restore(&here, id, package).run(&this);
-    let restored = restored.and_then(|()| client::undo(&here, id, &master).run(&this));
-    restored.map_err(|source| ClusterError::node(&here, source))?;
+    node_step::restore(&here, id, package)
+        .run(&this)
+        .and_then(|()| client::undo(&here, id, &master).run(&this))
+        .map_err(|source| ClusterError::node(&here, source))?;
     let Some(cluster) = own_cluster(env.paths, env.names)? else {
         return Ok(());
     };
@@ -296,8 +298,8 @@ fn reason(tool: &str, said: &str) -> String {
         said.lines()
             .filter(|line| !line.contains("warning: ") && !line.trim().is_empty())
     };
-    let error = lines().find_map(|line| line.strip_prefix(&start));
-    error
+    lines()
+        .find_map(|line| line.strip_prefix(&start))
         .or_else(|| lines().next_back())
         .unwrap_or("no error message")
         .to_string()

@@ -94,13 +94,14 @@ fn is_from_template(name: &str, text: &[u8], templates: &Path) -> bool {
     };
     let plain = |text: &[u8]| match own_setting(name) {
         Some(line) => set_line(text, line, "").unwrap_or_else(|| text.to_vec()),
-        None if name == "cfrun.hosts" => {
-            let lines = text.lines_with_terminator().filter(|line| {
+        None if name == "cfrun.hosts" => text
+            .lines_with_terminator()
+            .filter(|line| {
                 let line = line.trim();
                 line.is_empty() || line.starts_with(b"#") || (line.contains(&b'=') && !line.starts_with(b"domain"))
-            });
-            lines.collect::<Vec<_>>().concat()
-        }
+            })
+            .collect::<Vec<_>>()
+            .concat(),
         None => text.to_vec(),
     };
     plain(text) == plain(&template)

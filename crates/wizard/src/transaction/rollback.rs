@@ -95,8 +95,10 @@ fn restore_policy(
         }
         Revert::Restore => old,
         Revert::SetAside => {
-            let kept = run.backups.keep_edited(name, now.as_deref().unwrap_or_default());
-            let kept = kept.map_err(WizardError::io(TAKE_BACK))?;
+            let kept = run
+                .backups
+                .keep_edited(name, now.as_deref().unwrap_or_default())
+                .map_err(WizardError::io(TAKE_BACK))?;
             dialog.note(&format!(
                 "{name} was edited after the run. That version has been saved as {}.",
                 kept.display()

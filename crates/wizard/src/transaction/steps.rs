@@ -245,8 +245,9 @@ fn all_clients(old: &[String], fleet: &Fleet<'_>) -> Vec<String> {
 /// Runs [`client::set_up`] on all clients. A member of the cluster is reached by its node name, and has its full name in `members`.
 fn roll_out(fleet: &mut Fleet<'_>, members: &[String], made: &[PolicyFile], no_run: bool) {
     let file = |name: &str| {
-        let found = made.iter().find(|made| made.name == name);
-        found.map_or(&[][..], |made| &made.bytes)
+        made.iter()
+            .find(|made| made.name == name)
+            .map_or(&[][..], |made| &made.bytes)
     };
     let update = file("update.conf");
     let server = file("cfservd.conf");

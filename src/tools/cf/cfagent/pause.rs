@@ -42,8 +42,9 @@ fn reason(text: &str) -> Result<String, String> {
 fn seconds(text: &str) -> Result<i64, &'static str> {
     let duration = parse_duration(text).filter(|_| text.ends_with(char::is_alphabetic));
     let seconds = duration.map(|duration| duration.as_secs());
-    let seconds = seconds.filter(|seconds| (1..=i64::from(i32::MAX)).contains(seconds));
-    seconds.ok_or("expected a number with a unit, such as 90min, 2h or 1d")
+    seconds
+        .filter(|seconds| (1..=i64::from(i32::MAX)).contains(seconds))
+        .ok_or("expected a number with a unit, such as 90min, 2h or 1d")
 }
 
 /// Handles these options; `None` if none of them is given.
@@ -150,8 +151,9 @@ fn resume(paths: &Paths) -> Result<Exit, Fail> {
         Err(_) if kept.iter().all(|pause| pause.is_over) => Pause::remove_if(&state, now, |_| true).map(|()| None),
         written => written,
     };
-    let record = written.map_err(|error| cannot_write(paths, error).hint("this host is still paused"))?;
-    let record = record.unwrap_or(over);
+    let record = written
+        .map_err(|error| cannot_write(paths, error).hint("this host is still paused"))?
+        .unwrap_or(over);
     if record.is_over {
         dsau_base::log::notice(c"cfagent", &format!("{user} has resumed this host, which was {ended}"));
         say(format_args!("resumed this host, which was {ended}"));

@@ -164,7 +164,9 @@ impl<'a> Call<'a> {
         }
         let exit = self.call(&run, results, push.as_mut());
         let old_hosts = old_hosts.into_inner().unwrap_or_default();
-        if let Some(tree) = tree.as_ref().filter(|_| !old_hosts.is_empty()) {
+        if let Some(tree) = tree.as_ref()
+            && !old_hosts.is_empty()
+        {
             policy_check::warn_of_old_hosts(tree, &old_hosts);
         }
         exit
@@ -255,8 +257,9 @@ impl<'a> Call<'a> {
             }
             return operator::check_policy(&self.paths, None, given, &names, Purpose::Check).map(|_| None);
         };
-        let usual = (given.file.is_some() && staging.is_some()).then(|| self.usual_hosts(&names));
-        let usual = usual.transpose()?;
+        let usual = (given.file.is_some() && staging.is_some())
+            .then(|| self.usual_hosts(&names))
+            .transpose()?;
         let managed: Vec<&CfrunHost> = usual.as_ref().unwrap_or(list).hosts.iter().collect();
         let clients = |hosts: &[&CfrunHost]| hosts.iter().filter(|host| host.own_address.is_none()).count();
         let request = Request {

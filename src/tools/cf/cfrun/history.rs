@@ -167,11 +167,10 @@ fn as_text(push: &Push, is_certain: Option<bool>) -> String {
     }
     // The moves are recorded before any host is called.
     let relation = if push.stopped { "meant for" } else { "on" };
-    let hosts = String::from_iter(
-        hosts
-            .iter()
-            .map(|(to, hosts)| format!("; revision {to} {relation} {}", union(hosts))),
-    );
+    let hosts: String = hosts
+        .iter()
+        .map(|(to, hosts)| format!("; revision {to} {relation} {}", union(hosts)))
+        .collect();
     let outcome = match format!(" {}", push.outcome).replace(" 1 hosts:", " 1 host:") {
         _ if push.outcome == Outcome::Unfinished => " interrupted".into(),
         outcome => outcome,

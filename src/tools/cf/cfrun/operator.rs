@@ -176,8 +176,10 @@ impl<'a> Terminal<'a> {
     }
 
     pub fn failure(&mut self, error: PushError) -> Fail {
-        let refusal = self.refusal.take().filter(|_| matches!(error, PushError::Policy));
-        refusal.unwrap_or_else(|| failed(error))
+        self.refusal
+            .take()
+            .filter(|_| matches!(error, PushError::Policy))
+            .unwrap_or_else(|| failed(error))
     }
 
     /// Whether the checkout of `--from` lists other hosts than the master.
@@ -277,10 +279,8 @@ impl Operator for Terminal<'_> {
             !version.is_some_and(|version| version.starts_with("0.2.") || version.starts_with("0.3."))
         };
         let site = self.checked.as_ref().map(|checked| &checked.site).or(read.as_ref());
-        let readable = site
-            .into_iter()
-            .flat_map(|site| site.readable(&|path| wanted.contains(path), &knows_values));
-        readable
+        site.into_iter()
+            .flat_map(|site| site.readable(&|path| wanted.contains(path), &knows_values))
             .filter(|(_, is_readable)| !is_readable)
             .map(|(path, _)| path)
             .collect()

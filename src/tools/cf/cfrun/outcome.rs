@@ -133,8 +133,11 @@ impl Outcome {
             changed => format!(" ({changed} changed)"),
         };
         let others = [(self.not_concerned, "not concerned"), (self.paused, "paused")];
-        let others = others.iter().filter(|(count, _)| *count > 0);
-        let others = String::from_iter(others.map(|(count, what)| format!(", {count} {what}")));
+        let others: String = others
+            .iter()
+            .filter(|(count, _)| *count > 0)
+            .map(|(count, what)| format!(", {count} {what}"))
+            .collect();
         format!(
             "{} hosts: {} done{changed}, {failed} failed, {unreachable} unreachable{others}",
             self.done + failed + unreachable + self.not_concerned + self.paused,
@@ -144,8 +147,12 @@ impl Outcome {
 
     /// `3 of 12 would change, 1 cannot say`
     pub fn preview(&self, total: usize) -> String {
-        let unkept = self.unkept.iter().flat_map(|(_, numbers)| numbers);
-        let failing = unkept.filter(|number| !self.texts.contains_key(number)).count();
+        let failing = self
+            .unkept
+            .iter()
+            .flat_map(|(_, numbers)| numbers)
+            .filter(|number| !self.texts.contains_key(number))
+            .count();
         let silent = self.texts.len() + total.saturating_sub(self.done + self.failed.len() + self.not_concerned);
         let mut text = format!("{} of {total} would change", self.changed);
         if failing > 0 {

@@ -57,8 +57,7 @@ fn unlisted_master(list: &CfrunHosts, paths: &Paths) -> Option<CfrunHost> {
 
 /// The position of this machine among some hosts.
 pub fn position(hosts: &[&CfrunHost]) -> Option<usize> {
-    let added = hosts.iter().position(|host| host.own_address.is_some());
-    added.or_else(|| {
+    hosts.iter().position(|host| host.own_address.is_some()).or_else(|| {
         let machine = this_machine(&HostFacts::detect());
         hosts
             .iter()

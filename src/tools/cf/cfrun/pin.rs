@@ -73,11 +73,10 @@ fn unpinned_below(dir: &Path) -> Result<Vec<PathBuf>, Fail> {
         unread = Some(cannot("read", &dir.join(path.to_path_lossy()))(error));
     });
     let entries = unread.map_or(entries.map_err(cannot("read", dir)), Err)?;
-    let files = entries
+    Ok(entries
         .iter()
-        .filter(|entry| entry.kind == Kind::File && entry.path.ends_with(DOWNLOAD_SUFFIX.as_bytes()));
-    let files = files.map(|entry| dir.join(entry.path.to_path_lossy()));
-    Ok(files
+        .filter(|entry| entry.kind == Kind::File && entry.path.ends_with(DOWNLOAD_SUFFIX.as_bytes()))
+        .map(|entry| dir.join(entry.path.to_path_lossy()))
         .filter(|file| !read(file).is_ok_and(|(download, _)| download.pin().is_ok()))
         .collect())
 }
@@ -101,8 +100,8 @@ fn pin(path: &Path) -> Result<(), Fail> {
         let new = download
             .with_pin(&text, &fetched.pin)
             .ok_or_else(|| io::Error::other(format!("its {key} is not a plain string")));
-        let written = new.and_then(|new| replace(path, &new, 0o644));
-        written.map_err(|error| cannot("write", path)(error).hint(format!("it needs the line {line}")))?;
+        new.and_then(|new| replace(path, &new, 0o644))
+            .map_err(|error| cannot("write", path)(error).hint(format!("it needs the line {line}")))?;
         let file = std::path::absolute(path).unwrap_or_else(|_| path.into());
         dsau_base::log::notice(c"cfrun", &format!("pin by {}: {} has {line}", caller(), file.display()));
     }
@@ -149,12 +148,11 @@ fn advice(path: &Path, download: &Download, fetched: &Fetched) -> Option<String>
     {
         return Some("hosts get the archive as one file; take = \".\" unpacks it".into());
     }
-    let at_top = Vec::from_iter(
-        fetched
-            .members
-            .iter()
-            .filter(|(name, _)| !name.is_empty() && !name.contains(&b'/')),
-    );
+    let at_top: Vec<_> = fetched
+        .members
+        .iter()
+        .filter(|(name, _)| !name.is_empty() && !name.contains(&b'/'))
+        .collect();
     match (download.take.as_deref(), &at_top[..]) {
         (Some([]), [(name, Member::Directory)]) => Some(format!(
             "all files are in {name:?}; take = \"*\" installs them without that directory"

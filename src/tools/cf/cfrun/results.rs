@@ -223,7 +223,8 @@ impl<'a> Results<'a> {
         self.outcome.finish();
         let unsaved = std::mem::take(&mut self.unsaved);
         // A user without write access there can still use everything but `--retry`.
-        if let Some(records) = self.records.filter(|_| !unsaved.is_empty())
+        if let Some(records) = self.records
+            && !unsaved.is_empty()
             && let Err(error) = attempts::record(records, unsaved)
         {
             let message = format!("cannot record this run for --retry: {error}");
@@ -265,12 +266,13 @@ impl<'a> Results<'a> {
         let pauses = self.outcome.pauses(self.hosts, self.records.is_none());
         let failures = self.outcome.failures(self.hosts);
         pauses.iter().chain(&failures).for_each(|line| stderr_line(line));
-        let failed = self
+        let failed: Vec<&str> = self
             .outcome
             .failed
             .iter()
-            .map(|number| self.hosts[*number].name.as_str());
-        let failed: Vec<&str> = failed.chain(self.missing.iter().map(String::as_str)).collect();
+            .map(|number| self.hosts[*number].name.as_str())
+            .chain(self.missing.iter().map(String::as_str))
+            .collect();
         if let Some((revisions, stopped)) = self.revisions.as_ref().zip(stopped) {
             revisions.print_stop(stopped, options.from.is_some() || options.revision.is_some());
             return Exit::Failed;
@@ -299,7 +301,9 @@ impl<'a> Results<'a> {
                 "  hint: 'cfrun --retry' completes this rollback; another one goes further back"
             });
         }
-        if let Some(revisions) = self.revisions.as_ref().filter(|_| self.has_closing_line) {
+        if let Some(revisions) = self.revisions.as_ref()
+            && self.has_closing_line
+        {
             stderr_line(&format!("cfrun: {}: {}", revisions.title(), self.summary()));
         }
         if options.exit_status && !failed.is_empty() || *is_withheld {

@@ -87,7 +87,7 @@ impl<'a> Revisions<'a> {
         }
         if let Some(report) = &result.report {
             self.own_names.insert(number, report.host.clone());
-            let new = Vec::from_iter(report.leftovers.iter().filter(|leftover| leftover.is_new));
+            let new: Vec<_> = report.leftovers.iter().filter(|leftover| leftover.is_new).collect();
             let further = report.further_leftovers().filter(|_| !new.is_empty());
             for line in new.into_iter().map(|leftover| &leftover.text).chain(&further) {
                 self.remains
@@ -123,12 +123,11 @@ impl<'a> Revisions<'a> {
 
     fn remains(&self, has_withdrawn: bool) -> Vec<String> {
         let old = Some((OLD_HOST, &self.old)).filter(|_| has_withdrawn && !self.old.is_empty());
-        let all = self
-            .remains
+        self.remains
             .iter()
             .map(|(what, hosts)| (what.as_str(), hosts))
-            .chain(old);
-        all.map(|(what, hosts)| format!("{what} (on {})", names(self.hosts, &Vec::from_iter(hosts.clone()))))
+            .chain(old)
+            .map(|(what, hosts)| format!("{what} (on {})", names(self.hosts, &Vec::from_iter(hosts.clone()))))
             .collect()
     }
 

@@ -105,11 +105,12 @@ fn warn_of_former_members(words: &[&str], paths: &Paths) {
         .ok()
         .and_then(|master| master.registered_hosts().ok()?);
     for group in words.iter().filter_map(|word| word.strip_prefix('@')) {
-        let members = registered
+        let members: Vec<_> = registered
             .iter()
             .flatten()
-            .filter(|host| host.groups.iter().any(|name| name == group));
-        let members = Vec::from_iter(members.map(|host| host.name.clone()));
+            .filter(|host| host.groups.iter().any(|name| name == group))
+            .map(|host| host.name.clone())
+            .collect();
         if !members.is_empty() {
             warn_of_departure(group, &members);
         }
@@ -167,8 +168,12 @@ fn keep_named(selection: &mut Selection<'_>, named: &HostSet, file: &Path) {
         }
         found.into_iter().for_each(|at| wanted[at] = true);
     }
-    let wanted = all.into_iter().zip(wanted).filter(|(_, wanted)| *wanted);
-    selection.hosts = wanted.map(|(host, _)| host).collect();
+    selection.hosts = all
+        .into_iter()
+        .zip(wanted)
+        .filter(|(_, wanted)| *wanted)
+        .map(|(host, _)| host)
+        .collect();
 }
 
 /// Keeps the hosts that have one of these classes in the policy of the master. With staging the hosts cannot decide that: their

@@ -51,8 +51,11 @@ impl Policy {
     pub(super) fn new(given: &super::Options) -> Self {
         let entry = given.file.clone();
         let library_path = given.ld_library_path.clone();
-        let launcher = given.launcher.as_ref();
-        let launcher = launcher.map(|line| split(line.as_encoded_bytes())).unwrap_or_default();
+        let launcher = given
+            .launcher
+            .as_ref()
+            .map(|line| split(line.as_encoded_bytes()))
+            .unwrap_or_default();
         let paths = Paths::from_env();
         let own = entry == "cfservd.conf" && !given.parse_only;
         let options = policy::Options {
@@ -88,7 +91,8 @@ impl Policy {
         for warning in &program.warnings {
             warn!("{warning}");
         }
-        if let Some(dir) = self.last_good_dir.as_deref().filter(|_| !program.files.is_empty())
+        if let Some(dir) = self.last_good_dir.as_deref()
+            && !program.files.is_empty()
             && let Err(error) = state::Store::open(dir).and_then(|store| reader.read.keep(&store, LAST_GOOD))
         {
             warn!("cannot keep this policy as the last good one: {error}");

@@ -83,6 +83,6 @@ fn table(directories: &[Directory]) -> Vec<String> {
     };
     // The second column is always as wide as the longest kind of owner.
     let heading = ["DIRECTORY", "OWNER     ", "PRIVATE", "SERVED TO"].map(String::from);
-    let rows = Vec::from_iter([heading].into_iter().chain(directories.iter().map(row)));
+    let rows: Vec<_> = [heading].into_iter().chain(directories.iter().map(row)).collect();
     columns(&rows, &[Align::Left, Align::Left, Align::Right])
 }

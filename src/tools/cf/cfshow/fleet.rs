@@ -66,8 +66,8 @@ pub fn show(options: &FleetOptions, regex: Option<&regex::Regex>, as_json: bool)
     }
     let mut overview = overview(&paths, options.export)?;
     if options.export {
-        let json = serde_json::to_string(&overview);
-        let json = json.map_err(|error| Fail::new(Exit::Internal, "cannot encode the overview").because(error))?;
+        let json = serde_json::to_string(&overview)
+            .map_err(|error| Fail::new(Exit::Internal, "cannot encode the overview").because(error))?;
         return Out::stdout().line(json).map(|()| Exit::Done).map_err(cannot_write);
     }
     if let Some(regex) = regex {
@@ -81,8 +81,8 @@ pub fn show(options: &FleetOptions, regex: Option<&regex::Regex>, as_json: bool)
     let page = options.page.as_deref();
     let metrics = options.metrics.as_deref();
     if let Some(file) = page {
-        let page = fleet::page(&overview, folded);
-        let page = page.map_err(|error| Fail::new(Exit::Internal, "cannot render the page").because(error))?;
+        let page = fleet::page(&overview, folded)
+            .map_err(|error| Fail::new(Exit::Internal, "cannot render the page").because(error))?;
         write_file(file, &page)?;
     }
     let hosts = &overview.hosts;
@@ -109,8 +109,10 @@ pub fn show(options: &FleetOptions, regex: Option<&regex::Regex>, as_json: bool)
         }
         Vec::new()
     } else {
-        let notes = overview.notes.iter();
-        notes.for_each(|note| stderr_line(&format!("cfshow: {note}")));
+        overview
+            .notes
+            .iter()
+            .for_each(|note| stderr_line(&format!("cfshow: {note}")));
         match (&options.host, hosts.as_slice()) {
             (Some(_), [host]) => lines::history(host, &overview),
             _ => lines::summary(&overview),

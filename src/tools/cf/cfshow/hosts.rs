@@ -36,7 +36,7 @@ pub fn show(regex: Option<&Regex>, as_json: bool) -> Result<Exit, Fail> {
 fn table(hosts: &[RegisteredHost]) -> Vec<String> {
     let list = |items: &[String]| if items.is_empty() { "-".into() } else { items.join(",") };
     let row = |host: &RegisteredHost| {
-        let addresses = Vec::from_iter(host.addresses.iter().map(ToString::to_string));
+        let addresses: Vec<_> = host.addresses.iter().map(ToString::to_string).collect();
         [
             host.name.clone(),
             list(&addresses),
@@ -46,6 +46,6 @@ fn table(hosts: &[RegisteredHost]) -> Vec<String> {
         ]
     };
     let heading = ["HOST", "ADDRESSES", "REVISION", "GROUPS", "ALIASES"].map(String::from);
-    let rows = Vec::from_iter([heading].into_iter().chain(hosts.iter().map(row)));
+    let rows: Vec<_> = [heading].into_iter().chain(hosts.iter().map(row)).collect();
     columns(&rows, &[])
 }

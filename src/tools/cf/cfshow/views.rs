@@ -190,15 +190,14 @@ fn locks(query: &Query) -> io::Result<Vec<Row>> {
 /// `/etc/sum = BLAKE3=f4d5…`: the algorithm that was used, whatever `checksum=` says.
 fn checksums(query: &Query) -> io::Result<Vec<Row>> {
     let digests: Digests = query.read(Digests::FILE)?;
-    let lines = digests.files.iter().flat_map(|(file, digests)| {
+    let mut lines: Vec<Row> = digests.files.iter().flat_map(|(file, digests)| {
         let file = plain(file);
         digests.iter().map(move |(checksum, digest)| Row {
             name: file.clone(),
             text: format!("{file} = BLAKE3={digest}"),
             json: json!({"view": "checksum", "file": file, "checksum": checksum, "algorithm": "blake3", "digest": digest}),
         })
-    });
-    let mut lines: Vec<Row> = lines.collect();
+    }).collect();
     lines.dedup_by(|a, b| a.text == b.text && a.json == b.json);
     Ok(lines)
 }
@@ -291,16 +290,18 @@ fn active(query: &Query) -> io::Result<Vec<Row>> {
         None => state::lock_holder(&query.dir.join("cfexecd.lock"))?,
     };
     let held = [("cfagent", agent), ("cfexecd", scheduler)];
-    let lines = held.into_iter().filter_map(|(program, holder)| {
-        let holder = holder?;
-        let name = format!("lock.{program}.{}.{}", canonical(&query.host), holder.pid);
-        Some(Row {
-            text: format!("{name} = {}", query.ctime(holder.since)),
-            json: json!({"view": "active", "program": program, "pid": holder.pid, "since": iso_time(holder.since)}),
-            name,
+    Ok(held
+        .into_iter()
+        .filter_map(|(program, holder)| {
+            let holder = holder?;
+            let name = format!("lock.{program}.{}.{}", canonical(&query.host), holder.pid);
+            Some(Row {
+                text: format!("{name} = {}", query.ctime(holder.since)),
+                json: json!({"view": "active", "program": program, "pid": holder.pid, "since": iso_time(holder.since)}),
+                name,
+            })
         })
-    });
-    Ok(lines.collect())
+        .collect())
 }
 
 /// `Sat Nov 21 20:49:25 2026 repaired files./etc/motd (cf.main:12, version 1.2)`

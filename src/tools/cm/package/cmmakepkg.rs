@@ -117,20 +117,21 @@ fn list(options: &Options) -> Result<String, Fail> {
     if let Some(name) = options.modules.iter().find(|name| !is_built_in(name)) {
         return Err(refused(TemplateError::UnknownModule(name.clone())));
     }
-    let all = BASE_MODULES.iter().chain(MODULES);
-    let listed =
-        all.filter(|module| options.modules.is_empty() || options.modules.iter().any(|name| name == module.name));
-    let lines = listed.map(|module| match options.verbosity {
-        Some(0) => format!("{}\n", module.name),
-        _ => format!("{:<22}{}\n", module.name, module.about),
-    });
-    Ok(lines.collect())
+    Ok(BASE_MODULES
+        .iter()
+        .chain(MODULES)
+        .filter(|module| options.modules.is_empty() || options.modules.iter().any(|name| name == module.name))
+        .map(|module| match options.verbosity {
+            Some(0) => format!("{}\n", module.name),
+            _ => format!("{:<22}{}\n", module.name, module.about),
+        })
+        .collect())
 }
 
 fn read_modular(path: &Path) -> Result<PackageConfig, Fail> {
     let bytes = read_file(path).map_err(|error| Fail::new(Exit::Failed, error))?;
-    let read = files::read_package(&path.to_string_lossy(), &bytes).and_then(files::Checked::without_mistakes);
-    let config = read
+    let config = files::read_package(&path.to_string_lossy(), &bytes)
+        .and_then(files::Checked::without_mistakes)
         .map_err(|problems| cm::refused(&TOOL, ProposalError::Files(problems)))?
         .config;
     if !config.is_modular() {

@@ -51,8 +51,11 @@ fn main(args: &cm::Args) -> Result<Exit, Fail> {
         return Err(failed().because("csync_wizard maintains its control script"));
     }
     let script = read_file(&legacy.run_script).map_err(|error| failed().because(error))?;
-    let external = options.external.map(std::path::absolute).transpose();
-    let external = external.map_err(|error| failed().because(error))?;
+    let external = options
+        .external
+        .map(std::path::absolute)
+        .transpose()
+        .map_err(|error| failed().because(error))?;
     let migrated = migrate(
         legacy,
         &String::from_utf8_lossy(&script),

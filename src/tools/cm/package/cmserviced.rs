@@ -95,7 +95,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         return Ok(if status == 0 { Exit::Done } else { Exit::Code(status) });
     }
     let paths = Paths::from_env();
-    if let Some(directory) = service.as_ref().filter(|_| action == SHARES_MOUNT) {
+    if let Some(directory) = service.as_ref()
+        && action == SHARES_MOUNT
+    {
         let package = std::env::var("SG_PACKAGE").unwrap_or_default();
         let is_shared = dsau_cluster::package::is_shared_mount(&paths, &package, directory);
         return Ok(if is_shared { Exit::Done } else { Exit::Failed });
@@ -104,10 +106,14 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         text_logs::release(&paths, &std::env::var("SG_PACKAGE").unwrap_or_default());
         return Ok(Exit::Done);
     }
-    if let Some(package) = service.as_ref().filter(|_| action == ASK_OWNER) {
+    if let Some(package) = service.as_ref()
+        && action == ASK_OWNER
+    {
         return super::standby::ask_owner(package);
     }
-    if let Some(package) = service.as_ref().filter(|_| action == AWAIT_HEALTH) {
+    if let Some(package) = service.as_ref()
+        && action == AWAIT_HEALTH
+    {
         WatchedService::await_package_health(&paths, package).map_err(|error| Fail::new(Exit::Failed, error))?;
         return Ok(Exit::Done);
     }
@@ -194,8 +200,9 @@ fn watched_service(action: &str, name: &str, paths: &Paths) -> Result<Exit, Fail
         _ => return Err(Fail::usage(format!("{action} takes no argument"))),
     };
     let package = std::env::var("SG_PACKAGE").ok();
-    let done = WatchedService::find(paths, package.as_deref(), name).and_then(|service| step(&service));
-    done.map(|()| Exit::Done)
+    WatchedService::find(paths, package.as_deref(), name)
+        .and_then(|service| step(&service))
+        .map(|()| Exit::Done)
         .map_err(|error| Fail::new(Exit::Failed, error))
 }
 

@@ -52,8 +52,8 @@ pub(super) fn ask_owner(package: &str) -> Result<Exit, Fail> {
 }
 
 pub(super) fn answer(paths: &Paths) -> Result<Exit, Fail> {
-    let question = serde_json::from_str(&read_question()?);
-    let question = question.map_err(|error| Fail::new(Exit::Failed, "cannot read the question").because(error))?;
+    let question = serde_json::from_str(&read_question()?)
+        .map_err(|error| Fail::new(Exit::Failed, "cannot read the question").because(error))?;
     print(&answer_standby(paths, &this_node(), &question))
 }
 

@@ -324,10 +324,14 @@ fn copy(
         deliveries.resize(targets.hosts.len(), delivery);
     }
     // With --per-host, hosts without a file are skipped.
-    let recipients = targets.hosts.iter().zip(targets.labels()).zip(deliveries);
-    let recipients = recipients.filter_map(|((host, label), delivery)| Some((host.clone(), label, delivery?)));
-    let recipients = recipients.filter(|(_, label, _)| !access.refused.contains(label));
-    let recipients: Vec<Recipient> = recipients.collect();
+    let recipients: Vec<Recipient> = targets
+        .hosts
+        .iter()
+        .zip(targets.labels())
+        .zip(deliveries)
+        .filter_map(|((host, label), delivery)| Some((host.clone(), label, delivery?)))
+        .filter(|(_, label, _)| !access.refused.contains(label))
+        .collect();
     if recipients.is_empty() {
         return Ok(Exit::Failed);
     }

@@ -33,8 +33,10 @@ pub(super) fn run(
     let mut named: Vec<(BString, BString)> = Vec::new();
     for source in sources {
         let path = BString::from(source.as_bytes());
-        let name = Path::new(source).file_name().map(|name| BString::from(name.as_bytes()));
-        let name = name.ok_or_else(|| Fail::usage(format!("'{path}' has no file name")))?;
+        let name = Path::new(source)
+            .file_name()
+            .map(|name| BString::from(name.as_bytes()))
+            .ok_or_else(|| Fail::usage(format!("'{path}' has no file name")))?;
         if name.find_byteset(b"*?[").is_none() && named.iter().any(|(_, known)| *known == name) {
             return Err(Fail::usage(format!("more than one source is named {name}")));
         }

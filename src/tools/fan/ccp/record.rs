@@ -99,8 +99,11 @@ impl CopyReport {
     /// Adds the results of one transfer. A host keeps its first failure.
     pub fn add(&mut self, reports: &[Report]) {
         let hosts = &mut self.run.hosts;
-        let places = hosts.iter().enumerate().map(|(at, line)| (line.host.clone(), at));
-        let places: HashMap<String, usize> = places.collect();
+        let places: HashMap<String, usize> = hosts
+            .iter()
+            .enumerate()
+            .map(|(at, line)| (line.host.clone(), at))
+            .collect();
         for line in reports.iter().map(HostRecord::from) {
             match places.get(&line.host) {
                 Some(&at) if hosts[at].kind == EndKind::Succeeded => {

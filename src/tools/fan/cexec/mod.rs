@@ -80,7 +80,9 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
     kept.map(|run| reboot::check_retry(&options, &matches, run))
         .transpose()?;
     let reboots = options.reboot.is_given() && !options.local || kept.is_some_and(|run| run.rolling.reboot.is_some());
-    if let Some(run) = kept.filter(|_| reboots || matches!(options.reports.retry, Some(reports::Which::Unfinished))) {
+    if let Some(run) = kept
+        && (reboots || matches!(options.reports.retry, Some(reports::Which::Unfinished)))
+    {
         // A rolling run resumes as one.
         options.batch = options.batch.or(run.rolling.sizes());
         options.delay = options.delay.or(run.rolling.delay);
@@ -135,7 +137,9 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         Some(run) => run.command.iter().map(OsString::from).collect(),
         None => options.words.clone(),
     };
-    if let Some(word) = words.first().filter(|_| retried.is_none()) {
+    if let Some(word) = words.first()
+        && retried.is_none()
+    {
         split_list::warn(profile.prog, &matches, &targets.hosts, word, "the command");
     }
     let gateway_list = options.gateways.gateway.clone().or_else(|| kept?.gateway.clone());

@@ -120,10 +120,11 @@ impl HaltLimit {
         };
         let limit = match text.strip_suffix('%') {
             None => text.parse().ok().filter(|&n| n > 0).map(HaltLimit::Hosts),
-            Some(percent) => {
-                let percent = percent.parse().ok();
-                percent.filter(|n| (1..=100).contains(n)).map(HaltLimit::Percent)
-            }
+            Some(percent) => percent
+                .parse()
+                .ok()
+                .filter(|n| (1..=100).contains(n))
+                .map(HaltLimit::Percent),
         };
         let wrong = || {
             Fail::usage(format!(

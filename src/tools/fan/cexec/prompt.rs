@@ -161,9 +161,13 @@ impl Prompt<'_> {
             PromptCommand::Run(command) => {
                 let words = [OsString::from_vec(command.to_vec())];
                 let ended = self.invocation.run(&self.targets, &words, self.format)?;
-                let lines = ended.typed_ahead.split(|&b| b == b'\n');
-                self.typed_ahead
-                    .extend(lines.filter(|line| !line.is_empty()).map(<[u8]>::to_vec));
+                self.typed_ahead.extend(
+                    ended
+                        .typed_ahead
+                        .split(|&b| b == b'\n')
+                        .filter(|line| !line.is_empty())
+                        .map(<[u8]>::to_vec),
+                );
                 let code = ended.status.code();
                 Ok(if ended.output_closed {
                     Next::Exit(code)

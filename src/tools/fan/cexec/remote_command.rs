@@ -50,8 +50,10 @@ pub fn wrap(
     dry_run: bool,
     retried: Option<&RunReport>,
 ) -> Result<(CommandWrapper, Option<PathBuf>), Fail> {
-    let path = options.script.clone();
-    let path = path.or_else(|| retried?.script.as_ref().map(PathBuf::from));
+    let path = options
+        .script
+        .clone()
+        .or_else(|| retried?.script.as_ref().map(PathBuf::from));
     let script = path.as_ref().map(read_script).transpose()?;
     let dir = options.chdir.clone();
     let env = options
@@ -59,8 +61,10 @@ pub fn wrap(
         .iter()
         .map(|text| variable(text))
         .collect::<Result<_, Fail>>()?;
-    let user = options.sudo_user.clone();
-    let user = user.or_else(|| retried?.sudo_user.as_ref().map(OsString::from));
+    let user = options
+        .sudo_user
+        .clone()
+        .or_else(|| retried?.sudo_user.as_ref().map(OsString::from));
     let sudo = options.sudo || user.is_some() || retried.is_some_and(|run| run.sudo);
     let password = if sudo && !dry_run {
         Some(password_prompt::ask_for_sudo()?)

@@ -136,7 +136,9 @@ fn hosts_from_args(given: &options::Options) -> Result<(Vec<Host>, bool), Fail> 
 
 /// The home directory from passwd(5), which ssh uses instead of `HOME`.
 fn home() -> Result<PathBuf, Fail> {
-    let user = nix::unistd::User::from_uid(nix::unistd::geteuid()).ok().flatten();
-    let user = user.ok_or_else(|| Fail::new(Exit::Internal, "this user is not in the password file"))?;
+    let user = nix::unistd::User::from_uid(nix::unistd::geteuid())
+        .ok()
+        .flatten()
+        .ok_or_else(|| Fail::new(Exit::Internal, "this user is not in the password file"))?;
     Ok(Paths::from_env().at(&user.dir.to_string_lossy()))
 }

@@ -37,8 +37,8 @@ impl OutputSink {
             if hosts_by_line.is_empty() {
                 return Ok(true);
             }
-            let answers = hosts_by_line.into_iter();
-            let mut answers: Vec<_> = answers
+            let mut answers: Vec<_> = hosts_by_line
+                .into_iter()
                 .map(|(line, jobs)| (jobs.len(), self.names(&jobs), line))
                 .collect();
             answers.sort_by(|a, b| (b.0, &a.1).cmp(&(a.0, &b.1)));

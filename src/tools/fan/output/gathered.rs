@@ -28,7 +28,9 @@ impl AnswerGroup {
             2.. if headers.count => format!("{} ({count})", self.names),
             _ => self.names.clone(),
         };
-        if let Some(state) = self.state.as_ref().filter(|_| headers.state) {
+        if let Some(state) = self.state.as_ref()
+            && headers.state
+        {
             title += ": ";
             title += state;
         }

@@ -298,8 +298,9 @@ impl OutputSink {
             .iter()
             .map(|hosts| hosts.jobs.first().and_then(|&job| state(job)))
             .collect();
-        let groups = groups.into_iter().zip(states);
         let mut groups: Vec<AnswerGroup> = groups
+            .into_iter()
+            .zip(states)
             .map(|(hosts, state)| AnswerGroup {
                 names: self.names(&hosts.jobs),
                 state,
@@ -392,8 +393,10 @@ impl OutputSink {
         match stream {
             Stream::Out => {
                 let out = &mut self.out;
-                let written = out.write_all(label).and_then(|()| out.write_all(colon));
-                let written = written.and_then(|()| out.line(line));
+                let written = out
+                    .write_all(label)
+                    .and_then(|()| out.write_all(colon))
+                    .and_then(|()| out.line(line));
                 self.record_error(written);
             }
             Stream::Err => {

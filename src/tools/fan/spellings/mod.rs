@@ -132,8 +132,11 @@ impl CommandLine {
 
     /// All values of a custom option.
     fn values(&self, name: &str) -> Vec<String> {
-        let own = self.custom.iter().filter(|(own, _)| *own == name);
-        own.map(|(_, value)| value.to_string_lossy().into_owned()).collect()
+        self.custom
+            .iter()
+            .filter(|(own, _)| *own == name)
+            .map(|(_, value)| value.to_string_lossy().into_owned())
+            .collect()
     }
 
     /// The last value of a custom option, which wins.

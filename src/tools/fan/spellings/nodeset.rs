@@ -131,8 +131,11 @@ impl Request {
 
     /// The last value of an option, which wins.
     fn value(&self, name: &str) -> Option<&str> {
-        let found = self.options.iter().rev().find(|(own, _)| *own == name);
-        found.map(|(_, value)| value.as_str())
+        self.options
+            .iter()
+            .rev()
+            .find(|(own, _)| *own == name)
+            .map(|(_, value)| value.as_str())
     }
 
     fn number(&self, name: &str) -> Result<Option<i64>, Fail> {
@@ -248,8 +251,11 @@ impl Request {
     fn choose(&self, set: HostSet) -> Result<Vec<Host>, Fail> {
         let mut list = hosts::in_fold_order(&set.into_iter().collect::<Vec<_>>());
         if let Some(places) = self.value("-I") {
-            let places = hosts::indices(places, list.len()).map_err(|why| Fail::usage("-I").because(why))?;
-            list = places.into_iter().map(|at| list[at].clone()).collect();
+            list = hosts::indices(places, list.len())
+                .map_err(|why| Fail::usage("-I").because(why))?
+                .into_iter()
+                .map(|at| list[at].clone())
+                .collect();
         }
         if let Some(wanted @ 1..) = self.number("--pick")? {
             let fail = |e| Fail::new(Exit::Internal, "cannot get random numbers").because(e);
@@ -330,7 +336,9 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
     }
     if request.command == Command::Sources {
         let mut names = sources.groups.sources().map_err(|e| unusable_list(None, &e))?;
-        if let Some(default) = names.first_mut().filter(|_| !request.has("-q")) {
+        if let Some(default) = names.first_mut()
+            && !request.has("-q")
+        {
             default.push_str(" (default)");
         }
         return print(names);
@@ -381,8 +389,12 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
         _ if request.has("--contiguous") => contiguous(&request.choose(set)?, &style),
         _ => vec![request.choose(set)?],
     };
-    let lines = parts.iter().map(|part| request.line(part, &style, sources));
-    print(lines.collect::<Result<Vec<String>, Fail>>()?)
+    print(
+        parts
+            .iter()
+            .map(|part| request.line(part, &style, sources))
+            .collect::<Result<Vec<String>, Fail>>()?,
+    )
 }
 
 /// The runs of numbers among the hosts. An empty set is one part.
@@ -412,8 +424,10 @@ fn unescaped(text: &str) -> String {
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('\\') {
         out.push_str(before);
-        let code = after.strip_prefix('x').and_then(|hex| hex.get(..2));
-        let code = code.and_then(|hex| u8::from_str_radix(hex, 16).ok());
+        let code = after
+            .strip_prefix('x')
+            .and_then(|hex| hex.get(..2))
+            .and_then(|hex| u8::from_str_radix(hex, 16).ok());
         rest = match (code, after.chars().next()) {
             (Some(code), _) => {
                 out.push(char::from(code));

@@ -93,8 +93,10 @@ pub fn read(
             let mut rest = &bytes[1..];
             while let Some((&letter, more)) = rest.split_first() {
                 let name = format!("-{}", char::from(letter));
-                let found = table.iter().find(|opt| opt.names.contains(&name.as_str()));
-                let opt = found.ok_or_else(|| unknown(&name))?;
+                let opt = table
+                    .iter()
+                    .find(|opt| opt.names.contains(&name.as_str()))
+                    .ok_or_else(|| unknown(&name))?;
                 let value = match (opt.takes_value, more.is_empty()) {
                     (false, _) => OsString::new(),
                     (true, false) => OsString::from_vec(more.to_vec()),

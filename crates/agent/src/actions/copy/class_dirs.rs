@@ -166,20 +166,22 @@ fn role_directories(run: &Run<'_>, source: &mut dyn Source, from: &Path) -> Resu
     };
     let mut directories = Vec::new();
     for role in &roles {
-        let paths = entries
+        let own: Vec<_> = entries
             .iter()
-            .filter_map(|entry| Some((RolePath::below_roles(&entry.path)?, entry)));
-        let own = Vec::from_iter(paths.filter(|(path, _)| path.role == role));
+            .filter_map(|entry| Some((RolePath::below_roles(&entry.path)?, entry)))
+            .filter(|(path, _)| path.role == role)
+            .collect();
         // Otherwise its files would be removed while its rules still run.
         if !own.iter().any(|(path, _)| path.part == RolePart::Rules) {
             return Err(SourceError::Refused(format!(
                 "the master does not serve the role {role} to this host"
             )));
         }
-        let golden = own
-            .iter()
-            .filter(|(path, entry)| path.is_class_directory() && entry.kind == Kind::Dir);
-        directories.extend(golden.map(|(_, entry)| format!("{ROLES}/{}", entry.path).into()));
+        directories.extend(
+            own.iter()
+                .filter(|(path, entry)| path.is_class_directory() && entry.kind == Kind::Dir)
+                .map(|(_, entry)| format!("{ROLES}/{}", entry.path).into()),
+        );
     }
     Ok(directories)
 }

@@ -17,8 +17,11 @@ fn top_of<'a>(entry: &EntryRef<'a>) -> Option<&'a BStr> {
 }
 
 fn tops_in(listing: &Listing) -> impl Iterator<Item = BString> {
-    let tops = listing.entries.iter().filter(|entry| entry.download_depth() == Some(0));
-    tops.map(|entry| entry.path.into())
+    listing
+        .entries
+        .iter()
+        .filter(|entry| entry.download_depth() == Some(0))
+        .map(|entry| entry.path.into())
 }
 
 /// The paths of all downloads.

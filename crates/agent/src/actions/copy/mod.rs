@@ -158,8 +158,11 @@ fn run(run: &mut Run<'_>, job: &Job) {
 
 /// `server=one|two|three`: copies from the first one that answers.
 fn from_first(run: &mut Run<'_>, job: &Job, options: &CopyOptions, servers: &BStr) {
-    let names = servers.split(|byte| *byte == b'|').map(|name| name.trim().as_bstr());
-    let names: Vec<&BStr> = names.filter(|name| !name.is_empty()).collect();
+    let names: Vec<&BStr> = servers
+        .split(|byte| *byte == b'|')
+        .map(|name| name.trim().as_bstr())
+        .filter(|name| !name.is_empty())
+        .collect();
     // Without a name, the source is this machine.
     let names = if names.is_empty() {
         vec!["localhost".into()]

@@ -103,8 +103,9 @@ pub struct CopyOptions {
 
 /// What the attribute says, or `DefaultCopyType`.
 fn compare(query: &Query<'_>, rule: &Job, attribute: &str) -> Result<Compare, BadAttr> {
-    let given = query.value(rule, attribute).filter(|word| !word.is_empty());
-    let kind = given
+    let kind = query
+        .value(rule, attribute)
+        .filter(|word| !word.is_empty())
         .or_else(|| query.setting("DefaultCopyType"))
         .unwrap_or_default()
         .to_ascii_lowercase();

@@ -90,8 +90,13 @@ pub(super) fn diff_with_old(
         .and_then(|place| files.read(place).ok()?);
     let mut modes = vec![item.entry.mode, new_mode(copy, item)];
     modes.extend(old.map(|old| old.mode()));
-    let mut above = item.rel.find_iter("/").map(|end| &item.rel[..end]);
-    modes.extend(above.any(|dir| copy.closed_directories.contains(dir)).then_some(0));
+    modes.extend(
+        item.rel
+            .find_iter("/")
+            .map(|end| &item.rel[..end])
+            .any(|dir| copy.closed_directories.contains(dir))
+            .then_some(0),
+    );
     // Whatever its mode, every client can read the policy.
     modes.retain(|_| !shown.starts_with(run.query.machine.inputs()));
     run.effects

@@ -50,8 +50,12 @@ pub(super) fn purge(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items, un
             dirs.insert(item.rel);
         }
     }
-    let local = copy.roots.iter().filter(|_| is_local(copy.host.as_str().into()));
-    let roots = local.filter_map(|root| std::fs::canonicalize(root).ok()).collect();
+    let roots = copy
+        .roots
+        .iter()
+        .filter(|_| is_local(copy.host.as_str().into()))
+        .filter_map(|root| std::fs::canonicalize(root).ok())
+        .collect();
     let source = SourcePaths {
         known,
         dirs,

@@ -76,7 +76,14 @@ pub(super) fn release(run: &mut Run<'_>, job: &Job, has_repaired: bool) -> bool 
         return false;
     }
 
-    let mut classes = BTreeSet::from_iter(run.effects.state.triggers.of_files.iter().map(|class| key_of(class)));
+    let mut classes: BTreeSet<_> = run
+        .effects
+        .state
+        .triggers
+        .of_files
+        .iter()
+        .map(|class| key_of(class))
+        .collect();
     if has_repaired {
         classes.extend(run.query.class_list(job, "define").iter().map(|class| key_of(class)));
     }

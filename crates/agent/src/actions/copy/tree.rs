@@ -230,8 +230,12 @@ pub(super) fn apply(
     note_downloads(run, &copy, &items);
     if run.query.options.diff {
         let is_closed = |item: &Item<'_>| item.entry.kind == Kind::Dir && item.entry.mode & 0o001 == 0;
-        let below_top = items.iter().skip(1);
-        copy.closed_directories = below_top.filter(is_closed).map(|item| item.rel.to_owned()).collect();
+        copy.closed_directories = items
+            .iter()
+            .skip(1)
+            .filter(is_closed)
+            .map(|item| item.rel.to_owned())
+            .collect();
     }
     copy.prefetch(&items);
     let wanted = plan(run, &copy, &items);
@@ -425,7 +429,7 @@ fn follow_links(
                 || any_matches(&options.copy_links, copy.source_name(item))
                 || is_dead_end(copy, item))
     };
-    let links = Vec::from_iter(items.iter().filter(|item| is_followed(copy, item)));
+    let links: Vec<_> = items.iter().filter(|item| is_followed(copy, item)).collect();
     if links.is_empty() {
         return Ok(Vec::new());
     }

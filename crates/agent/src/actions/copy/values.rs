@@ -141,13 +141,16 @@ fn implied_copy(run: &mut Run<'_>, job: &Job, (from, to): (&Path, &Path)) -> io:
         value: value.into(),
         pos: job.rule.pos.clone(),
     };
-    let kept = job
-        .rule
-        .attrs
-        .0
-        .iter()
-        .filter(|attr| matches!(attr.name, "server" | "action" | "failover"));
-    let attrs = Attrs(kept.cloned().chain(ATTRIBUTES.map(attr)).collect());
+    let attrs = Attrs(
+        job.rule
+            .attrs
+            .0
+            .iter()
+            .filter(|attr| matches!(attr.name, "server" | "action" | "failover"))
+            .cloned()
+            .chain(ATTRIBUTES.map(attr))
+            .collect(),
+    );
     let [object, other] = [from, to].map(|path| path.as_os_str().as_encoded_bytes().into());
     let rule = Rc::new(Rule {
         attrs,

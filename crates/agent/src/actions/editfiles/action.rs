@@ -376,8 +376,10 @@ fn read(run: &mut Run<'_>, place: &Place, meta: &Meta, options: &EditOptions) ->
         None => default,
         Some(text) => {
             let text = run.query.expand(text.as_bstr());
-            let value = text.to_str().ok().and_then(|text| text.trim().parse::<u64>().ok());
-            value.ok_or_else(|| format!("invalid value for {name}: {text}"))?
+            text.to_str()
+                .ok()
+                .and_then(|text| text.trim().parse::<u64>().ok())
+                .ok_or_else(|| format!("invalid value for {name}: {text}"))?
         }
     };
     if limit > 0 && meta.size() > limit {
@@ -387,9 +389,12 @@ fn read(run: &mut Run<'_>, place: &Place, meta: &Meta, options: &EditOptions) ->
             .error(format_args!("File {shown} is bigger than the limit <{setting}>"));
         return Err(format!("{name} = {limit} bytes: {shown} was not edited"));
     }
-    let file = run.effects.files.read(place);
-    let file = file.map_err(|error| format!("Cannot read {shown}: {error}"))?;
-    let file = file.ok_or_else(|| format!("Cannot preview the edit of {shown}: its new content is too large"))?;
+    let file = run
+        .effects
+        .files
+        .read(place)
+        .map_err(|error| format!("Cannot read {shown}: {error}"))?
+        .ok_or_else(|| format!("Cannot preview the edit of {shown}: its new content is too large"))?;
     let mut content = Vec::with_capacity(usize::try_from(meta.size().min(1 << 20)).unwrap_or_default() + 1);
     // The file may have grown since; without `EditFileSize` there is a limit, too.
     let most = if limit > 0 { limit } else { save::MAX_BYTES };

@@ -85,8 +85,12 @@ impl FileText {
         let new = self.format.line_end();
         let same = |pair: &(&BString, &BString)| pair.0 == pair.1;
         let head = lines.iter().zip(&self.lines).take_while(same).count();
-        let left = lines[head..].iter().rev().zip(self.lines[head..].iter().rev());
-        let tail = left.take_while(same).count();
+        let tail = lines[head..]
+            .iter()
+            .rev()
+            .zip(self.lines[head..].iter().rev())
+            .take_while(same)
+            .count();
         let mut known: HashMap<&BStr, VecDeque<&'static str>> = HashMap::new();
         let middle = head..self.lines.len() - tail;
         for (line, end) in self.lines[middle.clone()].iter().zip(&self.ends[middle]) {

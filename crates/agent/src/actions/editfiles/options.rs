@@ -134,8 +134,7 @@ impl EditOptions {
             }
             Setting::Recurse if word == b"inf" => self.recurse = Some(u32::MAX),
             Setting::Recurse => {
-                let levels = number(arg.as_bstr()).and_then(|n| u32::try_from(n).ok());
-                self.recurse = Some(levels.ok_or(arg)?);
+                self.recurse = Some(number(arg.as_bstr()).and_then(|n| u32::try_from(n).ok()).ok_or(arg)?);
             }
             Setting::Include => self.include.push(arg),
             Setting::Exclude => self.exclude.push(arg),

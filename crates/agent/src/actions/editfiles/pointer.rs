@@ -16,8 +16,9 @@ impl Text<'_> {
                 self.here = self.locate(&ere).ok_or_else(|| no_match(name, arg))?;
             }
             Pointer::Increment => {
-                let by = number(arg).and_then(|by| isize::try_from(by).ok());
-                let by = by.ok_or_else(|| EditError::Fail(vec![format!("{name} needs a number, not \"{arg}\"")]))?;
+                let by = number(arg)
+                    .and_then(|by| isize::try_from(by).ok())
+                    .ok_or_else(|| EditError::Fail(vec![format!("{name} needs a number, not \"{arg}\"")]))?;
                 self.here = self.here.saturating_add_signed(by).min(last);
             }
             // The manual of cfengine 2 has "EOF" for the last line.

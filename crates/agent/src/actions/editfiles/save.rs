@@ -29,8 +29,7 @@ pub fn name_of(path: &Path) -> BString {
 
 /// The classes of a list.
 pub fn classes(list: &BStr) -> impl Iterator<Item = &BStr> {
-    let names = list.split(|byte| matches!(byte, b':' | b',' | b'.'));
-    names
+    list.split(|byte| matches!(byte, b':' | b',' | b'.'))
         .filter(|class| !class.is_empty())
         .map(|class| class.trim().as_bstr())
 }
@@ -185,8 +184,10 @@ impl<'a, 'r, 'd> Machine<'a, 'r, 'd> {
     /// In a dry run, behind the links that earlier rules would have made.
     fn real_path(&self, path: &BStr) -> PathBuf {
         let files = &self.run.effects.files;
-        let followed = (!files.is_empty()).then(|| files.follow(path.as_path()).ok()).flatten();
-        followed.map_or_else(|| path.as_path().into(), |(real, _)| real)
+        (!files.is_empty())
+            .then(|| files.follow(path.as_path()).ok())
+            .flatten()
+            .map_or_else(|| path.as_path().into(), |(real, _)| real)
     }
 
     /// `BinaryPaddingChar`, which may be `\0`, `\n` or `\\`.
@@ -256,7 +257,9 @@ impl EditWorld for Machine<'_, '_, '_> {
         let is_secret = [path.as_path(), &real]
             .iter()
             .any(|path| effects.report.redaction.has_file(path));
-        if let Some((disk, _)) = self.disk.as_mut().filter(|_| is_secret) {
+        if let Some((disk, _)) = self.disk.as_mut()
+            && is_secret
+        {
             let mode = effects.files.meta(&real).map_or(0, |meta| meta.mode());
             disk.secret_mode = Some(disk.secret_mode.unwrap_or(mode) & mode);
         }
@@ -325,8 +328,9 @@ impl EditWorld for Machine<'_, '_, '_> {
 
     fn mountables(&self) -> Vec<BString> {
         let rules = self.run.query.rules(Section::Mountables);
-        let rules = rules.iter().filter(|rule| self.run.query.holds(&rule.class));
         rules
+            .iter()
+            .filter(|rule| self.run.query.holds(&rule.class))
             .map(|rule| self.run.query.expand(rule.promiser.as_bstr()))
             .collect()
     }

@@ -68,11 +68,12 @@ fn sweep(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Prom
     let files = {
         let observed = ledger.observed.borrow();
         // A copy that has failed may be the new source of any path below its destination.
-        let failed = observed
+        let failed: Vec<_> = observed
             .failed
             .iter()
-            .filter_map(|number| run.query.all_rules().get(*number)?.attrs.get("destination"));
-        let failed = Vec::from_iter(failed.flat_map(|to| run.query.iterate(to.value.as_bstr())));
+            .filter_map(|number| run.query.all_rules().get(*number)?.attrs.get("destination"))
+            .flat_map(|to| run.query.iterate(to.value.as_bstr()))
+            .collect();
         removal::select(&ledger, |path, entry| {
             let is_orphan =
                 || !observed.providers.contains(&entry.provider) && !outlook.may_copy(path, !entry.from.is_empty());
@@ -103,12 +104,11 @@ fn sweep(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Prom
             .iter()
             .any(|leftover| leftover.subject == promised.subject)
     };
-    let unlisted = Vec::from_iter(
-        former
-            .iter()
-            .filter(|promised| !is_listed(promised))
-            .map(|promised| promised.subject.clone()),
-    );
+    let unlisted: Vec<_> = former
+        .iter()
+        .filter(|promised| !is_listed(promised))
+        .map(|promised| promised.subject.clone())
+        .collect();
     unlisted
         .into_iter()
         .for_each(|subject| progress.leave(subject, NO_RULE));
@@ -121,7 +121,8 @@ fn add_skipped_copies(run: &Run<'_>, outlook: &mut Outlook) {
     let query = &run.query;
     let observed = run.effects.ledger.observed.borrow();
     for (number, rule) in query.all_rules().iter().enumerate() {
-        if let Some(to) = rule.attrs.get("destination").filter(|_| rule.section == Section::Copy)
+        if let Some(to) = rule.attrs.get("destination")
+            && rule.section == Section::Copy
             && query.holds(&rule.class)
             && !observed.jobs.contains(&(number, 0))
         {
@@ -160,8 +161,9 @@ fn is_stopped(remover: &Remover, promised: &Promised) -> bool {
 /// `former` are the services, packages and accounts that are still there without a rule.
 fn remove_all(run: &mut Run<'_>, job: &Job, remover: &mut Remover, files: Vec<(PathBuf, Copied)>, former: &[Promised]) {
     for (path, entry) in files {
-        let running = former.iter().filter(|promised| !is_stopped(remover, promised));
-        let reader = running
+        let reader = former
+            .iter()
+            .filter(|promised| !is_stopped(remover, promised))
             .into_iter()
             .find_map(|promised| promised::reader_of(&run.query, promised, &path));
         let obstacle = if !run.query.site_rules().removes_former || run.query.machine.host().identity.is_none() {

@@ -68,11 +68,12 @@ impl Outlook {
         let outline = Outline::read("cfagent.conf", &mut inputs);
         let list = inputs.read("cfrun.hosts".into()).unwrap_or_default();
         let list = CfrunHosts::parse(Path::new("cfrun.hosts"), &list, &mut |_, _| Ok(Vec::new())).unwrap_or_default();
-        let names = list
+        let hosts: BTreeSet<_> = list
             .hosts
             .iter()
-            .flat_map(|host| [&host.name].into_iter().chain(&host.aliases));
-        let hosts = BTreeSet::from_iter(names.flat_map(|name| [canonify(name), canonify(HostName::new(name).short())]));
+            .flat_map(|host| [&host.name].into_iter().chain(&host.aliases))
+            .flat_map(|name| [canonify(name), canonify(HostName::new(name).short())])
+            .collect();
         let [short, full] = facts.policy_names();
         let addresses = Vec::from_iter(facts.addresses());
         let host = match &facts.identity {
@@ -87,8 +88,13 @@ impl Outlook {
                 addresses: &addresses,
             },
         };
-        let groups = outline.groups().into_iter().filter(|group| query.has(group));
-        named.extend(groups.chain([short, full].map(|name| canonify(name).to_string())));
+        named.extend(
+            outline
+                .groups()
+                .into_iter()
+                .filter(|group| query.has(group))
+                .chain([short, full].map(|name| canonify(name).to_string())),
+        );
         // Any other class may come from the clock, a command or a module.
         let other = |class: &BStr| {
             let is_name = hosts.contains(class) || outline.names_host(class) || named.contains(&*class.to_str_lossy());
@@ -139,26 +145,27 @@ impl Outlook {
 
     /// Whether a copy of this kind may provide a path.
     pub fn may_copy(&self, path: &Path, is_class_dirs: bool) -> bool {
-        let mut copies = self
-            .0
+        self.0
             .iter()
-            .filter(|pattern| pattern.section == Section::Copy && pattern.is_class_dirs == is_class_dirs);
-        copies.any(|pattern| match &pattern.wildcard {
-            Some(wildcard) => path
-                .ancestors()
-                .any(|above| matches(wildcard, above.as_os_str().as_encoded_bytes())),
-            None => path.starts_with(pattern.text.as_path()),
-        })
+            .filter(|pattern| pattern.section == Section::Copy && pattern.is_class_dirs == is_class_dirs)
+            .any(|pattern| match &pattern.wildcard {
+                Some(wildcard) => path
+                    .ancestors()
+                    .any(|above| matches(wildcard, above.as_os_str().as_encoded_bytes())),
+                None => path.starts_with(pattern.text.as_path()),
+            })
     }
 
     pub fn may_name(&self, section: Section, name: &str) -> bool {
-        let mut rules = self.0.iter().filter(|pattern| pattern.section == section);
-        rules.any(|pattern| {
-            pattern.text == name
-                || pattern
-                    .wildcard
-                    .as_ref()
-                    .is_some_and(|wildcard| matches(wildcard, name.as_bytes()))
-        })
+        self.0
+            .iter()
+            .filter(|pattern| pattern.section == section)
+            .any(|pattern| {
+                pattern.text == name
+                    || pattern
+                        .wildcard
+                        .as_ref()
+                        .is_some_and(|wildcard| matches(wildcard, name.as_bytes()))
+            })
     }
 }

@@ -68,8 +68,9 @@ pub(crate) fn execute(run: &mut Run<'_>, call: &Call) -> Result<Reply, String> {
     let undo = run.effects.state.undo();
     let watched = Watched::lend(&spool_dir, &digest, &undo, run.effects.dry)?;
     let begun = SystemTime::now();
-    let result = spool_dir.put(name.as_bstr(), &bytes);
-    let result = result.and_then(|()| start(run, call, &digest));
+    let result = spool_dir
+        .put(name.as_bstr(), &bytes)
+        .and_then(|()| start(run, call, &digest));
     watched.take_back(&spool_dir, &undo);
     if !run.effects.dry {
         services::watch_after_method(run, begun);
@@ -95,8 +96,10 @@ pub fn file_of(query: &Query<'_>, asked: &MethodRule) -> BString {
 
 /// The time limit, in seconds since the epoch; never later than that of the caller.
 pub fn until(run: &Run<'_>, asked: &MethodRule) -> i64 {
-    let setting = run.query.get("ExpireAfter");
-    let setting = setting.and_then(|text| text.to_str().ok()?.trim().parse().ok());
+    let setting = run
+        .query
+        .get("ExpireAfter")
+        .and_then(|text| text.to_str().ok()?.trim().parse().ok());
     let minutes = asked.minutes.or(setting).unwrap_or(EXPIRE_AFTER).clamp(1, 999_999);
     let own = jiff::Timestamp::now().as_second() + minutes * 60;
     run.effects

@@ -84,8 +84,9 @@ impl MethodRule {
         if let Some(host) = reply_to.as_ref().filter(|host| !bundle::is_host(host)) {
             return Err(format!("invalid host name in forcereplyto={host}"));
         }
-        let minutes = query.value(job, "expireafter");
-        let minutes = minutes.and_then(|text| text.to_str().ok()?.trim().parse().ok());
+        let minutes = query
+            .value(job, "expireafter")
+            .and_then(|text| text.to_str().ok()?.trim().parse().ok());
         Ok(MethodRule {
             vars: names(query, job, "returnvars")?,
             classes: names(query, job, "returnclasses")?,

@@ -95,8 +95,11 @@ impl StoredResult {
     }
 
     fn size(&self) -> usize {
-        let vars = self.vars.iter().map(|(name, value)| name.len() + value.len());
-        vars.chain(self.classes.iter().map(String::len)).sum()
+        self.vars
+            .iter()
+            .map(|(name, value)| name.len() + value.len())
+            .chain(self.classes.iter().map(String::len))
+            .sum()
     }
 
     /// Only what the rule still names.

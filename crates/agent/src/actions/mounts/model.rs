@@ -95,8 +95,11 @@ pub(crate) fn want(query: &Query<'_>, job: &Job) -> Result<Option<WantedMount>, 
 }
 
 pub fn kind_of(query: &Query<'_>) -> BString {
-    let set = query.get("nfstype").map(|kind| query.expand(kind.as_bstr()));
-    set.filter(|kind| !kind.is_empty()).unwrap_or_else(|| "nfs".into())
+    query
+        .get("nfstype")
+        .map(|kind| query.expand(kind.as_bstr()))
+        .filter(|kind| !kind.is_empty())
+        .unwrap_or_else(|| "nfs".into())
 }
 
 /// `mountoptions=`, or those of the resource file, and `readonly=`. True: the policy sets them.
@@ -146,8 +149,9 @@ fn combine(base: Option<BString>, more: Option<impl AsRef<[u8]>>) -> BString {
 
 /// The hosts of a section whose classes hold.
 fn hosts(query: &Query<'_>, section: Section) -> Vec<BString> {
-    let rules = query.rules(section).into_iter();
-    rules
+    query
+        .rules(section)
+        .into_iter()
         .filter(|rule| query.holds(&rule.class))
         .flat_map(|rule| query.iterate(rule.promiser.as_bstr()))
         .collect()
@@ -159,8 +163,9 @@ pub fn binary_servers(query: &Query<'_>) -> Vec<BString> {
 
 /// In text order.
 pub fn mountables(query: &Query<'_>) -> Vec<(BString, BString)> {
-    let rules = query.rules(Section::Mountables).into_iter();
-    rules
+    query
+        .rules(Section::Mountables)
+        .into_iter()
         .filter(|rule| query.holds(&rule.class))
         .filter_map(|rule| {
             let source = query.expand(rule.promiser.as_bstr());

@@ -56,8 +56,9 @@ pub fn find(entry: &FstabEntry, mounts: &Mounts) -> MountState {
 /// The lines to mount: those of the type `nfstype` and other network file systems, without `noauto`.
 fn entries_to_mount(query: &Query<'_>, tab: &FstabFile) -> Vec<FstabEntry> {
     let kind = model::kind_of(query);
-    let entries = tab.table.entries().map(|(_, entry)| entry);
-    entries
+    tab.table
+        .entries()
+        .map(|(_, entry)| entry)
         .filter(|entry| (entry.kind == kind || is_network(&entry.kind)) && model::split(&entry.source).is_some())
         .filter(|entry| entry.target.starts_with(b"/") && !entry.has_option("noauto"))
         .collect()

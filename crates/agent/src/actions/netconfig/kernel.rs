@@ -99,8 +99,10 @@ pub(crate) fn exchange(old: &Address, mask: Ipv4Addr, cast: Option<Ipv4Addr>, al
 }
 
 pub(crate) fn ip(words: &[&str]) -> Result<(), String> {
-    let program = IP.iter().find(|path| std::path::Path::new(path).exists());
-    let program = program.ok_or("ip(8) is not installed (package iproute2)")?;
+    let program = IP
+        .iter()
+        .find(|path| std::path::Path::new(path).exists())
+        .ok_or("ip(8) is not installed (package iproute2)")?;
     let mut line: Vec<BString> = vec![(*program).into()];
     line.extend(words.iter().map(|word| BString::from(*word)));
     let shown = BString::from(bstr::join(" ", &line));

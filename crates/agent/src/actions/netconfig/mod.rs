@@ -77,8 +77,8 @@ fn usual_interface(run: &mut Run<'_>, addresses: &[Address], broadcast: Option<&
     let named = run
         .query
         .get("InterfaceName")
-        .map(|name| run.query.expand(name.as_bstr()));
-    let named = named.or_else(|| run.query.resources.get("ethernet").cloned());
+        .map(|name| run.query.expand(name.as_bstr()))
+        .or_else(|| run.query.resources.get("ethernet").cloned());
     let first = addresses.iter().find(|address| !address.loopback);
     let Some(name) = named
         .clone()
@@ -190,11 +190,14 @@ fn resolve(gateway: &BString) -> Result<Ipv4Addr, String> {
     }
     let asked = name.clone();
     let found = DetachedCall::start("resolver", move || {
-        let all = (asked.as_str(), 0).to_socket_addrs().ok()?;
-        all.map(|address| address.ip()).find_map(|ip| match ip {
-            IpAddr::V4(v4) => Some(v4),
-            IpAddr::V6(_) => None,
-        })
+        (asked.as_str(), 0)
+            .to_socket_addrs()
+            .ok()?
+            .map(|address| address.ip())
+            .find_map(|ip| match ip {
+                IpAddr::V4(v4) => Some(v4),
+                IpAddr::V6(_) => None,
+            })
     });
     found
         .and_then(|found| found.wait(LIMIT))
@@ -220,10 +223,11 @@ fn broadcast(word: &BString, ip: Ipv4Addr, mask: Ipv4Addr) -> Result<Ipv4Addr, S
     match word.to_ascii_lowercase().as_slice() {
         b"ones" => Ok(ones(ip, mask)),
         b"zeros" | b"zeroes" => Ok((u32::from(ip) & u32::from(mask)).into()),
-        text => {
-            let address = text.to_str().ok().and_then(|text| text.parse().ok());
-            address.ok_or_else(|| format!("invalid value for broadcast: '{word}' (expected ones or zeros)"))
-        }
+        text => text
+            .to_str()
+            .ok()
+            .and_then(|text| text.parse().ok())
+            .ok_or_else(|| format!("invalid value for broadcast: '{word}' (expected ones or zeros)")),
     }
 }
 

@@ -43,8 +43,10 @@ pub(super) struct Snapshot(BTreeSet<(BString, BString)>);
 impl Snapshot {
     pub fn changes_to(&self, after: &Snapshot) -> Vec<Step> {
         let has = |snapshot: &Snapshot, name: &BString| snapshot.0.iter().any(|(other, _)| other == name);
-        let new = after.0.difference(&self.0);
-        let new = new.map(|(name, version)| Step::installing(name, version, has(self, name)));
+        let new = after
+            .0
+            .difference(&self.0)
+            .map(|(name, version)| Step::installing(name, version, has(self, name)));
         let gone = self.0.difference(&after.0).filter(|(name, _)| !has(after, name));
         new.chain(gone.map(|(name, _)| Step::new(ChangeKind::Removed, name, b"")))
             .collect()
@@ -125,14 +127,18 @@ impl Database {
             }
             Manager::Rpm => {
                 let arguments = ["-q", "--queryformat", "%{EPOCH}:%{VERSION}-%{RELEASE}\\n", "--"];
-                let lines = self.query(&arguments, Some(name))?.into_iter();
-                found.versions = lines.map(|line| line.replace("(none):", "0:").into()).collect();
+                found.versions = self
+                    .query(&arguments, Some(name))?
+                    .into_iter()
+                    .map(|line| line.replace("(none):", "0:").into())
+                    .collect();
             }
             Manager::Portage => {
                 // `category/name-1.2-r3`
                 for line in self.query(&["-ICve"], Some(name))? {
-                    let mut pairs = line.windows(2);
-                    let dash = pairs.position(|pair| pair[0] == b'-' && pair[1].is_ascii_digit());
+                    let dash = line
+                        .windows(2)
+                        .position(|pair| pair[0] == b'-' && pair[1].is_ascii_digit());
                     found.versions.extend(dash.map(|dash| line[dash + 1..].into()));
                 }
             }

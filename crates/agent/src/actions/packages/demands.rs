@@ -19,17 +19,22 @@ impl Demands {
     /// Invalid rules demand nothing. Neither do those whose classes a dry run cannot decide.
     pub fn of(run: &Run<'_>, manager: Manager) -> Demands {
         let query = &run.query;
-        let rules = query.all_rules().iter().enumerate();
-        let jobs = rules
-            .filter(|(_, rule)| rule.section == Section::Packages && rule.class.eval(&|name| query.has(name)))
-            .map(|(number, rule)| Job {
-                rule: Rc::clone(rule),
-                id: (number, 0),
-                object: query.expand(rule.promiser.as_bstr()),
-                other: BString::default(),
-            })
-            .filter(|job| Manager::of(query, job).is_ok_and(|own| own == manager));
-        Demands(jobs.filter_map(|job| PackageRule::of(query, &job).ok()).collect())
+        Demands(
+            query
+                .all_rules()
+                .iter()
+                .enumerate()
+                .filter(|(_, rule)| rule.section == Section::Packages && rule.class.eval(&|name| query.has(name)))
+                .map(|(number, rule)| Job {
+                    rule: Rc::clone(rule),
+                    id: (number, 0),
+                    object: query.expand(rule.promiser.as_bstr()),
+                    other: BString::default(),
+                })
+                .filter(|job| Manager::of(query, job).is_ok_and(|own| own == manager))
+                .filter_map(|job| PackageRule::of(query, &job).ok())
+                .collect(),
+        )
     }
 
     /// Fails if a rule releases a package that another one holds.

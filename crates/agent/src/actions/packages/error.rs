@@ -135,8 +135,13 @@ impl Output {
         ];
         let is_error = |line: &BString| STARTS.iter().any(|start| line.starts_with_str(start));
         let Some(at) = self.lines.iter().position(is_error) else {
-            let mut lines = self.lines.iter().map(|line| line.trim());
-            return lines.rfind(|line| !line.is_empty()).unwrap_or_default().into();
+            return self
+                .lines
+                .iter()
+                .map(|line| line.trim())
+                .rfind(|line| !line.is_empty())
+                .unwrap_or_default()
+                .into();
         };
         let more = self.lines[at + 1..].iter().take_while(|line| line.starts_with(b" "));
         let lines = std::iter::once(&self.lines[at]).chain(more.take(3));

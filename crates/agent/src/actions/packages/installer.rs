@@ -45,8 +45,9 @@ impl Installer {
     pub fn is_site_script(&self) -> bool {
         const MANAGERS: [&str; 7] = ["apt", "dpkg", "dnf", "yum", "zypper", "rpm", "emerge"];
         let Installer::Policy(command) = self else { return false };
-        let mut names = command.split(|byte| b"/ \t'\";&|".contains(byte));
-        !names.any(|name| MANAGERS.iter().any(|manager| name.starts_with_str(manager)))
+        !command
+            .split(|byte| b"/ \t'\";&|".contains(byte))
+            .any(|name| MANAGERS.iter().any(|manager| name.starts_with_str(manager)))
     }
 
     /// The program whose package lists and interrupted work are repaired for this command.
@@ -64,8 +65,10 @@ impl Installer {
 /// Replaces `%s`. As a word of its own it becomes one word for each name. Without it the names come last.
 pub(super) fn fill(command: &[u8], names: &[BString]) -> Vec<BString> {
     if !command.contains_str("%s") {
-        let words = process::split(command).into_iter();
-        return words.chain(names.iter().cloned()).collect();
+        return process::split(command)
+            .into_iter()
+            .chain(names.iter().cloned())
+            .collect();
     }
     let mut words = Vec::new();
     for word in process::split(command) {

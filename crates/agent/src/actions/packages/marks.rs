@@ -69,9 +69,13 @@ impl Marks<'_, '_> {
                     ],
                     None,
                 )?;
-                let pairs = output.lines.iter().filter_map(|line| line.split_once_str(" "));
-                let automatic = pairs.filter(|(_, reason)| reason.to_ascii_lowercase().ends_with(b"dependency"));
-                automatic.map(|(name, _)| name.into()).collect()
+                output
+                    .lines
+                    .iter()
+                    .filter_map(|line| line.split_once_str(" "))
+                    .filter(|(_, reason)| reason.to_ascii_lowercase().ends_with(b"dependency"))
+                    .map(|(name, _)| name.into())
+                    .collect()
             }
             Tool::Yum | Tool::Microdnf => Vec::new(),
         })

@@ -90,11 +90,14 @@ pub(super) fn of_dnf(output: &Output) -> Option<Vec<Step>> {
             }
         }
     }
-    let steps = rows.iter().filter_map(|(kind, row)| {
-        let version = row.get(2).filter(|_| *kind != ChangeKind::Removed);
-        Some(Step::new(*kind, row.first()?, version.copied().unwrap_or_default()))
-    });
-    Some(steps.collect())
+    Some(
+        rows.iter()
+            .filter_map(|(kind, row)| {
+                let version = row.get(2).filter(|_| *kind != ChangeKind::Removed);
+                Some(Step::new(*kind, row.first()?, version.copied().unwrap_or_default()))
+            })
+            .collect(),
+    )
 }
 
 /// `<to-install><solvable type="package" name="NAME" edition="VERSION"/>...` of `zypper --xmlout`.

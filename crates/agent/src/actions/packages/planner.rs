@@ -44,7 +44,7 @@ pub(super) struct Planner<'a, 'r> {
 
 impl Planner<'_, '_> {
     pub fn prepare(&mut self, rules: &[&PackageRule]) -> Result<Prepared, PackageError> {
-        let rules = Vec::from_iter(rules.iter().copied().filter(|rule| !self.is_obsolete(rule)));
+        let rules: Vec<_> = rules.iter().copied().filter(|rule| !self.is_obsolete(rule)).collect();
         if rules.is_empty() {
             return Ok(Prepared {
                 words: Vec::new(),
@@ -203,7 +203,7 @@ impl Planner<'_, '_> {
             Operation::Install => name.clone(),
             Operation::Remove => tool.removal_argument(name),
         });
-        let arguments = Vec::from_iter(others.chain(own));
+        let arguments: Vec<_> = others.chain(own).collect();
         self.simulate(tool, request, &arguments)
     }
 
@@ -220,8 +220,12 @@ impl Planner<'_, '_> {
     }
 
     fn check_side_effects(&self, rules: &[&PackageRule], steps: &[Step]) -> Result<(), PackageError> {
-        let removed = steps.iter().filter(|step| step.is_removal()).map(|step| &step.name);
-        let refused: Vec<&BString> = removed.filter(|name| !self.unwanted.contains(name)).collect();
+        let refused: Vec<&BString> = steps
+            .iter()
+            .filter(|step| step.is_removal())
+            .map(|step| &step.name)
+            .filter(|name| !self.unwanted.contains(name))
+            .collect();
         if !self.allows_removal(rules) && !refused.is_empty() {
             return Err(PackageError::WouldRemove(
                 bstr::join(", ", refused).as_bstr().to_string(),

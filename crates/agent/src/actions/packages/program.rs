@@ -29,9 +29,12 @@ pub(super) fn capture(words: Vec<BString>) -> Result<Output, PackageError> {
 pub(super) fn run(words: Vec<BString>, line: &mut dyn FnMut(&[u8])) -> Result<Output, PackageError> {
     let program = words.first().cloned().unwrap_or_default();
     let mut command = Command::new(Argv::Direct(words));
-    let unset = UNATTENDED.iter().filter(|(name, _)| std::env::var_os(name).is_none());
-    let variables = unset.chain(&[("LC_ALL", "C.UTF-8"), ("LANGUAGE", "")]);
-    command.env = variables.map(|(name, value)| (name.into(), value.into())).collect();
+    command.env = UNATTENDED
+        .iter()
+        .filter(|(name, _)| std::env::var_os(name).is_none())
+        .chain(&[("LC_ALL", "C.UTF-8"), ("LANGUAGE", "")])
+        .map(|(name, value)| (name.into(), value.into()))
+        .collect();
     let mut lines = Vec::new();
     let outcome = process::run(&command, &mut |text| {
         // apt runs dpkg on a terminal, where lines end in CR LF and a progress display overwrites itself.

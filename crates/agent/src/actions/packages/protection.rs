@@ -169,7 +169,9 @@ impl<'a> Protection<'a> {
         }
         packages.retain(|package| held.contains(package) != hold);
         for package in &packages {
-            if let Some(marks) = marks.as_mut().filter(|_| !is_dry) {
+            if let Some(marks) = marks.as_mut()
+                && !is_dry
+            {
                 marks.set_held(with_architecture(package, rule), hold)?;
             }
             held.retain(|other| other != package);

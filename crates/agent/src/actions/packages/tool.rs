@@ -151,8 +151,11 @@ impl Tool {
         };
         // A new kernel pushes out the oldest one, and dnf5 lists the old version of every upgrade.
         let stays = |name: &BString| steps.iter().any(|step| step.name == *name && !step.is_removal());
-        let steps = steps.iter().filter(|step| !(step.is_removal() && stays(&step.name)));
-        Ok(steps.cloned().collect())
+        Ok(steps
+            .iter()
+            .filter(|step| !(step.is_removal() && stays(&step.name)))
+            .cloned()
+            .collect())
     }
 
     /// The argument that keeps a package out of an installation. zypper can only leave out all recommended packages.

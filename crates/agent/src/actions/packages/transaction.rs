@@ -50,11 +50,13 @@ impl Transaction<'_, '_> {
             self.drain_services(steps)?;
             self.report(steps);
             let forecast = self.history.forecasts.entry(self.database.manager).or_default();
-            let installations = rules
-                .iter()
-                .copied()
-                .filter(|rule| rule.action == PackageAction::Install);
-            forecast.installations.extend(installations.cloned());
+            forecast.installations.extend(
+                rules
+                    .iter()
+                    .copied()
+                    .filter(|rule| rule.action == PackageAction::Install)
+                    .cloned(),
+            );
             forecast.steps.extend_from_slice(steps);
         }
         Ok(steps)
@@ -86,10 +88,10 @@ impl Transaction<'_, '_> {
             let remedy = match &result {
                 _ if rules.iter().all(|rule| rule.is_met(self.database)) => None,
                 Ok(()) => refresh.clone(),
-                Err(error) if error.may_be_stale() => {
-                    let repair = tool.zip(error.output()).and_then(|(tool, output)| tool.remedy(output));
-                    repair.or_else(|| refresh.clone())
-                }
+                Err(error) if error.may_be_stale() => tool
+                    .zip(error.output())
+                    .and_then(|(tool, output)| tool.remedy(output))
+                    .or_else(|| refresh.clone()),
                 Err(_) => None,
             };
             if !self.try_remedy(remedy)? {
@@ -167,14 +169,17 @@ impl Transaction<'_, '_> {
     fn drain_services(&mut self, steps: &[Step]) -> Result<(), PackageError> {
         let replaced = steps.iter().filter(|step| step.kind != ChangeKind::Installed);
         // The name may have an architecture.
-        let replaced = Vec::from_iter(replaced.filter_map(|step| step.name.split_str(":").next()));
+        let replaced: Vec<_> = replaced.filter_map(|step| step.name.split_str(":").next()).collect();
         if replaced.is_empty() {
             return Ok(());
         }
         let owners = PackageOwners::default();
         let drained = self.run.effects.drain_where(|drainer| {
-            let mut packages = drainer.program_files().into_iter().filter_map(|file| owners.of(&file));
-            packages.any(|package| replaced.contains(&package.as_bytes()))
+            drainer
+                .program_files()
+                .into_iter()
+                .filter_map(|file| owners.of(&file))
+                .any(|package| replaced.contains(&package.as_bytes()))
         });
         drained.map_err(PackageError::NotDrained)
     }

@@ -26,8 +26,10 @@ impl Table {
             };
             field?.to_str().ok()?.parse().ok()
         };
-        let lines = lines.filter_map(|line| Some((number(line)?, line.clone())));
-        let lines = lines.filter(|(pid, _)| *pid != ours).collect();
+        let lines = lines
+            .filter_map(|line| Some((number(line)?, line.clone())))
+            .filter(|(pid, _)| *pid != ours)
+            .collect();
         Table { header, lines }
     }
 

@@ -167,8 +167,11 @@ fn report_spared(run: &mut Run<'_>, Candidate { path, cause, entry }: &Candidate
 /// An earlier version of a file would keep what the host is to lose.
 fn remove_backups(run: &mut Run<'_>, path: &Path, entry: &Copied) -> io::Result<()> {
     let beside = Backup::beside(path).path_beside();
-    let repository = run.query.repository(None).zip(beside.as_ref());
-    let moved = repository.map(|((dir, separator), beside)| dir.join(canonical(beside, separator).as_path()));
+    let moved = run
+        .query
+        .repository(None)
+        .zip(beside.as_ref())
+        .map(|((dir, separator), beside)| dir.join(canonical(beside, separator).as_path()));
     for backup in beside.iter().chain(&moved).chain([&Backup::beside(path).hidden_path()]) {
         // The repository may not exist.
         if let Ok(place) = run.effects.files.place(backup)

@@ -64,9 +64,11 @@ impl Former {
 
 fn has_rule(query: &Query<'_>, key: &str) -> bool {
     let rules = query.rules(Section::Services);
-    let holding = rules.iter().filter(|rule| query.holds(&rule.class));
-    let mut names = holding.flat_map(|rule| query.iterate(rule.promiser.as_bstr()));
-    names.any(|name| services::key_of_name(&name.to_str_lossy()) == Some(key))
+    rules
+        .iter()
+        .filter(|rule| query.holds(&rule.class))
+        .flat_map(|rule| query.iterate(rule.promiser.as_bstr()))
+        .any(|name| services::key_of_name(&name.to_str_lossy()) == Some(key))
 }
 
 #[derive(Default)]
@@ -90,11 +92,9 @@ impl Units {
 
     /// The name of an instance that has lost its rule, and may not start without this file.
     pub(super) fn instance_needing(&self, run: &Run<'_>, path: &Path) -> Option<&str> {
-        let mut remaining = self
-            .former(run)
+        self.former(run)
             .iter()
-            .filter(|former| !self.stopped.contains(former.spec.key()));
-        remaining
+            .filter(|former| !self.stopped.contains(former.spec.key()))
             .find(|former| former.needs(path))
             .map(|former| former.spec.name.as_str())
     }
@@ -110,11 +110,12 @@ impl Units {
         };
         // A link may be only one of several to the unit file, as that of an instance to its template.
         let resolved = path.canonicalize().ok().filter(|_| !path.is_symlink());
-        let defined = self
-            .former(run)
-            .iter()
-            .filter(|former| resolved.is_some() && former.unit_file == resolved);
-        specs.extend(defined.map(|former| Spec::named(&former.spec.name)));
+        specs.extend(
+            self.former(run)
+                .iter()
+                .filter(|former| resolved.is_some() && former.unit_file == resolved)
+                .map(|former| Spec::named(&former.spec.name)),
+        );
         for spec in specs {
             if !self.stopped.contains(spec.key()) && !has_rule(&run.query, spec.key()) {
                 self.stop(run, &spec, path)?;

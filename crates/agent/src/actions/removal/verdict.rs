@@ -128,9 +128,11 @@ fn is_named(run: &Run<'_>, section: Section, path: &Path) -> bool {
 fn is_taken_over(run: &Run<'_>, path: &Path) -> bool {
     let query = &run.query;
     let names = |section, counts: fn(&Rule) -> bool| {
-        let rules = query.rules(section).into_iter();
-        let rules = rules.filter(move |rule| counts(rule) && query.holds(&rule.class));
-        rules.flat_map(|rule| query.iterate(rule.promiser.as_bstr()))
+        query
+            .rules(section)
+            .into_iter()
+            .filter(move |rule| counts(rule) && query.holds(&rule.class))
+            .flat_map(|rule| query.iterate(rule.promiser.as_bstr()))
     };
     let has_keys = |rule: &Rule| {
         ["sshkey", "sshkeyfile"]

@@ -48,8 +48,11 @@ pub(super) fn watch(run: &mut Run<'_>) {
             specs.insert(key, Spec { running: false, ..last });
         }
     }
-    let draining = specs.into_values().filter(Spec::drains);
-    run.effects.state.drainers = draining.map(|spec| Drainer::new(spec, paths)).collect();
+    run.effects.state.drainers = specs
+        .into_values()
+        .filter(Spec::drains)
+        .map(|spec| Drainer::new(spec, paths))
+        .collect();
 }
 
 /// Comes after all rules, because any of them may interrupt a service again.
@@ -82,7 +85,7 @@ fn forecast(run: &mut Run<'_>) {
         .iter()
         .filter(|(_, state)| **state == DrainState::Drained)
         .map(|(key, _)| key);
-    let mut keys = BTreeSet::from_iter(owed.chain(state.drains.results.keys()).cloned());
+    let mut keys: BTreeSet<_> = owed.chain(state.drains.results.keys()).cloned().collect();
     let is_retiring = state
         .drainers
         .iter()

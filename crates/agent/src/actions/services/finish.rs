@@ -11,13 +11,12 @@ use crate::{Outcome, Run};
 /// Accepts the changes of all services that have waited for each other, and whose files are still those that they have loaded.
 pub(super) fn commit_all(run: &mut Run<'_>) {
     let mut watches = std::mem::take(&mut run.effects.state.services.by_key);
-    let loaded = Vec::from_iter(
-        watches
-            .iter_mut()
-            .filter(|(_, watch)| watch.is_loaded() && !watch.journal.is_touched()),
-    );
+    let loaded: Vec<_> = watches
+        .iter_mut()
+        .filter(|(_, watch)| watch.is_loaded() && !watch.journal.is_touched())
+        .collect();
     let state = run.query.paths.state();
-    let keys = BTreeSet::from_iter(loaded.iter().map(|(key, _)| key.to_string()));
+    let keys: BTreeSet<_> = loaded.iter().map(|(key, _)| key.to_string()).collect();
     // On a full disk the journals are still cleared, which frees space.
     let is_listed = keys.len() > 1 && commit::begin(&state, &keys).is_ok();
     for (key, watch) in loaded {

@@ -184,11 +184,10 @@ fn forget_unused(run: &Run<'_>) -> io::Result<()> {
     // A call that depends on a change is made only after it, when its paths must be watched already.
     let own = run.agent_id();
     let methods = run.query.rules(Section::Methods);
-    let named = Vec::from_iter(
-        methods
-            .iter()
-            .map(|rule| own.call(&run.query.expand(rule.promiser.as_bstr()), &[])),
-    );
+    let named: Vec<_> = methods
+        .iter()
+        .map(|rule| own.call(&run.query.expand(rule.promiser.as_bstr()), &[]))
+        .collect();
     forget_calls(run, &|call| !named.iter().any(|named| named.is_same_method(call)))?;
     for (key, watch) in &run.effects.state.services.by_key {
         let applies = jobs_of(key).iter().any(|job| run.applies(job.id.0));

@@ -31,7 +31,9 @@ pub fn record(run: &Run<'_>) -> io::Result<()> {
             Section::EditFiles | Section::Links => Some(&rule.promiser),
             _ => None,
         };
-        if let Some(text) = destination.filter(|_| run.applies(number)) {
+        if let Some(text) = destination
+            && run.applies(number)
+        {
             writers.extend(
                 run.query
                     .iterate(text.as_bstr())
@@ -42,7 +44,10 @@ pub fn record(run: &Run<'_>) -> io::Result<()> {
     }
     let revision = run.effects.state.trial.revision();
     let origin = |path: &Path, earlier: &Provisions, begun: SystemTime| {
-        let own = Vec::from_iter(writers.iter().filter(|(top, ..)| path.starts_with(top.as_path())));
+        let own: Vec<_> = writers
+            .iter()
+            .filter(|(top, ..)| path.starts_with(top.as_path()))
+            .collect();
         if own.is_empty()
             || own
                 .iter()

@@ -11,10 +11,11 @@ use crate::services::{Retiring, Spec};
 pub(super) fn note_socket_rules(run: &Run<'_>, services: &mut [Service]) {
     if services.iter().any(|service| !service.spec.enabled) {
         let jobs = rules::all_jobs(&run.query);
-        let applying = jobs
+        let specs: Vec<_> = jobs
             .iter()
-            .filter(|job| run.applies(job.id.0) && !rules::only_warns(&run.query, job));
-        let specs = Vec::from_iter(applying.filter_map(|job| rules::spec(&run.query, job).ok()));
+            .filter(|job| run.applies(job.id.0) && !rules::only_warns(&run.query, job))
+            .filter_map(|job| rules::spec(&run.query, job).ok())
+            .collect();
         for Service { spec, .. } in services.iter_mut().filter(|service| !service.spec.enabled) {
             spec.has_socket_rule = specs
                 .iter()

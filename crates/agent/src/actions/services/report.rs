@@ -136,8 +136,9 @@ pub fn unhealthy(run: &Run<'_>) -> Vec<String> {
         Ok(status) if status.is_up => services::check_health(spec, paths).err().map(|failure| failure.cause()),
         Ok(status) => (!status.is_clustered).then(|| "it is not running".into()),
     };
-    let specs = super::rules::applying(run).into_values().filter(|spec| spec.running);
-    specs
+    super::rules::applying(run)
+        .into_values()
+        .filter(|spec| spec.running)
         .filter_map(|spec| Some(format!("service {}: {}", spec.name, cause(&spec)?)))
         .collect()
 }

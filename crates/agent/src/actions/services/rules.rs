@@ -19,8 +19,12 @@ pub fn only_warns(query: &Query<'_>, job: &Job) -> bool {
 
 /// Values that come from variables are only checked here.
 pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
-    let name = job.object.to_str().ok().filter(|name| key_of_name(name).is_some());
-    let name = name.ok_or_else(|| BadAttr(format!("invalid service name '{}'", job.object)))?;
+    let name = job
+        .object
+        .to_str()
+        .ok()
+        .filter(|name| key_of_name(name).is_some())
+        .ok_or_else(|| BadAttr(format!("invalid service name '{}'", job.object)))?;
     // The checks of all rules of a service run together, so it is not enough that this one is skipped.
     if let Some(error) = query.value_error(&job.rule) {
         return Err(BadAttr(error));
@@ -95,8 +99,8 @@ fn only_paths(query: &Query<'_>, job: &Job) -> Option<Spec> {
         .rule
         .attrs
         .all("watch")
-        .flat_map(|attr| query.iterate(attr.value.as_bstr()));
-    let paths = paths.filter(|path| path.starts_with(b"/") && path.is_utf8());
+        .flat_map(|attr| query.iterate(attr.value.as_bstr()))
+        .filter(|path| path.starts_with(b"/") && path.is_utf8());
     Some(Spec {
         name: name.into(),
         running: true,
@@ -112,13 +116,18 @@ pub fn all_jobs(query: &Query<'_>) -> Vec<Job> {
     let mut jobs = Vec::new();
     for (number, rule) in query.all_rules().iter().enumerate() {
         if rule.section == Section::Services {
-            let names = query.iterate(rule.promiser.as_bstr()).into_iter().enumerate();
-            jobs.extend(names.map(|(at, object)| Job {
-                rule: Rc::clone(rule),
-                id: (number, at),
-                object,
-                other: BString::default(),
-            }));
+            jobs.extend(
+                query
+                    .iterate(rule.promiser.as_bstr())
+                    .into_iter()
+                    .enumerate()
+                    .map(|(at, object)| Job {
+                        rule: Rc::clone(rule),
+                        id: (number, at),
+                        object,
+                        other: BString::default(),
+                    }),
+            );
         }
     }
     jobs
@@ -149,8 +158,9 @@ pub fn applying(run: &Run<'_>) -> BTreeMap<String, Spec> {
 
 fn merged(query: &Query<'_>, is_wanted: impl Fn(&Job) -> bool) -> BTreeMap<String, Spec> {
     let mut specs = BTreeMap::<String, Spec>::new();
-    let jobs = all_jobs(query).into_iter();
-    let jobs = jobs.filter(|job| is_wanted(job) && !only_warns(query, job));
+    let jobs = all_jobs(query)
+        .into_iter()
+        .filter(|job| is_wanted(job) && !only_warns(query, job));
     for spec in jobs.filter_map(|job| spec(query, &job).ok().or_else(|| only_paths(query, &job))) {
         match specs.get_mut(spec.key()) {
             Some(earlier) => earlier.merge(spec),
@@ -173,15 +183,19 @@ pub fn digest_of_changers(query: &Query<'_>, spec: &Spec) -> String {
 /// For each rule of a service, by its number: the classes that a change of the service's files may define.
 pub fn triggers(query: &Query<'_>, spec: &Spec) -> Vec<(usize, Vec<BString>)> {
     let methods = query.all_rules().iter().filter(|rule| rule.section == Section::Methods);
-    let rules = changers(query, spec).into_iter().chain(methods.map(Rc::as_ref));
-    let classes: Vec<BString> = rules
+    let classes: Vec<BString> = changers(query, spec)
+        .into_iter()
+        .chain(methods.map(Rc::as_ref))
         .flat_map(|rule| expanded(query, rule))
         .filter(|(name, _)| ["define", "DefineClasses"].contains(name))
         .flat_map(|(_, list)| dsau_policy::class_list(&list))
         .collect();
     let is_own = |job: &Job| job.object.to_str().ok().and_then(key_of_name) == Some(spec.key());
-    let jobs = all_jobs(query).into_iter().filter(is_own);
-    jobs.map(|job| (job.id.0, classes.clone())).collect()
+    all_jobs(query)
+        .into_iter()
+        .filter(is_own)
+        .map(|job| (job.id.0, classes.clone()))
+        .collect()
 }
 
 /// The rules that may change the watched files of a service.
@@ -214,6 +228,8 @@ fn expanded<'r>(query: &Query<'_>, rule: &'r Rule) -> Vec<(&'r str, BString)> {
         Body::Link { to, force, .. } => parts.push((if *force { "->!" } else { "->" }, to)),
         _ => {}
     }
-    let parts = parts.into_iter();
-    parts.map(|(name, text)| (name, query.expand(text.as_bstr()))).collect()
+    parts
+        .into_iter()
+        .map(|(name, text)| (name, query.expand(text.as_bstr())))
+        .collect()
 }

@@ -28,8 +28,8 @@ pub fn publish_rules(run: &mut Run<'_>) {
     let specs = rules::applying(run);
     let own = run.agent_id();
     let result = state_dirs(&run.query.paths.state(), specs.keys()).and_then(|dirs| {
-        let mut dirs = dirs.iter();
-        dirs.try_for_each(|(key, dir)| OtherRules::new(dir, &own).publish(specs.get(key)))
+        dirs.iter()
+            .try_for_each(|(key, dir)| OtherRules::new(dir, &own).publish(specs.get(key)))
     });
     if let Err(error) = result {
         let text = format_args!("Cannot record the rules of services: {error}");
@@ -100,8 +100,9 @@ pub(super) fn owe_reverted(run: &Run<'_>, reverter: &Watch, restored: &BTreeSet<
     for (key, dir) in state_dirs(&paths.state(), [])? {
         // A journal has recorded the revert.
         let has_seen = |path: &PathBuf| {
-            let mut journals = journals.iter();
-            journals.any(|journal| journal.dir() == dir && journal.scope().contains(path))
+            journals
+                .iter()
+                .any(|journal| journal.dir() == dir && journal.scope().contains(path))
         };
         let change_of = |spec: Spec| {
             let scope = spec.scope(paths);
@@ -133,8 +134,11 @@ pub fn watch_after_method(run: &mut Run<'_>, start: SystemTime) {
         };
         let scope = watch.journal.scope();
         let unwatched = |patterns: Vec<PathBuf>| {
-            let files = patterns.into_iter().flat_map(|pattern| expand(&pattern));
-            Vec::from_iter(files.filter(|file| !scope.contains(file)))
+            patterns
+                .into_iter()
+                .flat_map(|pattern| expand(&pattern))
+                .filter(|file| !scope.contains(file))
+                .collect::<Vec<_>>()
         };
         let environment = unwatched(spec.environment_files(paths));
         let methods = OtherRules::new(watch.journal.dir(), &own).of_all_methods();

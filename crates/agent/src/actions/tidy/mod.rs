@@ -212,8 +212,8 @@ fn folders(files: &Planned, object: &BStr, homes: impl FnOnce() -> Vec<PathBuf>)
     match object.strip_prefix(b"home") {
         Some(rest) if rest.is_empty() || rest.starts_with(b"/") => {
             let rest = rest.strip_prefix(b"/").unwrap_or_default().as_bstr();
-            let homes = homes().into_iter();
-            homes
+            homes()
+                .into_iter()
                 .map(|home| {
                     if rest.is_empty() {
                         home

@@ -348,8 +348,9 @@ impl User<'_, '_> {
         }
         let line = format!("{}:{lock}{hash}\n", self.job.object);
         let started = child::piped(command.arg("--encrypted")).spawn();
-        let output = started.and_then(|tool| child::communicate(tool, line.as_bytes(), child::QUERY_TIMEOUT, 1 << 16));
-        let output = output.map_err(UserError::file(path))?;
+        let output = started
+            .and_then(|tool| child::communicate(tool, line.as_bytes(), child::QUERY_TIMEOUT, 1 << 16))
+            .map_err(UserError::file(path))?;
         if output.status.success() {
             return Ok(());
         }

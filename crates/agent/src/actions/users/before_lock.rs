@@ -27,8 +27,9 @@ type ByName = BTreeMap<String, BeforeLock>;
 impl BeforeLock {
     pub fn read(run: &Run<'_>, account: &Account) -> Result<BeforeLock, UserError> {
         let path = run.query.paths.state().join(FILE);
-        let all = Store::peek::<ByName>(&path).map_err(UserError::file(&path))?;
-        let all = all.unwrap_or_default();
+        let all = Store::peek::<ByName>(&path)
+            .map_err(UserError::file(&path))?
+            .unwrap_or_default();
         let by_uid = || all.values().find(|before| before.uid == account.uid);
         Ok(all
             .get(&account.name.to_string())

@@ -86,10 +86,11 @@ fn conclude(run: &mut Run<'_>, promises: &mut dyn Promises) {
     if all.is_empty() {
         return;
     }
-    let planned = all
+    let planned: HashSet<_> = all
         .values()
-        .filter(|applied| run.effects.dry && applied.differs && !warns(run, &applied.job));
-    let planned: HashSet<_> = planned.map(|applied| applied.job.object.clone()).collect();
+        .filter(|applied| run.effects.dry && applied.differs && !warns(run, &applied.job))
+        .map(|applied| applied.job.object.clone())
+        .collect();
     let mut sshd = run.effects.accounts.sshd.take();
     for mut applied in all.into_values() {
         promises.resume(run, &applied.job);

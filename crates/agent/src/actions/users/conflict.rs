@@ -13,12 +13,14 @@ impl User<'_, '_> {
     pub(super) fn other_rules(&self) -> Vec<Job> {
         let rules = self.shared.rules.get(&self.job.object).into_iter().flatten();
         let is_active = |rule: &Rc<Rule>| self.run.query.holds(&rule.class) || self.has_changed(rule);
-        let others = rules.filter(|rule| !Rc::ptr_eq(rule, &self.job.rule) && is_active(rule));
-        let jobs = others.map(|rule| Job {
-            rule: Rc::clone(rule),
-            ..self.job.clone()
-        });
-        jobs.filter(|job| !self.warns && !warns(self.run, job)).collect()
+        rules
+            .filter(|rule| !Rc::ptr_eq(rule, &self.job.rule) && is_active(rule))
+            .map(|rule| Job {
+                rule: Rc::clone(rule),
+                ..self.job.clone()
+            })
+            .filter(|job| !self.warns && !warns(self.run, job))
+            .collect()
     }
 
     fn has_changed(&self, rule: &Rc<Rule>) -> bool {

@@ -55,7 +55,10 @@ impl User<'_, '_> {
         let Some(keys) = keys.filter(|_| is_agreed) else {
             return Ok(());
         };
-        if let Some(account) = account.as_ref().filter(|_| moves && !keys.named.is_empty()) {
+        if let Some(account) = account.as_ref()
+            && moves
+            && !keys.named.is_empty()
+        {
             self.check_new_home(&database, account, &wanted)?;
         }
         let is_new = account.is_none();

@@ -80,13 +80,11 @@ impl Directory {
     }
 
     fn listed(&self, database: &str) -> Vec<&str> {
-        let lines = self
-            .nsswitch
+        self.nsswitch
             .lines()
-            .filter_map(|line| line.split('#').next()?.split_once(':'));
-        let lists = lines.filter(|(name, _)| name.trim() == database);
-        let words = lists.flat_map(|(_, list)| list.split_whitespace());
-        words
+            .filter_map(|line| line.split('#').next()?.split_once(':'))
+            .filter(|(name, _)| name.trim() == database)
+            .flat_map(|(_, list)| list.split_whitespace())
             .filter(|word| *word != "files" && !word.contains(['[', ']']))
             .collect()
     }
@@ -94,10 +92,11 @@ impl Directory {
     /// The network directories that are set up, with their sockets.
     fn services(&self, database: &str) -> Vec<(&'static str, Option<&'static str>)> {
         let sources = self.sources(database);
-        let used = SERVICES
+        SERVICES
             .iter()
-            .filter(|(name, file, _)| sources.contains(name) && Path::new(file).exists());
-        used.map(|(name, _, socket)| (*name, *socket)).collect()
+            .filter(|(name, file, _)| sources.contains(name) && Path::new(file).exists())
+            .map(|(name, _, socket)| (*name, *socket))
+            .collect()
     }
 
     /// The names and home directories of the accounts that a local one hides, by its name or its user ID.
@@ -167,8 +166,11 @@ impl Directory {
         if sources.contains(&"systemd") {
             let entries = fs::read_dir(USERDB).into_iter().flatten().flatten();
             // systemd leaves its own sockets behind when their services are stopped.
-            let others = entries.filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"io.systemd."));
-            sockets.extend(others.map(|entry| entry.path()));
+            sockets.extend(
+                entries
+                    .filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"io.systemd."))
+                    .map(|entry| entry.path()),
+            );
         }
         for socket in sockets {
             if let Err(error) = UnixStream::connect(&socket)
@@ -192,7 +194,9 @@ impl Directory {
         (home, uid): (&Path, Option<u32>),
         is_described: bool,
     ) -> Result<(), UserError> {
-        if let Some((service, _)) = self.services("passwd").first().filter(|_| !is_described) {
+        if let Some((service, _)) = self.services("passwd").first()
+            && !is_described
+        {
             let why = format!("{service} does not know it or is offline; add state=present for a local account");
             return doubt(name, why);
         }

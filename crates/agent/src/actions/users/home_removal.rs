@@ -117,9 +117,14 @@ fn directory_owners(top: &Path) -> HashSet<u32> {
     let mut pending = vec![top.to_path_buf()];
     while let Some(directory) = pending.pop() {
         owners.extend(fs::symlink_metadata(&directory).map(|meta| meta.uid()));
-        let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-        let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-        pending.extend(directories.map(|entry| entry.path()));
+        pending.extend(
+            fs::read_dir(directory)
+                .into_iter()
+                .flatten()
+                .flatten()
+                .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
+                .map(|entry| entry.path()),
+        );
     }
     owners
 }

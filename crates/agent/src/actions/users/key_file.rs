@@ -36,8 +36,9 @@ pub(super) struct Existing {
 
 impl Existing {
     fn has_only_keys(&self) -> bool {
-        let mut lines = self.content.lines();
-        lines.all(|line| is_comment(line) || Key::parse(line).is_ok())
+        self.content
+            .lines()
+            .all(|line| is_comment(line) || Key::parse(line).is_ok())
     }
 }
 
@@ -52,8 +53,12 @@ impl<'a> KeyFile<'a> {
         let root = paths.at("/");
         let is_in_home = path.starts_with(&home) && home != root;
         let base = if is_in_home { home } else { root };
-        let names = path.strip_prefix(&base).unwrap_or(Path::new("")).iter();
-        let mut directories: Vec<BString> = names.map(|name| name.as_encoded_bytes().into()).collect();
+        let mut directories: Vec<BString> = path
+            .strip_prefix(&base)
+            .unwrap_or(Path::new(""))
+            .iter()
+            .map(|name| name.as_encoded_bytes().into())
+            .collect();
         KeyFile {
             name: directories.pop().unwrap_or_default(),
             path,

@@ -153,11 +153,15 @@ fn state(path: &Path) -> Option<(u32, u32, [u8; 32])> {
 /// The directories that were renamed above a file or a link to it, with all below them, if the file had another content before.
 fn protected_moves(file: &Path, moves: &[(PathBuf, PathBuf)]) -> Vec<PathBuf> {
     let resolved = |path: &PathBuf| resolve_parent(path).unwrap_or_else(|| path.clone());
-    let moves = Vec::from_iter(moves.iter().map(|(from, to)| (resolved(from), resolved(to))));
+    let moves: Vec<_> = moves.iter().map(|(from, to)| (resolved(from), resolved(to))).collect();
     let route = Route::of(file);
     let is_above = |dir: &Path| route.links.iter().chain([&route.end]).any(|path| path.starts_with(dir));
-    let away = moves.iter().rev().filter(|(from, _)| is_above(from));
-    let as_links = BTreeMap::from_iter(away.map(|(from, to)| (from.clone(), Some(to.clone()))));
+    let as_links: BTreeMap<_, _> = moves
+        .iter()
+        .rev()
+        .filter(|(from, _)| is_above(from))
+        .map(|(from, to)| (from.clone(), Some(to.clone())))
+        .collect();
     if as_links.is_empty() || state(&Route::with(file, &as_links).end) == state(&route.end) {
         return Vec::new();
     }
@@ -188,10 +192,11 @@ fn protected(path: &Path, old_links: &BTreeMap<PathBuf, Option<PathBuf>>) -> Vec
             .collect();
     }
     // The files behind a link that stays belong together: one of them may name the list of revoked keys.
-    let changed = now
-        .links
+    now.links
         .iter()
         .chain(&before.links)
-        .filter(|link| old_links.contains_key(*link));
-    changed.cloned().chain([now.end.clone()]).collect()
+        .filter(|link| old_links.contains_key(*link))
+        .cloned()
+        .chain([now.end.clone()])
+        .collect()
 }

@@ -195,11 +195,12 @@ pub fn account_error(rule: &Rule, context: &Context) -> Option<String> {
     if let Some(name) = names.iter().find(|name| is_known(name) && !rule::is_name(name)) {
         return Some(format!("user {name}: {}", UserError::Name));
     }
-    let keys = rule
+    let why = rule
         .attrs
         .all("sshkey")
-        .map(|attr| context.expand(attr.value.as_bstr()));
-    let why = keys.filter(is_known).find_map(|line| Key::parse_named(&line).err())?;
+        .map(|attr| context.expand(attr.value.as_bstr()))
+        .filter(is_known)
+        .find_map(|line| Key::parse_named(&line).err())?;
     let place = "sshkey".into();
     Some(format!("user {}: {}", names.first()?, UserError::Key { place, why }))
 }
@@ -287,9 +288,8 @@ fn apply(run: &mut Run<'_>, job: &Job, shared: &mut Shared) -> Option<Applied> {
     accounts
         .changed
         .extend((differs && !warns && !run.effects.dry).then(|| change_of(job)));
-    if let Some(first) = errors
-        .first()
-        .filter(|_| errors.iter().all(UserError::is_missing_object))
+    if let Some(first) = errors.first()
+        && errors.iter().all(UserError::is_missing_object)
         && run.may_follow(
             job,
             format_args!("user {}", job.object),

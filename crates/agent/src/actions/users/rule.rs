@@ -48,8 +48,9 @@ fn parsed<T>(
     parse: impl Fn(&BString) -> Option<T>,
 ) -> Result<Option<T>, UserError> {
     let value = query.value(job, attribute);
-    let parsed = value.map(|value| parse(&value).ok_or(UserError::Attribute { attribute, value }));
-    parsed.transpose()
+    value
+        .map(|value| parse(&value).ok_or(UserError::Attribute { attribute, value }))
+        .transpose()
 }
 
 /// A variable can give these attributes any value, which must not pass for "false".
@@ -71,8 +72,12 @@ pub(super) fn check_action(query: &Query<'_>, job: &Job) -> Result<(), UserError
 pub(super) fn groups(query: &Query<'_>, job: &Job) -> Vec<BString> {
     let lists = query.values(job, "groups");
     let is_separator = |byte: &u8| b",: ".contains(byte) || *byte == query.split();
-    let groups = lists.iter().flat_map(|list| list.split(is_separator));
-    groups.filter(|name| !name.is_empty()).map(BString::from).collect()
+    lists
+        .iter()
+        .flat_map(|list| list.split(is_separator))
+        .filter(|name| !name.is_empty())
+        .map(BString::from)
+        .collect()
 }
 
 /// `password=` or `passwordfile=`

@@ -149,8 +149,11 @@ impl Overlay {
             return Ok((key.clone(), node.clone()));
         }
         let parts = |path: &Path| -> Vec<OsString> {
-            let parts = path.components().rev().filter(|part| *part != Component::CurDir);
-            parts.map(|part| part.as_os_str().to_owned()).collect()
+            path.components()
+                .rev()
+                .filter(|part| *part != Component::CurDir)
+                .map(|part| part.as_os_str().to_owned())
+                .collect()
         };
         let root = Node::on_disk("/".into())?.ok_or_else(|| error(ENOENT))?;
         let mut key = PathBuf::from("/");
@@ -164,8 +167,9 @@ impl Overlay {
                 key.pop();
                 nodes.pop();
             } else {
-                let node = self.child((&key, nodes.last().unwrap_or(&root)), &name)?;
-                let node = node.ok_or_else(|| error(ENOENT))?;
+                let node = self
+                    .child((&key, nodes.last().unwrap_or(&root)), &name)?
+                    .ok_or_else(|| error(ENOENT))?;
                 if !node.meta.is_link() {
                     key.push(name);
                     nodes.push(node);
@@ -194,8 +198,9 @@ impl Overlay {
     }
 
     fn below<'o>(&'o self, key: &'o Path) -> impl Iterator<Item = (&'o PathBuf, &'o Option<Node>)> {
-        let later = self.nodes.range::<Path, _>((Bound::Excluded(key), Bound::Unbounded));
-        later.take_while(move |(path, _)| path.starts_with(key))
+        self.nodes
+            .range::<Path, _>((Bound::Excluded(key), Bound::Unbounded))
+            .take_while(move |(path, _)| path.starts_with(key))
     }
 
     /// Gives what was planned below the old object.
@@ -345,8 +350,13 @@ impl Planned {
             return dir.names();
         }
         let (key, node) = self.follow(path)?;
-        let on_disk = node.disk.map(|disk| Dir::open(&disk)?.names()).transpose()?;
-        let mut names: BTreeSet<BString> = on_disk.into_iter().flatten().collect();
+        let mut names: BTreeSet<BString> = node
+            .disk
+            .map(|disk| Dir::open(&disk)?.names())
+            .transpose()?
+            .into_iter()
+            .flatten()
+            .collect();
         let overlay = self.0.borrow();
         for (child, node) in overlay.below(&key).filter(|(child, _)| child.parent() == Some(&key)) {
             let name = BString::from(child.file_name().unwrap_or_default().as_encoded_bytes());

@@ -84,11 +84,10 @@ impl RestoreBatch {
         if count < MIN_FILES {
             return (RestoreBatch::default(), count.max(1));
         }
-        let files = Vec::from_iter(
-            entries
-                .take(count)
-                .filter_map(|entry| Some((entry.path, (entry.old?, entry.time)))),
-        );
+        let files: Vec<_> = entries
+            .take(count)
+            .filter_map(|entry| Some((entry.path, (entry.old?, entry.time))))
+            .collect();
         let ready = make_ready(
             &files,
             |dir| Dir::open(dir.as_path()),
@@ -139,7 +138,10 @@ impl RestoreBatch {
     /// Returns the directories that cannot be synced.
     pub fn finish(self) -> Vec<(PathBuf, io::Error)> {
         drop(self.ready);
-        let dirs = self.unsynced.into_iter().flatten();
-        dirs.filter_map(|(path, dir)| Some((path, dir.sync().err()?))).collect()
+        self.unsynced
+            .into_iter()
+            .flatten()
+            .filter_map(|(path, dir)| Some((path, dir.sync().err()?)))
+            .collect()
     }
 }

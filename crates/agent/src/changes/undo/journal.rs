@@ -296,11 +296,11 @@ impl Journal {
     /// The logs, oldest first.
     pub(super) fn logs(&self, undo: &Undo) -> io::Result<Vec<Restore>> {
         self.flush();
-        let runs = UndoStore::open(self.dir())?.map_or(Ok(Vec::new()), |store| store.runs())?;
-        let logs = runs
+        UndoStore::open(self.dir())?
+            .map_or(Ok(Vec::new()), |store| store.runs())?
             .into_iter()
-            .filter_map(|run| Restore::read(self.dir(), run, undo.clone()).transpose());
-        logs.collect()
+            .filter_map(|run| Restore::read(self.dir(), run, undo.clone()).transpose())
+            .collect()
     }
 
     /// The paths that earlier runs have left in it.
@@ -354,8 +354,8 @@ impl Journal {
     /// The old and new paths of the directories that were renamed.
     pub fn moves(&self) -> Vec<(PathBuf, PathBuf)> {
         let logs = self.logs(&Undo::default()).unwrap_or_default();
-        let changes = logs.iter().flat_map(Restore::changes);
-        changes
+        logs.iter()
+            .flat_map(Restore::changes)
             .filter_map(|change| Some((path_of(&change.path), moved_to(change)?)))
             .collect()
     }
@@ -378,19 +378,20 @@ impl Journal {
     /// Restores every path outside of `spared`. `undo` records what is overwritten. The journal stays until [`Journal::clear`].
     pub fn revert(&self, undo: &Undo, spared: &Scope) -> io::Result<Reverted> {
         let logs = self.logs(undo)?;
-        let idle = logs
+        let idle: BTreeSet<&BString> = logs
             .iter()
             .flat_map(Restore::changes)
-            .filter(|change| self.is_idle(change));
-        let idle: BTreeSet<&BString> = idle.map(|change| &change.path).collect();
+            .filter(|change| self.is_idle(change))
+            .map(|change| &change.path)
+            .collect();
         let packaged = PackagedFiles::since(&logs);
         let mut reverted = Reverted::default();
         self.0.state.borrow_mut().is_reverting = true;
-        let mut changes = Vec::from_iter(
-            logs.iter()
-                .rev()
-                .flat_map(|log| log.changes().map(move |change| (log, change))),
-        );
+        let mut changes: Vec<_> = logs
+            .iter()
+            .rev()
+            .flat_map(|log| log.changes().map(move |change| (log, change)))
+            .collect();
         changes.retain(|(_, change)| !idle.contains(&change.path));
         let mut rest = changes.as_slice();
         while !rest.is_empty() {

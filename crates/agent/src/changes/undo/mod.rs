@@ -164,8 +164,9 @@ impl Undo {
     /// In a dry run: tells the journals that the path would change.
     pub fn would_change(&self, path: &Path) {
         let inner = self.0.borrow();
-        let journals = inner.journals.iter();
-        journals
+        inner
+            .journals
+            .iter()
             .filter(|journal| journal.scope().contains(path))
             .for_each(|journal| journal.touch(path));
     }
@@ -258,15 +259,18 @@ impl Undo {
             return None;
         }
         let is_for_service = inner.is_durable && !inner.is_for_revision;
-        let result = inner.open().and_then(|open| {
-            open.notes_real_paths = is_for_service;
-            let n = what(open)?;
-            if at_once || open.is_buffer_full() {
-                open.flush()?;
-            }
-            Ok(n)
-        });
-        result.map_err(|error| inner.fail(&error)).ok()
+        inner
+            .open()
+            .and_then(|open| {
+                open.notes_real_paths = is_for_service;
+                let n = what(open)?;
+                if at_once || open.is_buffer_full() {
+                    open.flush()?;
+                }
+                Ok(n)
+            })
+            .map_err(|error| inner.fail(&error))
+            .ok()
     }
 }
 

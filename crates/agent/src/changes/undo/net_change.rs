@@ -131,8 +131,9 @@ impl NetChange {
         let is_of_size = |size: &u64| contents.iter().any(|(known, _)| known == size);
         let size = (!contents.is_empty())
             .then(|| self.path().symlink_metadata().ok())
-            .flatten();
-        let size = size.map(|meta| meta.len()).filter(is_of_size);
+            .flatten()
+            .map(|meta| meta.len())
+            .filter(is_of_size);
         size.and_then(|size| Some((size, self.digest_now()?)))
             .is_some_and(|now| contents.contains(&now))
     }
@@ -238,10 +239,11 @@ impl Journal {
         let record = record.transpose()?.unwrap_or_default();
         let digests = &*log.digests();
         let missing = map_parts(record.changes.chunks(FILES_PER_PART), |changes| {
-            let changes = changes.iter().filter(|change| !record.is_behind_link(change));
-            Ok(Vec::from_iter(changes.filter_map(|change| {
-                Some((change, final_state(change, ran_programs, digests).ok()??))
-            })))
+            Ok(changes
+                .iter()
+                .filter(|change| !record.is_behind_link(change))
+                .filter_map(|change| Some((change, final_state(change, ran_programs, digests).ok()??)))
+                .collect::<Vec<_>>())
         })?;
         for (change, is) in missing.into_iter().flatten() {
             log.write(false, |open| {

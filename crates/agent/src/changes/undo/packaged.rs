@@ -143,8 +143,10 @@ impl PackageOwners {
                 .iter()
                 .find_map(|line| Some(line.strip_prefix(b"owner ")?.to_str_lossy().into_owned()));
         };
-        let mut namesakes = files.0.get(path.file_name()?)?.iter();
-        namesakes
+        files
+            .0
+            .get(path.file_name()?)?
+            .iter()
             .find(|entry| resolve_parent(&entry.path) == resolve_parent(path))
             .map(|entry| entry.package.clone())
     }
@@ -155,8 +157,13 @@ fn has_dpkg() -> bool {
 }
 
 fn rpm(arguments: &[&str]) -> Vec<BString> {
-    let words = ["/bin/rpm"].iter().chain(arguments).map(|word| BString::from(*word));
-    let mut command = Command::new(Argv::Direct(words.collect()));
+    let mut command = Command::new(Argv::Direct(
+        ["/bin/rpm"]
+            .iter()
+            .chain(arguments)
+            .map(|word| BString::from(*word))
+            .collect(),
+    ));
     command.timeout = Some(QUERY_TIMEOUT);
     let mut lines = Vec::new();
     let _ = process::run(&command, &mut |line| lines.push(line.into()));

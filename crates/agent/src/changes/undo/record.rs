@@ -277,8 +277,10 @@ impl RunRecord {
                 }
                 LogLine::Is { n, is } => {
                     let next = record.changes.len();
-                    let change = numbers.get(&n).and_then(|at| record.changes.get_mut(*at));
-                    let change = change.ok_or_else(|| damaged("result record without a change record"))?;
+                    let change = numbers
+                        .get(&n)
+                        .and_then(|at| record.changes.get_mut(*at))
+                        .ok_or_else(|| damaged("result record without a change record"))?;
                     match is {
                         ObjectState::Dir(_) if !change.rights => record.retyped.note_new_directory(&change.path, next),
                         ObjectState::Link { .. } => record.retyped.note_link(&change.path),

@@ -298,13 +298,14 @@ impl Undo {
             }
             (scope, _) => scope.contains(path),
         };
-        let logs = inner
+        inner
             .journals
             .iter()
             .filter(concerns)
-            .filter_map(|journal| journal.log_for(path, &inner.cause));
-        let logs = logs.inspect(|log| log.set_digests(Rc::clone(&inner.digests)));
-        logs.map(|log| (log.clone(), record(&log))).collect()
+            .filter_map(|journal| journal.log_for(path, &inner.cause))
+            .inspect(|log| log.set_digests(Rc::clone(&inner.digests)))
+            .map(|log| (log.clone(), record(&log)))
+            .collect()
     }
 
     /// Writes an entry that may save content.

@@ -319,8 +319,9 @@ impl Restore {
             }
             (OldContent::Moved(to), _) => {
                 let to = path_of(&bytes(to));
-                let there = Place::of(&to).and_then(|place| place.look());
-                let is_dir = there.is_ok_and(|meta| meta.is_some_and(|meta| meta.is_dir()));
+                let is_dir = Place::of(&to)
+                    .and_then(|place| place.look())
+                    .is_ok_and(|meta| meta.is_some_and(|meta| meta.is_dir()));
                 (!is_dir).then(|| format!("it was moved to {}, which no longer exists", to.display()))
             }
             (OldContent::Whole, ObjectState::File(_)) => Some("its content was not saved".into()),

@@ -95,8 +95,11 @@ impl Scope {
         let (Scope::Below(tops), true, Ok(target)) = (self, link.is_symlink(), link.canonicalize()) else {
             return Vec::new();
         };
-        let trees = tops.iter().filter_map(Pattern::tree);
-        trees.filter(|top| top.starts_with(&target)).map(Into::into).collect()
+        tops.iter()
+            .filter_map(Pattern::tree)
+            .filter(|top| top.starts_with(&target))
+            .map(Into::into)
+            .collect()
     }
 
     /// Where the paths and patterns that a renamed directory has brought were before.
@@ -140,9 +143,13 @@ pub fn expand(pattern: &Path) -> Vec<PathBuf> {
             if !is_wildcard(part.as_bytes()) {
                 return vec![parent.join(part)];
             }
-            let entries = fs::read_dir(parent).into_iter().flatten().flatten();
-            let entries = entries.filter(|entry| fsx::matches(part.as_bytes(), entry.file_name().as_bytes()));
-            entries.map(|entry| entry.path()).collect()
+            fs::read_dir(parent)
+                .into_iter()
+                .flatten()
+                .flatten()
+                .filter(|entry| fsx::matches(part.as_bytes(), entry.file_name().as_bytes()))
+                .map(|entry| entry.path())
+                .collect()
         };
         paths = paths.into_iter().flat_map(matching).collect();
     }

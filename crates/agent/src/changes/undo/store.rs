@@ -139,8 +139,11 @@ impl UndoStore {
 
     /// The bytes that all runs have saved.
     pub(super) fn bytes(&self) -> io::Result<u64> {
-        let runs = self.runs()?.into_iter().filter_map(|run| self.run(run).transpose());
-        runs.map(|dir| kept_bytes(&dir?)).sum()
+        self.runs()?
+            .into_iter()
+            .filter_map(|run| self.run(run).transpose())
+            .map(|dir| kept_bytes(&dir?))
+            .sum()
     }
 
     /// Makes the directory of a new run.

@@ -80,8 +80,10 @@ pub fn file(test: &Test, criterion: &str, facts: &Facts<'_>) -> bool {
 fn command_for(command: &BStr, path: &Path) -> Command {
     let name = path.as_os_str().as_encoded_bytes();
     let words = process::split(command);
-    let words = words
-        .iter()
-        .map(|word| BString::from(word.replace("$(this)", name).replace("${this}", name)));
-    Command::new(Argv::Direct(words.collect()))
+    Command::new(Argv::Direct(
+        words
+            .iter()
+            .map(|word| BString::from(word.replace("$(this)", name).replace("${this}", name)))
+            .collect(),
+    ))
 }

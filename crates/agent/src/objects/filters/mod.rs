@@ -55,8 +55,10 @@ pub(crate) fn named(query: &Query<'_>, job: &Job) -> Result<Filters, String> {
 pub(crate) fn named_strictly(query: &Query<'_>, job: &Job) -> Result<Filters, String> {
     let names = query.values(job, "filter");
     let exists = |name: &&BString| {
-        let mut filters = query.rules(Section::Filters).into_iter();
-        filters.any(|rule| query.expand(rule.promiser.as_bstr()) == **name && query.holds(&rule.class))
+        query
+            .rules(Section::Filters)
+            .into_iter()
+            .any(|rule| query.expand(rule.promiser.as_bstr()) == **name && query.holds(&rule.class))
     };
     match names.iter().find(|name| !exists(name)) {
         Some(name) => Err(format!("undefined filter {name}; the rule is skipped")),
@@ -94,11 +96,13 @@ fn read<'a>(pairs: impl Iterator<Item = (&'a BStr, BString)>, now: &jiff::Zoned)
         match criterion {
             Criterion::From(range) | Criterion::To(range) => {
                 let bound = bound::read(range, value.as_bstr(), now)?;
-                let at = criteria.iter().position(|(known, _)| *known == range);
-                let at = at.unwrap_or_else(|| {
-                    criteria.push((range, Test::Range(i128::MIN, i128::MAX)));
-                    criteria.len() - 1
-                });
+                let at = criteria
+                    .iter()
+                    .position(|(known, _)| *known == range)
+                    .unwrap_or_else(|| {
+                        criteria.push((range, Test::Range(i128::MIN, i128::MAX)));
+                        criteria.len() - 1
+                    });
                 if let Some((_, Test::Range(low, high))) = criteria.get_mut(at) {
                     *(if criterion == Criterion::From(range) { low } else { high }) = bound;
                 }
@@ -134,16 +138,17 @@ fn words(value: &[u8]) -> Vec<BString> {
 }
 
 fn classes(value: &[u8]) -> Vec<BString> {
-    let parts = value.split(|byte| matches!(byte, b':' | b',' | b'.'));
-    parts
+    value
+        .split(|byte| matches!(byte, b':' | b',' | b'.'))
         .map(|class| BString::from(class.trim()))
         .filter(|class| !class.is_empty())
         .collect()
 }
 
 fn ids(value: &[u8], find: fn(&BStr) -> Result<u32, String>) -> Result<Vec<Option<u32>>, String> {
-    let parts = value.split(|byte| *byte == b'|').map(|name| name.trim().as_bstr());
-    parts
+    value
+        .split(|byte| *byte == b'|')
+        .map(|name| name.trim().as_bstr())
         .map(|name| {
             if name.eq_ignore_ascii_case(b"none") {
                 Ok(None)

@@ -179,8 +179,13 @@ impl Ledger {
                 version: version.filter(|_| damage.is_none()),
                 ..Loaded::default()
             };
-            let names = self.dir().read_dir().into_iter().flatten().flatten();
-            let names = names.filter_map(|file| file.file_name().into_string().ok());
+            let names = self
+                .dir()
+                .read_dir()
+                .into_iter()
+                .flatten()
+                .flatten()
+                .filter_map(|file| file.file_name().into_string().ok());
             for name in names.filter(|name| name.ends_with(OF_ELEMENTS)) {
                 new.import(&self.store, name, Path::new("/"))?;
             }
@@ -215,8 +220,10 @@ impl Ledger {
     pub fn select(&self, mut is_wanted: impl FnMut(&Path, &Copied) -> bool) -> io::Result<Vec<(PathBuf, Copied)>> {
         let loaded = self.loaded()?;
         let all = loaded.entries.iter().rev().map(|(key, entry)| (path_of(key), entry));
-        let wanted = all.filter(|(path, entry)| is_wanted(path, entry));
-        Ok(wanted.map(|(path, entry)| (path.into_owned(), entry.clone())).collect())
+        Ok(all
+            .filter(|(path, entry)| is_wanted(path, entry))
+            .map(|(path, entry)| (path.into_owned(), entry.clone()))
+            .collect())
     }
 
     /// The files whose changes define one of these classes.

@@ -122,8 +122,7 @@ impl fmt::Display for Change {
 
 /// The program of a command line, without its arguments and without assignments of variables before it.
 pub fn program_of(command: &str) -> &str {
-    let mut words = command.split_ascii_whitespace();
-    let first = words.next().unwrap_or_default();
+    let first = command.split_ascii_whitespace().next().unwrap_or_default();
     let program = first.split([';', '&', '|', '<', '>']).next().unwrap_or_default();
     if program.contains('=') { "command" } else { program }
 }

@@ -65,19 +65,25 @@ fn record_of(generations: &Generations, stack: &Stack, wanted: u64) -> Result<Re
 }
 
 fn check_services(paths: &Paths, record: &Record) -> Result<(), ConfirmError> {
-    let mut loaded = record.services.values().filter(|service| service.is_loaded());
-    loaded.try_for_each(|service| {
-        let checked = services::check_health(&service.spec, paths);
-        checked.map_err(|failure| ConfirmError::Unhealthy(service.spec.name.clone(), failure.to_string()))
-    })
+    record
+        .services
+        .values()
+        .filter(|service| service.is_loaded())
+        .try_for_each(|service| {
+            let checked = services::check_health(&service.spec, paths);
+            checked.map_err(|failure| ConfirmError::Unhealthy(service.spec.name.clone(), failure.to_string()))
+        })
 }
 
 /// A policy file that the old update.conf fetched, and that is still in use, must be fetched by the new one.
 fn check_fetch(paths: &Paths, record: &Record, fetch: &Fetch) -> Result<(), ConfirmError> {
     let store = Store::reading(&paths.state());
-    let policies = [last_good::UPDATE, last_good::MAIN].map(|name| PolicySnapshot::load(&store, name));
-    let mut in_use = policies.into_iter().flatten().flat_map(|policy| policy.paths());
-    let lost = in_use.find(|path| record.fetched.contains(path) && !fetch.covered.contains(path));
+    let lost = [last_good::UPDATE, last_good::MAIN]
+        .map(|name| PolicySnapshot::load(&store, name))
+        .into_iter()
+        .flatten()
+        .flat_map(|policy| policy.paths())
+        .find(|path| record.fetched.contains(path) && !fetch.covered.contains(path));
     let is_new = |promise: &u64| !record.failing.contains(promise);
     let failure = fetch
         .failures

@@ -47,7 +47,7 @@ fn change_for(paths: &Paths, goal: &Goal, changes: &[&NetChange]) -> Option<Chan
 
 /// The classes that the changes of these paths have defined, by their names or through `define=`.
 fn classes_defined_by(record: &Record, changes: &[&NetChange]) -> BTreeSet<String> {
-    let paths = BTreeSet::<PathBuf>::from_iter(changes.iter().map(|change| change.path()));
+    let paths: BTreeSet<PathBuf> = changes.iter().map(|change| change.path()).collect();
     let mut classes = classes_of(&paths);
     for (class, files) in &record.sources {
         if !files.is_disjoint(&paths) {
@@ -67,7 +67,7 @@ impl Loads {
             }
         }
 
-        let recovered = Vec::from_iter(goals.iter().filter(|(key, _)| has_recovered(paths, key)));
+        let recovered: Vec<_> = goals.iter().filter(|(key, _)| has_recovered(paths, key)).collect();
         if recovered.is_empty() {
             return loads;
         }

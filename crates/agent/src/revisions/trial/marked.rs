@@ -50,8 +50,10 @@ impl Marked {
     }
 
     pub fn reverted(&self) -> impl Iterator<Item = (&Record, &Reverted)> {
-        let records = self.generations.iter().map(|(_, record)| record);
-        records.filter_map(|record| Some((record, record.reverted.as_ref()?)))
+        self.generations
+            .iter()
+            .map(|(_, record)| record)
+            .filter_map(|record| Some((record, record.reverted.as_ref()?)))
     }
 
     /// The commands that a restored file triggers, each once. Those that a service has repeated already are left out.

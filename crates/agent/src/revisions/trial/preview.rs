@@ -61,12 +61,14 @@ pub fn preview(
         withdrawal.remains.extend(reverted.remains.iter().cloned());
         record.reverted = Some(reverted.with(loads));
     }
-    let commands = marked.commands().into_iter();
-    let commands = commands.filter(|saved| shortcut.is_none_or(|shortcut| shortcut.must_repeat(&marked, saved)));
-    let programs = commands.map(SavedCommand::program);
-    withdrawal
-        .changes
-        .extend(programs.map(|program| (program, ChangeKind::Executed)));
+    withdrawal.changes.extend(
+        marked
+            .commands()
+            .into_iter()
+            .filter(|saved| shortcut.is_none_or(|shortcut| shortcut.must_repeat(&marked, saved)))
+            .map(SavedCommand::program)
+            .map(|program| (program, ChangeKind::Executed)),
+    );
     for (goal, change) in marked.services() {
         let spec = goal.spec_after(paths, &restored);
         withdrawal.drain(&spec, paths, change, true);

@@ -172,8 +172,11 @@ impl SavedCommand {
 }
 
 pub(super) fn classes_of(changed: &BTreeSet<PathBuf>) -> BTreeSet<String> {
-    let classes = changed.iter().flat_map(|path| changed_classes(path));
-    classes.map(|class| key_of(&class)).collect()
+    changed
+        .iter()
+        .flat_map(|path| changed_classes(path))
+        .map(|class| key_of(&class))
+        .collect()
 }
 
 impl Record {
@@ -252,8 +255,11 @@ impl Record {
     /// Whether it has the same steps to take back or to list as another. Files are in the journal.
     pub fn reverts_like(&self, other: &Record) -> bool {
         let acted_on = |record: &Record| {
-            let services = record.services.iter();
-            Vec::from_iter(services.filter_map(|(key, service)| Some((key.clone(), service.before?))))
+            record
+                .services
+                .iter()
+                .filter_map(|(key, service)| Some((key.clone(), service.before?)))
+                .collect::<Vec<_>>()
         };
         acted_on(self) == acted_on(other)
             && self.neighbours == other.neighbours

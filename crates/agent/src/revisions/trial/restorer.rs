@@ -24,8 +24,10 @@ pub(super) struct Restorer<'a> {
 
 impl<'a> Restorer<'a> {
     pub fn new<'g>(paths: &'a Paths, neighbours: Neighbours, goals: impl Iterator<Item = &'g Goal>) -> Self {
-        let acted_on = goals.filter(|goal| goal.service.before.is_some());
-        let keys = acted_on.map(|goal| goal.service.spec.key().into()).collect();
+        let keys = goals
+            .filter(|goal| goal.service.before.is_some())
+            .map(|goal| goal.service.spec.key().into())
+            .collect();
         Restorer {
             paths,
             neighbours,
@@ -75,8 +77,11 @@ impl<'a> Restorer<'a> {
         }
         // A service may depend on a unit that is restored after it.
         let needs_retry = results.iter().any(Option::is_some);
-        let restored = needs_retry.then(|| self.neighbours.restore(self.paths).ok()).flatten();
-        let steps = restored.unwrap_or_default().steps;
+        let steps = needs_retry
+            .then(|| self.neighbours.restore(self.paths).ok())
+            .flatten()
+            .unwrap_or_default()
+            .steps;
         if steps.is_empty() {
             results.pop();
         }
@@ -175,9 +180,12 @@ fn report(restored: Result<Restored, Failed>, out: &mut Withdrawal) {
         .inspect_err(|failed| report_unknown(failed, out))
         .unwrap_or_default();
     out.add_steps(restored.steps);
-    let failures = restored.failures.into_iter();
-    out.failures
-        .extend(failures.map(|(unit, failure)| (unit, failure.to_string())));
+    out.failures.extend(
+        restored
+            .failures
+            .into_iter()
+            .map(|(unit, failure)| (unit, failure.to_string())),
+    );
     out.remains
         .extend(restored.remains.into_iter().map(Remnant::from_stored));
 }

@@ -204,8 +204,11 @@ impl Trial {
             undo.attach(&open.journal);
         }
         open.changes_before = undo.changes();
-        let classes = open.follow_up.iter().flat_map(|follow_up| &follow_up.classes);
-        classes.map(|class| Vec::unescape_bytes(class).into()).collect()
+        open.follow_up
+            .iter()
+            .flat_map(|follow_up| &follow_up.classes)
+            .map(|class| Vec::unescape_bytes(class).into())
+            .collect()
     }
 
     /// Whether the host has never had a whole run with its revision.
@@ -278,8 +281,8 @@ impl Trial {
     /// The watched services that are not installed.
     pub fn absent_services(&self, paths: &Paths) -> Vec<Spec> {
         let open = self.open.iter().filter(|open| open.is_affected());
-        let services = open.flat_map(|open| open.record.services.values());
-        let untouched = services
+        let untouched = open
+            .flat_map(|open| open.record.services.values())
             .filter(|service| service.before.is_none())
             .map(|service| &service.spec);
         let is_absent = |spec: &&Spec| manager_of(spec, paths).status().is_ok_and(|status| !status.installed);

@@ -190,10 +190,11 @@ impl Shortcut {
 
     /// Keeps the changes that must be reverted. The update phase replaces the policy.
     pub(super) fn spare(&self, paths: &Paths, changes: &mut Vec<NetChange>) {
-        let reverted = changes
+        let reverted: BTreeSet<_> = changes
             .iter()
-            .filter(|change| is_shown(paths, change) && !self.spares(change));
-        let reverted = BTreeSet::from_iter(reverted.map(NetChange::path));
+            .filter(|change| is_shown(paths, change) && !self.spares(change))
+            .map(NetChange::path)
+            .collect();
         changes.retain(|change| {
             reverted.contains(&change.path()) || change.is_backup() && reverted.contains(&change.main_path())
         });
@@ -201,16 +202,19 @@ impl Shortcut {
 
     /// Takes out the services that the revision has a rule for. Their run sets their state, and that of the units around them.
     pub(super) fn take_services(&self, marked: &mut Marked) -> BTreeMap<String, Goal> {
-        let all = std::mem::take(&mut marked.goals).into_iter();
-        let (own, others): (BTreeMap<_, _>, _) = all.partition(|(key, _)| self.promised.services.contains(key));
+        let (own, others): (BTreeMap<_, _>, _) = std::mem::take(&mut marked.goals)
+            .into_iter()
+            .partition(|(key, _)| self.promised.services.contains(key));
         marked.goals = others;
         marked.spares_neighbours = !self.is_known && own.values().any(|goal| goal.service.before.is_some());
         own
     }
 
     fn has_promise(&self, line: &str) -> bool {
-        let mut ends = line.match_indices([' ', ':']).map(|(end, _)| end).chain([line.len()]);
-        ends.any(|end| self.promised.titles.contains(&line[..end]))
+        line.match_indices([' ', ':'])
+            .map(|(end, _)| end)
+            .chain([line.len()])
+            .any(|end| self.promised.titles.contains(&line[..end]))
     }
 
     /// As [`Reverted::of`], when only the paths `restored` have changed.
@@ -321,7 +325,7 @@ impl Shortcut {
             withdrawal.drain_before(paths, own, &Loads::of(paths, own, record, &changes), &changes);
             let loads = Loads::of(paths, &marked.goals, record, &changes);
             withdrawal.drain_before(paths, &marked.goals, &loads, &changes);
-            let mut restored = BTreeSet::from_iter(changes.iter().map(NetChange::path));
+            let mut restored: BTreeSet<_> = changes.iter().map(NetChange::path).collect();
             let files = revert_changes(paths, undo, generations, (generation, record), changes);
             files.check()?;
             restored.retain(|path| !files.staying.contains(path));

@@ -222,8 +222,8 @@ impl Generations {
 
     /// A damaged record counts as an empty one of an incomplete generation. A missing one follows from its journal and the generation below.
     pub fn record(&self, generation: &Generation) -> Record {
-        let read = Store::peek(&self.dir_of(generation).join(RECORD));
-        let read = read.inspect_err(|_| self.set_incomplete(Some(generation)));
+        let read =
+            Store::peek(&self.dir_of(generation).join(RECORD)).inspect_err(|_| self.set_incomplete(Some(generation)));
         let from_below = || {
             let below = self
                 .peek()

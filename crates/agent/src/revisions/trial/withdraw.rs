@@ -27,8 +27,11 @@ pub fn withdrawn_trials(state: &Path, withdrawn: &[u64]) -> Vec<u64> {
     let before = Generations::of(state).peek();
     let mut after = before.clone();
     after.mark(withdrawn, None);
-    let both = before.generations.iter().zip(&after.generations);
-    let due = both.filter(|(before, after)| before.state != State::Kept && after.state == State::Reverting);
+    let due = before
+        .generations
+        .iter()
+        .zip(&after.generations)
+        .filter(|(before, after)| before.state != State::Kept && after.state == State::Reverting);
     due.map(|(generation, _)| generation.name).collect()
 }
 

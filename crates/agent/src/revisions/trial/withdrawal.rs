@@ -114,9 +114,8 @@ pub(super) fn revert_changes(
 
 impl Withdrawal {
     pub(super) fn add_steps(&mut self, steps: impl IntoIterator<Item = (String, Step)>) {
-        let steps = steps.into_iter();
         self.changes
-            .extend(steps.map(|(name, step)| (name, step.change_kind())));
+            .extend(steps.into_iter().map(|(name, step)| (name, step.change_kind())));
     }
 
     /// Drains the services that the revert of these changes will restart.
@@ -172,10 +171,17 @@ impl Withdrawal {
             let changes = net_changes(generations, generation, undo);
             let loads = Loads::of(paths, &marked.goals, record, &changes);
             self.drain_before(paths, &marked.goals, &loads, &changes);
-            let scopes = Vec::from_iter(marked.goals.values().map(|goal| goal.service.spec.scope(paths)));
-            let watched = changes.iter().map(NetChange::path);
-            let watched = watched.filter(|path| scopes.iter().any(|scope| scope.contains(path)));
-            let watched = watched.filter(|path| path.to_str().is_some()).collect();
+            let scopes: Vec<_> = marked
+                .goals
+                .values()
+                .map(|goal| goal.service.spec.scope(paths))
+                .collect();
+            let watched = changes
+                .iter()
+                .map(NetChange::path)
+                .filter(|path| scopes.iter().any(|scope| scope.contains(path)))
+                .filter(|path| path.to_str().is_some())
+                .collect();
             let mut files = revert_changes(paths, undo, generations, (generation, record), changes);
             self.changes.append(&mut files.changes);
             has_policy &= !files.lacks_policy && !generations.is_incomplete(generation);
@@ -220,16 +226,16 @@ impl Withdrawal {
 
     pub(super) fn add_leftovers(&mut self, marked: &Marked, stack: &mut Stack) {
         self.needs_run |= marked.goals.values().any(Goal::drains);
-        let failures = self
+        let mut failures: Vec<String> = self
             .failures
             .iter()
-            .map(|(object, cause)| format!("{object}, with the previous files: {cause}"));
-        let failures = failures.chain(self.remains.iter().map(Remnant::to_string));
-        let mut failures: Vec<String> = failures.collect();
+            .map(|(object, cause)| format!("{object}, with the previous files: {cause}"))
+            .chain(self.remains.iter().map(Remnant::to_string))
+            .collect();
         let at = stack.leftovers.len();
         for (generation, record) in &marked.generations {
             let remnants = record.reverted.clone().unwrap_or_default().remains;
-            let mut remains = Vec::from_iter(remnants.iter().map(Remnant::to_string));
+            let mut remains: Vec<_> = remnants.iter().map(Remnant::to_string).collect();
             self.revisions.push(generation.number);
             self.remains.extend(remnants);
             self.needs_run |= record.has_triggered_processes;
@@ -292,7 +298,7 @@ mod tests {
         let mut leftovers = Vec::from_iter((1..=7).map(of));
         limit(&mut leftovers);
         assert_eq!(leftovers.len(), MAX_LEFTOVERS);
-        let lines = Vec::from_iter(leftovers.into_iter().flat_map(|one| one.remains));
+        let lines: Vec<_> = leftovers.into_iter().flat_map(|one| one.remains).collect();
         assert_eq!(lines, ["2", "3", "4", "5", "6", "7"]);
     }
 }

@@ -183,7 +183,9 @@ impl InstallBatch {
             if let Some(expected) = file.report.expected.take() {
                 let place = &file.place;
                 file.logged = Some(undo.record_expected(&place.dir, place.name(), &place.path, expected));
-                if let Some(backup) = file.backup.as_ref().filter(|_| file.is_replacement()) {
+                if let Some(backup) = file.backup.as_ref()
+                    && file.is_replacement()
+                {
                     undo.record_backup(&place.dir, backup);
                 }
             }
@@ -227,8 +229,12 @@ impl InstallBatch {
     fn sync_repositories(&self) -> io::Result<()> {
         let is_safe =
             |file: &BatchFile| self.sync != Sync::Full && file.logged.as_ref().is_some_and(PendingChange::is_journaled);
-        let files = self.files.iter().filter(|file| !is_safe(file));
-        let repositories = BTreeSet::from_iter(files.filter_map(|file| file.saved.as_ref()?.repository()));
+        let repositories: BTreeSet<_> = self
+            .files
+            .iter()
+            .filter(|file| !is_safe(file))
+            .filter_map(|file| file.saved.as_ref()?.repository())
+            .collect();
         repositories
             .into_iter()
             .try_for_each(|repository| Dir::open(repository)?.sync())
@@ -255,8 +261,11 @@ impl InstallBatch {
             .chunk_by(|(one, ..), (next, ..)| std::ptr::eq(*one, *next))
             .collect();
         let rename = |number: usize, _: &mut Tick<'_>| {
-            let group = groups.get(number).copied().unwrap_or_default().iter();
-            Ok(group
+            Ok(groups
+                .get(number)
+                .copied()
+                .unwrap_or_default()
+                .iter()
                 .map(|(dir, temp, name, ready)| match ready {
                     true => fsx::rename_or_overwrite(dir, temp, name).map(|()| dir.meta(name).ok()),
                     false => Ok(None),

@@ -198,8 +198,7 @@ impl Activation<'_> {
         if !self.spec.validate.is_empty() {
             self.manager.prepare_validation();
         }
-        let mut commands = self.spec.validate.iter();
-        commands.try_for_each(|command| {
+        self.spec.validate.iter().try_for_each(|command| {
             self.manager
                 .check(command, self.spec.timeout)
                 .map_err(Failure::Validate)

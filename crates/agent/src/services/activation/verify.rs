@@ -92,8 +92,11 @@ pub fn running(spec: &Spec, manager: &mut dyn Manager, status: Status) -> Result
     let start = manager.now();
     let mut counter = status.restart_counter;
     let unproven = status.restarts.map_or(Duration::ZERO, |restarts| {
-        let needed = restarts.interval.map_or(spec.health_timeout, outliving);
-        needed.min(spec.health_timeout).saturating_sub(restarts.uptime)
+        restarts
+            .interval
+            .map_or(spec.health_timeout, outliving)
+            .min(spec.health_timeout)
+            .saturating_sub(restarts.uptime)
     });
     while !spec.health.is_empty() || manager.now() - start < unproven {
         match probe(spec, manager, &mut counter) {
@@ -164,8 +167,10 @@ impl Fault {
 /// The status is asked last, because the service may die during a health check. Updates the restart counter.
 fn probe(spec: &Spec, manager: &mut dyn Manager, counter: &mut u64) -> Result<(), Fault> {
     let timeout = spec.health_timeout.max(Duration::from_secs(1));
-    let mut commands = spec.health.iter();
-    let health = commands.try_for_each(|command| manager.check(command, timeout));
+    let health = spec
+        .health
+        .iter()
+        .try_for_each(|command| manager.check(command, timeout));
     let status = manager.status().map_err(Fault::Status)?;
     if std::mem::replace(counter, status.restart_counter) < status.restart_counter {
         return Err(Fault::Restarted(status.restart_counter));

@@ -307,8 +307,11 @@ fn owe(load: Load) -> Action {
 }
 
 fn accept(passed: Option<Passed>) -> Vec<Action> {
-    let writes = [Write::ClearJournal].into_iter().chain(passed.map(Write::Checks));
-    writes.map(Action::Write).collect()
+    [Write::ClearJournal]
+        .into_iter()
+        .chain(passed.map(Write::Checks))
+        .map(Action::Write)
+        .collect()
 }
 
 fn begin(state: State, turn: Turn, is_touched: bool) -> Next {
@@ -361,8 +364,10 @@ fn inspected(turn: Turn, postponed: Option<(BTreeSet<PathBuf>, Failure)>, facts:
 
 fn loaded_for_caller(facts: &Facts, result: Activated) -> Next {
     let Some(failure) = result.failure else {
-        let earlier = facts.early_load.filter(|_| facts.is_loaded());
-        let load = earlier.unwrap_or(EarlyLoad { restart: facts.restart });
+        let load = facts
+            .early_load
+            .filter(|_| facts.is_loaded())
+            .unwrap_or(EarlyLoad { restart: facts.restart });
         return (
             State::Idle,
             vec![Action::SetEarlyLoad(Some(load)), facts.success(result)],
@@ -477,10 +482,10 @@ fn recovered(recovery: Recovery, reverted: Reverted, failure: Option<Failure>) -
         unresolved,
         was_failing,
     } = recovery;
-    let unloaded = load
+    let change = load
         .change
-        .filter(|_| failure.as_ref().is_some_and(Failure::leaves_reload));
-    let change = unloaded.max(unresolved.filter(|_| !reverted.has_rejection));
+        .filter(|_| failure.as_ref().is_some_and(Failure::leaves_reload))
+        .max(unresolved.filter(|_| !reverted.has_rejection));
     let is_doubtful = (load.change.is_some() || was_failing) && failure.as_ref().is_some_and(Failure::blames_files);
     let writes = [
         Some(Write::Owe(Load { change, ..load })),

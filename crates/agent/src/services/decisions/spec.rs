@@ -98,8 +98,11 @@ impl Spec {
     /// `red` for `shop@red`; empty for the template itself.
     pub fn instance(&self) -> Option<&str> {
         let (_, rest) = self.key().split_once('@')?;
-        let typed = rest.rsplit_once('.').filter(|(_, kind)| UNIT_TYPES.contains(kind));
-        Some(typed.map_or(rest, |(instance, _)| instance))
+        Some(
+            rest.rsplit_once('.')
+                .filter(|(_, kind)| UNIT_TYPES.contains(kind))
+                .map_or(rest, |(instance, _)| instance),
+        )
     }
 
     pub fn drains(&self) -> bool {

@@ -77,15 +77,14 @@ impl Drainer {
         {
             return Vec::new();
         }
-        let scripts = self
-            .spec
+        self.spec
             .names()
             .into_iter()
-            .map(|name| self.paths.at("/etc/init.d").join(name));
-        let files = scripts
+            .map(|name| self.paths.at("/etc/init.d").join(name))
             .chain(manager.unit_file())
-            .chain(self.spec.start_files(&self.paths));
-        files.filter(|path| path.is_file()).collect()
+            .chain(self.spec.start_files(&self.paths))
+            .filter(|path| path.is_file())
+            .collect()
     }
 }
 

@@ -110,8 +110,12 @@ impl Record {
 /// The services that are drained, or are meant to run and have `drain=`; by their keys. A run reports an unreadable record.
 pub fn states(state: &Path) -> BTreeMap<String, DrainState> {
     let record = Record::read(state).unwrap_or_default();
-    let running = record.rules.into_iter().filter(|(_, spec)| spec.running);
-    let mut states = BTreeMap::from_iter(running.map(|(key, _)| (key, DrainState::InService)));
+    let mut states: BTreeMap<_, _> = record
+        .rules
+        .into_iter()
+        .filter(|(_, spec)| spec.running)
+        .map(|(key, _)| (key, DrainState::InService))
+        .collect();
     for (key, drained) in record.drained {
         if drained.is_held {
             states.insert(key, DrainState::Held);

@@ -47,8 +47,12 @@ pub fn active_units(timeout: Duration) -> Result<BTreeSet<String>, Failed> {
     let words = "systemctl --no-pager --no-legend --plain --full list-units \
         --type=service,socket,timer,path,target --state=active,activating,reloading";
     let lines = output_of(&Vec::from_iter(words.split(' ')), timeout)?;
-    let names = lines.iter().filter_map(|line| line.split(' ').next());
-    Ok(names.filter(|name| name.contains('.')).map(String::from).collect())
+    Ok(lines
+        .iter()
+        .filter_map(|line| line.split(' ').next())
+        .filter(|name| name.contains('.'))
+        .map(String::from)
+        .collect())
 }
 
 /// [`quiet_command::program`] keeps too little of the output for this.
@@ -91,8 +95,11 @@ fn parts_of(group: &Unit, timeout: Duration) -> Result<Vec<Unit>, Failed> {
         names.retain(|name| (name.ends_with(".service") || name.ends_with(".target")) && seen.insert(name.clone()));
         let mut level = show(&names, timeout)?;
         level.retain(|unit| unit.is_daemon() || unit.kind() == Kind::Group);
-        let groups = level.iter().filter(|unit| unit.kind() == Kind::Group);
-        names = groups.flat_map(|unit| unit.names(LINKS)).collect();
+        names = level
+            .iter()
+            .filter(|unit| unit.kind() == Kind::Group)
+            .flat_map(|unit| unit.names(LINKS))
+            .collect();
         parts.append(&mut level);
     }
     Ok(parts)
@@ -148,8 +155,10 @@ impl Family {
 
     /// The units that must be stopped for the service to stay stopped, the sockets first.
     pub fn stoppable(&self) -> impl Iterator<Item = &Unit> {
-        let units = self.sockets().chain([&self.main]).chain(&self.parts);
-        units.filter(|unit| !unit.id().is_empty())
+        self.sockets()
+            .chain([&self.main])
+            .chain(&self.parts)
+            .filter(|unit| !unit.id().is_empty())
     }
 
     /// The socket, if it starts the service on demand. A service that is enabled itself is expected to run. A socket that is
@@ -166,11 +175,11 @@ impl Family {
                 || is_only_way
                 || socket.state() != State::Inactive && !is_dependency
         };
-        let socket = self
-            .socket
+        self.socket
             .as_ref()
-            .filter(|socket| socket.exists() || !service.exists());
-        socket.filter(is_used).filter(|_| !service.is_enabled())
+            .filter(|socket| socket.exists() || !service.exists())
+            .filter(is_used)
+            .filter(|_| !service.is_enabled())
     }
 
     /// The unit that is started and enabled.
@@ -200,10 +209,11 @@ impl Family {
         let mut found = BTreeSet::new();
         let mut level = self.stoppable().cloned().collect::<Vec<_>>();
         while !level.is_empty() {
-            let names = level
+            let names: Vec<String> = level
                 .iter()
-                .flat_map(|unit| unit.names(&["RequiredBy", "BoundBy", "ConsistsOf"]));
-            let names: Vec<String> = names.filter(|name| seen.insert(name.clone())).collect();
+                .flat_map(|unit| unit.names(&["RequiredBy", "BoundBy", "ConsistsOf"]))
+                .filter(|name| seen.insert(name.clone()))
+                .collect();
             level = show(&names, timeout)?;
             level.retain(|unit| unit.is_active() && !unit.is_clustered());
             found.extend(level.iter().map(|unit| unit.id().to_string()));
@@ -213,13 +223,19 @@ impl Family {
 
     /// The parts that the start of the group starts.
     pub fn wanted_parts(&self) -> BTreeSet<String> {
-        let wanted = self.parts.iter().filter(|part| self.pulls_in(part));
-        wanted.map(|part| part.id().into()).collect()
+        self.parts
+            .iter()
+            .filter(|part| self.pulls_in(part))
+            .map(|part| part.id().into())
+            .collect()
     }
 
     /// Whether a reload reaches every running process.
     pub fn can_reload(&self) -> bool {
-        let reached = Vec::from_iter(self.groups().flat_map(|group| group.names(&["PropagatesReloadTo"])));
+        let reached: Vec<_> = self
+            .groups()
+            .flat_map(|group| group.names(&["PropagatesReloadTo"]))
+            .collect();
         let is_reached = |part: &Unit| part.flag("CanReload") && reached.iter().any(|name| name == part.id());
         self.main.flag("CanReload")
             && self.main.is_active()

@@ -44,17 +44,22 @@ impl Script {
     }
 
     fn tool(&self, name: &str) -> Option<PathBuf> {
-        let paths = ["/usr/sbin", "/sbin"].map(|dir| self.paths.at(dir).join(name));
-        paths.into_iter().find(|path| path.is_file())
+        ["/usr/sbin", "/sbin"]
+            .map(|dir| self.paths.at(dir).join(name))
+            .into_iter()
+            .find(|path| path.is_file())
     }
 
     /// Whether a multi-user runlevel starts it; none without a tool that changes this.
     fn is_enabled(&self, name: &str) -> Option<bool> {
         self.tool("update-rc.d").or_else(|| self.tool("chkconfig"))?;
         let dirs = ["S", "2", "3", "4", "5"].map(|level| self.paths.at(&format!("/etc/rc{level}.d")));
-        let mut links = dirs.iter().flat_map(std::fs::read_dir).flatten().flatten();
         Some(
-            links.any(|link| matches!(link.file_name().as_bytes(), [b'S', _, _, rest @ ..] if rest == name.as_bytes())),
+            dirs.iter()
+                .flat_map(std::fs::read_dir)
+                .flatten()
+                .flatten()
+                .any(|link| matches!(link.file_name().as_bytes(), [b'S', _, _, rest @ ..] if rest == name.as_bytes())),
         )
     }
 
@@ -153,8 +158,10 @@ fn is_unimplemented(failed: &Failed) -> bool {
 }
 
 fn prints_usage(failed: &Failed) -> bool {
-    let mut lines = failed.output.iter();
-    lines.any(|line| line.to_ascii_lowercase().contains("usage:"))
+    failed
+        .output
+        .iter()
+        .any(|line| line.to_ascii_lowercase().contains("usage:"))
 }
 
 /// Whether the script of a generated unit has the action `status`, and says that its daemon is not running.

@@ -98,8 +98,11 @@ impl Systemd {
 
     /// The parts of a group that have to run.
     fn needed_parts(&self) -> impl Iterator<Item = &Unit> {
-        let parts = self.family.parts.iter().filter(|part| self.counts(part));
-        parts.filter(|part| self.family.needs(part) || self.history.parts.contains(part.id()))
+        self.family
+            .parts
+            .iter()
+            .filter(|part| self.counts(part))
+            .filter(|part| self.family.needs(part) || self.history.parts.contains(part.id()))
     }
 
     fn counts(&self, part: &Unit) -> bool {
@@ -193,8 +196,9 @@ impl Manager for Systemd {
         let now = monotonic_now();
         let has_socket = family.socket.as_ref().is_some_and(Unit::is_active);
         let daemons = || self.workers().filter(|unit| unit.is_daemon());
-        let restarts = daemons().filter(|unit| unit.is_active());
-        let restarts = restarts.filter_map(|unit| self.history.restarts_of(unit, now));
+        let restarts = daemons()
+            .filter(|unit| unit.is_active())
+            .filter_map(|unit| self.history.restarts_of(unit, now));
         let is_up = self.is_up();
         let stopped = family.stoppable().all(Unit::is_stopped);
         Ok(Status {
@@ -249,12 +253,13 @@ impl Manager for Systemd {
 
     fn perform(&mut self, step: Step) -> Result<(), Failed> {
         if step.loads() {
-            let needed = self
+            self.own_parts = self
                 .family
                 .parts
                 .iter()
-                .filter(|part| self.family.needs(part) && self.counts(part));
-            self.own_parts = needed.map(|part| part.id().into()).collect();
+                .filter(|part| self.family.needs(part) && self.counts(part))
+                .map(|part| part.id().into())
+                .collect();
             // New unit files may have removed a part.
             if self.before_reload.is_some() {
                 self.history.parts.clear();
@@ -309,9 +314,12 @@ impl Manager for Systemd {
         let names = Vec::from_iter(std::mem::take(&mut self.history.dependents));
         let mut units = family::show(&names, self.timeout)?;
         units.retain(|unit| unit.is_stopped() && unit.exists() && !unit.is_masked());
-        let crashed = units.iter().filter(|unit| unit.has_crashed());
-        let lifetimes = crashed.filter_map(Unit::last_lifetime);
-        let lifetime = lifetimes.filter(|lifetime| *lifetime < self.spec.health_timeout).max();
+        let lifetime = units
+            .iter()
+            .filter(|unit| unit.has_crashed())
+            .filter_map(Unit::last_lifetime)
+            .filter(|lifetime| *lifetime < self.spec.health_timeout)
+            .max();
         self.systemctl("start", &units).map_err(|mut failed| {
             failed.output.insert(0, ids(&units).join(" "));
             failed
@@ -371,8 +379,10 @@ impl Manager for Systemd {
     fn unmet_conditions(&self) -> Option<Vec<String>> {
         let unit = Some(self.family.leader()).filter(|unit| unit.state() == State::Inactive)?;
         // systemd unloads a skipped unit that no other one refers to. Then only the journal knows.
-        let message = self.journal(&[format!("UNIT={}", unit.id())]).pop();
-        let message = message.filter(|line| line.to_lowercase().contains("skipped"));
+        let message = self
+            .journal(&[format!("UNIT={}", unit.id())])
+            .pop()
+            .filter(|line| line.to_lowercase().contains("skipped"));
         if message.is_none() && !unit.is_skipped() {
             return None;
         }
@@ -463,8 +473,9 @@ impl Manager for Systemd {
             return Vec::new();
         }
         // The lines of the service itself, or else those of systemd about it.
-        let own = Some(about("_SYSTEMD_UNIT")).filter(|lines| !lines.is_empty());
-        let mut lines = own.unwrap_or_else(|| about("UNIT"));
+        let mut lines = Some(about("_SYSTEMD_UNIT"))
+            .filter(|lines| !lines.is_empty())
+            .unwrap_or_else(|| about("UNIT"));
         crate::reporting::redaction::remove_secret_files(&mut lines, quiet_command::MAX_LINE);
         lines
     }

@@ -62,8 +62,11 @@ pub fn parse(lines: &[String]) -> Vec<Unit> {
         properties: UnitProperties::parse(lines.iter().map(String::as_str)),
         ..Unit::default()
     };
-    let units = lines.split(String::is_empty).map(unit_of);
-    units.filter(|unit| !unit.id().is_empty()).collect()
+    lines
+        .split(String::is_empty)
+        .map(unit_of)
+        .filter(|unit| !unit.id().is_empty())
+        .collect()
 }
 
 impl Unit {
@@ -92,8 +95,11 @@ impl Unit {
 
     /// The unit names in these properties. systemctl quotes a name that has a backslash.
     pub fn names(&self, properties: &[&str]) -> Vec<String> {
-        let words = properties.iter().flat_map(|name| self.text(name).split_whitespace());
-        words.map(|word| word.trim_matches('"').replace(r"\\", r"\")).collect()
+        properties
+            .iter()
+            .flat_map(|name| self.text(name).split_whitespace())
+            .map(|word| word.trim_matches('"').replace(r"\\", r"\"))
+            .collect()
     }
 
     pub fn id(&self) -> &str {
@@ -193,12 +199,14 @@ impl Unit {
     /// The keys and values in its files.
     fn settings(&self) -> Vec<(String, String)> {
         let files = self.names(&["FragmentPath", "DropInPaths"]);
-        let texts = Vec::from_iter(files.iter().filter_map(|path| std::fs::read_to_string(path).ok()));
-        let settings = texts
+        let texts: Vec<_> = files
+            .iter()
+            .filter_map(|path| std::fs::read_to_string(path).ok())
+            .collect();
+        texts
             .iter()
             .flat_map(|text| text.lines())
-            .filter_map(|line| line.split_once('='));
-        settings
+            .filter_map(|line| line.split_once('='))
             .map(|(key, value)| (key.trim().into(), value.trim().into()))
             .collect()
     }
@@ -206,17 +214,20 @@ impl Unit {
     /// The words of a setting of the section `[Install]`, for which systemd has no properties.
     pub fn install_setting(&self, name: &str) -> Vec<String> {
         let settings = self.settings();
-        let values = settings.iter().filter(|(key, _)| key == name);
-        values
+        settings
+            .iter()
+            .filter(|(key, _)| key == name)
             .flat_map(|(_, value)| value.split_whitespace().map(String::from))
             .collect()
     }
 
     /// Its `Condition...=` and `ExecCondition=` lines. `systemctl show` cannot print the former.
     pub fn conditions(&self) -> Vec<String> {
-        let settings = self.settings().into_iter();
-        let conditions = settings.filter(|(key, _)| key.starts_with("Condition") || key == "ExecCondition");
-        conditions.map(|(key, value)| format!("{key}={value}")).collect()
+        self.settings()
+            .into_iter()
+            .filter(|(key, _)| key.starts_with("Condition") || key == "ExecCondition")
+            .map(|(key, value)| format!("{key}={value}"))
+            .collect()
     }
 
     pub fn has_install_setting(&self, name: &str) -> bool {
@@ -267,9 +278,10 @@ impl Unit {
     }
 
     fn paths_in(&self, properties: &'static [&str]) -> impl Iterator<Item = PathBuf> {
-        let commands = properties.iter().flat_map(|property| self.values(property));
-        let words = commands.flat_map(|command| command.split([' ', '=', ';', '"', '\'']));
-        words
+        properties
+            .iter()
+            .flat_map(|property| self.values(property))
+            .flat_map(|command| command.split([' ', '=', ';', '"', '\'']))
             .filter(|word| word.starts_with('/') && word.len() > 1)
             .map(PathBuf::from)
     }
@@ -285,9 +297,9 @@ impl Unit {
 
     /// The file by which its cluster package lets it run on this node.
     pub fn permit(&self) -> Option<PathBuf> {
-        let mut drop_ins = self.text("DropInPaths").split(' ');
         permit_in(
-            drop_ins
+            self.text("DropInPaths")
+                .split(' ')
                 .find(|path| path.ends_with(dsau_base::sys::PACKAGE_DROP_IN))?
                 .as_ref(),
         )
@@ -341,8 +353,9 @@ impl Unit {
 
     /// They may have wildcards.
     pub fn environment_files(&self) -> impl Iterator<Item = PathBuf> {
-        let values = self.values("EnvironmentFiles").iter();
-        values.filter_map(|value| Some(value.rsplit_once(" (ignore_errors=")?.0.into()))
+        self.values("EnvironmentFiles")
+            .iter()
+            .filter_map(|value| Some(value.rsplit_once(" (ignore_errors=")?.0.into()))
     }
 }
 

@@ -52,22 +52,23 @@ pub fn permit_in(drop_in: &Path) -> Option<PathBuf> {
 
 /// The services of this host that belong to cluster packages, each with its permit.
 pub fn package_services(paths: &Paths) -> impl Iterator<Item = (String, PathBuf)> {
-    let entries = fs::read_dir(paths.at(dsau_base::sys::UNIT_DROP_INS))
+    fs::read_dir(paths.at(dsau_base::sys::UNIT_DROP_INS))
         .into_iter()
         .flatten()
-        .flatten();
-    entries.filter_map(|entry| {
-        let name = format!("{}.service", entry.file_name().to_str()?.strip_suffix(".service.d")?);
-        Some((name, permit_in(&entry.path().join(dsau_base::sys::PACKAGE_DROP_IN))?))
-    })
+        .flatten()
+        .filter_map(|entry| {
+            let name = format!("{}.service", entry.file_name().to_str()?.strip_suffix(".service.d")?);
+            Some((name, permit_in(&entry.path().join(dsau_base::sys::PACKAGE_DROP_IN))?))
+        })
 }
 
 /// The unit files and drop-in directories that would define these units.
 pub fn unit_files<'a>(paths: &Paths, units: impl IntoIterator<Item = &'a str>) -> Vec<PathBuf> {
     let entries: BTreeSet<String> = units.into_iter().flat_map(entries_of).collect();
     let dirs = UNIT_DIRS.map(|dir| paths.at(&format!("{dir}/systemd/system")));
-    let in_dirs = dirs.iter().flat_map(|dir| entries.iter().map(|entry| dir.join(entry)));
-    in_dirs.collect()
+    dirs.iter()
+        .flat_map(|dir| entries.iter().map(|entry| dir.join(entry)))
+        .collect()
 }
 
 /// The files and drop-in directories from which Quadlet would generate a unit. `source` is the file of one that exists; a new one
@@ -83,8 +84,9 @@ pub fn quadlet_files(paths: &Paths, unit: &str, source: Option<&Path>) -> Vec<Pa
         dirs.extend(quadlet::dirs(paths).map(|dir| dir.join("*")));
     }
     let entries: BTreeSet<String> = names.iter().flat_map(|name| entries_of(name)).collect();
-    let in_dirs = dirs.iter().flat_map(|dir| entries.iter().map(|entry| dir.join(entry)));
-    in_dirs.collect()
+    dirs.iter()
+        .flat_map(|dir| entries.iter().map(|entry| dir.join(entry)))
+        .collect()
 }
 
 /// The names in a directory of units that define this unit, by systemd.unit(5).

@@ -48,7 +48,7 @@ impl Wrapper {
             };
             Systemd::new(&spec, paths)
         };
-        let units = Vec::from_iter(wrapped_units(&family).into_iter().map(manager));
+        let units: Vec<_> = wrapped_units(&family).into_iter().map(manager).collect();
         (!units.is_empty()).then_some(Wrapper { units })
     }
 

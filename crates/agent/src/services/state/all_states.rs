@@ -63,8 +63,12 @@ pub fn dismiss_rejections(state: &Path) -> io::Result<Vec<String>> {
         let mut watch = Watch::open(state, &key, Scope::Below(Vec::new()));
         watch.lock()?;
         watch.dismiss()?;
-        let service = key.split(METHOD_MARK).next().map(String::from);
-        dismissed.extend(service.filter(|_| watch.record.rejection.is_some()));
+        dismissed.extend(
+            key.split(METHOD_MARK)
+                .next()
+                .map(String::from)
+                .filter(|_| watch.record.rejection.is_some()),
+        );
     }
     dismissed.dedup();
     Ok(dismissed)

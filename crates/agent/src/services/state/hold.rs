@@ -104,7 +104,9 @@ impl Watches {
         for watch in self.by_key.values_mut() {
             is_held |= watch.hold(&path, intent, promises);
         }
-        if let Some(intent) = intent.filter(|_| !is_held) {
+        if let Some(intent) = intent
+            && !is_held
+        {
             let stated = self.stated.entry(path).or_default();
             stated.intents.insert(intent.text());
             stated.promises.extend(promises);
@@ -174,11 +176,10 @@ impl Watches {
         let Some(rejection) = holder.record.rejection.as_ref().filter(is_in_force) else {
             return Vec::new();
         };
-        let paths = rejection
+        rejection
             .files
             .keys()
-            .map(|key| Vec::unescape_bytes(key).into_path_buf_lossy());
-        paths
+            .map(|key| Vec::unescape_bytes(key).into_path_buf_lossy())
             .filter(|path| sharer.journal.scope().contains(path) && !rejection.has_state(path))
             .collect()
     }
@@ -187,8 +188,12 @@ impl Watches {
     /// so that the service is tried with all its new files.
     pub fn release(&mut self, is_dry: bool) -> Vec<PromiseId> {
         let mut promises = Vec::new();
-        let freed = self.by_key.iter().filter(|(_, watch)| self.has_lost_cause(watch));
-        let freed = BTreeSet::from_iter(freed.map(|(key, _)| key.clone()));
+        let freed: BTreeSet<_> = self
+            .by_key
+            .iter()
+            .filter(|(_, watch)| self.has_lost_cause(watch))
+            .map(|(key, _)| key.clone())
+            .collect();
         for (key, watch) in self.by_key.iter_mut().filter(|(_, watch)| watch.has_held()) {
             let changed = if is_dry {
                 watch.journal.touched()

@@ -91,13 +91,18 @@ impl OtherRules {
     }
 
     fn select(&self, is_wanted: impl Fn(&AgentId) -> bool) -> Vec<Spec> {
-        let agents = self.agents().into_iter().filter(is_wanted);
-        agents.filter_map(|id| self.read(&id)).collect()
+        self.agents()
+            .into_iter()
+            .filter(is_wanted)
+            .filter_map(|id| self.read(&id))
+            .collect()
     }
 
     fn agents(&self) -> BTreeSet<AgentId> {
-        let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
-        entries
+        fs::read_dir(&self.dir)
+            .into_iter()
+            .flatten()
+            .flatten()
             .filter_map(|entry| AgentId::parse(entry.file_name().to_str()?.strip_prefix(PREFIX)?))
             .collect()
     }

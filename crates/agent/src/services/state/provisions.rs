@@ -81,7 +81,11 @@ impl Provision {
     }
 
     fn after(mut self, earlier: Provision) -> Provision {
-        let older = Vec::from_iter(earlier.revisions.into_iter().filter(|id| !self.revisions.contains(id)));
+        let older: Vec<_> = earlier
+            .revisions
+            .into_iter()
+            .filter(|id| !self.revisions.contains(id))
+            .collect();
         self.revisions.extend(older);
         self.revisions.truncate(MAX_REVISIONS);
         self.period = self
@@ -156,9 +160,13 @@ pub fn common_trees(paths: &Paths, spec: &Spec, scope: &Scope) -> BTreeSet<PathB
         return BTreeSet::new();
     };
     let vendor = ["/lib", "/usr/lib", "/usr/share"].map(|top| paths.at(top));
-    let trees = patterns.iter().filter_map(Pattern::tree).map(PathBuf::from);
-    let trees = trees.filter(|tree| is_stable(tree) && !vendor.iter().any(|top| tree.starts_with(top)));
-    trees.chain(spec.watch.iter().cloned()).collect()
+    patterns
+        .iter()
+        .filter_map(Pattern::tree)
+        .map(PathBuf::from)
+        .filter(|tree| is_stable(tree) && !vendor.iter().any(|top| tree.starts_with(top)))
+        .chain(spec.watch.iter().cloned())
+        .collect()
 }
 
 /// The files and links in these trees, and the files that the links lead to, outside of `excluded`. A link to a directory is followed
@@ -166,7 +174,7 @@ pub fn common_trees(paths: &Paths, spec: &Spec, scope: &Scope) -> BTreeSet<PathB
 pub fn files_in(trees: &BTreeSet<PathBuf>, excluded: &BTreeSet<PathBuf>) -> Vec<PathBuf> {
     let is_ignored =
         |name: &[u8]| fsx::is_work_file(name) || IGNORED.iter().any(|pattern| fsx::matches(pattern.as_bytes(), name));
-    let tops = BTreeSet::from_iter(trees.iter().flat_map(|tree| expand(tree)));
+    let tops: BTreeSet<_> = trees.iter().flat_map(|tree| expand(tree)).collect();
     let mut queue = tops.clone();
     let mut files = BTreeSet::new();
     while let Some(path) = queue.pop_first().filter(|_| files.len() <= MAX_FILES) {

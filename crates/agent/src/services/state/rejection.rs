@@ -193,8 +193,10 @@ fn ancestors(path: &str) -> impl Iterator<Item = &str> {
 
 pub(super) fn has_below<T>(by_path: &BTreeMap<String, T>, dir: &str) -> bool {
     let prefix = format!("{dir}/");
-    let next = by_path.range(prefix.clone()..).next();
-    next.is_some_and(|(path, _)| path.starts_with(&prefix))
+    by_path
+        .range(prefix.clone()..)
+        .next()
+        .is_some_and(|(path, _)| path.starts_with(&prefix))
 }
 
 pub fn key_of_path(path: &Path) -> String {
@@ -233,11 +235,12 @@ pub(super) fn baseline(spec: &Spec, environment: &[PathBuf], rules: &str) -> Str
     let mut hasher = blake3::Hasher::new();
     hasher.update(&serde_json::to_vec(spec).unwrap_or_default());
     hasher.update(rules.as_bytes());
-    let matches = spec.watch.iter().flat_map(|pattern| expand(pattern));
-    let watched = matches
+    let mut queue: BTreeSet<PathBuf> = spec
+        .watch
+        .iter()
+        .flat_map(|pattern| expand(pattern))
         .filter(|path| !path.is_symlink())
-        .chain(spec.watch.iter().cloned());
-    let mut queue: BTreeSet<PathBuf> = watched
+        .chain(spec.watch.iter().cloned())
         .chain(links::linked_files(&spec.watch).into_iter().filter(is_stable))
         .chain(environment.iter().flat_map(|pattern| expand(pattern)))
         .map(|path| path.canonicalize().unwrap_or(path))

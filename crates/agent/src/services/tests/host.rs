@@ -72,8 +72,8 @@ fn number(text: &str) -> Option<char> {
 }
 
 pub fn config(index: usize, files: &Contents) -> String {
-    let texts = Vec::from_iter(WATCHED[index].iter().map(|name| files[name].as_str()));
-    let numbers = BTreeSet::from_iter(texts.iter().filter_map(|text| number(text)));
+    let texts: Vec<_> = WATCHED[index].iter().map(|name| files[name].as_str()).collect();
+    let numbers: BTreeSet<_> = texts.iter().filter_map(|text| number(text)).collect();
     texts.join(" ") + if index < 2 && numbers.len() > 1 { " fatal" } else { "" }
 }
 
@@ -113,15 +113,18 @@ impl Host {
         self.install(actions);
         let mut due = vec![0, 1, 2];
         while !due.is_empty() && self.budget > 0 {
-            let members = Vec::from_iter(due.iter().map(|&index| {
-                let Service {
-                    journal, owed, daemon, ..
-                } = &self.services[index];
-                Member {
-                    place: (index, 0),
-                    has_work: !journal.is_empty() || owed.is_some() || daemon.loaded.is_none(),
-                }
-            }));
+            let members: Vec<_> = due
+                .iter()
+                .map(|&index| {
+                    let Service {
+                        journal, owed, daemon, ..
+                    } = &self.services[index];
+                    Member {
+                        place: (index, 0),
+                        has_work: !journal.is_empty() || owed.is_some() || daemon.loaded.is_none(),
+                    }
+                })
+                .collect();
             run_round(&members, |at, turn| self.take_turn(due[at], turn));
             due = (0..3).filter(|&index| self.services[index].run.is_touched).collect();
         }
@@ -196,11 +199,12 @@ impl Host {
     }
 
     fn changed(&self, index: usize) -> Contents {
-        let differing = self.services[index]
+        self.services[index]
             .journal
             .iter()
-            .filter(|(name, old)| self.disk[*name] != **old);
-        differing.map(|(name, _)| (*name, self.disk[name].clone())).collect()
+            .filter(|(name, old)| self.disk[*name] != **old)
+            .map(|(name, _)| (*name, self.disk[name].clone()))
+            .collect()
     }
 
     fn perform(&mut self, index: usize, action: Action) -> Option<Event> {

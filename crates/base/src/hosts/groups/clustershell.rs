@@ -38,10 +38,11 @@ pub fn config_dirs(paths: &Paths) -> Vec<PathBuf> {
 pub(super) fn read(paths: &Paths, file: Option<&Path>) -> Result<Option<Conf>, FileError> {
     let files = match file {
         Some(file) => vec![file.to_path_buf()],
-        None => {
-            let files = config_dirs(paths).into_iter().map(|dir| dir.join("groups.conf"));
-            files.filter(|file| file.is_file()).collect()
-        }
+        None => config_dirs(paths)
+            .into_iter()
+            .map(|dir| dir.join("groups.conf"))
+            .filter(|file| file.is_file())
+            .collect(),
     };
     let Some(top) = files.first().and_then(|file| Some(file.parent()?.to_path_buf())) else {
         return Ok(None);
@@ -131,8 +132,10 @@ impl Sources {
 /// The files of a directory with this extension, sorted by name. Files that this user cannot read are skipped. A missing
 /// directory has no files.
 fn files_in(dir: &Path, ending: &str) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    let mut files: Vec<PathBuf> = entries
+    let mut files: Vec<PathBuf> = std::fs::read_dir(dir)
+        .into_iter()
+        .flatten()
+        .flatten()
         .map(|entry| entry.path())
         .filter(|path| path.extension() == Some(OsStr::new(ending)) && std::fs::File::open(path).is_ok())
         .take(MAX_FILES)
@@ -152,8 +155,11 @@ pub struct Section {
 impl Section {
     /// The value of a key, if it has one.
     pub fn get(&self, key: &str) -> Option<&str> {
-        let found = self.keys.iter().find(|(own, _)| own == key);
-        found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
+        self.keys
+            .iter()
+            .find(|(own, _)| own == key)
+            .map(|(_, value)| value.as_str())
+            .filter(|value| !value.is_empty())
     }
 }
 
@@ -171,9 +177,8 @@ pub fn sections(path: &Path) -> Result<Vec<Section>, FileError> {
         if content.is_empty() || content.starts_with(['#', ';']) {
             continue;
         }
-        if let Some(name) = content
-            .strip_prefix('[')
-            .filter(|_| !line.starts_with(char::is_whitespace))
+        if let Some(name) = content.strip_prefix('[')
+            && !line.starts_with(char::is_whitespace)
         {
             let name = name.split(']').next().unwrap_or_default();
             sections.push(Section {
@@ -342,8 +347,9 @@ mod tests {
                     'n[0,2]'  # c\n    - n5\n  r2: [n6, 'n[7,9]']\n  'r 3':\n  - x#1\n  r4: a,\n    b\n";
         let found = of(text).unwrap();
         let pairs = |source: usize| {
-            let groups = found[source].1.iter();
-            groups
+            found[source]
+                .1
+                .iter()
                 .map(|(name, text)| format!("{name}={}", text.trim_matches(',')))
                 .collect::<Vec<_>>()
                 .join(" ")

@@ -42,8 +42,10 @@ pub(super) struct Conf {
 impl Conf {
     /// The names of the sources.
     pub fn names(&self) -> impl Iterator<Item = &String> {
-        let commands = self.sources.iter().map(|source| &source.name);
-        commands.chain(self.dictionaries.iter().map(|source| &source.name))
+        self.sources
+            .iter()
+            .map(|source| &source.name)
+            .chain(self.dictionaries.iter().map(|source| &source.name))
     }
 }
 

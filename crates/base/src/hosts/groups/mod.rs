@@ -87,9 +87,13 @@ impl Groups {
     pub fn sources(&mut self) -> Result<Vec<String>, ListError> {
         let default = self.default_source()?;
         let own = self.conf()?.names().cloned().collect::<Vec<_>>();
-        let built_in = BUILT_IN.iter().filter(|_| !self.of_clustershell);
-        let known = built_in.map(|name| name.to_string()).chain(own);
-        let others: Vec<String> = known.filter(|name| *name != default).collect();
+        let others: Vec<String> = BUILT_IN
+            .iter()
+            .filter(|_| !self.of_clustershell)
+            .map(|name| name.to_string())
+            .chain(own)
+            .filter(|name| *name != default)
+            .collect();
         Ok([vec![default], others].concat())
     }
 
@@ -130,8 +134,7 @@ impl Groups {
                     ))
                 })?;
                 let answer = self.ask(&source, Query::List, &line)?;
-                let text = String::from_utf8(answer);
-                let text = text.map_err(|_| {
+                let text = String::from_utf8(answer).map_err(|_| {
                     ListError::new(format!("the output of source '{}' is not valid UTF-8", source.name))
                 })?;
                 let mut names = Vec::new();

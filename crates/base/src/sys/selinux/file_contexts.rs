@@ -50,8 +50,10 @@ impl FileContexts {
         let symbol = |name: &CStr| {
             // SAFETY: `library` comes from dlopen, and `name` ends with NUL.
             let find = |library: NonNull<c_void>| NonNull::new(unsafe { libc::dlsym(library.as_ptr(), name.as_ptr()) });
-            let address = NonNull::new(library).and_then(find).map(NonNull::as_ptr);
-            address.ok_or_else(|| io::Error::other("cannot load libselinux.so.1"))
+            NonNull::new(library)
+                .and_then(find)
+                .map(NonNull::as_ptr)
+                .ok_or_else(|| io::Error::other("cannot load libselinux.so.1"))
         };
         // SAFETY: the types are those of the functions' manual pages.
         let (open, close, lookup, free, contexts_path) = unsafe {

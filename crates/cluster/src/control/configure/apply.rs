@@ -154,10 +154,9 @@ fn give_votes(nodes: &ClusterNodes, engine: &Engine<'_>, corosync: &ConfigFile) 
 fn never_joined<'a>(nodes: &ClusterNodes, change: &'a Change, state: &EngineState) -> Vec<&'a str> {
     let added = change.added();
     let connected = |name: &&str| nodes.members.iter().any(|member| member.name == **name);
-    let known = Change::names(&change.after.1)
+    Change::names(&change.after.1)
         .into_iter()
-        .filter(|name| !added.contains(name));
-    known
+        .filter(|name| !added.contains(name))
         .filter(connected)
         .filter(|name| state.node(name).is_none())
         .collect()
@@ -249,8 +248,8 @@ pub(super) fn patch(engine: &Engine<'_>, change: &Change) -> Result<(), ControlE
     let mut tries = 0;
     loop {
         let running = engine.cib_to_patch()?;
-        let patch = plan::difference(&running, &configuration.cluster, &configuration.packages, applied);
-        let patch = patch.map_err(ControlError::Cib)?;
+        let patch = plan::difference(&running, &configuration.cluster, &configuration.packages, applied)
+            .map_err(ControlError::Cib)?;
         tries += 1;
         match engine.patch(&patch) {
             // A cluster that has just formed changes its configuration several times a second.

@@ -93,11 +93,15 @@ pub fn check_scripts(nodes: &ClusterNodes, configuration: &Configuration, added:
         let own = |package: &&PackageConfig| package.nodes_in(&configuration.cluster).contains(&member.name.as_str());
         let new = added.contains(&member.name.as_str());
         let expected = |package: &&PackageConfig| own(package) && !package.is_modular() && !(new && is_csync(package));
-        let scripts = configuration.packages.iter().filter(expected).flat_map(|package| {
-            let halt = (package.halt_script != package.run_script).then_some(&package.halt_script);
-            [Some(&package.run_script), halt].into_iter().flatten()
-        });
-        let scripts = scripts.map(|script| (script.to_string_lossy().into_owned(), &script.pos));
+        let scripts = configuration
+            .packages
+            .iter()
+            .filter(expected)
+            .flat_map(|package| {
+                let halt = (package.halt_script != package.run_script).then_some(&package.halt_script);
+                [Some(&package.run_script), halt].into_iter().flatten()
+            })
+            .map(|script| (script.to_string_lossy().into_owned(), &script.pos));
         wrong.extend(missing_programs(member, &scripts.collect::<Vec<_>>()));
     }
     wrong
@@ -119,8 +123,11 @@ const FENCE_AGENTS: &str = "/usr/sbin";
 /// Checks that each node has the fence agents and its lock device, and reaches the quorum server: what is missed only when a node
 /// fails.
 pub fn check_needs(nodes: &ClusterNodes, cluster: &ClusterConfig) -> Vec<(Pos, MemberError)> {
-    let devices = cluster.nodes.iter().flat_map(|node| &node.fencing);
-    let devices = devices.filter(|device| !plan::is_watchdog(device));
+    let devices = cluster
+        .nodes
+        .iter()
+        .flat_map(|node| &node.fencing)
+        .filter(|device| !plan::is_watchdog(device));
     let watchdog = match plan::watchdog_timeouts(cluster) {
         Ok(timeouts) => timeouts,
         Err(error) => {
@@ -129,14 +136,14 @@ pub fn check_needs(nodes: &ClusterNodes, cluster: &ClusterConfig) -> Vec<(Pos, M
         }
     };
     let locks = cluster.nodes.iter().filter_map(|node| node.lock_lun.as_ref());
-    let agents = devices.map(|device| (device.agent.as_str(), &device.agent.pos));
-    let agents = agents.chain(locks.map(|lun| (plan::LOCK_AGENT, &lun.pos)));
-    let mut agents: Vec<(String, &Pos)> = agents
+    let mut agents: Vec<(String, &Pos)> = devices
+        .map(|device| (device.agent.as_str(), &device.agent.pos))
+        .chain(locks.map(|lun| (plan::LOCK_AGENT, &lun.pos)))
         .map(|(name, pos)| (format!("{FENCE_AGENTS}/{name}"), pos))
         .collect();
     agents.sort_by(|(one, _), (other, _)| one.cmp(other));
     agents.dedup_by(|(one, _), (other, _)| one == other);
-    let mut wrong = Vec::from_iter(cluster.nodes.iter().filter_map(final_kdump));
+    let mut wrong: Vec<_> = cluster.nodes.iter().filter_map(final_kdump).collect();
     for member in nodes
         .members
         .iter()
@@ -212,16 +219,23 @@ pub fn check_fencing(
             .iter()
             .map(|(pos, member, request)| scope.spawn(move || Some(((*pos).clone(), member.ask(request).err()?))))
             .collect();
-        let wrong = asked.into_iter().filter_map(|thread| thread.join().ok().flatten());
-        wrong.filter(|(_, error)| !error.is_unknown_request()).collect()
+        asked
+            .into_iter()
+            .filter_map(|thread| thread.join().ok().flatten())
+            .filter(|(_, error)| !error.is_unknown_request())
+            .collect()
     })
 }
 
 /// Checks that each connected node reaches the others over ssh, so that every cm command works on every node.
 pub fn check_reach(nodes: &ClusterNodes, cluster: &ClusterConfig) -> Vec<MemberError> {
     let hosts: Vec<String> = nodes.members.iter().map(|member| member.name.clone()).collect();
-    let connected = cluster.nodes.iter().filter(|node| hosts.contains(&node.name));
-    let addresses = connected.map(|node| (node.name.to_string(), node.ips())).collect();
+    let addresses = cluster
+        .nodes
+        .iter()
+        .filter(|node| hosts.contains(&node.name))
+        .map(|node| (node.name.to_string(), node.ips()))
+        .collect();
     let replies = nodes.ask_all(&Request::CheckReach { hosts, addresses });
     replies
         .into_iter()

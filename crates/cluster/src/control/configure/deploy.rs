@@ -204,8 +204,9 @@ impl Specification {
             ..Modules::default()
         };
         for ip in &self.addresses {
-            let network = address::network_with(*ip).map_err(AddressError::from)?;
-            let network = network.ok_or(DeployError::NoSubnet(*ip))?;
+            let network = address::network_with(*ip)
+                .map_err(AddressError::from)?
+                .ok_or(DeployError::NoSubnet(*ip))?;
             let subnet = Subnet {
                 address: network.network(),
                 prefix: Some(network.prefix()),
@@ -221,8 +222,9 @@ impl Specification {
                 addresses: vec![(*ip).into()],
             });
         }
-        let groups = self.volume_groups.iter();
-        modules.volume_groups = groups
+        modules.volume_groups = self
+            .volume_groups
+            .iter()
             .map(|name| name.trim_start_matches("/dev/").to_string().into())
             .collect();
         for (name, directory) in &self.file_systems {
@@ -400,8 +402,10 @@ fn start(
     let nodes = package.nodes_in(running.config);
     let is_up = |node: &&&str| state.node(node).is_some_and(|node| node.online && !node.standby);
     let has_needs = |node: &&&str| {
-        let mut needs = package.dependencies.iter();
-        needs.all(|need| running_on(&state, &need.package).iter().any(|owner| owner == **node))
+        package
+            .dependencies
+            .iter()
+            .all(|need| running_on(&state, &need.package).iter().any(|owner| owner == **node))
     };
     let node = nodes
         .iter()

@@ -15,8 +15,12 @@ fn network(ip: IpAddr, prefix: u8) -> Option<IpNetwork> {
 }
 
 fn networks(info: &NodeInfo) -> Vec<IpNetwork> {
-    let addresses = info.interfaces.iter().flat_map(|interface| &interface.addresses);
-    let mut networks: Vec<IpNetwork> = addresses.filter_map(|(ip, prefix)| network(*ip, *prefix)).collect();
+    let mut networks: Vec<IpNetwork> = info
+        .interfaces
+        .iter()
+        .flat_map(|interface| &interface.addresses)
+        .filter_map(|(ip, prefix)| network(*ip, *prefix))
+        .collect();
     networks.sort();
     networks.dedup();
     networks
@@ -31,11 +35,14 @@ fn node(info: &NodeInfo, heartbeats: &[IpNetwork]) -> Node {
     };
     let interface = |interface: &InterfaceInfo| {
         // Serviceguard knows one address an interface.
-        let first = interface.addresses.iter().find(|(ip, _)| usable(ip));
-        let address = first.map(|(ip, prefix)| InterfaceAddress {
-            ip: Spanned::from(*ip),
-            heartbeat: network(*ip, *prefix).is_some_and(|network| heartbeats.contains(&network)),
-        });
+        let address = interface
+            .addresses
+            .iter()
+            .find(|(ip, _)| usable(ip))
+            .map(|(ip, prefix)| InterfaceAddress {
+                ip: Spanned::from(*ip),
+                heartbeat: network(*ip, *prefix).is_some_and(|network| heartbeats.contains(&network)),
+            });
         (address.is_some() || interface.up).then(|| Interface {
             name: interface.name.clone().into(),
             addresses: address.into_iter().collect(),
@@ -52,8 +59,11 @@ pub fn new_cluster(name: &str, infos: &[NodeInfo]) -> ClusterConfig {
     for network in infos.iter().flat_map(networks) {
         *seen.entry(network).or_default() += 1;
     }
-    let common = seen.into_iter().filter(|(_, nodes)| *nodes == infos.len());
-    let common: Vec<IpNetwork> = common.map(|(network, _)| network).collect();
+    let common: Vec<IpNetwork> = seen
+        .into_iter()
+        .filter(|(_, nodes)| *nodes == infos.len())
+        .map(|(network, _)| network)
+        .collect();
     let mut cluster = ClusterConfig::new(name.to_string());
     cluster.nodes = infos.iter().map(|info| node(info, &common)).collect();
     cluster
@@ -61,8 +71,12 @@ pub fn new_cluster(name: &str, infos: &[NodeInfo]) -> ClusterConfig {
 
 /// A known cluster with these nodes: those that it has stay as they are configured, others are added.
 pub fn changed_cluster(known: &ClusterConfig, infos: &[NodeInfo]) -> ClusterConfig {
-    let heartbeats = known.nodes.iter().flat_map(Node::heartbeats).map(|ip| ip.value);
-    let heartbeats: Vec<IpAddr> = heartbeats.collect();
+    let heartbeats: Vec<IpAddr> = known
+        .nodes
+        .iter()
+        .flat_map(Node::heartbeats)
+        .map(|ip| ip.value)
+        .collect();
     let carries = |network: &IpNetwork| heartbeats.iter().any(|ip| network.contains(*ip));
     let added = |info: &NodeInfo| {
         let own: Vec<IpNetwork> = networks(info).into_iter().filter(carries).collect();
@@ -141,10 +155,9 @@ fn fencing_like(nodes: &[Node], new: &str) -> Vec<FenceDevice> {
                     .fencing
                     .get(index)
                     .filter(|twin| twin.agent == first.fencing[index].agent);
-                let twin = twin
-                    .and_then(|twin| twin.parameters.get(at))
-                    .filter(|(other, _)| other == name);
-                twin.is_some_and(|(_, other)| *other == pattern.replace('%', &node.name))
+                twin.and_then(|twin| twin.parameters.get(at))
+                    .filter(|(other, _)| other == name)
+                    .is_some_and(|(_, other)| *other == pattern.replace('%', &node.name))
             };
             let named = own.replace(first.name.as_str(), "%");
             let constant = !own.contains('%') && others.iter().all(|node| same(&own, node));

@@ -78,16 +78,18 @@ impl Texts {
         if let Some(path) = &request.cluster {
             let name = path.to_string_lossy().into_owned();
             let bytes = dsau_base::text::read_file(path)?;
-            let checked = files::read_cluster(&name, &bytes).and_then(Checked::without_mistakes);
-            let checked = checked.map_err(ProposalError::Files)?;
+            let checked = files::read_cluster(&name, &bytes)
+                .and_then(Checked::without_mistakes)
+                .map_err(ProposalError::Files)?;
             tell(&checked.warnings);
             texts.cluster = Some((name, text(&bytes)));
         }
         for path in &request.packages {
             let file = path.to_string_lossy().into_owned();
             let bytes = dsau_base::text::read_file(path)?;
-            let checked = files::read_package(&file, &bytes).and_then(Checked::without_mistakes);
-            let checked = checked.map_err(ProposalError::Files)?;
+            let checked = files::read_package(&file, &bytes)
+                .and_then(Checked::without_mistakes)
+                .map_err(ProposalError::Files)?;
             tell(&checked.warnings);
             texts
                 .packages
@@ -218,8 +220,12 @@ impl Proposal {
         }
         let prefix = |name: &str, ip: std::net::IpAddr| {
             let at = nodes.members.iter().position(|member| member.name == name)?;
-            let mut addresses = infos[at].interfaces.iter().flat_map(|interface| &interface.addresses);
-            addresses.find(|(own, _)| *own == ip).map(|(_, prefix)| *prefix)
+            infos[at]
+                .interfaces
+                .iter()
+                .flat_map(|interface| &interface.addresses)
+                .find(|(own, _)| *own == ip)
+                .map(|(_, prefix)| *prefix)
         };
         let packages: Vec<_> = after.1.packages.iter().collect();
         let problems = files::check_networks(&after.1.cluster, &packages, prefix);
@@ -367,11 +373,15 @@ impl Proposal {
         };
         // Its connections hold the locks.
         drop(self.nodes);
-        let undone = Proposal::of(texts, &self.paths, &|_| {}).and_then(|undo| undo.apply(say));
-        undone
+        Proposal::of(texts, &self.paths, &|_| {})
+            .and_then(|undo| undo.apply(say))
             .inspect_err(|_| log::warn!("cannot change package {package}: {error}; its new file remains in effect"))?;
-        let config = before.packages.iter().find(|config| *config.name == package);
-        let log = config.map(PackageConfig::log_file).unwrap_or_default();
+        let log = before
+            .packages
+            .iter()
+            .find(|config| *config.name == package)
+            .map(PackageConfig::log_file)
+            .unwrap_or_default();
         Err(ProposalError::Online { package, log, error })
     }
 }
@@ -414,8 +424,11 @@ fn absent_members(
             absent.push(error.node().to_string());
             continue;
         }
-        let named = after.cluster.node(error.node()).map(|node| node.name.pos.clone());
-        let pos = named.filter(|pos| pos.line > 0);
+        let pos = after
+            .cluster
+            .node(error.node())
+            .map(|node| node.name.pos.clone())
+            .filter(|pos| pos.line > 0);
         return Err(ProposalError::Node { pos, error });
     }
     Ok(absent)

@@ -61,10 +61,11 @@ impl<'a> Claimant<'a> {
                 is_applied,
             })
         });
-        let packages = packages
+        packages
             .iter()
-            .map(|package| Claimant::package(cluster, package, is_applied));
-        packages.chain(locks).collect()
+            .map(|package| Claimant::package(cluster, package, is_applied))
+            .chain(locks)
+            .collect()
     }
 }
 
@@ -119,8 +120,7 @@ fn resolve<'a>(nodes: &'a ClusterNodes, claimants: &'a [Claimant<'a>]) -> Result
     for (member, reply) in nodes.members.iter().zip(replies) {
         if let Some(Reply::Storage { storage }) = reply? {
             let node = member.name.as_str();
-            let pairs = own(member).into_iter().zip(storage);
-            answers.extend(pairs.map(|(claimant, storage)| Answer {
+            answers.extend(own(member).into_iter().zip(storage).map(|(claimant, storage)| Answer {
                 node,
                 claimant,
                 storage,
@@ -173,10 +173,11 @@ fn exclusive_devices(answers: &[Answer<'_>], package: &str, is_applied: bool) ->
         name: package.to_string(),
         moves: false,
     };
-    let own = answers
+    answers
         .iter()
-        .filter(|answer| answer.claimant.owner == owner && answer.claimant.is_applied == is_applied);
-    own.flat_map(|answer| answer.storage.exclusive.clone()).collect()
+        .filter(|answer| answer.claimant.owner == owner && answer.claimant.is_applied == is_applied)
+        .flat_map(|answer| answer.storage.exclusive.clone())
+        .collect()
 }
 
 /// What the nodes have said about the disks in a change.
@@ -200,8 +201,12 @@ pub(super) fn check_change(
     let answers = resolve(nodes, &claimants)?;
     let mut survey = survey(nodes, &answers, warn)?;
     survey.uses.retain(|(node, _)| after.cluster.node(node).is_some());
-    let legacy = after.packages.iter().filter(|package| !package.is_modular());
-    survey.legacy = legacy.map(|package| package.name.to_string()).collect();
+    survey.legacy = after
+        .packages
+        .iter()
+        .filter(|package| !package.is_modular())
+        .map(|package| package.name.to_string())
+        .collect();
     survey.added = change.added().into_iter().map(String::from).collect();
     let mut conflicts = survey.conflicts();
     for package in &after.packages {
@@ -250,8 +255,11 @@ pub(super) fn check_change(
 
 /// The nodes among these that answer.
 fn reachable(cluster: &ClusterConfig, is_wanted: impl Fn(&str) -> bool, paths: &Paths) -> ClusterNodes {
-    let nodes = cluster.nodes.iter().filter(|node| is_wanted(&node.name));
-    let targets = nodes.map(|node| (node.name.as_str(), node.ips()));
+    let targets = cluster
+        .nodes
+        .iter()
+        .filter(|node| is_wanted(&node.name))
+        .map(|node| (node.name.as_str(), node.ips()));
     let mut nodes = ClusterNodes {
         name: cluster.name.to_string(),
         members: connect(targets, &this_node(), &root_ssh(), paths).0,

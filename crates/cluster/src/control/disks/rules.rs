@@ -127,11 +127,10 @@ impl Survey {
     /// The conflict with a package that is starting, up or halting. On one node, a shared volume group does no harm.
     pub fn rivalry(&self, rival: &Claim) -> Option<DiskConflict> {
         let is_group = |claim: &Claim| matches!(claim.name, Name::Group(_));
-        let mut claims = self
-            .claims
+        self.claims
             .iter()
-            .filter(|claim| claim.node != rival.node || !(is_group(claim) || is_group(rival)));
-        claims.find_map(|claim| self.between(claim, rival))
+            .filter(|claim| claim.node != rival.node || !(is_group(claim) || is_group(rival)))
+            .find_map(|claim| self.between(claim, rival))
     }
 
     fn between(&self, one: &Claim, other: &Claim) -> Option<DiskConflict> {
@@ -195,10 +194,10 @@ impl Survey {
             .claims
             .iter()
             .filter(|claim| claim.owner.package() == Some(package) && claim.name == *name);
-        let pairs = claims
+        let shared = claims
             .clone()
-            .flat_map(|one| claims.clone().map(move |other| (one, other)));
-        let shared = pairs.filter(|(one, other)| one.node < other.node && one.volume.overlaps(&other.volume));
+            .flat_map(|one| claims.clone().map(move |other| (one, other)))
+            .filter(|(one, other)| one.node < other.node && one.volume.overlaps(&other.volume));
         let is_on_old_node = |claim: &Claim| self.predecessors(claim).any(|old| old.node == claim.node);
         let is_new = |(one, other): &(&Claim, &Claim)| !(is_applied && is_on_old_node(one) && is_on_old_node(other));
         let (one, other) = shared.max_by_key(is_new)?;

@@ -118,13 +118,13 @@ impl Start {
                 *name == self.node || is_on || flags.detached_nodes().contains(name.as_str())
             })
         };
-        let names = self
-            .configuration
+        self.configuration
             .cluster
             .nodes
             .iter()
-            .map(|node| node.name.to_string());
-        names.filter(is_up).collect()
+            .map(|node| node.name.to_string())
+            .filter(is_up)
+            .collect()
     }
 
     /// `None`: the node does not answer.
@@ -141,10 +141,11 @@ impl Start {
         survey
             .uses
             .retain(|(_, used)| matches!(used.purpose, Purpose::Mounted(_)));
-        let running = survey.running.iter();
-        let running =
-            running.filter_map(|(on, name)| Some(Claimant::on(cluster, self.configuration.package(name)?, on)));
-        let running: Vec<_> = running.collect();
+        let running: Vec<_> = survey
+            .running
+            .iter()
+            .filter_map(|(on, name)| Some(Claimant::on(cluster, self.configuration.package(name)?, on)))
+            .collect();
         let answers = resolve(&nodes, &running).ok()?;
         Some(self.judge(&survey, answers.iter().flat_map(Answer::claims)))
     }

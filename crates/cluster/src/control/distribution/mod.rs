@@ -98,15 +98,17 @@ pub fn newest<'a>(infos: impl IntoIterator<Item = &'a NodeInfo>) -> Option<(Appl
         .filter_map(|info| Some((applied(info)?, info)))
         .collect();
     let nodes_with = |applied: &Applied| found.iter().filter(|(other, _)| other == applied).count();
-    let best = found.iter().max_by_key(|(applied, info)| {
-        (
-            applied.generation,
-            info.pacemaker,
-            nodes_with(applied),
-            applied.to_bytes(),
-        )
-    });
-    best.cloned()
+    found
+        .iter()
+        .max_by_key(|(applied, info)| {
+            (
+                applied.generation,
+                info.pacemaker,
+                nodes_with(applied),
+                applied.to_bytes(),
+            )
+        })
+        .cloned()
 }
 
 /// Gives the newest configuration among the connected nodes to those that have an older one or none: a node that was down

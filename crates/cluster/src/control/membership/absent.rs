@@ -70,10 +70,12 @@ pub(super) fn decide(
     let mut down = is_down(&silent.iter().copied().filter(is_spared).collect::<Vec<_>>());
     let is_confirmed = |node: &Node| absent.is_confirmed(&node.name);
     // For a node with a watchdog, Pacemaker still waits until it would have reset itself.
-    let unfenced = silent
-        .iter()
-        .filter(|node| is_confirmed(node) && node.fencing.is_empty());
-    down.extend(unfenced.map(|node| node.name.to_string()));
+    down.extend(
+        silent
+            .iter()
+            .filter(|node| is_confirmed(node) && node.fencing.is_empty())
+            .map(|node| node.name.to_string()),
+    );
     let is_settled =
         |node: &&Node| down.contains(&*node.name) || is_confirmed(node) || (may_fence && can_be_fenced(node));
     silent.iter().all(is_settled).then_some(down)

@@ -55,12 +55,12 @@ pub(crate) fn account<'a>(
 
 /// A node of the applied files that Pacemaker does not know: it was added while Pacemaker was waiting here.
 fn unlisted(state: &EngineState, paths: &Paths) -> Option<String> {
-    let mut names = Configuration::load(paths)?
+    Configuration::load(paths)?
         .cluster
         .nodes
         .into_iter()
-        .map(|node| node.name.value);
-    names.find(|name| state.node(name).is_none())
+        .map(|node| node.name.value)
+        .find(|name| state.node(name).is_none())
 }
 
 /// Whether the cluster now knows all that a node runs.

@@ -40,8 +40,13 @@ pub fn halt_packages(
     say: Progress<'_>,
 ) -> Result<EngineState, ControlError> {
     let packages = running.state.packages_on(node);
-    let unmanaged = running.flags.modes.keys().filter(|package| packages.contains(package));
-    let unmanaged = Vec::from_iter(unmanaged.map(String::as_str));
+    let unmanaged: Vec<_> = running
+        .flags
+        .modes
+        .keys()
+        .filter(|package| packages.contains(package))
+        .map(String::as_str)
+        .collect();
     if let Some(node) = node {
         say(&format!("Halting node {node}."));
     }

@@ -50,9 +50,11 @@ fn begin(
         if patience.asked.get().is_some_and(|asked| asked.elapsed() < ASK_AGAIN) {
             return BTreeSet::new();
         }
-        let answers = presence(missing, &paths).into_iter();
-        let down = answers.filter(|(_, presence)| *presence == Presence::Down);
-        let down: BTreeSet<String> = down.map(|(name, _)| name.to_string()).collect();
+        let down: BTreeSet<String> = presence(missing, &paths)
+            .into_iter()
+            .filter(|(_, presence)| *presence == Presence::Down)
+            .map(|(name, _)| name.to_string())
+            .collect();
         patience.asked.set((down.len() < missing.len()).then(Instant::now));
         down
     };
@@ -67,7 +69,9 @@ fn begin(
             .nodes
             .iter()
             .filter(|node| node.online || voting.contains(&node.id));
-        let present = Vec::from_iter(present.filter_map(|node| configuration.cluster.node(&node.name)));
+        let present: Vec<_> = present
+            .filter_map(|node| configuration.cluster.node(&node.name))
+            .collect();
         if node_list::align(&nodes.name, &present, &paths)? {
             patience.is_aligned.set(true);
             return Ok(());

@@ -77,8 +77,12 @@ impl Caller {
                 let process = process.clone();
                 files.push((device, CallerDependency::Directory { process, path }));
             }
-            let descriptors = fs::read_dir(directory.join("fd")).into_iter().flatten().flatten();
-            let links = descriptors.map(|entry| entry.path()).chain([directory.join("exe")]);
+            let links = fs::read_dir(directory.join("fd"))
+                .into_iter()
+                .flatten()
+                .flatten()
+                .map(|entry| entry.path())
+                .chain([directory.join("exe")]);
             for (device, path) in links.filter_map(|link| target(&link)) {
                 let process = process.clone();
                 files.push((device, CallerDependency::File { process, path }));
@@ -107,15 +111,16 @@ impl Caller {
             CallerDependency::Address(_) => false,
         });
         let address = self.addresses.iter().find(|address| addresses.contains(address));
-        let file = file.map(|(_, dependency)| dependency.clone());
-        file.or(address.copied().map(CallerDependency::Address))
+        file.map(|(_, dependency)| dependency.clone())
+            .or(address.copied().map(CallerDependency::Address))
     }
 }
 
 /// The third word of `SSH_CONNECTION`, see ssh(1).
 fn ssh_address(environment: &[u8]) -> Option<IpAddr> {
-    let mut variables = environment.split(|byte| *byte == 0);
-    let value = variables.find_map(|variable| variable.strip_prefix(b"SSH_CONNECTION="))?;
+    let value = environment
+        .split(|byte| *byte == 0)
+        .find_map(|variable| variable.strip_prefix(b"SSH_CONNECTION="))?;
     let address: IpAddr = value.fields().nth(2)?.to_str().ok()?.parse().ok()?;
     Some(address.to_canonical())
 }

@@ -88,9 +88,11 @@ impl Packages<'_> {
         let state = self.engine.state()?;
         let owners = running_on(&state, &package.name);
         let online = |node: &&str| state.node(node).is_some_and(|node| node.online);
-        let nodes = package.nodes_in(self.config).into_iter().filter(online);
-        let (running, halted): (Vec<&str>, Vec<&str>) =
-            nodes.partition(|node| owners.iter().any(|owner| owner == node));
+        let (running, halted): (Vec<&str>, Vec<&str>) = package
+            .nodes_in(self.config)
+            .into_iter()
+            .filter(online)
+            .partition(|node| owners.iter().any(|owner| owner == node));
         let nodes = if halted.is_empty() { running } else { halted };
         Ok(nodes.into_iter().map(String::from).collect())
     }
@@ -151,8 +153,9 @@ impl Packages<'_> {
             None if !settled => "it is still starting".to_string(),
             None => {
                 let view = self.view(&state);
-                let found = view.obstacle(package, node).or_else(|| view.exhausted(package, node));
-                found.unwrap_or_else(|| "Pacemaker did not start it there; see 'crm_mon -1'".to_string())
+                view.obstacle(package, node)
+                    .or_else(|| view.exhausted(package, node))
+                    .unwrap_or_else(|| "Pacemaker did not start it there; see 'crm_mon -1'".to_string())
             }
         };
         Err(ControlError::StartFailed {
@@ -185,8 +188,13 @@ impl Packages<'_> {
 
     /// Has the cluster cut the power of a node and give it back.
     pub fn reset(&self, node: &str) -> Result<(), ControlError> {
-        let devices = self.config.node(node).into_iter().flat_map(|node| &node.fencing);
-        let time: Duration = devices.map(|device| FenceTimes::of(device).action).sum();
+        let time: Duration = self
+            .config
+            .node(node)
+            .into_iter()
+            .flat_map(|node| &node.fencing)
+            .map(|device| FenceTimes::of(device).action)
+            .sum();
         Ok(self.engine.fence(node, time.max(MARGIN) + MARGIN)?)
     }
 

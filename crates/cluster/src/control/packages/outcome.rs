@@ -97,7 +97,10 @@ impl Packages<'_> {
         loop {
             let is_idle = self.engine.settle(Duration::ZERO)?;
             let running = Running::of(&self.engine)?;
-            let mut outcomes = Vec::from_iter(packages.iter().map(|package| outcome(self, &running, package)));
+            let mut outcomes: Vec<_> = packages
+                .iter()
+                .map(|package| outcome(self, &running, package))
+                .collect();
             if outcomes != last.0 {
                 last = (outcomes.clone(), Instant::now());
             }
@@ -133,8 +136,10 @@ impl Packages<'_> {
         let Ok(Reply::Services { mut packages }) = members.first()?.ask(&Request::Services) else {
             return None;
         };
-        let mut services = packages.remove(package)?.into_iter();
-        let service = services.find(|service| service.restarts > 0 || service.status != ServiceStatus::Up)?;
+        let service = packages
+            .remove(package)?
+            .into_iter()
+            .find(|service| service.restarts > 0 || service.status != ServiceStatus::Up)?;
         Some(format!("service {} terminated soon after starting", service.name))
     }
 }

@@ -36,8 +36,12 @@ pub(super) fn propose(survey: &Survey, change: &Change) -> Result<(), ControlErr
         return Err(must_halt_package(&name));
     }
     // The node would reload the package from its old file.
-    let changed = after.packages.iter().filter(|package| is_changed(&package.name));
-    let owners = Vec::from_iter(changed.flat_map(|package| running_on(state, &package.name)));
+    let owners: Vec<_> = after
+        .packages
+        .iter()
+        .filter(|package| is_changed(&package.name))
+        .flat_map(|package| running_on(state, &package.name))
+        .collect();
     require_connected(survey, |node| owners.iter().any(|owner| owner == node))?;
     while_running(state, change, before)
 }

@@ -112,8 +112,11 @@ fn require_connected(survey: &Survey, is_needed: impl Fn(&str) -> bool) -> Resul
 /// Fails if a connected node runs a detached package for which `is_affected` is true, given the package and the node.
 fn refuse_detached(survey: &Survey, is_affected: impl Fn(&str, &str) -> bool) -> Result<(), ControlError> {
     for info in &survey.nodes {
-        let names = detached_packages(info).iter().map(String::as_str);
-        let packages = Vec::from_iter(names.filter(|name| is_affected(name, &info.hostname)));
+        let packages: Vec<_> = detached_packages(info)
+            .iter()
+            .map(String::as_str)
+            .filter(|name| is_affected(name, &info.hostname))
+            .collect();
         if !packages.is_empty() {
             return Err(ControlError::Detached {
                 packages: packages.join(", "),

@@ -102,9 +102,13 @@ pub(super) fn detach_node(running: &Running, node: &str, packages: &[PackageConf
     require_detachable(running, &here)?;
     // To Pacemaker, a detached package is down.
     for other in packages.iter().filter(|other| !here.contains(&other.name)) {
-        let mut needs = other.dependencies.iter();
-        let need = needs.find(|need| need.up && here.contains(&need.package));
-        if let Some(need) = need.filter(|_| !running_on(&running.state, &other.name).is_empty()) {
+        let need = other
+            .dependencies
+            .iter()
+            .find(|need| need.up && here.contains(&need.package));
+        if let Some(need) = need
+            && !running_on(&running.state, &other.name).is_empty()
+        {
             return Err(ControlError::NotDetachable {
                 package: need.package.to_string(),
                 why: format!("package {} on another node depends on it", other.name),

@@ -66,10 +66,9 @@ pub(super) fn permit(
                 }),
             }
         }
-        PackageAction::Switch { nodes, enabled: true } => {
-            let maintenance = maintenance.filter(|_| nodes.is_empty());
-            maintenance.map(|(node, _)| in_maintenance(node))
-        }
+        PackageAction::Switch { nodes, enabled: true } => maintenance
+            .filter(|_| nodes.is_empty())
+            .map(|(node, _)| in_maintenance(node)),
         PackageAction::Switch { nodes, enabled: false } => {
             let has_left = |node: &&String| state.node(node).is_none_or(|node| !node.online);
             nodes.iter().find(has_left).cloned().map(ControlError::NotJoined)

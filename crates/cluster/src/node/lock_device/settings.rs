@@ -24,8 +24,11 @@ pub(super) struct Settings {
 
 /// The last value of a variable, unless it is empty.
 fn variable<'a>(text: &'a str, name: &str) -> Option<&'a str> {
-    let mut lines = text.lines().filter_map(|line| line.split_once('='));
-    let last = lines.rfind(|(other, _)| other.trim() == name)?.1;
+    let last = text
+        .lines()
+        .filter_map(|line| line.split_once('='))
+        .rfind(|(other, _)| other.trim() == name)?
+        .1;
     Some(last.trim().trim_matches(['"', '\''])).filter(|value| !value.is_empty())
 }
 
@@ -49,16 +52,20 @@ fn options(text: &str) -> Vec<(char, &str)> {
 
 impl Settings {
     pub fn read(paths: &Paths) -> Settings {
-        let file = FILES.into_iter().find(|file| paths.at(file).exists());
-        let file = file.unwrap_or(FILES[0]);
+        let file = FILES
+            .into_iter()
+            .find(|file| paths.at(file).exists())
+            .unwrap_or(FILES[0]);
         Settings::parse(&fs::read_to_string(paths.at(file)).unwrap_or_default(), file)
     }
 
     pub fn parse(text: &str, file: &'static str) -> Settings {
         let options = options(variable(text, "SBD_OPTS").unwrap_or_default());
         let values = |letter: char| {
-            let options = options.iter().filter(move |(other, _)| *other == letter);
-            options.map(|(_, value)| *value)
+            options
+                .iter()
+                .filter(move |(other, _)| *other == letter)
+                .map(|(_, value)| *value)
         };
         let value = |letter: char, name: &str| values(letter).next_back().or(variable(text, name));
         let is_off = |name: &str| {
@@ -66,8 +73,11 @@ impl Settings {
             variable(text, name).is_some_and(|value| !is_on(value))
         };
         let first = |found: [(bool, &'static str); 3]| found.into_iter().find(|(is, _)| *is).map(|(_, name)| name);
-        let devices = variable(text, "SBD_DEVICE").into_iter().chain(values('d'));
-        let devices = devices.flat_map(|list| list.split(';')).map(str::trim);
+        let devices = variable(text, "SBD_DEVICE")
+            .into_iter()
+            .chain(values('d'))
+            .flat_map(|list| list.split(';'))
+            .map(str::trim);
         Settings {
             file,
             devices: devices.filter(|device| !device.is_empty()).map(String::from).collect(),

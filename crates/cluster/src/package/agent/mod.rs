@@ -322,7 +322,9 @@ impl Agent {
         let limit = self.parameters.halt_timeout;
         let holdings = self.start_record();
         // A script that cannot unmount it would kill the users of whatever is at its path, which may be the root file system.
-        if let Some(why) = storage::hidden(&holdings).filter(|_| !self.parameters.modular) {
+        if let Some(why) = storage::hidden(&holdings)
+            && !self.parameters.modular
+        {
             log.line(&format!("Package halt failed: {why}; unmount that first"));
             return refuse(Status::Generic, why);
         }

@@ -59,9 +59,10 @@ pub struct StorageNames {
 
 fn exclusive<'a>(file_systems: impl Iterator<Item = &'a FileSystem>) -> Vec<Name> {
     const CLUSTER_TYPES: [&str; 5] = ["gfs2", "ocfs2", "gpfs", "cvfs", "vxfs"];
-    let disks =
-        file_systems.filter(|fs| fs.is_disk() && !fs.is_read_only() && !CLUSTER_TYPES.contains(&fs.kind.as_str()));
-    disks.map(|fs| Name::Device(fs.source())).collect()
+    file_systems
+        .filter(|fs| fs.is_disk() && !fs.is_read_only() && !CLUSTER_TYPES.contains(&fs.kind.as_str()))
+        .map(|fs| Name::Device(fs.source()))
+        .collect()
 }
 
 /// The file systems of a control script whose source, mount point, type and options are known without running it.
@@ -142,8 +143,11 @@ impl<'a> Reader<'a> {
                 ..FileSystem::default()
             })
         };
-        let rows = self.variables.keys().filter(|(name, _)| name == "LV");
-        rows.filter_map(|(_, index)| file_system(index)).collect()
+        self.variables
+            .keys()
+            .filter(|(name, _)| name == "LV")
+            .filter_map(|(_, index)| file_system(index))
+            .collect()
     }
 
     fn read(&mut self, file: &Path) {
@@ -184,7 +188,9 @@ impl<'a> Reader<'a> {
         if path.is_none() && ["$(", "`", "NODE", "HOST"].iter().any(|mark| last.contains(mark)) {
             self.unread.push(format!("the file name {word}"));
         }
-        if let Some(path) = path.filter(|_| self.includes < MAX_INCLUDES) {
+        if let Some(path) = path
+            && self.includes < MAX_INCLUDES
+        {
             self.includes += 1;
             self.read(&self.script.with_file_name("").join(path));
         }
@@ -277,8 +283,10 @@ fn is_in_name(c: char) -> bool {
 
 /// The name and index of `LV[1]`, or of `LV`.
 fn element(variable: &str) -> (&str, &str) {
-    let indexed = variable.strip_suffix(']').and_then(|rest| rest.split_once('['));
-    indexed.unwrap_or((variable, "0"))
+    variable
+        .strip_suffix(']')
+        .and_then(|rest| rest.split_once('['))
+        .unwrap_or((variable, "0"))
 }
 
 /// The words of each command, with their quotes and without comments.
@@ -334,11 +342,13 @@ mod tests {
         std::fs::write(dir.path().join("run"), script).unwrap();
         std::fs::write(dir.path().join("vars"), "LV[7]=/dev/included\n. $0\n").unwrap();
         let found = StorageNames::of_script("web", &dir.path().join("run"));
-        let names = found
+        found
             .names
             .into_iter()
-            .map(|(Name::Device(name) | Name::Group(name))| name);
-        names.chain(found.computed).collect::<Vec<_>>().join(" ")
+            .map(|(Name::Device(name) | Name::Group(name))| name)
+            .chain(found.computed)
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 
     #[test]

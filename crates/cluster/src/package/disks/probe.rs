@@ -72,8 +72,10 @@ fn content(device: &Path) -> Option<String> {
         return start.iter().all(|byte| *byte == 0).then(String::new);
     };
     let value = |key: &str| output.lines().find_map(|line| line.strip_prefix(key));
-    let uuid = ["UUID=", "PTUUID=", "PART_ENTRY_UUID="].into_iter().find_map(value);
-    uuid.map(str::to_lowercase)
+    ["UUID=", "PTUUID=", "PART_ENTRY_UUID="]
+        .into_iter()
+        .find_map(value)
+        .map(str::to_lowercase)
 }
 
 impl<'a> Probe<'a> {
@@ -109,12 +111,15 @@ impl<'a> Probe<'a> {
     /// The first argument of mount(8); none if it is not a disk. Of one that is absent, only its name is known.
     pub fn named(&self, name: &str) -> Option<Volume> {
         if let Some(tag) = TAGS.iter().find(|tag| name.starts_with(**tag)) {
-            let found = tool::run(&["findfs", name]).ok();
-            return found.and_then(|path| self.present(Path::new(&path))).or_else(|| {
-                let mut absent = Volume::default();
-                absent.identity.content = (*tag == "UUID=").then(|| name[tag.len()..].trim_matches('"').to_lowercase());
-                Some(absent)
-            });
+            return tool::run(&["findfs", name])
+                .ok()
+                .and_then(|path| self.present(Path::new(&path)))
+                .or_else(|| {
+                    let mut absent = Volume::default();
+                    absent.identity.content =
+                        (*tag == "UUID=").then(|| name[tag.len()..].trim_matches('"').to_lowercase());
+                    Some(absent)
+                });
         }
         let path = Path::new(name);
         if !path.is_absolute() || name.starts_with("//") || path.is_dir() {
@@ -153,8 +158,9 @@ impl<'a> Probe<'a> {
         let dir = self.paths.at("/sys/dev/block").join(number);
         let mapping = attribute(&dir, "dm/uuid").unwrap_or_default();
         let stacked = if mapping.starts_with("LVM-") {
-            let names = attribute(&dir, "dm/name").and_then(|name| split_mapped(&name));
-            names.map(|(group, volume)| self.logical(&group, &volume))
+            attribute(&dir, "dm/name")
+                .and_then(|name| split_mapped(&name))
+                .map(|(group, volume)| self.logical(&group, &volume))
         } else if number.starts_with(DRBD) {
             self.replica(|device| number_of(Path::new(device)).as_deref() == Some(number))
         } else {
@@ -162,11 +168,12 @@ impl<'a> Probe<'a> {
         };
         let mut volume = stacked.unwrap_or_default();
         let partition = attribute(&dir, "partition");
-        let slaves = fs::read_dir(dir.join("slaves")).into_iter().flatten().flatten();
-        let lower = slaves
+        let lower: Vec<Volume> = fs::read_dir(dir.join("slaves"))
+            .into_iter()
+            .flatten()
+            .flatten()
             .map(|slave| slave.path())
-            .chain(partition.as_ref().map(|_| dir.join("..")));
-        let lower: Vec<Volume> = lower
+            .chain(partition.as_ref().map(|_| dir.join("..")))
             .filter_map(|dir| Some(self.device(&attribute(&dir, "dev")?, None)))
             .collect();
         // kpartx(8) maps the partitions of a multipath device as `part1-mpath-...`.
@@ -191,8 +198,9 @@ impl<'a> Probe<'a> {
     }
 
     fn path_of(&self, number: &str) -> Option<PathBuf> {
-        let files = fs::read_dir(self.paths.at("/dev")).ok()?.flatten();
-        files
+        fs::read_dir(self.paths.at("/dev"))
+            .ok()?
+            .flatten()
             .map(|file| file.path())
             .find(|path| number_of(path).as_deref() == Some(number))
     }
@@ -262,13 +270,19 @@ impl<'a> Probe<'a> {
                 let devices = ask(&["sh-dev", resource]);
                 let backing = ask(&["sh-ll-dev", resource]);
                 let is_path = |line: &&str| line.starts_with('/') || *line == "none";
-                let pairs = devices.lines().filter(is_path).zip(backing.lines().filter(is_path));
-                replicas.extend(pairs.enumerate().map(|(index, (device, backing))| Replica {
-                    resource: resource.to_string(),
-                    index,
-                    device: device.to_string(),
-                    backing: backing.to_string(),
-                }));
+                replicas.extend(
+                    devices
+                        .lines()
+                        .filter(is_path)
+                        .zip(backing.lines().filter(is_path))
+                        .enumerate()
+                        .map(|(index, (device, backing))| Replica {
+                            resource: resource.to_string(),
+                            index,
+                            device: device.to_string(),
+                            backing: backing.to_string(),
+                        }),
+                );
             }
             replicas
         })

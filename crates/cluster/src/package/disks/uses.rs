@@ -97,11 +97,15 @@ pub fn uses(paths: &Paths) -> Vec<Use> {
     }
     let read = |file: &str| fs::read_to_string(paths.at(file)).unwrap_or_default();
     let swaps = read("/proc/swaps");
-    let swaps = swaps.lines().skip(1).filter_map(|line| line.split_whitespace().next());
-    let swaps = swaps.map(|device| (device.to_string(), Purpose::Swap));
+    let swaps = swaps
+        .lines()
+        .skip(1)
+        .filter_map(|line| line.split_whitespace().next())
+        .map(|device| (device.to_string(), Purpose::Swap));
     let open = mounts::device_writers().map(|(pid, device)| (device, Purpose::Open(mounts::describe(pid))));
-    let fstab = mounts::automatic_entries(&read("/etc/fstab")).into_iter();
-    let fstab = fstab.map(|(device, point)| (device, Purpose::Automatic(point)));
+    let fstab = mounts::automatic_entries(&read("/etc/fstab"))
+        .into_iter()
+        .map(|(device, point)| (device, Purpose::Automatic(point)));
     for (device, purpose) in swaps.chain(open).chain(fstab) {
         // A path outside /dev may be on a server that does not answer.
         let is_disk = device.starts_with("/dev/") || !device.starts_with('/');

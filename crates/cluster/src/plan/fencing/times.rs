@@ -34,10 +34,10 @@ impl FenceTimes {
     /// No time is shorter than Pacemaker's default.
     pub fn of_parameters(parameters: &[(String, String)]) -> FenceTimes {
         let times = |names: &'static [&str]| {
-            let named = parameters
+            parameters
                 .iter()
-                .filter(move |(name, _)| names.contains(&name.as_str()));
-            named.filter_map(|(_, value)| parse(value))
+                .filter(move |(name, _)| names.contains(&name.as_str()))
+                .filter_map(|(_, value)| parse(value))
         };
         // The agent must have the time to report that it has given up.
         let waits = QUERY + times(&WAITS).sum();

@@ -127,8 +127,10 @@ proptest! {
 
 /// Each case starts Pacemaker's tools several times.
 fn cases() -> u32 {
-    let wanted = std::env::var("PROPTEST_CASES").ok();
-    wanted.and_then(|cases| cases.parse().ok()).unwrap_or(10)
+    std::env::var("PROPTEST_CASES")
+        .ok()
+        .and_then(|cases| cases.parse().ok())
+        .unwrap_or(10)
 }
 
 proptest! {

@@ -44,8 +44,11 @@ impl Child {
         } else {
             command.spawn()?
         };
-        let stderr = process.stderr.take().map(|err| OutputPipe::new(err.into()));
-        let stderr = stderr.transpose()?;
+        let stderr = process
+            .stderr
+            .take()
+            .map(|err| OutputPipe::new(err.into()))
+            .transpose()?;
         let master = ControlMaster::new(process, connection, socket, &target.socket);
         let mut child = Self::new(self.job, self.attempt, Step::LoggingIn(master), true);
         (child.stderr, child.ssh_log, child.log_end) = (stderr, Some(log), Some(end));

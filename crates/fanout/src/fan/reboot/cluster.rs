@@ -70,11 +70,10 @@ impl Cluster {
 
     /// The names of the objects whose lines begin with this prefix.
     fn names(&self, prefix: &'static str) -> impl Iterator<Item = &str> {
-        let names = self
-            .values
+        self.values
             .keys()
-            .filter_map(move |key| key.strip_prefix(prefix)?.strip_suffix("|name"));
-        names.filter(|name| !name.contains('|'))
+            .filter_map(move |key| key.strip_prefix(prefix)?.strip_suffix("|name"))
+            .filter(|name| !name.contains('|'))
     }
 
     fn others(&self) -> impl Iterator<Item = &str> {

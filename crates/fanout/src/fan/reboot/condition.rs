@@ -131,15 +131,22 @@ impl Condition {
 
     /// Why its cluster cannot do without it.
     pub fn cluster_obstacle(&self) -> Option<String> {
-        let obstacle = self.cluster.as_ref()?.can_spare_node().err().map(Obstacle::into_text);
-        obstacle.or_else(|| self.pause.clone())
+        self.cluster
+            .as_ref()?
+            .can_spare_node()
+            .err()
+            .map(Obstacle::into_text)
+            .or_else(|| self.pause.clone())
     }
 
     /// Why it needs a reboot.
     pub fn reboot_reason(&self) -> Option<String> {
-        let kernel = self.unused_kernel.iter();
-        let kernel = kernel.map(|release| format!("the last boot did not start the newest kernel, {release}"));
-        let reasons = Vec::from_iter(kernel.chain(self.reasons.iter().cloned()));
+        let reasons: Vec<_> = self
+            .unused_kernel
+            .iter()
+            .map(|release| format!("the last boot did not start the newest kernel, {release}"))
+            .chain(self.reasons.iter().cloned())
+            .collect();
         (!reasons.is_empty()).then(|| abridged(&reasons))
     }
 
@@ -199,8 +206,9 @@ impl Condition {
     }
 
     pub(super) fn newly_failed_jobs(&self, before: &Baseline) -> Vec<String> {
-        let jobs = self.failed_jobs.iter();
-        jobs.filter(|unit| !before.failed_units.contains(unit))
+        self.failed_jobs
+            .iter()
+            .filter(|unit| !before.failed_units.contains(unit))
             .cloned()
             .collect()
     }
@@ -210,21 +218,21 @@ impl Condition {
         let failed = self
             .failed_units
             .iter()
-            .filter(|unit| !before.failed_units.contains(unit));
-        let failed = failed.map(|unit| format!("unit {unit} has failed"));
+            .filter(|unit| !before.failed_units.contains(unit))
+            .map(|unit| format!("unit {unit} has failed"));
         let stopped = self
             .stopped_services
             .iter()
-            .filter(|unit| before.running_services.contains(unit));
-        let stopped = stopped.map(|unit| format!("unit {unit} is enabled, and no longer runs"));
+            .filter(|unit| before.running_services.contains(unit))
+            .map(|unit| format!("unit {unit} is enabled, and no longer runs"));
         let restarting = self
             .restarting
             .iter()
-            .filter(|unit| !before.failed_units.contains(unit));
-        let restarting = restarting.map(|unit| format!("unit {unit} was restarted, and has not lasted 30 s since"));
-        let unmounted = self.lost_mounts(before).into_iter();
-        let unmounted = unmounted.map(|point| format!("{point} is no longer mounted, and must be mounted again"));
-        unmounted
+            .filter(|unit| !before.failed_units.contains(unit))
+            .map(|unit| format!("unit {unit} was restarted, and has not lasted 30 s since"));
+        self.lost_mounts(before)
+            .into_iter()
+            .map(|point| format!("{point} is no longer mounted, and must be mounted again"))
             .chain(failed)
             .chain(restarting)
             .chain(stopped)

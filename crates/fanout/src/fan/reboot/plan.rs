@@ -37,11 +37,10 @@ impl Entry {
     /// Keeps one entry for each machine, so that none is rebooted twice. Its own name wins, because another may be that of a cluster
     /// package. Returns each removed name with the one that stays.
     pub fn remove_aliases(entries: &mut Vec<Entry>) -> Vec<(Host, Host)> {
-        let mut surveyed = Vec::from_iter(
-            entries
-                .iter()
-                .filter_map(|entry| Some((&entry.host, entry.condition()?))),
-        );
+        let mut surveyed: Vec<_> = entries
+            .iter()
+            .filter_map(|entry| Some((&entry.host, entry.condition()?)))
+            .collect();
         surveyed.sort_by_key(|(host, condition)| {
             HostName::new(&host.name).short() != HostName::new(&condition.hostname).short()
         });
@@ -143,10 +142,13 @@ fn exclusion(entry: &Entry, entries: &[Entry], here: &Controller<'_>, settings: 
 fn put_owners_last(entries: &[Entry], hosts: &mut [usize]) {
     let cluster = |at: usize| entries[at].progress.cluster.as_ref();
     for key in hosts.iter().filter_map(|at| cluster(*at)).collect::<HashSet<_>>() {
-        let mut nodes = Vec::from_iter(hosts.iter().copied().filter(|at| cluster(*at) == Some(key)));
+        let mut nodes: Vec<_> = hosts.iter().copied().filter(|at| cluster(*at) == Some(key)).collect();
         nodes.sort_by_key(|at| entries[*at].condition().map(|condition| condition.packages().len()));
-        let places = hosts.iter_mut().filter(|at| cluster(**at) == Some(key));
-        places.zip(nodes).for_each(|(place, node)| *place = node);
+        hosts
+            .iter_mut()
+            .filter(|at| cluster(**at) == Some(key))
+            .zip(nodes)
+            .for_each(|(place, node)| *place = node);
     }
 }
 
@@ -170,11 +172,11 @@ fn stays_out(condition: &Condition) -> bool {
 /// Whether all other hosts of one of its services stay out. An unfinished turn may bring any host back.
 fn is_last_in_service(condition: &Condition, entries: &[Entry]) -> bool {
     let is_last = |service: &String| {
-        let pool = entries
+        let (out, others): (Vec<_>, Vec<_>) = entries
             .iter()
             .filter_map(Entry::condition)
-            .filter(|other| other.drains.contains_key(service));
-        let (out, others): (Vec<_>, Vec<_>) = pool.partition(|other| stays_out(other));
+            .filter(|other| other.drains.contains_key(service))
+            .partition(|other| stays_out(other));
         !out.is_empty() && others.len() == 1
     };
     !condition.is_held && condition.drains.keys().any(is_last) && !entries.iter().any(|entry| entry.progress.is_drained)

@@ -79,8 +79,11 @@ impl Access<'_> {
     /// Looks at the hosts whose turns have not begun, and changes nothing on them.
     pub fn survey(&self, entries: &mut [Entry]) -> io::Result<()> {
         let payload = self.function(&[b"look", depth_name(Depth::Preview)])?;
-        let mut waiting = Vec::from_iter(entries.iter_mut().filter(|entry| !entry.progress.phase.is_open()));
-        let jobs = Vec::from_iter(waiting.iter().map(|entry| self.job(entry, &payload)));
+        let mut waiting: Vec<_> = entries
+            .iter_mut()
+            .filter(|entry| !entry.progress.phase.is_open())
+            .collect();
+        let jobs: Vec<_> = waiting.iter().map(|entry| self.job(entry, &payload)).collect();
         let outputs = fan::collect(&jobs, &self.limited(Some(LONG_STEP)), Some(self.stop), OUTPUT_LIMIT)?;
         for (entry, output) in waiting.iter_mut().zip(outputs) {
             let survey = condition(&output);
@@ -173,11 +176,13 @@ fn outcome(step: &str, output: &HostOutput) -> Result<(), State> {
     match &output.report.state {
         State::Exited(0) => Ok(()),
         state @ (State::Exited(_) | State::TimedOut(_)) => {
-            let lines = output.out.lines().chain(output.err.lines());
-            let last = lines
+            let last = output
+                .out
+                .lines()
+                .chain(output.err.lines())
                 .rev()
-                .find(|line| !line.is_empty() && !line.starts_with(b"  hint:"));
-            let last = last.map(|line| format!(": {}", clean(&line.to_str_lossy())));
+                .find(|line| !line.is_empty() && !line.starts_with(b"  hint:"))
+                .map(|line| format!(": {}", clean(&line.to_str_lossy())));
             Err(State::Failed(format!(
                 "{step} failed ({state}){}",
                 last.unwrap_or_default()
@@ -189,8 +194,9 @@ fn outcome(step: &str, output: &HostOutput) -> Result<(), State> {
 
 fn condition(output: &HostOutput) -> Result<Condition, State> {
     outcome("the query of its state", output)?;
-    let condition = Condition::parse(&output.out.to_str_lossy()).filter(|_| !output.truncated);
-    condition.ok_or_else(|| State::Failed("the host has not reported its state; check its login scripts".into()))
+    Condition::parse(&output.out.to_str_lossy())
+        .filter(|_| !output.truncated)
+        .ok_or_else(|| State::Failed("the host has not reported its state; check its login scripts".into()))
 }
 
 fn lost(cause: State) -> State {
@@ -326,7 +332,7 @@ impl Machine for Remote<'_> {
                     audit: Audit::Command,
                     ..access.wrapper.clone()
                 };
-                let words = Vec::from_iter(access.settings.health.iter().map(OsString::from));
+                let words: Vec<_> = access.settings.health.iter().map(OsString::from).collect();
                 let limit = Duration::from_secs(access.settings.health_timeout).max(self.short_step());
                 outcome("--health", &self.collect(Payload::new(wrapper, &words), Some(limit))?)
             }

@@ -494,7 +494,7 @@ fn entry(name: &str, lines: &str) -> Entry {
 }
 
 fn batches(entries: &[Entry], sizes: &str) -> String {
-    let all = Vec::from_iter(entries.iter().map(|entry| entry.host.clone()));
+    let all: Vec<_> = entries.iter().map(|entry| entry.host.clone()).collect();
     let here = Controller {
         boot_id: "here".into(),
         is_named_by: &|host| host.name == "here",

@@ -321,7 +321,10 @@ impl<M: Machine> Turn<'_, M> {
             } else {
                 condition.is_idle(false)
             };
-            if let Some(reason) = condition.reboot_reason().filter(|_| is_due && verdict.is_ok()) {
+            if let Some(reason) = condition.reboot_reason()
+                && is_due
+                && verdict.is_ok()
+            {
                 turn.machine.say(&format!("it needs a reboot: {reason}"));
             }
             Ok(verdict.map(|()| is_due))

@@ -61,7 +61,7 @@ pub fn run_batch(
                 waiting.pop_front();
             }
             let first = receiver.recv_timeout(TICK);
-            let events = Vec::from_iter(first.into_iter().chain(receiver.try_iter().take(QUEUE)));
+            let events: Vec<_> = first.into_iter().chain(receiver.try_iter().take(QUEUE)).collect();
             running -= events
                 .iter()
                 .filter(|(_, event)| matches!(event, Event::Ended(..)))

@@ -157,8 +157,11 @@ impl RelaySink<'_> {
 
     /// After the end of a gateway: reports hosts whose command may have been started as lost, and releases the others.
     fn close(&mut self, gateway: usize, end: &Report) {
-        let left = self.shares[gateway].jobs.clone();
-        let left: Vec<usize> = left.filter(|&job| self.reports[job].is_none()).collect();
+        let left: Vec<usize> = self.shares[gateway]
+            .jobs
+            .clone()
+            .filter(|&job| self.reports[job].is_none())
+            .collect();
         if left.is_empty() {
             return;
         }

@@ -60,8 +60,8 @@ pub fn serve(number: usize, all: usize, stop: &StopSignals) -> io::Result<()> {
     let range = share(number, all, order.hosts.len());
     let jobs = order.hosts[range.clone()]
         .iter()
-        .map(|(name, command)| Ok(Job::over(&ssh, host(name)?, &commands[*command], reads.clone())));
-    let jobs = jobs.collect::<io::Result<Vec<Job>>>()?;
+        .map(|(name, command)| Ok(Job::over(&ssh, host(name)?, &commands[*command], reads.clone())))
+        .collect::<io::Result<Vec<Job>>>()?;
     let options = Options {
         window: order.window.clamp(1, widest_window()),
         command_timeout: order.command_timeout,
@@ -124,8 +124,11 @@ impl<W: Write> Sink for FrameWriter<W> {
     }
 
     fn watch(&mut self) -> Vec<OwnedFd> {
-        let copy = self.input.as_ref().and_then(|fd| fd.try_clone().ok());
-        copy.into_iter().collect()
+        self.input
+            .as_ref()
+            .and_then(|fd| fd.try_clone().ok())
+            .into_iter()
+            .collect()
     }
 
     /// Nothing follows the request, so readable means that standard input has ended.

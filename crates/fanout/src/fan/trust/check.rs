@@ -84,7 +84,9 @@ impl Diagnosis {
         for line in String::from_utf8_lossy(err).lines() {
             let line = line.trim_end();
             let Some(said) = line.strip_prefix("debug1: ").or_else(|| line.strip_prefix("debug2: ")) else {
-                if let Some(at) = line.find("ffending ").filter(|_| line.contains(" in /")) {
+                if let Some(at) = line.find("ffending ")
+                    && line.contains(" in /")
+                {
                     seen.offending = line[at..].rsplit(" in ").next().map(str::to_string);
                 }
                 if !line.starts_with("OpenSSH_") && !line.starts_with("Authenticated to ") {
@@ -95,8 +97,10 @@ impl Diagnosis {
             };
             let after = |start: &str| said.strip_prefix(start).map(str::to_string);
             if let Some(to) = after("Connecting to ") {
-                let inside = to.split_once('[').and_then(|(_, rest)| rest.split_once(']'));
-                seen.address = inside.map(|(address, port)| format!("{address}{}", port.trim_end_matches('.')));
+                seen.address = to
+                    .split_once('[')
+                    .and_then(|(_, rest)| rest.split_once(']'))
+                    .map(|(address, port)| format!("{address}{}", port.trim_end_matches('.')));
             } else if said == "Connection established." {
                 seen.answered = true;
             } else if let Some((_, software)) = said.split_once("remote software version ") {
@@ -104,7 +108,10 @@ impl Diagnosis {
                 seen.software = software.split_whitespace().next().map(str::to_string);
             } else if said == "peer server KEXINIT proposal" {
                 theirs = true;
-            } else if let Some(list) = after("KEX algorithms: ").filter(|_| theirs && seen.offers.is_empty()) {
+            } else if let Some(list) = after("KEX algorithms: ")
+                && theirs
+                && seen.offers.is_empty()
+            {
                 seen.offers = list.split(',').map(str::to_string).collect();
             } else if let Some(name) = after("kex: algorithm: ") {
                 seen.kex = Some(name);
@@ -156,8 +163,10 @@ impl Trust<'_> {
             &hosts.iter().map(job).collect::<Vec<_>>(),
             self.options.clone(),
         )?;
-        let rows = answers.iter().zip(hosts).zip(effective);
-        Ok(rows
+        Ok(answers
+            .iter()
+            .zip(hosts)
+            .zip(effective)
             .map(|((answer, host), effective)| self.judge(answer, host, effective))
             .collect())
     }
@@ -292,8 +301,11 @@ impl Trust<'_> {
             return Ok(Err(super::reason(&answer)));
         }
         let text = String::from_utf8_lossy(&answer.out).into_owned();
-        let lines = text.lines().filter_map(|line| line.strip_prefix("why "));
-        Ok(Ok(lines.map(str::to_string).collect()))
+        Ok(Ok(text
+            .lines()
+            .filter_map(|line| line.strip_prefix("why "))
+            .map(str::to_string)
+            .collect()))
     }
 
     /// Measures a connection with further options for ssh. None: it does not work with them.
@@ -327,8 +339,12 @@ impl Trust<'_> {
     /// Measures a connection with the host's keys in a known_hosts file of their own. None: they already are in one, or the
     /// files are small.
     pub fn cost_of_files(&self, host: &Host, effective: &HostConfig) -> io::Result<Option<(u64, Cost)>> {
-        let sizes = effective.known_files.iter().filter_map(|file| file.metadata().ok());
-        let size: u64 = sizes.map(|meta| meta.len()).sum();
+        let size: u64 = effective
+            .known_files
+            .iter()
+            .filter_map(|file| file.metadata().ok())
+            .map(|meta| meta.len())
+            .sum();
         if key_location(effective) != KeyLocation::Default || size < LARGE {
             return Ok(None);
         }
@@ -372,8 +388,10 @@ fn children() -> io::Result<f64> {
 
 /// Whether a host that refused the key accepts passwords.
 pub fn takes_password(seen: &Diagnosis) -> bool {
-    let said = seen.trouble.as_ref().filter(|trouble| trouble.cause == Cause::Auth);
-    said.is_some_and(|trouble| password_method(&trouble.said) != super::password::PasswordMethod::None)
+    seen.trouble
+        .as_ref()
+        .filter(|trouble| trouble.cause == Cause::Auth)
+        .is_some_and(|trouble| password_method(&trouble.said) != super::password::PasswordMethod::None)
 }
 
 #[cfg(test)]

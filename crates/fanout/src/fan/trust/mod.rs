@@ -180,8 +180,10 @@ impl Trust<'_> {
         let usable = |file: &&PathBuf| {
             file.exists() && public(file).is_some_and(|line| !is_ed25519(&line)) && !self.locked(file)
         };
-        let usual = TYPES[1..].iter().map(|kind| self.home.join(format!(".ssh/id_{kind}")));
-        let missing = usual.filter(|file| identities.contains(file) && !file.exists());
+        let missing = TYPES[1..]
+            .iter()
+            .map(|kind| self.home.join(format!(".ssh/id_{kind}")))
+            .filter(|file| identities.contains(file) && !file.exists());
         identities.iter().filter(usable).cloned().chain(missing).collect()
     }
 
@@ -202,8 +204,9 @@ impl Trust<'_> {
 
     /// All public keys of the user, as lines for authorized_keys.
     pub fn own_keys(&self, identities: &[PathBuf]) -> Vec<String> {
-        let usual = TYPES.iter().map(|kind| self.home.join(format!(".ssh/id_{kind}")));
-        let mut keys: Vec<String> = usual
+        let mut keys: Vec<String> = TYPES
+            .iter()
+            .map(|kind| self.home.join(format!(".ssh/id_{kind}")))
             .chain(identities.iter().cloned())
             .filter_map(|file| public(&file))
             .collect();
@@ -305,9 +308,12 @@ impl Trust<'_> {
         let read = |answer: &HostOutput| {
             let text = String::from_utf8_lossy(&answer.out).into_owned();
             let good = text.lines().filter(|line| line.starts_with("ok ")).count();
-            let bad = text.lines().filter_map(|line| line.strip_prefix("no "));
-            let bad = bad.map(|line| line.split_once(' ').unwrap_or((line, "")));
-            let mut bad: Vec<(String, String)> = bad.map(|(name, why)| (name.into(), why.into())).collect();
+            let mut bad: Vec<(String, String)> = text
+                .lines()
+                .filter_map(|line| line.strip_prefix("no "))
+                .map(|line| line.split_once(' ').unwrap_or((line, "")))
+                .map(|(name, why)| (name.into(), why.into()))
+                .collect();
             bad.sort();
             if answer.report.state.is_ok() && good + bad.len() == hosts.len() {
                 Ok(bad)
@@ -353,8 +359,7 @@ fn member(answer: &HostOutput) -> Result<Member, String> {
     }
     let text = String::from_utf8_lossy(&answer.out).into_owned();
     let part = |what: &'static str| {
-        let lines = text.lines();
-        lines
+        text.lines()
             .filter_map(move |line| line.strip_prefix(what))
             .filter(|key| PublicKey::parse(key).is_some())
     };
@@ -375,8 +380,11 @@ fn reason(answer: &HostOutput) -> String {
 
 fn last_line(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(text);
-    let line = text.lines().rfind(|line| !line.trim().is_empty());
-    line.unwrap_or_default().trim().to_string()
+    text.lines()
+        .rfind(|line| !line.trim().is_empty())
+        .unwrap_or_default()
+        .trim()
+        .to_string()
 }
 
 /// The private key to use, or to make. `dir`: `~/.ssh`. With `IdentityFile` in ssh_config(5), ssh tries no other files.

@@ -151,11 +151,14 @@ pub fn who(host: &Host, effective: &HostConfig, ssh: &Ssh) -> String {
 
 pub fn login(host: &Host, effective: &HostConfig, ssh: &Ssh) -> String {
     let told = effective.user.clone();
-    let given = host.user.clone().or_else(|| ssh.user.clone()).or(told);
-    given.unwrap_or_else(|| {
-        let user = nix::unistd::User::from_uid(nix::unistd::geteuid()).ok().flatten();
-        user.map_or_else(|| "root".into(), |user| user.name)
-    })
+    host.user
+        .clone()
+        .or_else(|| ssh.user.clone())
+        .or(told)
+        .unwrap_or_else(|| {
+            let user = nix::unistd::User::from_uid(nix::unistd::geteuid()).ok().flatten();
+            user.map_or_else(|| "root".into(), |user| user.name)
+        })
 }
 
 /// The result of installing a key.

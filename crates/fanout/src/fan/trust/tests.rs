@@ -332,8 +332,10 @@ fn user_key_is_made_once() {
     testkit::needs!("ssh-keygen");
     let home = Home::new();
     let keys = |text: &str| {
-        let lines = text.lines().filter(|line| line.starts_with("key "));
-        lines.map(str::to_string).collect::<Vec<_>>()
+        text.lines()
+            .filter(|line| line.starts_with("key "))
+            .map(str::to_string)
+            .collect::<Vec<_>>()
     };
     let first = keys(&script(home.0.path(), COLLECT, &[b""]));
     assert_eq!(first.len(), 1);

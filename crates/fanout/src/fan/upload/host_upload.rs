@@ -207,9 +207,13 @@ impl HostUpload {
             }
             (Phase::Look, ["end"]) if self.upload.options.delete => {
                 self.phase = Phase::List;
-                let entries = self.upload.files.entries.iter().enumerate();
-                let tops =
-                    entries.filter(|(_, entry)| matches!(entry.kind, FileKind::Dir) && entry.parent().is_empty());
+                let tops = self
+                    .upload
+                    .files
+                    .entries
+                    .iter()
+                    .enumerate()
+                    .filter(|(_, entry)| matches!(entry.kind, FileKind::Dir) && entry.parent().is_empty());
                 let names = self.names(tops.map(|(number, _)| number));
                 self.ask("list", &names.into(), reply);
             }

@@ -156,12 +156,13 @@ impl Upload {
 
     pub(super) fn names(&self, renamed: bool) -> Arc<[u8]> {
         let names = self.names[usize::from(renamed)].get_or_init(|| {
-            let all = (0..self.files.entries.len()).flat_map(|number| {
-                let mut name = Vec::from(self.far(number, renamed));
-                name.push(0);
-                name
-            });
-            all.collect()
+            (0..self.files.entries.len())
+                .flat_map(|number| {
+                    let mut name = Vec::from(self.far(number, renamed));
+                    name.push(0);
+                    name
+                })
+                .collect()
         });
         Arc::clone(names)
     }

@@ -126,10 +126,11 @@ fn ok(sent: &Sent) {
 }
 
 fn left(dir: &Path) -> Vec<String> {
-    let entries = fs::read_dir(dir)
+    fs::read_dir(dir)
         .unwrap()
-        .map(|e| e.unwrap().file_name().to_string_lossy().into_owned());
-    entries.filter(|name| name.starts_with(".ccp")).collect()
+        .map(|e| e.unwrap().file_name().to_string_lossy().into_owned())
+        .filter(|name| name.starts_with(".ccp"))
+        .collect()
 }
 
 fn bytes(path: &Path) -> &[u8] {

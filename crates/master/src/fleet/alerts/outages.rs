@@ -66,29 +66,33 @@ impl Outages {
     pub fn news(&self, overview: &Overview, fold: Fold) -> Vec<(String, Vec<String>)> {
         let now = self.updated(overview);
         let mut news = Vec::new();
-        let worse = BTreeSet::from_iter(now.faults.difference(&self.faults).map(|(name, _)| name));
+        let worse: BTreeSet<_> = now.faults.difference(&self.faults).map(|(name, _)| name).collect();
         for (collected, what) in [(false, "not collected"), (true, "incomplete")] {
             let mut affected = overview.logs.clone();
             affected
                 .hosts
                 .retain(|name, logs| logs.collected == collected && worse.contains(name));
             if !affected.hosts.is_empty() {
-                let causes = affected.problems().into_iter();
-                let causes =
-                    causes.map(|(cause, hosts)| format!("logs {what}: {}\n    {}", fold(&hosts), clean(cause)));
+                let causes = affected
+                    .problems()
+                    .into_iter()
+                    .map(|(cause, hosts)| format!("logs {what}: {}\n    {}", fold(&hosts), clean(cause)));
                 let hosts = counted(affected.hosts.len(), "host");
                 news.push((format!("logs of {hosts} {what}"), causes.collect()));
             }
         }
-        let resumed = self.logs.difference(&now.logs).map(String::as_str);
-        let resumed =
-            Vec::from_iter(resumed.filter(|name| overview.logs.hosts.get(*name).is_some_and(|logs| logs.collected)));
+        let resumed: Vec<_> = self
+            .logs
+            .difference(&now.logs)
+            .map(String::as_str)
+            .filter(|name| overview.logs.hosts.get(*name).is_some_and(|logs| logs.collected))
+            .collect();
         if !resumed.is_empty() {
             let subject = format!("logs of {} collected again", counted(resumed.len(), "host"));
             news.push((subject, vec![format!("logs collected again: {}", fold(&resumed))]));
         }
         if !now.cluster.is_subset(&self.cluster) {
-            let reasons = Vec::from_iter(overview.cluster_notes().iter().map(|note| clean(note)));
+            let reasons: Vec<_> = overview.cluster_notes().iter().map(|note| clean(note)).collect();
             news.push(("cluster degraded".into(), reasons));
         } else if let Some(cluster) = &overview.cluster
             && now.cluster.is_empty()

@@ -75,8 +75,12 @@ fn ask_dnf(paths: &Paths) -> io::Result<Vec<String>> {
     let mut command = Command::new(program);
     command.args(["--cacheonly", "--disablerepo=*", "needs-restarting", "-r"]);
     let output = child::output(command.env("LC_ALL", "C"), child::QUERY_TIMEOUT)?;
-    let names = output.stdout.lines().filter_map(|line| line.trim().strip_prefix(b"* "));
-    Ok(names.map(|name| name.to_str_lossy().into()).collect())
+    Ok(output
+        .stdout
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix(b"* "))
+        .map(|name| name.to_str_lossy().into())
+        .collect())
 }
 
 fn entries(dir: &Path) -> impl Iterator<Item = fs::DirEntry> + use<> {
@@ -110,11 +114,13 @@ fn old_code(paths: &Paths, pid: u32) -> Option<(String, String)> {
 
 /// The numbers with which the release of a kernel begins. What follows them names its flavour.
 fn numbers(release: &str) -> Vec<u64> {
-    let start = release
+    release
         .split(|c: char| !c.is_ascii_digit() && c != '.' && c != '-')
-        .next();
-    let words = start.unwrap_or_default().split(['.', '-']);
-    words.filter_map(|word| word.parse().ok()).collect()
+        .next()
+        .unwrap_or_default()
+        .split(['.', '-'])
+        .filter_map(|word| word.parse().ok())
+        .collect()
 }
 
 /// `None`: unknown. `booted` is in seconds since the epoch, and `running` is the release of the kernel.
@@ -122,10 +128,11 @@ pub(super) fn reasons(paths: &Paths, booted: i64, running: &str) -> Option<Vec<S
     // Packages keep the time of modification that a file had when it was built.
     let is_new = |file: &PathBuf| file.metadata().is_ok_and(|meta| meta.ctime() > booted);
     let exists = |path: &&str| paths.at(path).exists();
-    let flags = ["/run/reboot-required", "/run/reboot-needed"]
+    let mut reasons: Vec<_> = ["/run/reboot-required", "/run/reboot-needed"]
         .into_iter()
-        .filter(exists);
-    let mut reasons = Vec::from_iter(flags.map(|file| format!("{file} exists")));
+        .filter(exists)
+        .map(|file| format!("{file} exists"))
+        .collect();
 
     let is_kernel = |entry: &fs::DirEntry| entry.file_name().as_encoded_bytes().starts_with(b"vmlinu");
     let kernels = Vec::from_iter(entries(&paths.at("/boot")).filter(is_kernel).map(|entry| entry.path()));
@@ -158,7 +165,11 @@ pub(super) fn reasons(paths: &Paths, booted: i64, running: &str) -> Option<Vec<S
         }
     });
     reasons.extend(survey.packages.iter().map(|name| format!("{name} was upgraded")));
-    let services = BTreeMap::from_iter(survey.processes.iter().filter_map(|pid| old_code(paths, *pid)));
+    let services: BTreeMap<_, _> = survey
+        .processes
+        .iter()
+        .filter_map(|pid| old_code(paths, *pid))
+        .collect();
     reasons.extend(services.iter().map(|(unit, file)| format!("{unit} runs an old {file}")));
 
     let is_known = !kernels.is_empty() || ["/var/lib/dpkg/status", "/var/lib/rpm"].iter().any(exists);

@@ -79,9 +79,12 @@ static MANAGERS: [Manager; 3] = [
         statuses: &[0, 100],
         count: |output| {
             // `NAME.ARCH VERSION REPOSITORY`, continued on indented lines if it is long. Obsoleting packages are listed again.
-            let upgrades = output.lines().take_while(|line| !line.starts_with(b"Obsoleting"));
-            let names = upgrades.filter_map(|line| line.split_str(" ").next());
-            names.filter(|name| name.contains(&b'.')).count()
+            output
+                .lines()
+                .take_while(|line| !line.starts_with(b"Obsoleting"))
+                .filter_map(|line| line.split_str(" ").next())
+                .filter(|name| name.contains(&b'.'))
+                .count()
         },
         settings: &["/etc/dnf", "/etc/yum.repos.d"],
         databases: RPM_DATABASES,

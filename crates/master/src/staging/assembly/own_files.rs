@@ -12,9 +12,11 @@ use dsau_transfer::state::key_of;
 pub(super) fn add_host_list(tree: &mut TreeState, working_tree: &Path, log: &PushLog) -> io::Result<()> {
     let list = working_tree.join(CLIENTS);
     let hosts = CfrunHosts::read(&list).unwrap_or_default().hosts;
-    let files = BTreeSet::from_iter(hosts.into_iter().map(|host| host.file).chain([list]));
-    let mut inside = files.iter().filter_map(|file| file.strip_prefix(working_tree).ok());
-    inside.try_for_each(|path| add_file(tree, working_tree, path, log))
+    let files: BTreeSet<_> = hosts.into_iter().map(|host| host.file).chain([list]).collect();
+    files
+        .iter()
+        .filter_map(|file| file.strip_prefix(working_tree).ok())
+        .try_for_each(|path| add_file(tree, working_tree, path, log))
 }
 
 /// Adds a file of the working tree, if it exists and `tree` has its directory.

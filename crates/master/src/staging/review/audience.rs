@@ -153,8 +153,12 @@ impl<'a> Privacy<'a> {
     fn finding_about_role(&self, role: &str) -> Finding {
         let directory = format!("{ROLES}/{role}");
         let inside = self.tree.below(&directory);
-        let paths = inside.objects.keys().map(|key| path_of(&format!("{directory}/{key}")));
-        let files = Vec::from_iter(paths.filter(|path| self.tree.is_private(path)));
+        let files: Vec<_> = inside
+            .objects
+            .keys()
+            .map(|key| path_of(&format!("{directory}/{key}")))
+            .filter(|path| self.tree.is_private(path))
+            .collect();
         let checked = self.check(role.into(), Owner::Group, &files);
         Finding::new(directory.into(), Owner::Group, files.len(), checked)
     }
@@ -200,10 +204,10 @@ impl<'a> Privacy<'a> {
     pub fn other_names(&self, name: &str, aliases: &[String]) -> Option<Warning> {
         let recorded = self.site.registry.known_host(name);
         let [old, new] = [recorded, KnownHost { aliases, ..recorded }].map(|host| self.site.access(host));
-        let directories = top_names(self.tree)
+        let mut directories = top_names(self.tree)
             .chain(value_classes(self.tree))
-            .map(|name| class_name(&name));
-        let mut directories = directories.filter(|class| old.own.contains(class) != new.own.contains(class));
+            .map(|name| class_name(&name))
+            .filter(|class| old.own.contains(class) != new.own.contains(class));
         let mut groups = self
             .site
             .groups
@@ -326,11 +330,14 @@ impl<'a> Privacy<'a> {
         if let Some(import) = outline.unread_imports().first() {
             return Err(Cause::UnreadImport(import.clone()));
         }
-        let common = outline.common_sources().filter_map(|source| {
-            let start = source.find("/master_files/")? + 1;
-            Some(BString::from(source[start..].trim_end_with(|c| c == '/')))
-        });
-        let common: Vec<BString> = common.filter(|source| source != "master_files").collect();
+        let common: Vec<BString> = outline
+            .common_sources()
+            .filter_map(|source| {
+                let start = source.find("/master_files/")? + 1;
+                Some(BString::from(source[start..].trim_end_with(|c| c == '/')))
+            })
+            .filter(|source| source != "master_files")
+            .collect();
         let is_common = |file: &BString| {
             common
                 .iter()
@@ -356,8 +363,11 @@ impl<'a> Privacy<'a> {
             let word = class_name(word);
             word == class || word == "module" || word == "prepmodule"
         };
-        let lines = self.inputs.texts.values().flat_map(|text| text.lines());
-        let mut words = lines
+        let mut words = self
+            .inputs
+            .texts
+            .values()
+            .flat_map(|text| text.lines())
             .filter(|line| !line.trim_start().starts_with(b"#"))
             .flat_map(|line| line.split(|byte| !byte.is_ascii_alphanumeric() && !b"_-".contains(byte)));
         directory.contains(&b'.')

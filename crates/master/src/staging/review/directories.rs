@@ -61,9 +61,11 @@ impl Master {
             } else {
                 Vec::from_iter(privacy.hosts())
             };
-            let hosts = hosts.into_iter();
-            let served = hosts.filter(|(host, access)| access.is_served(name, *host, &outline, &registry));
-            let hosts: Vec<String> = served.map(|(host, _)| host.name.to_string()).collect();
+            let hosts: Vec<String> = hosts
+                .into_iter()
+                .filter(|(host, access)| access.is_served(name, *host, &outline, &registry))
+                .map(|(host, _)| host.name.to_string())
+                .collect();
             let is_for_all = hosts.len() == privacy.hosts().len()
                 && stranger.is_served(name, KnownHost::default(), &outline, &registry);
             Directory {

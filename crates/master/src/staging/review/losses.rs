@@ -59,13 +59,15 @@ impl<'a> Side<'a> {
             .login_files
             .iter()
             .filter(|(_, source)| self.tree.class_of(source).is_some_and(has));
-        let rules = outline.rules_of(&classes).filter(|(_, applies)| *applies >= least);
-        let copied = rules.filter_map(|(rule, _)| {
-            let destination =
-                Some(outline.expand(rule.destination.as_ref()?.as_bstr())).filter(|to| is_login_file(to))?;
-            let source = outline.expand(rule.promiser.as_bstr());
-            Some((destination, source.rsplit_str("/cfengine_master/").next()?.into()))
-        });
+        let copied = outline
+            .rules_of(&classes)
+            .filter(|(_, applies)| *applies >= least)
+            .filter_map(|(rule, _)| {
+                let destination =
+                    Some(outline.expand(rule.destination.as_ref()?.as_bstr())).filter(|to| is_login_file(to))?;
+                let source = outline.expand(rule.promiser.as_bstr());
+                Some((destination, source.rsplit_str("/cfengine_master/").next()?.into()))
+            });
         golden.cloned().chain(copied).collect()
     }
 
@@ -133,11 +135,11 @@ pub(super) fn lost_role([old, new]: [&Side<'_>; 2]) -> Option<String> {
 
 /// The secrets that stay in use, and that one of these hosts may no longer read.
 pub(super) fn lost_secrets([old, new]: [&Side<'_>; 2], hosts: &[KnownHost<'_>]) -> Vec<Warning> {
-    let unchanged = Vec::from_iter(
-        old.secrets
-            .iter()
-            .filter(|(path, digest)| new.secrets.get(*path) == Some(digest)),
-    );
+    let unchanged: Vec<_> = old
+        .secrets
+        .iter()
+        .filter(|(path, digest)| new.secrets.get(*path) == Some(digest))
+        .collect();
     let mut lost = BTreeMap::<&BString, BTreeSet<String>>::new();
     for host in hosts.iter().filter(|_| !unchanged.is_empty()) {
         let [before, after] = [old, new].map(|side| side.site.access(*host));

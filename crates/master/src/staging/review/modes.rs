@@ -36,8 +36,9 @@ struct PrivateFile {
 impl PrivateFiles {
     pub fn read(master: &Master) -> io::Result<PrivateFiles> {
         let path = master.records().join(FILE);
-        let read = Store::peek(&path).map(Option::unwrap_or_default);
-        read.map_err(|error| io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display())))
+        Store::peek(&path)
+            .map(Option::unwrap_or_default)
+            .map_err(|error| io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display())))
     }
 
     /// Records a tree that is about to be pushed, after [`Review::opened`]. `ruled` is [`crate::push::Operator::closed_by_rules`].
@@ -56,7 +57,11 @@ impl PrivateFiles {
         let ruled = ruled.unwrap_or_default();
         // Nearly all files of a large tree are plainly readable, and nothing is recorded of them.
         let is_closed_directory = |object: &TreeObject| object.kind == ObjectKind::Dir && object.mode & 0o001 == 0;
-        let mut named = HashSet::<_>::from_iter(ruled.keys().chain(&review.private_by_rule).map(|path| key_of(path)));
+        let mut named: HashSet<_> = ruled
+            .keys()
+            .chain(&review.private_by_rule)
+            .map(|path| key_of(path))
+            .collect();
         named.extend(
             tree.objects
                 .iter()
@@ -119,11 +124,9 @@ fn sources(tree: &TreeState, is_wanted: impl Fn(&str, &TreeObject) -> bool) -> B
             && !key.starts_with("values/")
             && tree.role_path(key.as_bytes()).is_none_or(|path| !path.is_policy())
     };
-    let files = tree
-        .objects
+    tree.objects
         .iter()
-        .filter(|(key, object)| object.kind == ObjectKind::File && is_wanted(key, object) && is_source(key));
-    files
+        .filter(|(key, object)| object.kind == ObjectKind::File && is_wanted(key, object) && is_source(key))
         .map(|(key, object)| (path_of(key), object.digest.as_str()))
         .collect()
 }
@@ -170,7 +173,11 @@ impl Review {
         let before = sources(old, may_matter);
         let after = sources(new, may_matter);
         let is_private = |path: &BString| is_closed(old, path) || known.get(path).is_some();
-        let earlier = Vec::from_iter(known.0.iter().map(|(key, file)| (path_of(key), file.digest.as_str())));
+        let earlier: Vec<_> = known
+            .0
+            .iter()
+            .map(|(key, file)| (path_of(key), file.digest.as_str()))
+            .collect();
         // Git also loses the mode of a file that was renamed, copied for another class, or made a template.
         let private = || before.iter().filter(|(path, _)| is_private(path));
         let ever = || private().chain(earlier.iter().map(|(path, digest)| (path, digest)));
@@ -198,15 +205,22 @@ impl Review {
             }
         };
         let may_have_opened = |path: &BString| has_new_modes || !before.contains_key(path) || known.has(path);
-        let opened = after.iter().filter(|(path, digest)| {
-            may_have_opened(path)
-                && (was_private(path, digest) || old.is_private(path) && !new.is_private(path))
-                && !is_closed(new, path)
-        });
-        let opened = Vec::from_iter(opened.map(|(path, _)| path.clone()));
+        let opened: Vec<_> = after
+            .iter()
+            .filter(|(path, digest)| {
+                may_have_opened(path)
+                    && (was_private(path, digest) || old.is_private(path) && !new.is_private(path))
+                    && !is_closed(new, path)
+            })
+            .map(|(path, _)| path.clone())
+            .collect();
         let is_told = |path: &&BString| known.get(path).is_some_and(|file| file.is_readable_on_master);
-        let ruled = known.0.values().filter(|file| file.is_only_ruled);
-        let ruled: HashSet<&str> = ruled.map(|file| file.digest.as_str()).collect();
+        let ruled: HashSet<&str> = known
+            .0
+            .values()
+            .filter(|file| file.is_only_ruled)
+            .map(|file| file.digest.as_str())
+            .collect();
         let is_only_ruled = |path: &&BString| !before.contains_key(*path) && ruled.contains(after[*path]);
         Review {
             private_by_rule: opened
@@ -226,7 +240,7 @@ impl Review {
             Warning::Readable(path) => Some(path.clone()),
             _ => None,
         };
-        let mut opened = Vec::from_iter(self.warnings.iter().filter_map(path));
+        let mut opened: Vec<_> = self.warnings.iter().filter_map(path).collect();
         if opened.is_empty() {
             return opened;
         }

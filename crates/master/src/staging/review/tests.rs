@@ -92,10 +92,11 @@ impl Fleet {
                 .open(GOLDEN.into(), path.into())
                 .is_ok()
         };
-        let readers = addresses
+        addresses
             .enumerate()
-            .filter(|(_, address)| can_open(address.parse().unwrap()));
-        readers.map(|(at, _)| at).collect()
+            .filter(|(_, address)| can_open(address.parse().unwrap()))
+            .map(|(at, _)| at)
+            .collect()
     }
 }
 
@@ -139,7 +140,7 @@ fn values_are_listed_for_their_readers() {
         "web-2",
         "absent",
     ];
-    let names = Vec::from_iter(owned.into_iter().chain(["all", "debian", "a_example"]));
+    let names: Vec<_> = owned.into_iter().chain(["all", "debian", "a_example"]).collect();
     for name in &names {
         fleet.0.write(&format!("values/{name}.toml"), "");
     }
@@ -158,14 +159,13 @@ fn values_are_listed_for_their_readers() {
             let assignment = catalog.assign(Client::Remote(address.parse().unwrap(), "key"));
             let view = catalog.view(&assignment.unwrap().unwrap(), false).unwrap();
             let paths = |root: &str| {
-                Vec::from_iter(
-                    view.list(root.into(), &select)
-                        .unwrap()
-                        .0
-                        .to_vec()
-                        .into_iter()
-                        .map(|one| one.path),
-                )
+                view.list(root.into(), &select)
+                    .unwrap()
+                    .0
+                    .to_vec()
+                    .into_iter()
+                    .map(|one| one.path)
+                    .collect::<Vec<_>>()
             };
             // The listing of the whole tree does not use the index.
             let whole = paths("");

@@ -35,8 +35,7 @@ pub(super) fn random_int(call: &Call, _: &BString, env: &mut Env) -> ValueResult
 
 pub(super) fn read_file(call: &Call, _: &BString, env: &mut Env) -> ValueResult {
     let args = env.args(call, 2)?;
-    let text = read(env, &args[0], &args[1], "ReadFile")?;
-    let text = text.unwrap_or_default();
+    let text = read(env, &args[0], &args[1], "ReadFile")?.unwrap_or_default();
     Ok(Some(inert(text.trim_end_with(|c| c == '\n'), false)))
 }
 

@@ -56,8 +56,8 @@ impl<'l> Key<'l> {
 
     /// All keys below it, each with the last part of its name.
     pub fn descendants(&self) -> Vec<(&'l str, &Key<'l>)> {
-        let children = self.children.iter();
-        children
+        self.children
+            .iter()
             .flat_map(|(word, child)| [(*word, child)].into_iter().chain(child.descendants()))
             .collect()
     }
@@ -114,7 +114,7 @@ fn resolve_with<'k, 'l>(
                     key.is_used.set(true);
                     key.asked.borrow_mut().insert(word.clone());
                 }
-                let found = Vec::from_iter(keys.iter().filter_map(|key| key.child(word)));
+                let found: Vec<_> = keys.iter().filter_map(|key| key.child(word)).collect();
                 // The elements of an empty list may have any field.
                 if found.is_empty() && (!keys.is_empty() || is_typo(word, "this")) {
                     return Err(Missing {

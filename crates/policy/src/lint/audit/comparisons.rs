@@ -78,8 +78,10 @@ fn text_order(Comparison { helper, pos, .. }: &Comparison, sides: &[BTreeSet<Sam
         number(sample).is_none() && !is_date && versions::compare(&sample.text, "0").is_some()
     };
     let is_ambiguous = |(one, other): &(&Sample, &Sample)| {
-        let as_numbers = number(one).zip(number(other)).map(|(one, other)| one.total_cmp(&other));
-        let orders = as_numbers.zip(versions::compare(&one.text, &other.text));
+        let orders = number(one)
+            .zip(number(other))
+            .map(|(one, other)| one.total_cmp(&other))
+            .zip(versions::compare(&one.text, &other.text));
         !(one.is_quantity && other.is_quantity) && orders.is_some_and(|(numbers, versions)| numbers != versions)
     };
     let message = if let Some(sample) = sides.iter().flatten().find(is_text) {

@@ -126,12 +126,13 @@ impl<'l> Audit<'l> {
         if lists.is_empty() || lists.contains(word) {
             return None;
         }
-        let tables = self
+        let mut start: Vec<_> = self
             .root
             .descendants()
             .into_iter()
-            .filter(|(name, _)| lists.contains(*name));
-        let mut start = Vec::from_iter(tables.flat_map(|(_, table)| table.children.values()));
+            .filter(|(name, _)| lists.contains(*name))
+            .flat_map(|(_, table)| table.children.values())
+            .collect();
         let is_field = start.iter().any(|element| element.children.contains_key(word.as_str()));
         if !is_field || self.outline.uses_role(word) {
             start.push(&self.root);
@@ -145,21 +146,24 @@ impl<'l> Audit<'l> {
         let sample = |text: String, is_quantity: bool| comparisons::Sample { text, is_quantity };
         let of_key = |key: &Key<'_>| {
             let is_version = ["version", "release"].iter().any(|word| key.name.contains(word));
-            Vec::from_iter(key.nodes.iter().filter_map(|node| match node.kind {
-                Kind::Single(Value::Number(_)) | Kind::Decimal(_) => Some(sample(node.shown(), !is_version)),
-                Kind::Single(_) => Some(sample(node.shown(), false)),
-                _ => None,
-            }))
+            key.nodes
+                .iter()
+                .filter_map(|node| match node.kind {
+                    Kind::Single(Value::Number(_)) | Kind::Decimal(_) => Some(sample(node.shown(), !is_version)),
+                    Kind::Single(_) => Some(sample(node.shown(), false)),
+                    _ => None,
+                })
+                .collect::<Vec<_>>()
         };
         match operand {
             Operand::Literal { text, is_number } => vec![sample(text.clone(), *is_number)],
             Operand::Name(path) => match resolve_name(start, path) {
                 Ok(keys) => keys.into_iter().flat_map(of_key).collect(),
-                Err(missing) if missing.is_first && missing.word == "host" => Vec::from_iter(
-                    self.hosts
-                        .iter()
-                        .map(|host| sample(HostName::new(host).short().into(), false)),
-                ),
+                Err(missing) if missing.is_first && missing.word == "host" => self
+                    .hosts
+                    .iter()
+                    .map(|host| sample(HostName::new(host).short().into(), false))
+                    .collect::<Vec<_>>(),
                 Err(missing) => Vec::from_iter(self.outline.constant(&missing.word).map(|text| sample(text, false))),
             },
         }
@@ -193,8 +197,10 @@ impl<'l> Audit<'l> {
             return Some(Finding::warning("helper-arguments", pos, message, None));
         }
         let suggest = |key: &Key<'_>| Some(format!("did you mean '{}' ({})?", key.name, key.nodes.first()?.place()));
-        let mut siblings = missing.tables.iter().flat_map(|table| &table.children);
-        let mut hint = siblings
+        let mut hint = missing
+            .tables
+            .iter()
+            .flat_map(|table| &table.children)
             .find(|(name, _)| is_typo(word, name))
             .and_then(|(_, key)| suggest(key));
         let others = || {
@@ -210,8 +216,11 @@ impl<'l> Audit<'l> {
             let of_role = || self.root.children.get(self.role_of(pos)?)?.children.get(word);
             // The site has copied a template of a role.
             let local = || {
-                let mut names = self.outline.roles().iter().map(|role| local_name(role, word));
-                names.find(|name| self.role_of(pos).is_none() && self.other_names.contains(name))
+                self.outline
+                    .roles()
+                    .iter()
+                    .map(|role| local_name(role, word))
+                    .find(|name| self.role_of(pos).is_none() && self.other_names.contains(name))
             };
             hint = hint
                 .or_else(|| Some(format!("outside of its role, write '{}'", local()?)))
@@ -281,10 +290,10 @@ impl<'l> Audit<'l> {
             }
         }
         for (name, pos) in self.layers.iter().flat_map(|layer| &layer.unset) {
-            let inherited = keys
+            let names = keys
                 .iter()
-                .filter(|(_, key)| key.nodes.iter().any(|node| node.pos.file != pos.file));
-            let names = inherited.map(|(_, key)| key.name.as_str());
+                .filter(|(_, key)| key.nodes.iter().any(|node| node.pos.file != pos.file))
+                .map(|(_, key)| key.name.as_str());
             if !names.clone().any(|known| known == name) {
                 let message = format!("{name} is unset, but no other file sets it");
                 let is_in_list = keys
@@ -320,7 +329,7 @@ fn key_order(table: &Key<'_>, pos: &Pos) -> Option<Finding> {
         return None;
     }
     let number = |word: &str| word.split(['-', '_', ' ']).next()?.parse::<u64>().ok();
-    let numbered = Vec::from_iter(table.children.keys().filter(|word| number(word).is_some()));
+    let numbered: Vec<_> = table.children.keys().filter(|word| number(word).is_some()).collect();
     let pair = numbered.windows(2).find(|pair| number(pair[0]) > number(pair[1]))?;
     let message = format!(
         "the keys of {} are sorted as text, so {} comes before {}",

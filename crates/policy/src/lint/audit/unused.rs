@@ -80,7 +80,7 @@ pub(super) fn find(
         };
         let of_role = || {
             let (role, _) = roles.get_key_value(top_key(&key.name))?;
-            let known = Vec::from_iter(table.asked.borrow().iter().cloned());
+            let known: Vec<_> = table.asked.borrow().iter().cloned().collect();
             Some(if table.name.is_empty() || known.is_empty() {
                 format!("the role {role} has no such value")
             } else {
@@ -92,15 +92,20 @@ pub(super) fn find(
             .flatten()
             .or_else(stale)
             .or_else(of_role);
-        let used = table
+        let effective: BTreeSet<_> = table
             .children
             .values()
             .take(MAX_COMPARED)
-            .filter(|key| key.is_used.get());
-        let effective = BTreeSet::from_iter(used.filter(|_| !table.nodes.is_empty()).flat_map(|key| files(key)));
+            .filter(|key| key.is_used.get())
+            .filter(|_| !table.nodes.is_empty())
+            .flat_map(|key| files(key))
+            .collect();
         for node in &key.nodes {
-            let overridden = table.nodes.iter().find(|other| effective.contains(&*other.pos.file));
-            let overridden = overridden.filter(|_| !effective.contains(&*node.pos.file));
+            let overridden = table
+                .nodes
+                .iter()
+                .find(|other| effective.contains(&*other.pos.file))
+                .filter(|_| !effective.contains(&*node.pos.file));
             let message = format!("no rule or template uses {}", key.name);
             found.push(
                 match hint

@@ -80,7 +80,11 @@ impl Check<'_> {
         let classes = Classes::new(program, definers, hosts, self.site);
         let site = self.site;
         // Git keeps no empty directory, so a clone would come to another result.
-        let filled = BTreeSet::from_iter(files.iter().filter(|file| !file.is_dir).map(|file| file.parts().0));
+        let filled: BTreeSet<_> = files
+            .iter()
+            .filter(|file| !file.is_dir)
+            .map(|file| file.parts().0)
+            .collect();
         let is_about_tree = |name: &[u8]| name.starts_with(b".") || name.starts_with(b"README");
         let public = program.context.get(PUBLIC_DIRECTORIES).unwrap_or_default();
         let is_public = |name: &[u8]| public.split_str(":").any(|public| public.trim() == name);

@@ -44,8 +44,8 @@ pub(super) fn is_source_of_rule(program: &Program, dir: &str, name: &[u8]) -> bo
         b"/",
     ]
     .concat();
-    let mut sources = program
+    program
         .section(Section::Copy)
-        .flat_map(|rule| program.context.iterate(rule.promiser.as_bstr()));
-    sources.any(|source| [source.as_slice(), b"/"].concat().contains_str(&top))
+        .flat_map(|rule| program.context.iterate(rule.promiser.as_bstr()))
+        .any(|source| [source.as_slice(), b"/"].concat().contains_str(&top))
 }

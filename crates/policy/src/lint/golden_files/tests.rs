@@ -35,8 +35,8 @@ fn findings(policy: &str, files: &[(&str, u32, &str)]) -> Vec<String> {
         });
     }
     let hosts = ["db-1.example.org".to_string()];
-    let found = golden_files(&program, "M", &all, &hosts, &NoSite).into_iter();
-    found
+    golden_files(&program, "M", &all, &hosts, &NoSite)
+        .into_iter()
         .map(|finding| {
             format!(
                 "{} {}:{}: {}",

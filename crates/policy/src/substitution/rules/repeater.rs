@@ -38,8 +38,7 @@ pub(super) fn repeat(rule: &Rule, context: &Context) -> (Result<Vec<Rule>, Polic
         secrets: Vec::new(),
         is_set: false,
     };
-    let made = repeater.each(&[], &mut Repeater::instance);
-    let made = made.map_err(|stop| match stop {
+    let made = repeater.each(&[], &mut Repeater::instance).map_err(|stop| match stop {
         Stop::Error(message, hint) => PolicyError::new(repeater.pos, message).with_hint(hint),
         Stop::Choose(_) => PolicyError::new(repeater.pos, "a list cannot be used here"),
     });
@@ -314,11 +313,12 @@ impl<'v> Repeater<'v> {
 
     /// Appends a text so that it is neither expanded nor split later.
     fn push_literal(&self, text: &str, out: &mut BString) {
-        let separators = self
+        let mut special: Vec<u8> = self
             .edit_commands()
             .iter()
-            .filter(|command| command.name == "EditSplit");
-        let mut special: Vec<u8> = separators.filter_map(|command| command.arg.first().copied()).collect();
+            .filter(|command| command.name == "EditSplit")
+            .filter_map(|command| command.arg.first().copied())
+            .collect();
         special.extend([b'$', b':', b'\\', self.context.split()]);
         for byte in text.bytes() {
             match byte {

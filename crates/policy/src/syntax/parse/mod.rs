@@ -107,8 +107,11 @@ impl<'a> Parser<'a> {
 
     /// Whether this line has no error yet. Errors that follow from the first one are not reported.
     pub fn fresh_line(&self, pos: &Pos) -> bool {
-        let errors = self.out.errors.last().into_iter().chain(self.late.last());
-        errors
+        self.out
+            .errors
+            .last()
+            .into_iter()
+            .chain(self.late.last())
             .map(|error| error.pos.line)
             .chain(self.moved_line)
             .all(|line| line != pos.line)

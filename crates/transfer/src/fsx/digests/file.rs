@@ -106,8 +106,9 @@ impl DigestFile {
             let bytes = (wanted != 0)
                 .then(|| block.bytes.clone().or_else(|| self.read(number)))
                 .flatten();
-            let numbers = (0..self.count_in(number)).filter(move |at| wanted & 1 << at != 0);
-            numbers.map_while(move |at| Some(records_of(bytes.as_ref()?)[at]))
+            (0..self.count_in(number))
+                .filter(move |at| wanted & 1 << at != 0)
+                .map_while(move |at| Some(records_of(bytes.as_ref()?)[at]))
         })
     }
 

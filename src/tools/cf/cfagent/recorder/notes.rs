@@ -38,8 +38,13 @@ pub(super) struct Notes {
 
 /// For a copy, the destination says more than the source.
 fn object_of(promise: &PromiseEvent) -> &str {
-    let other = promise.other.other.as_deref().filter(|_| promise.action == "copy");
-    other.or(promise.promiser.promiser.as_deref()).unwrap_or_default()
+    promise
+        .other
+        .other
+        .as_deref()
+        .filter(|_| promise.action == "copy")
+        .or(promise.promiser.promiser.as_deref())
+        .unwrap_or_default()
 }
 
 /// Under this name version 0.3 stored a result. Rules that differ in their attributes shared it.
@@ -75,8 +80,11 @@ impl Notes {
     pub fn finding(&mut self, finding: &Finding) {
         let inputs = &self.inputs;
         let note = |text: &str, output: &[String]| {
-            let rule = finding.rule.as_ref().filter(|_| !finding.action.is_empty());
-            let rule = rule.map(|(file, line)| place(inputs, file, *line));
+            let rule = finding
+                .rule
+                .as_ref()
+                .filter(|_| !finding.action.is_empty())
+                .map(|(file, line)| place(inputs, file, *line));
             let promise = format!("{} {}", finding.action, finding.object);
             let note = PromiseNote::new(rule.unwrap_or_default(), promise.trim_start(), text);
             note.about(&finding.object, text, output.to_vec())
@@ -207,7 +215,7 @@ impl Notes {
         let object = object_of(promise);
         let mut note = PromiseNote::new(rule, format!("{} {object}", promise.action), why);
         let open = &mut self.open_failures;
-        let own_notes = Vec::from_iter(open.iter().filter(|found| found.rule == note.rule));
+        let own_notes: Vec<_> = open.iter().filter(|found| found.rule == note.rule).collect();
         let more = promise.objects.map_or(0, |objects| objects.failed.saturating_sub(1));
         // A recursive edit counts as one object.
         if more > 0 || own_notes.is_empty() && promise.errors.len() > 1 {
@@ -303,8 +311,10 @@ impl Notes {
         self.results.classes.clone_from(&report.classes);
         // A copy that its lock skipped still has the files of the revision that it ran with.
         let is_new = |revision: &&ReportedRevision| !self.earlier.revisions.values().any(|old| old == *revision);
-        let revisions = self.results.revisions.values();
-        report.revision = revisions
+        report.revision = self
+            .results
+            .revisions
+            .values()
             .min_by_key(|revision| (is_new(revision), revision.number))
             .cloned();
         let locked = self.locked_revisions.drain(..);

@@ -50,8 +50,11 @@ impl Results {
                 .map_or(name, |(former, _)| former)
                 .to_string()
         };
-        let met = results.iter().filter(|(name, _)| !self.unmet.contains(name));
-        met.map(|(name, result)| (former(name), result.clone())).collect()
+        results
+            .iter()
+            .filter(|(name, _)| !self.unmet.contains(name))
+            .map(|(name, result)| (former(name), result.clone()))
+            .collect()
     }
 
     pub fn decode(json: &[u8]) -> Option<Results> {
@@ -94,15 +97,24 @@ impl Results {
     pub fn failures_of(&self, name: &str, rule: &str) -> Vec<String> {
         let has_rule = |other: &String| self.rules.get(other).is_some_and(|own| own == rule);
         let is_own = |other: &&String| *other == name || has_rule(other) && !self.unmet.contains(other);
-        let own = self.failures.keys().filter(is_own);
-        own.filter(|other| !self.unneeded.contains(*other)).cloned().collect()
+        self.failures
+            .keys()
+            .filter(is_own)
+            .filter(|other| !self.unneeded.contains(*other))
+            .cloned()
+            .collect()
     }
 
     /// The promises of these actions that the last whole run met.
     pub fn of_actions(&self, actions: &[&str]) -> Vec<String> {
         let is_wanted = |name: &&String| name.split(' ').nth(1).is_some_and(|action| actions.contains(&action));
-        let names = self.failures.keys().chain(self.sources.keys()).filter(is_wanted);
-        names.filter(|name| !self.unmet.contains(name)).cloned().collect()
+        self.failures
+            .keys()
+            .chain(self.sources.keys())
+            .filter(is_wanted)
+            .filter(|name| !self.unmet.contains(name))
+            .cloned()
+            .collect()
     }
 
     /// Whether both say the same about the failure and the sources of a promise.
@@ -121,10 +133,15 @@ impl Results {
 
     /// What to store after a run that has `met` these promises: their results, and the earlier ones of all others.
     pub fn over(&self, earlier: &Results, met: &HashSet<String>, is_whole_run: bool) -> Results {
-        let mut names = BTreeSet::from_iter(earlier.failures.keys().chain(earlier.sources.keys()));
-        let older = Vec::from_iter(earlier.unmet.iter().filter(|name| names.remove(name)));
-        let unmet = names.into_iter().chain(older).filter(|name| !met.contains(*name));
-        let unmet = Vec::from_iter(unmet.take(if is_whole_run { MAX_UNMET } else { usize::MAX }).cloned());
+        let mut names: BTreeSet<_> = earlier.failures.keys().chain(earlier.sources.keys()).collect();
+        let older: Vec<_> = earlier.unmet.iter().filter(|name| names.remove(name)).collect();
+        let unmet: Vec<_> = names
+            .into_iter()
+            .chain(older)
+            .filter(|name| !met.contains(*name))
+            .take(if is_whole_run { MAX_UNMET } else { usize::MAX })
+            .cloned()
+            .collect();
         let mut all = self.clone();
         all.failures.retain(|name, _| met.contains(name));
         all.further_failures.retain(|(name, _)| met.contains(name));

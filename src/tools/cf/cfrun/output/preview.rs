@@ -186,12 +186,11 @@ fn private_names() -> HashSet<BString> {
         ..Select::default()
     };
     let entries = Local::new(false).manifest(&Paths::from_env().master().join("."), &select);
-    let private = entries
+    entries
         .iter()
         .flatten()
-        .filter(|entry| entry.kind == Kind::File && entry.mode & 0o004 == 0);
-    let names = private.filter_map(|entry| entry.path.rsplit_str("/").next());
-    names
+        .filter(|entry| entry.kind == Kind::File && entry.mode & 0o004 == 0)
+        .filter_map(|entry| entry.path.rsplit_str("/").next())
         .map(|name| name.strip_suffix(b".cftemplate").unwrap_or(name).into())
         .collect()
 }
@@ -290,8 +289,11 @@ c7.x.y would change:
     #[test]
     fn long_event_is_joined_again() {
         let [change, diff] = change("/a", &"x".repeat(9000));
-        let pieces = diff.chunks(dsau_transfer::wire::MAX_TEXT).map(BString::from);
-        let lines = pieces.chain([change.clone()]).collect();
+        let lines = diff
+            .chunks(dsau_transfer::wire::MAX_TEXT)
+            .map(BString::from)
+            .chain([change.clone()])
+            .collect();
         assert_eq!(changes::join_events(lines), [diff, change]);
     }
 }

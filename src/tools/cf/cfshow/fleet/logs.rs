@@ -62,8 +62,9 @@ impl Collector {
             Err(dsau_logs::Error::NoStore(_)) if is_package => ask_members(&paths),
             answer => answer.map_err(|error| plain(&error.to_string())),
         };
-        let answer = DetachedCall::start("logs", ask).and_then(|call| call.wait(TIMEOUT));
-        let answer = answer.unwrap_or_else(|| Err("the log directory does not respond".into()));
+        let answer = DetachedCall::start("logs", ask)
+            .and_then(|call| call.wait(TIMEOUT))
+            .unwrap_or_else(|| Err("the log directory does not respond".into()));
         Some(Collector { is_required, answer })
     }
 
@@ -196,12 +197,13 @@ fn ask_members(paths: &Paths) -> Result<Answer, String> {
     let cluster = dsau_cluster::here(paths).map_err(|error| error.to_string())?;
     let ssh = Arc::new(dsau_cluster::node::root_ssh());
     let command = ["/opt/dsau/bin/clog --check --json".into()].into();
-    let others = cluster
+    let jobs: Vec<_> = cluster
         .members()
         .iter()
-        .filter(|name| !HostName::new(name).has_own_label());
-    let others = others.flat_map(|name| Host::named(name));
-    let jobs = Vec::from_iter(others.map(|host| Job::over(&ssh, host, &command, Input::Nothing)));
+        .filter(|name| !HostName::new(name).has_own_label())
+        .flat_map(|name| Host::named(name))
+        .map(|host| Job::over(&ssh, host, &command, Input::Nothing))
+        .collect();
     let options = Options {
         command_timeout: Some(REMOTE_TIMEOUT),
         ..Options::windowed(jobs.len().max(1))
@@ -214,6 +216,9 @@ fn ask_members(paths: &Paths) -> Result<Answer, String> {
         rebooting: HashSet::new(),
         is_space_low: output.err.contains_str(ServerProblem::DiskLow.to_string()),
     };
-    let answer = outputs.iter().map(answer).find(|answer| !answer.hosts.is_empty());
-    answer.ok_or_else(|| "the package clog is down, or its node does not respond".into())
+    outputs
+        .iter()
+        .map(answer)
+        .find(|answer| !answer.hosts.is_empty())
+        .ok_or_else(|| "the package clog is down, or its node does not respond".into())
 }

@@ -44,8 +44,11 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
     let mut reports = Archive::below(&state).all().map_err(cannot_read(&state))?;
     reports.extend(Archive::below(records).all().map_err(cannot_read(records))?);
     let seen: Option<Hosts> = Store::peek(&state.join(Hosts::FILE)).map_err(cannot_read(&state))?;
-    let contacts = seen.unwrap_or_default().seen.into_iter();
-    let contacts = contacts.filter_map(|(key, contact)| Some((key.strip_prefix('-')?.to_string(), contact)));
+    let contacts = seen
+        .unwrap_or_default()
+        .seen
+        .into_iter()
+        .filter_map(|(key, contact)| Some((key.strip_prefix('-')?.to_string(), contact)));
     let (listed, list_changed) = listed_hosts(master)?;
     let targets = Targets::read(master).map_err(|error| Fail::new(Exit::Failed, error))?;
     let target = |name: &str| {
@@ -114,8 +117,10 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
     notes.extend(copied);
     notes.extend(master.misnamed_hosts(hosts.iter().map(|host| (&*host.name, &*host.own_name))));
     notes.extend(collector.iter().flat_map(Collector::notes));
-    let pushes = master.push_log().and_then(|log| log.pushes());
-    let pushes = pushes.map_err(cannot_read(records))?;
+    let pushes = master
+        .push_log()
+        .and_then(|log| log.pushes())
+        .map_err(cannot_read(records))?;
     Ok(Overview {
         master: host.full,
         now: now.as_second(),
@@ -189,8 +194,10 @@ fn listed_hosts(master: &Master) -> Result<(Vec<String>, i64), Fail> {
     }
     let list = CfrunHosts::read(&file).map_err(|error| Fail::new(Exit::Policy, error))?;
     let files: HashSet<&Path> = list.hosts.iter().map(|host| &*host.file).chain([&*file]).collect();
-    let changed = files.iter().filter_map(|file| file.metadata().ok());
-    let changed = changed.map(|meta| meta.ctime() * 1000 + meta.ctime_nsec() / 1_000_000);
+    let changed = files
+        .iter()
+        .filter_map(|file| file.metadata().ok())
+        .map(|meta| meta.ctime() * 1000 + meta.ctime_nsec() / 1_000_000);
     let names = list.hosts.iter().map(|host| host.name.clone()).collect();
     Ok((names, changed.max().unwrap_or_default()))
 }
@@ -203,8 +210,11 @@ fn expected(
     reports: &[StoredReport],
     target: &dyn Fn(&str) -> Option<ReportedRevision>,
 ) -> Vec<ExpectedHost> {
-    let named = reports.iter().filter(|stored| !stored.address.is_empty());
-    let named: HashSet<String> = named.map(|stored| stored.name.to_ascii_lowercase()).collect();
+    let named: HashSet<String> = reports
+        .iter()
+        .filter(|stored| !stored.address.is_empty())
+        .map(|stored| stored.name.to_ascii_lowercase())
+        .collect();
     let host = |name: &str, role| {
         // A host whose reports have its name needs no look-up.
         let addresses = if named.contains(&name.to_ascii_lowercase()) {
@@ -220,11 +230,10 @@ fn expected(
         }
     };
     let own = HostName::new(&machine.name);
-    let own_names = Vec::from_iter(
-        listed
-            .iter()
-            .filter(|name| own.is_alike(name) && HostName::new(name).is_this_machine(machine)),
-    );
+    let own_names: Vec<_> = listed
+        .iter()
+        .filter(|name| own.is_alike(name) && HostName::new(name).is_this_machine(machine))
+        .collect();
     let listed_name = own_names.first().copied().unwrap_or(&machine.name);
     // Beside a namesake, its calls are found only by the name under which they were recorded.
     let has_namesake = listed

@@ -45,8 +45,10 @@ pub(super) fn overview(paths: &Paths) -> Result<Overview, Fail> {
         .hint(format!("run this as root, or have a line added to sudoers: {rule}")));
     }
     let cannot = || Fail::new(Exit::Failed, "cannot get the overview through sudo");
-    let output = sudo(&["-n"]).stderr(Stdio::inherit()).output();
-    let output = output.map_err(|error| cannot().because(error))?;
+    let output = sudo(&["-n"])
+        .stderr(Stdio::inherit())
+        .output()
+        .map_err(|error| cannot().because(error))?;
     if !output.status.success() {
         return Err(cannot().hint("run this as root, or see \"Access without root\" in cfshow(8)"));
     }

@@ -63,7 +63,7 @@ pub fn check_retry(options: &super::Options, matches: &ArgMatches, earlier: &Run
 
 /// Refuses a command that has swallowed an option, because the hosts would be rebooted all the same.
 pub fn check_command(words: &[OsString]) -> Result<(), Fail> {
-    let words = Vec::from_iter(words.iter().map(|word| word.to_string_lossy()));
+    let words: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
     let Some((first, rest)) = words.split_first() else {
         return Ok(());
     };
@@ -166,7 +166,7 @@ pub fn run(
         return summary::print_plan(&entries, &plan, &access, options.json).map(|exit| targets.status(exit));
     }
 
-    let waiting = Vec::from_iter(targets.hosts.iter().map(not_started));
+    let waiting: Vec<_> = targets.hosts.iter().map(not_started).collect();
     let mut run = invocation.report(&targets, words, started, &waiting);
     run.rolling.reboot = Some(settings.clone());
     let report = match earlier {
@@ -212,8 +212,11 @@ fn not_started(host: &Host) -> Report {
 
 /// The hosts that are not done, each with what an earlier run has recorded.
 fn entries(targets: &Targets, earlier: Option<&RunReport>, has_new_user: bool) -> Vec<Entry> {
-    let records = earlier.iter().flat_map(|run| &run.hosts);
-    let recorded: HashMap<_, _> = records.map(|record| (&record.host, &record.reboot)).collect();
+    let recorded: HashMap<_, _> = earlier
+        .iter()
+        .flat_map(|run| &run.hosts)
+        .map(|record| (&record.host, &record.reboot))
+        .collect();
     let entry = |(place, host): (usize, &Host)| {
         let mut progress = recorded
             .get(&host.to_string())
@@ -231,6 +234,11 @@ fn entries(targets: &Targets, earlier: Option<&RunReport>, has_new_user: bool) -
             survey: None,
         }
     };
-    let entries = targets.hosts.iter().enumerate().map(entry);
-    entries.filter(|entry| entry.progress.phase != Phase::Done).collect()
+    targets
+        .hosts
+        .iter()
+        .enumerate()
+        .map(entry)
+        .filter(|entry| entry.progress.phase != Phase::Done)
+        .collect()
 }

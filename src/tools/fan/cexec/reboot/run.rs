@@ -76,8 +76,8 @@ impl<'a> Run<'a> {
         let open = plan
             .batches
             .iter()
-            .take_while(|batch| batch.iter().all(|at| self.entries[*at].survey.is_none()));
-        let open = open.count();
+            .take_while(|batch| batch.iter().all(|at| self.entries[*at].survey.is_none()))
+            .count();
         let count = plan.batches.len();
         let mut batches = plan.batches.iter().enumerate();
         for (index, batch) in batches.by_ref().take(open) {
@@ -134,9 +134,13 @@ impl<'a> Run<'a> {
         let delay = Duration::from_secs(self.invocation.options.delay.unwrap_or(0).into());
         wait::until(delay, Duration::from_millis(50), || index == 0 || self.is_over());
         // Whatever --max-failures allows, a cluster is left alone after a failure in it.
-        let ended = self.entries.iter().zip(&self.endings);
-        let failed = Vec::from_iter(ended.filter(|(_, ending)| matches!(ending, Some(Ending::Failed(_)))));
-        let mut batch = Vec::from_iter(batch.iter().map(|at| (*at, self.entries[*at].clone())));
+        let failed: Vec<_> = self
+            .entries
+            .iter()
+            .zip(&self.endings)
+            .filter(|(_, ending)| matches!(ending, Some(Ending::Failed(_))))
+            .collect();
+        let mut batch: Vec<_> = batch.iter().map(|at| (*at, self.entries[*at].clone())).collect();
         batch.retain(|(_, entry)| !failed.iter().any(|(other, _)| other.conflicts_with(entry)));
         if self.is_over() || batch.is_empty() {
             return Ok(());
@@ -203,11 +207,10 @@ impl<'a> Run<'a> {
                 *counts.entry(entry.progress.phase).or_insert(0) += 1;
             }
         }
-        let text = String::from_iter(
-            counts
-                .iter()
-                .map(|(phase, count)| format!(" {}: {count},", phase.name())),
-        );
+        let text: String = counts
+            .iter()
+            .map(|(phase, count)| format!(" {}: {count},", phase.name()))
+            .collect();
         if !self.invocation.options.no_gauge {
             self.sink.set_progress_detail(Box::new(move || text.clone()));
         }
@@ -230,8 +233,9 @@ impl<'a> Run<'a> {
             // A turn that was continued after its command has not seen the output.
             let count = Some(self.upgraded.count(at))
                 .filter(|count| *count > 0 || self.settings.upgrade && entry.survey.is_some());
-            let packages = count.map(|count| format!("{} upgraded, ", counted(count, "package")));
-            let packages = packages.unwrap_or_default();
+            let packages = count
+                .map(|count| format!("{} upgraded, ", counted(count, "package")))
+                .unwrap_or_default();
             let took = duration_text(took.as_secs());
             self.sink
                 .host_notice(at, &format!("{packages}{reboot}, healthy ({took})"));

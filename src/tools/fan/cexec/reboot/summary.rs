@@ -105,8 +105,8 @@ pub(super) fn print_plan(entries: &[Entry], plan: &Plan, access: &Access<'_>, as
         let host = &entries[at].host.name;
         let upgrade = entries[at]
             .condition()
-            .and_then(|condition| condition.upgrade.as_deref());
-        let upgrade = upgrade.filter(|_| access.settings.upgrade && batch.is_some());
+            .and_then(|condition| condition.upgrade.as_deref())
+            .filter(|_| access.settings.upgrade && batch.is_some());
         upgrade.inspect(|command| upgrades.entry(command).or_default().push(&entries[at].host));
         if as_json {
             let steps = batch.and(Some(&text));
@@ -206,7 +206,9 @@ pub(super) fn print_end(
             "  hint: 'cexec {option} --retry unfinished{choice}' continues the run{exclude}"
         ));
     }
-    if let Some(host) = own.filter(|_| !is_stopped) {
+    if let Some(host) = own
+        && !is_stopped
+    {
         let is_node = dsau_cluster::here(&Paths::from_env()).is_ok_and(|cluster| !cluster.members().is_empty());
         let obstacle = || {
             access

@@ -30,18 +30,20 @@ fn past_turns(reports_dir: &Path, is_chosen: impl Fn(&Path) -> bool) -> impl Ite
     let mut reports = history::list(reports_dir, super::super::TOOL.name).unwrap_or_default();
     reports.retain(|report| history::has_reboots(report) && is_chosen(report));
     reports.into_iter().rev().flat_map(|report| {
-        let records = history::read(&report).into_iter().flat_map(|run| run.hosts);
-        records.filter_map(move |record| {
-            Some(PastTurn {
-                host: Host::parse(&record.host).ok()?,
-                progress: record
-                    .reboot
-                    .clone()
-                    .filter(|progress| progress.phase != Phase::Waiting)?,
-                record,
-                report: report.clone(),
+        history::read(&report)
+            .into_iter()
+            .flat_map(|run| run.hosts)
+            .filter_map(move |record| {
+                Some(PastTurn {
+                    host: Host::parse(&record.host).ok()?,
+                    progress: record
+                        .reboot
+                        .clone()
+                        .filter(|progress| progress.phase != Phase::Waiting)?,
+                    record,
+                    report: report.clone(),
+                })
             })
-        })
     })
 }
 
@@ -75,7 +77,7 @@ pub(super) fn take_over(entries: &mut [Entry], reports_dir: &Path) -> Result<(),
 pub(super) fn catch_up(report: &mut OpenReport, reports_dir: &Path) {
     let path = report.path().to_owned();
     let is_open = |record: &&mut HostRecord| record.reboot.as_ref().is_some_and(|progress| progress.phase.is_open());
-    let mut open = Vec::from_iter(report.run.hosts.iter_mut().filter(is_open));
+    let mut open: Vec<_> = report.run.hosts.iter_mut().filter(is_open).collect();
     // The name of a report contains its time.
     for turn in past_turns(reports_dir, |other| other.file_name() > path.file_name()) {
         for record in &mut open {

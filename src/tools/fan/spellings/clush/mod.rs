@@ -250,8 +250,12 @@ fn targets(command: &mut CommandLine, groups: &GroupsOf) -> Result<(), Fail> {
         None => format!("@{names}"),
     };
     let all = |names: &str| {
-        let names = names.split(',').filter(|name| !name.is_empty());
-        names.map(group).collect::<Vec<_>>().join(",")
+        names
+            .split(',')
+            .filter(|name| !name.is_empty())
+            .map(group)
+            .collect::<Vec<_>>()
+            .join(",")
     };
     let of_source = |list: &String| of_source(list, source.as_deref());
     let named = command.values("-w");

@@ -70,8 +70,10 @@ impl Settings {
         let is_main = |section: &&Section| section.name.eq_ignore_ascii_case("main");
         if let Some(mode) = mode {
             let top = dirs.first().cloned().unwrap_or_default();
-            let more = found.iter().filter(is_main).filter_map(|main| main.get("confdir"));
-            let more: Vec<String> = more
+            let more: Vec<String> = found
+                .iter()
+                .filter(is_main)
+                .filter_map(|main| main.get("confdir"))
                 .map(|dirs| dirs.replace("$CFGDIR", &top.to_string_lossy()))
                 .collect();
             settings.add_mode(mode, &more.join(" "))?;
@@ -96,8 +98,13 @@ impl Settings {
 
     /// Adds the section `[mode:NAME]` of the files in these directories.
     fn add_mode(&mut self, name: &str, dirs: &str) -> Result<(), Fail> {
-        let entries = dirs.split_whitespace().filter_map(|dir| std::fs::read_dir(dir).ok());
-        let mut files: Vec<PathBuf> = entries.flatten().flatten().map(|entry| entry.path()).collect();
+        let mut files: Vec<PathBuf> = dirs
+            .split_whitespace()
+            .filter_map(|dir| std::fs::read_dir(dir).ok())
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path())
+            .collect();
         files.retain(|file| file.extension().is_some_and(|ending| ending == "conf"));
         files.sort();
         // Files that this user cannot read define modes for other users.

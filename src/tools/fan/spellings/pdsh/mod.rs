@@ -197,8 +197,8 @@ fn common_options(command: &mut CommandLine, commands: bool) -> Result<bool, Fai
     let mut words = lists.iter().flat_map(|list| list.split(','));
     // `exec:` before each host is another way to write -R exec.
     let all_exec = !lists.is_empty() && words.all(|word| word.starts_with("exec:"));
-    let rcmd = Some("exec".to_string()).filter(|_| all_exec);
-    let rcmd = rcmd
+    let rcmd = Some("exec".to_string())
+        .filter(|_| all_exec)
         .or_else(|| command.value("-R"))
         .or_else(|| variable("PDSH_RCMD_TYPE"));
     let local = match rcmd.as_deref() {
@@ -212,7 +212,9 @@ fn common_options(command: &mut CommandLine, commands: bool) -> Result<bool, Fai
         }
     };
     for name in ["PDSH_SSH_ARGS_APPEND", "PDSH_SSH_ARGS"] {
-        if let Some(text) = variable(name).filter(|_| !local) {
+        if let Some(text) = variable(name)
+            && !local
+        {
             for option in ssh_args::translate(name, &text)? {
                 command.push(option);
             }
@@ -264,8 +266,9 @@ fn group_list(before: &str, list: &str) -> Result<String, Fail> {
                 .hint("define a group source that uses nodeattr(1); see hostlist(7)"),
         );
     }
-    let words = list.split(',').filter(|word| !word.is_empty());
-    Ok(words
+    Ok(list
+        .split(',')
+        .filter(|word| !word.is_empty())
         .map(|word| format!("{before}{word}"))
         .collect::<Vec<_>>()
         .join(","))

@@ -63,8 +63,10 @@ pub fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, tar
     let desired = copy.options.desired_perms(&item.entry);
     let choose = |allowed: &[u32], own: u32| allowed.iter().find(|id| **id == own).or(allowed.first()).copied();
     // A planned directory is found by its path, but a real one may be too deep for that.
-    let parent = copy.files.meta(place.path.parent().unwrap_or(&place.path));
-    let parent = parent.or_else(|_| place.dir.self_meta())?;
+    let parent = copy
+        .files
+        .meta(place.path.parent().unwrap_or(&place.path))
+        .or_else(|_| place.dir.self_meta())?;
     let owner = Owner {
         uid: choose(&desired.owners, nix::unistd::geteuid().as_raw()),
         gid: choose(&desired.groups, default_group(&parent)),

@@ -53,9 +53,12 @@ impl HostLinks {
             .get(&path)?
             .is_some_and(|entry| entry.has_target(&link.target));
         let top = self.files.follow(&self.destination)?.0;
-        let target = self.files.follow(&path).ok();
-        let target = target.filter(|_| is_protected && !is_own && self.files.open(&path).is_ok());
-        let target = target.map(|(real, _)| real.strip_prefix(&top).unwrap_or(&real).as_os_str().as_bytes().into());
+        let target = self
+            .files
+            .follow(&path)
+            .ok()
+            .filter(|_| is_protected && !is_own && self.files.open(&path).is_ok())
+            .map(|(real, _)| real.strip_prefix(&top).unwrap_or(&real).as_os_str().as_bytes().into());
         self.found.push((rel.into(), target));
         Ok(())
     }
@@ -75,15 +78,18 @@ impl HostLinks {
     }
 
     pub fn followed(&self) -> Vec<BString> {
-        let followed = self.found.iter().filter(|(_, target)| target.is_some());
-        followed.map(|(link, _)| link.clone()).collect()
+        self.found
+            .iter()
+            .filter(|(_, target)| target.is_some())
+            .map(|(link, _)| link.clone())
+            .collect()
     }
 
     /// The path without the links that are followed.
     pub fn resolve<'r>(&self, rel: &'r BStr) -> Cow<'r, BStr> {
         let behind = |(link, target): &(BString, Option<BString>)| {
             let rest = rel.as_path().strip_prefix(link.as_path()).ok()?;
-            let real = PathBuf::from_iter(target.as_ref()?.as_path().iter().chain(rest));
+            let real: PathBuf = target.as_ref()?.as_path().iter().chain(rest).collect();
             Some(BString::from(real.as_os_str().as_bytes()))
         };
         self.found

@@ -41,8 +41,9 @@ impl TakenPaths {
 
     /// Whether a file or link has taken the place of a directory above a path.
     pub fn is_covered(&self, path: &BStr) -> bool {
-        let mut above = path.find_iter(b"/").map(|end| path[..end].as_bstr());
-        above.any(|dir| self.is_dir.get(dir) == Some(&false))
+        path.find_iter(b"/")
+            .map(|end| path[..end].as_bstr())
+            .any(|dir| self.is_dir.get(dir) == Some(&false))
     }
 
     /// Whether the object with the golden path `rel` is to be copied. If so, its path is taken from then on.

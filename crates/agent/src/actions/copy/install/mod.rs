@@ -101,8 +101,12 @@ fn basis_files(copy: &CopyContext<'_>, item: &Item<'_>, is_update: bool) -> Vec<
     let Ok(Some((dir, name))) = copy.parent_of(item.rel) else {
         return Vec::new();
     };
-    let old = is_update.then(|| dir.read(name).ok()).flatten();
-    old.into_iter().chain(fsx::parts(&dir, name)).collect()
+    is_update
+        .then(|| dir.read(name).ok())
+        .flatten()
+        .into_iter()
+        .chain(fsx::parts(&dir, name))
+        .collect()
 }
 
 /// Receives the content of one file. An error is reported, and the stream continues. False if the same file is sent again as a
@@ -310,8 +314,9 @@ fn wanted(
     let mode = desired.mode_for(item.entry.mode, false);
     let acl = match &desired.acl {
         Some(acl) => {
-            let old = old.filter(Meta::is_file);
-            let old = old.and_then(|_| place.dir.object(place.name()).ok());
+            let old = old
+                .filter(Meta::is_file)
+                .and_then(|_| place.dir.object(place.name()).ok());
             Some((acl::ACCESS, acl::for_new(acl, old.as_ref(), mode)?))
         }
         None => None,

@@ -27,8 +27,11 @@ pub fn with_file<T: Send>(
 
 /// The namespace belongs to the calling thread and ends with it.
 fn enter(path: &Path, content: &mut impl Read) -> io::Result<()> {
-    let existing = path.ancestors().skip(1).find(|dir| dir.is_dir());
-    let existing = existing.ok_or(io::ErrorKind::NotFound)?;
+    let existing = path
+        .ancestors()
+        .skip(1)
+        .find(|dir| dir.is_dir())
+        .ok_or(io::ErrorKind::NotFound)?;
     let relative = path.strip_prefix(existing).map_err(io::Error::other)?;
     if !relative.components().all(|part| matches!(part, Component::Normal(_))) {
         return Err(io::ErrorKind::InvalidInput.into());

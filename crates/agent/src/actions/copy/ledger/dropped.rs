@@ -132,8 +132,8 @@ impl Listed<'_> {
         let mut answers = Answers::default();
         let fates = unlisted
             .iter()
-            .map(|(path, entry)| self.fate(&run.query, source, &mut answers, path, entry));
-        let fates = fates.collect::<Result<Vec<_>, _>>()?;
+            .map(|(path, entry)| self.fate(&run.query, source, &mut answers, path, entry))
+            .collect::<Result<Vec<_>, _>>()?;
         let mut remover = Remover::default();
         for ((path, mut entry), fate) in unlisted.into_iter().zip(fates) {
             match fate {

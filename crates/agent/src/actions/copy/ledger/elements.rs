@@ -18,10 +18,13 @@ pub fn remove_dropped(run: &mut Run<'_>, job: &Job) {
         return;
     };
     let rules = run.query.rules(Section::Copy);
-    let rules = rules.iter().filter(|rule| run.query.could_hold(&rule.class));
-    let destinations = rules.filter_map(|rule| rule.attrs.get("destination"));
-    let destinations = destinations.flat_map(|attr| run.query.iterate(attr.value.as_bstr()));
-    let wanted: HashSet<_> = destinations.map(|path| path.as_path().to_path_buf()).collect();
+    let wanted: HashSet<_> = rules
+        .iter()
+        .filter(|rule| run.query.could_hold(&rule.class))
+        .filter_map(|rule| rule.attrs.get("destination"))
+        .flat_map(|attr| run.query.iterate(attr.value.as_bstr()))
+        .map(|path| path.as_path().to_path_buf())
+        .collect();
     let is_dropped = |path: &Path, entry: &Copied| entry.provider == provider && !wanted.contains(path);
     let dropped = removal::select(&run.effects.ledger, is_dropped);
     let mut remover = Remover::default();

@@ -31,8 +31,9 @@ pub fn name_of(job: &Job, is_class_dirs: bool) -> String {
     if is_class_dirs {
         return provider_of(&[&job.object, &job.other]);
     }
-    let set = name_of_set(&job.rule).filter(|_| job.other.is_empty() || job.rule.attrs.get("recurse").is_none());
-    set.unwrap_or_else(|| provider_of(&[&job.other]))
+    name_of_set(&job.rule)
+        .filter(|_| job.other.is_empty() || job.rule.attrs.get("recurse").is_none())
+        .unwrap_or_else(|| provider_of(&[&job.other]))
 }
 
 impl Provider {
@@ -124,7 +125,9 @@ impl Provider {
                 observed.provided.insert(path);
             }
         }
-        if let Some(revision) = self.revision.as_ref().filter(|_| !is_class_dirs) {
+        if let Some(revision) = self.revision.as_ref()
+            && !is_class_dirs
+        {
             ledger.progress().of(revision).set_settled(&self.name, true);
         }
         // After a crash, a file of another copy would only be listed instead of removed.

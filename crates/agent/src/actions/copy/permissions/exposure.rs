@@ -23,12 +23,13 @@ pub fn check(run: &mut Run<'_>, copy: &CopyContext<'_>, rules: &FileRules, items
         };
         dir.ancestors().all(is_open)
     };
-    let closed = items
+    let is_open: HashMap<&BStr, bool> = items
         .iter()
         .skip(1)
-        .filter(|item| item.entry.kind == Kind::Dir && item.entry.mode & 0o001 == 0);
-    let closed = closed.map(|item| item.rel);
-    let is_open: HashMap<&BStr, bool> = closed.map(|rel| (rel, is_open_here(&copy.target_path(rel)))).collect();
+        .filter(|item| item.entry.kind == Kind::Dir && item.entry.mode & 0o001 == 0)
+        .map(|item| item.rel)
+        .map(|rel| (rel, is_open_here(&copy.target_path(rel))))
+        .collect();
     if !is_open.values().any(|is_open| *is_open) {
         return;
     }

@@ -182,7 +182,9 @@ pub fn assign(
                 (PERSON, _) => resident,
                 (_, Some(local)) => *local,
                 (id, None) if needs_names => {
-                    if let Some(why) = accounts.refusal(&rules, id).filter(|_| !is_link && !is_kept())
+                    if let Some(why) = accounts.refusal(&rules, id)
+                        && !is_link
+                        && !is_kept()
                         && !run
                             .effects
                             .may_follow(path.display(), format_args!("{} changed", accounts.attribute))

@@ -17,8 +17,10 @@ pub fn directory(from: &Path, name: &BString) -> PathBuf {
 
 /// The reverse of [`directory`].
 pub fn name<'p>(from: &Path, directory: &'p Path) -> &'p [u8] {
-    let name = directory
+    directory
         .strip_prefix(from)
-        .or_else(|_| directory.strip_prefix(from.with_file_name("")));
-    name.unwrap_or(directory).as_os_str().as_encoded_bytes()
+        .or_else(|_| directory.strip_prefix(from.with_file_name("")))
+        .unwrap_or(directory)
+        .as_os_str()
+        .as_encoded_bytes()
 }

@@ -124,7 +124,10 @@ impl Items {
     /// Replaces links, by their ascending numbers, with what they lead to. Each manifest becomes the next root; a link without one is
     /// dropped.
     pub fn replace_links(&mut self, links: Vec<(usize, Option<Manifest>)>) {
-        let tops = Vec::from_iter(links.iter().map(|(number, _)| self.at(*number).rel.to_owned()));
+        let tops: Vec<_> = links
+            .iter()
+            .map(|(number, _)| self.at(*number).rel.to_owned())
+            .collect();
         let old = std::mem::take(&mut self.selected);
         let mut next = 0;
         for ((number, entries), top) in links.into_iter().zip(tops) {

@@ -58,8 +58,12 @@ impl<'s> Rendered<'s> {
     /// For a rule that names a template. A list in its paths has only the current element.
     pub fn of_rule(source: &'s mut dyn Source, mut context: Context, job: &Job) -> Self {
         let from = job.rule.promiser.as_bstr();
-        let to = job.rule.attrs.get("destination");
-        let to = to.map(|attr| attr.value.as_bstr()).unwrap_or_default();
+        let to = job
+            .rule
+            .attrs
+            .get("destination")
+            .map(|attr| attr.value.as_bstr())
+            .unwrap_or_default();
         let pair = (job.object.clone(), job.other.clone());
         for reference in [variables_in(to), variables_in(from)].concat() {
             let elements = context.iterate(reference);
@@ -93,8 +97,9 @@ impl<'s> Rendered<'s> {
             origin: self.origin.as_deref(),
             is_unknown: None,
         };
-        let rendered = GoldenTemplate::compile(path, template).and_then(|template| input.render(&template));
-        rendered.map_err(|error| error.to_string())
+        GoldenTemplate::compile(path, template)
+            .and_then(|template| input.render(&template))
+            .map_err(|error| error.to_string())
     }
 }
 
@@ -132,11 +137,10 @@ impl Source for Rendered<'_> {
         if templates.is_empty() {
             return Ok(entries);
         }
-        let rendered = HashSet::<_>::from_iter(
-            templates
-                .iter()
-                .filter_map(|entry| entry.path.strip_suffix(TEMPLATE_SUFFIX)),
-        );
+        let rendered: HashSet<_> = templates
+            .iter()
+            .filter_map(|entry| entry.path.strip_suffix(TEMPLATE_SUFFIX))
+            .collect();
         entries.retain(|entry| entry.kind == Kind::Dir || !rendered.contains(entry.path.as_bytes()));
         let mut texts: Vec<(Entry, Result<Vec<u8>, String>)> = Vec::new();
         let wanted: Vec<&Entry> = templates.iter().collect();

@@ -56,8 +56,10 @@ impl Acl {
 
     /// The permissions of all entries that the mask limits.
     pub fn union(&self) -> u8 {
-        let named = self.users.values().chain(self.groups.values());
-        named.fold(self.group, |sum, perms| sum | perms)
+        self.users
+            .values()
+            .chain(self.groups.values())
+            .fold(self.group, |sum, perms| sum | perms)
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -99,8 +101,10 @@ impl Acl {
             let tag = u16::from_le_bytes([*t0, *t1]);
             let perms = u16::from_le_bytes([*p0, *p1]);
             let id = u32::from_le_bytes(*id);
-            let perms = u8::try_from(perms).ok().filter(|perms| *perms <= 7);
-            let perms = perms.ok_or("invalid permissions in access list")?;
+            let perms = u8::try_from(perms)
+                .ok()
+                .filter(|perms| *perms <= 7)
+                .ok_or("invalid permissions in access list")?;
             let named = matches!(tag, USER | GROUP);
             let place = (tag, if named { id } else { 0 });
             if place <= last || named == (id == NOBODY) {

@@ -161,8 +161,10 @@ pub fn for_new(acl: &DesiredAcl, old: Option<&Object>, mode: u32) -> io::Result<
 /// `None`: the permission bits say it all.
 fn read(held: &Object, attribute: &str) -> io::Result<Option<Acl>> {
     let bytes = held.attribute(attribute).map_err(unsupported)?;
-    let acl = bytes.map(|bytes| Acl::decode(&bytes)).transpose();
-    acl.map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))
+    bytes
+        .map(|bytes| Acl::decode(&bytes))
+        .transpose()
+        .map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))
 }
 
 fn unsupported(error: io::Error) -> io::Error {

@@ -16,30 +16,41 @@ const LINK_DIR: &str = "/etc/systemd/system";
 
 /// The links by which units start others.
 pub fn boot_links(paths: &Paths) -> impl Iterator<Item = DirEntry> {
-    let dirs = paths.at(LINK_DIR).read_dir().into_iter().flatten().flatten();
-    let dirs = dirs.map(|dir| dir.path());
-    let dirs = dirs.filter(|dir| {
-        dir.extension()
-            .is_some_and(|kind| kind == "wants" || kind == "requires")
-    });
-    dirs.flat_map(|dir| dir.read_dir().into_iter().flatten().flatten())
+    paths
+        .at(LINK_DIR)
+        .read_dir()
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|dir| dir.path())
+        .filter(|dir| {
+            dir.extension()
+                .is_some_and(|kind| kind == "wants" || kind == "requires")
+        })
+        .flat_map(|dir| dir.read_dir().into_iter().flatten().flatten())
 }
 
 /// The instances that start at boot and have the prefix of this template, of any type.
 pub fn enabled_instances(template: &Spec, paths: &Paths) -> Vec<Spec> {
     let prefix = template.name.split('@').next();
-    let names = boot_links(paths).filter_map(|link| link.file_name().into_string().ok());
-    let names = names.filter(|name| name.split('@').next() == prefix);
-    let specs = names.map(|name| Spec::named(name.strip_suffix(".service").unwrap_or(&name)));
-    specs
+    boot_links(paths)
+        .filter_map(|link| link.file_name().into_string().ok())
+        .filter(|name| name.split('@').next() == prefix)
+        .map(|name| Spec::named(name.strip_suffix(".service").unwrap_or(&name)))
         .filter(|spec| spec.instance().is_some() && !spec.is_template())
         .collect()
 }
 
 /// The links by which units have other names, or lie elsewhere.
 pub fn alias_links(paths: &Paths) -> impl Iterator<Item = PathBuf> {
-    let entries = paths.at(LINK_DIR).read_dir().into_iter().flatten().flatten();
-    entries.map(|entry| entry.path()).filter(|path| path.is_symlink())
+    paths
+        .at(LINK_DIR)
+        .read_dir()
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path())
+        .filter(|path| path.is_symlink())
 }
 
 impl Systemd {
@@ -63,12 +74,19 @@ impl Systemd {
         let is_named = |name: &OsStr| self.spec.units().iter().any(|candidate| name == candidate.as_str());
         // Without `WantedBy=` the alias is what starts it at boot.
         let needs_alias = !is_named(main.id().as_ref()) && main.has_install_setting("WantedBy");
-        let entries = self.paths.at(LINK_DIR).read_dir().into_iter().flatten().flatten();
-        let mut links = Vec::from_iter(entries.filter_map(|entry| {
-            let name = entry.file_name();
-            let target = entry.path().read_link().ok()?;
-            (target.file_name() == Some(&name) || needs_alias && is_named(&name)).then(|| (target, entry.path()))
-        }));
+        let mut links: Vec<_> = self
+            .paths
+            .at(LINK_DIR)
+            .read_dir()
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter_map(|entry| {
+                let name = entry.file_name();
+                let target = entry.path().read_link().ok()?;
+                (target.file_name() == Some(&name) || needs_alias && is_named(&name)).then(|| (target, entry.path()))
+            })
+            .collect();
         let socket = self.family.socket.iter().filter(|_| !self.spec.has_socket_rule);
         let result = self.systemctl("disable", socket.chain([main]));
         links.retain(|(_, path)| !path.is_symlink());
@@ -110,8 +128,13 @@ impl Systemd {
     /// systemctl calls a unit enabled that has the link of its alias, but not the one that starts it.
     fn has_only_alias(&self, unit: &Unit) -> bool {
         let has_link = || {
-            let mut dirs = self.paths.at(LINK_DIR).read_dir().into_iter().flatten().flatten();
-            dirs.any(|dir| dir.path().join(unit.id()).is_symlink())
+            self.paths
+                .at(LINK_DIR)
+                .read_dir()
+                .into_iter()
+                .flatten()
+                .flatten()
+                .any(|dir| dir.path().join(unit.id()).is_symlink())
         };
         unit.names(&["Names"]).len() > 1 && unit.has_install_setting("WantedBy") && !has_link()
     }

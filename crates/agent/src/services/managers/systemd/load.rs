@@ -70,13 +70,13 @@ impl Systemd {
         let is_used = |socket: &&Unit| {
             socket.is_active() || socket.is_enabled() || socket.state() == State::Failed && is_pending(socket)
         };
-        let changed = self
-            .family
+        self.family
             .sockets()
             .filter(|socket| socket.exists())
             .filter(is_used)
-            .filter(has_changed);
-        changed.map(|socket| socket.id().into()).collect()
+            .filter(has_changed)
+            .map(|socket| socket.id().into())
+            .collect()
     }
 
     /// Ubuntu generates the addresses of sshd's socket from sshd_config. So a socket in use restarts whenever sshd loads its

@@ -54,7 +54,9 @@ fn check_feature(
         return Ok(());
     };
     let was_checked = change.before.iter().any(|(_, before)| usage(before).is_some());
-    if let Some(node) = absent.first().filter(|_| !was_checked) {
+    if let Some(node) = absent.first()
+        && !was_checked
+    {
         let node = node.clone();
         return Err(ProposalError::UnknownVersion { what, node });
     }
@@ -141,23 +143,27 @@ pub(super) fn check_readiness(
         }
     };
     let checks: BTreeMap<String, Check> = nodes.for_each(check).into_iter().collect::<Result<_, _>>()?;
-    let checks = BTreeMap::from_iter(checks.iter().map(|(node, check)| (node.as_str(), check)));
+    let checks: BTreeMap<_, _> = checks.iter().map(|(node, check)| (node.as_str(), check)).collect();
     let mut lacking = Vec::new();
     for package in &after.packages {
         let owners = state.map(|state| running_on(state, &package.name)).unwrap_or_default();
-        let problems = package_problems(&after.cluster, package, &owners, &checks).into_iter();
-        let problems = problems.filter(|(node, _)| is_concerned(package, node));
-        lacking.extend(problems.map(|(node, why)| format!("package {}: node {node}: {why}", package.name)));
+        lacking.extend(
+            package_problems(&after.cluster, package, &owners, &checks)
+                .into_iter()
+                .filter(|(node, _)| is_concerned(package, node))
+                .map(|(node, why)| format!("package {}: node {node}: {why}", package.name)),
+        );
     }
     Ok(lacking)
 }
 
 fn units(package: &PackageConfig) -> Vec<String> {
-    let units = package
+    package
         .services
         .iter()
-        .filter(|service| service.command == Some(ServiceCommand::Unit));
-    units.map(|service| service.name.to_string()).collect()
+        .filter(|service| service.command == Some(ServiceCommand::Unit))
+        .map(|service| service.name.to_string())
+        .collect()
 }
 
 /// A node that is down learns of a new unit only when it joins the cluster.
@@ -194,8 +200,10 @@ fn check_watchable(
         .before
         .iter()
         .filter_map(|(_, before)| before.package(&package.name));
-    let applied = applied.filter(|applied| package.has_health_check() || !applied.has_health_check());
-    let applied: Vec<String> = applied.flat_map(units).collect();
+    let applied: Vec<String> = applied
+        .filter(|applied| package.has_health_check() || !applied.has_health_check())
+        .flat_map(units)
+        .collect();
     let file = change.after.0.packages.get(&*package.name).cloned().unwrap_or_default();
     for unit in units(package) {
         let is_applied = applied.contains(&unit);
@@ -213,11 +221,10 @@ fn check_watchable(
 fn changed<'a>(change: &'a Change, state: &EngineState) -> Vec<(&'a PackageConfig, &'a PackageConfig)> {
     let before = change.before.iter().flat_map(|(_, before)| &before.packages);
     let pair = |old: &'a PackageConfig| Some((old, change.after.1.packages.iter().find(|new| new.name == old.name)?));
-    let pairs = before
+    before
         .filter_map(pair)
-        .filter(|(old, new)| old.is_modular() && new.is_modular());
-    let pairs = pairs.filter(|(old, new)| files::module_environment(old) != files::module_environment(new));
-    pairs
+        .filter(|(old, new)| old.is_modular() && new.is_modular())
+        .filter(|(old, new)| files::module_environment(old) != files::module_environment(new))
         .filter(|(old, _)| !running_on(state, &old.name).is_empty())
         .collect()
 }

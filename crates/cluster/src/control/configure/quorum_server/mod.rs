@@ -49,16 +49,23 @@ fn ask_server(server: &str, cluster: &str, authority: &str) -> (String, Option<S
     let run = || {
         let host = Host::named(server).map_err(|error| error.to_string())?;
         let argv = root_ssh().launch(&host, &[OsString::from("/bin/sh")]).argv;
-        let words = Vec::from_iter(argv.iter().filter_map(|word| word.to_str()));
+        let words: Vec<_> = argv.iter().filter_map(|word| word.to_str()).collect();
         let (program, args) = words.split_first().ok_or("cannot run ssh")?;
-        let output = run_program(Path::new(program), args, &script, ISSUE).map_err(|error| error.to_string())?;
-        output.ok_or_else(|| "timed out".to_string())
+        run_program(Path::new(program), args, &script, ISSUE)
+            .map_err(|error| error.to_string())?
+            .ok_or_else(|| "timed out".to_string())
     };
     match run() {
         Ok(output) if output.status == 0 => (output.stdout, None),
         Ok(output) => {
-            let last = output.stderr.lines().map(str::trim).rfind(|line| !line.is_empty());
-            let why = dsau_base::log::clean(last.unwrap_or("no error message"));
+            let why = dsau_base::log::clean(
+                output
+                    .stderr
+                    .lines()
+                    .map(str::trim)
+                    .rfind(|line| !line.is_empty())
+                    .unwrap_or("no error message"),
+            );
             (output.stdout, Some(why.trim_end_matches('.').to_string()))
         }
         Err(why) => (String::new(), Some(why)),
@@ -83,9 +90,11 @@ pub(super) fn prepare(nodes: &ClusterNodes, survey: &Survey, change: &mut Change
         let action = NodeRequest::Features;
         member.ask(&Request::Package { action }).is_ok()
     };
-    let mut listed = after.cluster.nodes.iter();
-    let incapable =
-        listed.find(|node| applied.certificate.is_none() && !nodes.member(&node.name).is_some_and(is_capable));
+    let incapable = after
+        .cluster
+        .nodes
+        .iter()
+        .find(|node| applied.certificate.is_none() && !nodes.member(&node.name).is_some_and(is_capable));
     let has_vote = |member: &Member| Engine::new(member).server_connection().is_some_and(|now| now.is_voting);
     let value = |key: &str| Some(output.lines().find_map(|line| line.strip_prefix(key))?.to_string());
     match (failure, incapable, value("authority ").zip(value("bundle "))) {

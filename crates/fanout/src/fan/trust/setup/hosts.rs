@@ -17,8 +17,10 @@ impl Setup<'_> {
             }
         }
         let with_cause = |states: &[State], wanted: Cause| -> Vec<usize> {
-            let found = all.iter().copied();
-            found.filter(|&index| cause(&states[index]) == Some(wanted)).collect()
+            all.iter()
+                .copied()
+                .filter(|&index| cause(&states[index]) == Some(wanted))
+                .collect()
         };
         let unknown = with_cause(&states, Cause::HostKeyUnknown);
         if !unknown.is_empty() {

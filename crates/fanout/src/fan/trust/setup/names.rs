@@ -43,8 +43,10 @@ impl PinnedKeys {
     fn other_names(&self, known: &str) -> Vec<&String> {
         let (host, port) = host_and_port(known);
         let keys = self.by_name.get(known).map(Vec::as_slice).unwrap_or_default();
-        let alike = self.by_label.get(&first_label(host)).into_iter().flatten();
-        alike
+        self.by_label
+            .get(&first_label(host))
+            .into_iter()
+            .flatten()
             .filter(move |other| {
                 let (other_host, other_port) = host_and_port(other);
                 is_pair(host, other_host)
@@ -57,8 +59,10 @@ impl PinnedKeys {
 
 /// The parts of a name in known_hosts; no port is the usual one.
 fn host_and_port(known: &str) -> (&str, &str) {
-    let inside = known.strip_prefix('[').and_then(|rest| rest.split_once("]:"));
-    inside.unwrap_or((known, ""))
+    known
+        .strip_prefix('[')
+        .and_then(|rest| rest.split_once("]:"))
+        .unwrap_or((known, ""))
 }
 
 fn first_label(name: &str) -> String {
@@ -114,7 +118,9 @@ impl Setup<'_> {
         for ((effective, other), index) in self.trust.effective(&others)?.iter().zip(&others).zip(from) {
             let is_same =
                 effective.hostname.eq_ignore_ascii_case(&other.name) && effective.port == self.effective[index].port;
-            if let Some(keys) = pinned.by_name.get(&effective.known_as).filter(|_| is_same) {
+            if let Some(keys) = pinned.by_name.get(&effective.known_as)
+                && is_same
+            {
                 taken.push((index, keys.clone()));
             }
         }
@@ -144,15 +150,22 @@ impl Setup<'_> {
     }
 
     pub(super) fn pinned_keys(&self) -> PinnedKeys {
-        let small = fs::read_dir(self.trust.home.join(".ssh/dsau/known_hosts.d"));
-        let small = small.into_iter().flatten().flatten().map(|entry| entry.path());
+        let small = fs::read_dir(self.trust.home.join(".ssh/dsau/known_hosts.d"))
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path());
         let named = self
             .effective
             .iter()
             .flat_map(|effective| effective.known_files.iter().cloned());
         let files: BTreeSet<PathBuf> = small.chain(named).collect();
-        let texts = files.iter().map(|file| fs::read(file).unwrap_or_default());
-        PinnedKeys::read(texts.map(|text| String::from_utf8_lossy(&text).into_owned()))
+        PinnedKeys::read(
+            files
+                .iter()
+                .map(|file| fs::read(file).unwrap_or_default())
+                .map(|text| String::from_utf8_lossy(&text).into_owned()),
+        )
     }
 
     /// The other names of hosts as hosts, and whose they are.
@@ -165,17 +178,23 @@ impl Setup<'_> {
                 .eq_ignore_ascii_case(&self.hosts[index].name)
         });
         let hosts = self.hosts_at(&plain);
-        let others = other_names(&hosts).into_iter().zip(hosts).zip(plain);
-        let found = others.filter_map(|((other, host), index)| Some((Host { name: other?, ..host }, index)));
-        found.unzip()
+        other_names(&hosts)
+            .into_iter()
+            .zip(hosts)
+            .zip(plain)
+            .filter_map(|((other, host), index)| Some((Host { name: other?, ..host }, index)))
+            .unzip()
     }
 
     pub(super) fn location(&self, effective: &crate::ssh::known_hosts::HostConfig) -> KeyLocation {
         match key_location(effective) {
-            KeyLocation::Default if !self.options.small_files => {
-                let first = effective.known_files.first().cloned();
-                KeyLocation::Configured(first.unwrap_or_else(|| self.trust.home.join(".ssh/known_hosts")))
-            }
+            KeyLocation::Default if !self.options.small_files => KeyLocation::Configured(
+                effective
+                    .known_files
+                    .first()
+                    .cloned()
+                    .unwrap_or_else(|| self.trust.home.join(".ssh/known_hosts")),
+            ),
             location => location,
         }
     }

@@ -63,15 +63,17 @@ impl Setup<'_> {
                 Err(why) => self.failure(index, &format!("cannot collect its keys: {why}"))?,
             }
         }
-        let with_ed25519 = whole
+        let with_ed25519: Vec<usize> = whole
             .iter()
             .zip(&members)
-            .filter(|(_, (_, member))| trust::is_ed25519(&member.key));
-        let with_ed25519: Vec<usize> = with_ed25519.map(|(&index, _)| index).collect();
+            .filter(|(_, (_, member))| trust::is_ed25519(&member.key))
+            .map(|(&index, _)| index)
+            .collect();
         let text = {
             let effective = whole.iter().map(|&index| &self.effective[index]);
-            let rows = members.into_iter().zip(effective);
-            let rows: Vec<_> = rows
+            let rows: Vec<_> = members
+                .into_iter()
+                .zip(effective)
                 .map(|((host, member), effective)| (host, effective, member))
                 .collect();
             trust::shared(&rows)
@@ -137,7 +139,7 @@ impl Setup<'_> {
         if reinstalled.is_empty() || !self.options.replace_keys {
             return Ok(given);
         }
-        let pins = String::from_iter(changed.iter().map(|name| format!("host {name}\n")));
+        let pins: String = changed.iter().map(|name| format!("host {name}\n")).collect();
         let former = keys
             .lines()
             .filter_map(|line| match Vec::from_iter(line.split(' '))[..] {
@@ -166,9 +168,11 @@ impl Setup<'_> {
                 .zip(&rows)
                 .filter(|(index, row)| with_ed25519.contains(index) && is_refused(row));
             let refused = self.hosts_at(&refused.map(|(&index, _)| index).collect::<Vec<_>>());
-            let keys = refused.iter().zip(self.trust.collect(&refused, Some(kind))?);
-            let lines = keys.filter_map(|(host, member)| Some(format!("key {} {}\n", host.name, member.ok()?.key)));
-            let text: String = lines.collect();
+            let text: String = refused
+                .iter()
+                .zip(self.trust.collect(&refused, Some(kind))?)
+                .filter_map(|(host, member)| Some(format!("key {} {}\n", host.name, member.ok()?.key)))
+                .collect();
             if !text.is_empty() {
                 // A host that does not take the keys fails the test.
                 self.trust.there(&hosts, Verb::Add, "", &text)?;

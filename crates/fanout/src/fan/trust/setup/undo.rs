@@ -9,8 +9,11 @@ impl Setup<'_> {
     /// Removes this user's key on the hosts and their host keys here; with `round` all keys that the members have of each
     /// other. `forget`: removes the keys here even for hosts that cannot be undone.
     pub fn undo(&mut self, round: bool, forget: bool) -> io::Result<()> {
-        let identities = self.effective.iter().flat_map(|effective| effective.identities.clone());
-        let identities: std::collections::BTreeSet<_> = identities.collect();
+        let identities: std::collections::BTreeSet<_> = self
+            .effective
+            .iter()
+            .flat_map(|effective| effective.identities.clone())
+            .collect();
         let own = self.trust.own_keys(&identities.into_iter().collect::<Vec<_>>());
         let mut text: String = own.iter().map(|key| format!("key - {key}\n")).collect();
         if round {

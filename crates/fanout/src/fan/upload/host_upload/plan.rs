@@ -205,11 +205,11 @@ impl HostUpload {
 
     pub(super) fn send(&mut self, reply: &mut Reply) {
         let upload = Arc::clone(&self.upload);
-        let large = self
+        let large: Vec<(usize, String)> = self
             .wanted
             .iter()
-            .filter_map(|&n| Some((n, upload.keys.get(&n)?.clone())));
-        let large: Vec<(usize, String)> = large.collect();
+            .filter_map(|&n| Some((n, upload.keys.get(&n)?.clone())))
+            .collect();
         let plan = match upload.pack().plan(&upload.files, &self.wanted, &large, self.format) {
             Ok(plan) => plan,
             Err(error) => {
