@@ -27,12 +27,14 @@ pub fn compose(
     if record.is_empty() || !differs || limit == 0 {
         return Ok(None);
     }
+
     let (lines, more) = record.head(limit)?;
     let strange = lines
         .iter()
         .any(|line| line.windows(7).any(|word| word.eq_ignore_ascii_case(b"entropy")));
     let address = address.map_or_else(|| "unknown".to_string(), |a| a.to_string());
     let sign = if strange { "**!! " } else { "" };
+
     // The name has the host and the second.
     let id = record.file.file_name().unwrap_or_default().to_string_lossy();
     let lines = lines.iter().map(|line| line.as_slice());
@@ -103,6 +105,7 @@ fn by_sendmail(mail: &Mail) -> Result<(), SchedError> {
         .stderr(Stdio::null())
         .spawn()
         .map_err(|e| failed(format!("{program}: {e}")))?;
+
     match child::communicate(started, &mail.text, SENDMAIL_TIMEOUT, 0).map(|output| output.status) {
         Ok(status) if status.success() => Ok(()),
         // sysexits.h: wrong usage or data, unknown user or host. Nothing of that changes by itself.

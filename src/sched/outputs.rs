@@ -93,11 +93,13 @@ impl Outputs {
         if keep == 0 {
             return Ok(0);
         }
+
         let mut files: Vec<(i64, PathBuf)> = fs::read_dir(&self.dir)?
             .flatten()
             .filter_map(|entry| Some((start_time(entry.file_name().to_str()?)?, entry.path())))
             .collect();
         files.sort_unstable_by(|a, b| b.cmp(a));
+
         let newest = self.previous();
         let mut gone = 0;
         for (_, path) in files.into_iter().skip(keep) {
@@ -220,6 +222,7 @@ fn differ(old: &Path, new: &Path) -> io::Result<bool> {
             }
         }
     };
+
     loop {
         let mut a = Vec::new();
         let mut b = Vec::new();
@@ -293,6 +296,7 @@ mod tests {
         fs::write(dir.path().join("cf_mine_today"), "").unwrap();
         assert_eq!(outputs.prune(0).unwrap(), 0);
         assert_eq!(outputs.prune(2).unwrap(), 2);
+
         let mut left: Vec<String> = fs::read_dir(dir.path())
             .unwrap()
             .map(|entry| entry.unwrap().file_name().into_string().unwrap())
@@ -300,6 +304,7 @@ mod tests {
         left.sort();
         assert_eq!(left.len(), 5, "{left:?}");
         assert!(left[0].ends_with("_100") && left[1].ends_with("_1000"), "{left:?}");
+
         // After the clock went back the newest run has the smallest number; its file stays.
         let (record, _) = run(&outputs, 1, &["x"]);
         assert_eq!(outputs.prune(1).unwrap(), 1);
@@ -315,6 +320,7 @@ mod tests {
             1,
             &["cf: done at Sat Nov 21 20:48:37 2026", "file from 2026-11-21 07:00:01"],
         );
+
         let (_, differs) = run(
             &outputs,
             2,
@@ -355,6 +361,7 @@ mod tests {
             text,
             "said\n[Summary: 5 promises: 5 kept, 0 repaired, 0 failed, 0 skipped, in 0.000 s]\n"
         );
+
         let head = record.head(1).unwrap();
         assert_eq!(head, (vec!["said".into()], false), "what is mailed has no summary");
         assert!(!ended(2, &["said"], 6).1);

@@ -38,6 +38,7 @@ pub fn agent(paths: &Paths) -> Result<PathBuf, SchedError> {
         if !meta.is_file() || meta.permissions().mode() & 0o111 == 0 {
             continue;
         }
+
         let untrusted = |why: &str| SchedError::Untrusted {
             path: path.clone(),
             why: why.to_string(),
@@ -80,6 +81,7 @@ impl AgentRun {
                 format!("cfexecd: the previous run (process {pid}) took more than ten minutes and was terminated");
             record.line(told.as_bytes()).map_err(SchedError::file(&record.file))?;
         }
+
         let mut lost = None;
         let outcome = process::run(&command, &mut |line| {
             if let Err(error) = record.line(line) {

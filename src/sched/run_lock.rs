@@ -55,6 +55,7 @@ impl RunLock {
             .mode(0o600)
             .open(path)
             .map_err(SchedError::file(path))?;
+
         let mut ended = None;
         if !lock::try_exclusive(&file).map_err(SchedError::file(path))? {
             let (pid, since) = read(&mut file).unwrap_or((0, now));
@@ -69,6 +70,7 @@ impl RunLock {
         {
             return Err(RunLockError::TooSoon(now - since).into());
         }
+
         let text = format!("{} {now}\n", std::process::id());
         file.set_len(0)
             .and_then(|()| file.rewind())
@@ -108,6 +110,7 @@ fn end(file: &mut File, pid: i32) -> Result<bool, SchedError> {
     if handles_packages(pid) {
         return Ok(false);
     }
+
     // A new run may have taken the lock but not yet written its pid; then the old pid must not be killed.
     std::thread::sleep(Duration::from_millis(200));
     if read(file).is_none_or(|(again, _)| again != pid) {
@@ -163,6 +166,7 @@ mod tests {
         std::os::unix::fs::symlink("/bin/sleep", &program).unwrap();
         let mut shell = std::process::Command::new("sh");
         shell.args(["-c", "\"$0\" 60 & wait"]).arg(program).process_group(0);
+
         let mut run = shell.spawn().unwrap();
         let pid = run.id().cast_signed();
         let start = Instant::now();
@@ -205,6 +209,7 @@ mod tests {
             .process_group(0)
             .spawn()
             .unwrap();
+
         while !fs::read_to_string(&path).is_ok_and(|text| text.ends_with('\n')) {
             std::thread::sleep(Duration::from_millis(10));
         }
@@ -212,6 +217,7 @@ mod tests {
             busy(RunLock::take(&path, 1500, false)),
             RunLockError::Running { .. }
         ));
+
         let pid = i32::try_from(hung.id()).unwrap();
         let taker = std::thread::spawn(move || RunLock::take(&path, 1000 + EXPIRE_AFTER, false));
         assert!(!hung.wait().unwrap().success());

@@ -69,6 +69,7 @@ impl Settings {
         };
         let mut context = facts::initial_context(&host, now);
         context.define("from_cfexecd");
+
         let mut machine = Machine::new(paths, host);
         let program = policy::load(
             "cfagent.conf".into(),
@@ -103,6 +104,7 @@ impl Settings {
         let from = mailbox("EmailFrom");
         let alert_to = mailbox("FleetAlertMail");
         (settings.to, settings.from, settings.alert_to) = (to, from, alert_to);
+
         let command = |name: &str| {
             context
                 .get(name)
@@ -111,6 +113,7 @@ impl Settings {
         };
         settings.alert_command = command("FleetAlertCommand");
         settings.heartbeat_command = command("FleetHeartbeatCommand");
+
         if let Some(value) = context.get("smtpserver").map(|value| context.expand(value.as_bstr())) {
             match value.to_str().ok().and_then(SmtpServer::parse) {
                 Some(server) => settings.server = Some(server),
@@ -120,6 +123,7 @@ impl Settings {
                     .push(format!("smtpserver: invalid host name {:?}", value.to_str_lossy())),
             }
         }
+
         match words("EmailMaxLines").last().map(|value| (value, value.parse())) {
             None => {}
             Some((value, _)) if value.eq_ignore_ascii_case("inf") => settings.max_lines = None,
@@ -128,12 +132,14 @@ impl Settings {
                 .faults
                 .push(format!("EmailMaxLines must be a number or 'inf', not {value:?}")),
         }
+
         if let Some(value) = words("ScheduleSplay").last() {
             match value.parse() {
                 Ok(minutes) => settings.splay = minutes,
                 Err(_) => (settings.faults).push(format!("ScheduleSplay must be a number of minutes, not {value:?}")),
             }
         }
+
         let mut schedule = Vec::new();
         for words in words("schedule") {
             for word in words.split([':', ',', ' ', '\t']).filter(|word| !word.is_empty()) {
@@ -143,6 +149,7 @@ impl Settings {
                 }
             }
         }
+
         if !schedule.is_empty() {
             settings.schedule = schedule;
         }

@@ -52,6 +52,7 @@ impl SmtpServer {
             }
             None => text.split_once(':').unwrap_or((text, "25")),
         };
+
         let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | ':');
         if host.is_empty() || host.len() > 255 || host.starts_with('-') || !host.chars().all(fits) {
             return None;
@@ -100,9 +101,11 @@ pub(super) fn send(server: &SmtpServer, host: &str, mail: &Mail) -> Result<(), F
             why,
         });
     }
+
     if refused.is_empty() {
         return Ok(());
     }
+
     let again: Vec<&str> = refused
         .iter()
         .filter(|(_, error)| !error.is_final)
@@ -154,6 +157,7 @@ fn send_until<'a>(
     };
     session.expect(220, "the greeting")?;
     session.say(&format!("HELO {host}"), 250)?;
+
     let from = mailbox(&mail.from).map_err(StepError::permanent)?;
     session.say(&format!("MAIL FROM:<{from}>"), 250)?;
     let mut accepted = 0;
@@ -164,6 +168,7 @@ fn send_until<'a>(
             Err(why) => refused.push((to, why)),
         }
     }
+
     if accepted == 0 {
         let _ = session.say("QUIT", 221);
         return Ok(());
@@ -240,6 +245,7 @@ impl SmtpSession {
             if got.is_empty() || room == 0 {
                 return Err("connection closed, or unterminated reply".to_string());
             }
+
             let end = got.find_byte(b'\n').map_or(got.len(), |at| at + 1).min(room);
             line.extend_from_slice(&got[..end]);
             self.reader.consume(end);
@@ -261,6 +267,7 @@ impl SmtpSession {
             if line.get(3) == Some(&b'-') {
                 continue;
             }
+
             let code = line.get(..3).and_then(|code| code.to_str().ok()?.parse::<u16>().ok());
             return match code {
                 Some(code) if code == wanted || (code == 251 && wanted == 250) => Ok(()),
@@ -351,6 +358,7 @@ mod tests {
                     "QUIT" => "221 bye",
                     _ => "250 ok",
                 };
+
                 heard.push(line);
                 if !answer.is_empty() {
                     stream.write_all(format!("{answer}\r\n").as_bytes()).unwrap();
@@ -403,6 +411,7 @@ mod tests {
                 std::thread::sleep(Duration::from_millis(50));
             }
         });
+
         let end = Instant::now() + Duration::from_millis(300);
         let why = send_until(&server, "c1", &mail("x"), end, &mut Vec::new())
             .unwrap_err()

@@ -53,6 +53,7 @@ impl Unsent {
             .filter_map(|name| Some((time(&name)?, name)))
             .collect();
         waiting.sort_unstable();
+
         let mut errors = Vec::new();
         for (since, name) in waiting {
             let path = self.dir.join(&name);
@@ -77,6 +78,7 @@ impl Unsent {
                 }
                 None => fs::remove_file(&path),
             };
+
             errors.extend(outcome.err());
             errors.extend(stored.map_err(SchedError::file(&path)).err());
             if again.is_some() {
@@ -96,6 +98,7 @@ fn take(path: &Path) -> io::Result<Option<(File, Mail)>> {
     if !lock::try_exclusive(&file)? || file.metadata()?.nlink() == 0 {
         return Ok(None);
     }
+
     let mut content = Vec::new();
     file.read_to_end(&mut content)?;
     let mut parts = content.splitn_str(3, "\n");
@@ -129,6 +132,7 @@ mod tests {
         };
         queue.add(&mail, 1000).unwrap();
         assert_eq!(queue.send(1000, |mail| refuse(mail, Some("e@f"))).len(), 1);
+
         let mut sent = Vec::new();
         let mut take = |mail: &Mail| {
             sent.push((mail.to.clone(), mail.text.clone()));

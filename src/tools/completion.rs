@@ -22,6 +22,7 @@ pub fn generate(shell: Shell, tool: &Tool) -> Vec<u8> {
     });
     let mut text = Vec::new();
     clap_complete::generate(shell, &mut command, tool.name, &mut text);
+
     let text = String::from_utf8_lossy(&text);
     let text = match shell {
         Shell::Bash => bash(&text, &command),
@@ -63,6 +64,7 @@ fn bash(text: &str, command: &Command) -> String {
     if hosts().next().is_none() {
         return text.to_string();
     }
+
     let others = command.get_arguments().filter(|arg| {
         let takes_value = arg.get_action().takes_values() && !arg.is_require_equals_set() && !arg.is_positional();
         takes_value && !takes_hosts(arg) && !takes_examples(arg)
@@ -72,6 +74,7 @@ fn bash(text: &str, command: &Command) -> String {
     } else {
         "options"
     };
+
     let name = command.get_name();
     let function = format!(
         r#"

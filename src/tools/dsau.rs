@@ -88,6 +88,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if super::setup::is_requested(args) {
         return super::setup::main(&args[1..]);
     }
+
     let options: Options = super::options(&TOOL, args)?;
     if let Some(shell) = &options.completion {
         return completion(shell, &options.words);
@@ -95,6 +96,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if let Some(name) = options.words.first() {
         return Err(no_tool(name));
     }
+
     let mut out = Out::stdout();
     for tool in all().into_iter().filter(|tool| tool.name != TOOL.name) {
         let text = if options.list {

@@ -119,6 +119,7 @@ impl Applied {
         if bytes.len() as u64 > MAX_BYTES {
             return Err(damaged(format!("it is larger than {} MiB", MAX_BYTES >> 20)));
         }
+
         let head: Head = serde_json::from_slice(bytes).map_err(|error| damaged(error.to_string()))?;
         if head.format > FORMAT {
             return Err(AppliedError::Later {

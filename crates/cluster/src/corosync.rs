@@ -76,6 +76,7 @@ fn parse(path: &Path, text: &str) -> Result<Nodes, FileError> {
             }
         }
     }
+
     match open.last() {
         None => Ok(nodes),
         Some(section) => {

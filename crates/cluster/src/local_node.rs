@@ -58,6 +58,7 @@ pub(super) fn interfaces() -> Vec<InterfaceInfo> {
         if entry.flags.contains(InterfaceFlags::IFF_LOOPBACK) {
             continue;
         }
+
         let at = found
             .iter()
             .position(|interface| interface.name == entry.interface_name);

@@ -29,6 +29,7 @@ impl ClusterView<'_> {
             Some(member) if member.online && !member.shutdown => {}
             _ => return Some("it is not running in the cluster".to_string()),
         }
+
         if !self.state.quorate {
             return Some("this part of the cluster has no quorum, so it runs no packages".to_string());
         }
@@ -40,6 +41,7 @@ impl ClusterView<'_> {
         if let Some(why) = self.lost_resource(package, node) {
             return Some(why);
         }
+
         let unmet = package.dependencies.iter().find(|need| !self.is_met(need, node))?;
         let state = if unmet.up { "UP" } else { "DOWN" };
         let other = &unmet.package;
@@ -78,12 +80,14 @@ impl ClusterView<'_> {
             if let Some(owner) = instance.nodes.first() {
                 return instance.failed || instance.is_halted() || self.obstacle(package, owner).is_some();
             }
+
             let owners = running_on(self.state, name);
             let may_start = |node: &&str| {
                 (!disabled.contains(name) || self.state.attribute(node, &attributes::permit(name)).is_some())
                     && !owners.iter().any(|owner| owner == node)
                     && self.obstacle(package, node).is_none()
             };
+
             // A dependent of the starting package has to wait in any case.
             let dependent = package
                 .dependencies
@@ -91,6 +95,7 @@ impl ClusterView<'_> {
                 .any(|need| need.up && *need.package == except);
             !instance.is_halted() && !dependent && package.nodes_in(self.cluster).iter().any(may_start)
         };
+
         let mut others = self.packages.iter().filter(|package| *package.name != except);
         self.state.nodes.iter().any(|node| node.unclean)
             || others.any(|package| {
@@ -123,6 +128,7 @@ impl ClusterView<'_> {
             let default = if name == PACKAGE_LIMIT { 1000 } else { 0 };
             found.map_or(default, |weight| weight.value.0.max(default))
         };
+
         let here = |other: &&PackageConfig| running_on(self.state, &other.name).iter().any(|owner| owner == node);
         let full = capacities.iter().find(|capacity| {
             let used: u32 = self

@@ -67,6 +67,7 @@ pub fn troubles(state: &EngineState, packages: &[&str]) -> Vec<Trouble> {
             format!("to let it run packages again: 'crm_standby --delete --node {name}'"),
         )
     }));
+
     // A halted node that goes on voting is pending, too, and in standby.
     let joining = state
         .nodes
@@ -79,6 +80,7 @@ pub fn troubles(state: &EngineState, packages: &[&str]) -> Vec<Trouble> {
             format!("if this persists: 'cmrunnode {name}'"),
         )
     }));
+
     troubles.extend(state.nodes.iter().filter_map(|node| {
         let why = state
             .attribute(&node.name, attributes::UNGUARDED)
@@ -89,6 +91,7 @@ pub fn troubles(state: &EngineState, packages: &[&str]) -> Vec<Trouble> {
             "fix the cause; the node tries again every few seconds",
         ))
     }));
+
     for package in packages {
         troubles.extend(
             failures(state, package)
@@ -113,6 +116,7 @@ fn whole_cluster(state: &EngineState) -> Vec<Trouble> {
             "unless cmhaltcl is running, end it: 'crm_attribute --name stop-all-resources --update false'",
         ));
     }
+
     let nodes = state.nodes.iter().filter(|node| node.maintenance);
     troubles.extend(nodes.map(|node| {
         let name = &node.name;
@@ -137,15 +141,18 @@ fn failures(state: &EngineState, package: &str) -> Vec<Trouble> {
                 "see 'systemd_unit' in cmpkgmodules(5)",
             ));
         }
+
         if let Some(reason) = state.attribute(node, &attributes::failed_modification(package)) {
             troubles.push(Trouble::new(
                 format!("the change to the running package {package} failed on {node}: {reason}"),
                 format!("fix the cause, then halt and run the package: 'cmhaltpkg {package}'"),
             ));
         }
+
         let (Some(failure), Some(reason)) = (state.failure(package, node), state.failure_reason(package, node)) else {
             continue;
         };
+
         troubles.push(match failure.task.as_str() {
             "stop" if blocked => Trouble::new(
                 format!("package {package} could not be halted on {node}, and cannot run elsewhere until this is fixed: {reason}"),
@@ -206,6 +213,7 @@ fn fencing(state: &EngineState) -> Vec<Trouble> {
                     None => "fencing has been requested".to_string(),
                 },
             };
+
             let fate = if node.expected_up || state.quorate { "failed" } else { "has not joined" };
             Trouble::new(
                 format!(
@@ -217,6 +225,7 @@ fn fencing(state: &EngineState) -> Vec<Trouble> {
             )
         })
         .collect();
+
     let mut devices: Vec<&str> = Vec::new();
     for failure in &state.failures {
         if failure.resource.starts_with(DEVICE) && !devices.contains(&failure.resource.as_str()) {

@@ -126,12 +126,14 @@ impl Repository {
         {
             return Err(DownloadError::new(format_args!("wrong commit: the tag {tag} names {tip}")).hint(repin));
         }
+
         let format = if tip.len() == 64 {
             "--object-format=sha256"
         } else {
             "--object-format=sha1"
         };
         self.ask(&["init", "--quiet", "--bare", "--template=", format], progress)?;
+
         let refspec = format!("+{name}:{FETCHED}");
         let mut fetch = |depth: &[&str]| {
             self.ask(
@@ -149,6 +151,7 @@ impl Repository {
             Err(error) if error.message.contains("does not support shallow") => fetch(&[])?,
             fetched => fetched?,
         };
+
         if self
             .ask(&["merge-base", "--is-ancestor", wanted, FETCHED], progress)
             .is_err()
@@ -187,12 +190,14 @@ impl Commit {
         let mut records = listing.output()?;
         let mut answers = objects.output()?;
         let mut requests = objects.child.stdin.take().ok_or_else(unexpected)?;
+
         // MODE TYPE ID<tab>PATH
         while let Some(record) = read_record(&mut records, 0)? {
             let (fields, path) = record.split_once_str("\t").ok_or_else(unexpected)?;
             let [mode, kind, id] = Vec::from_iter(fields.fields())[..] else {
                 return Err(unexpected());
             };
+
             let mut header = Header {
                 path: path.into(),
                 kind: HeaderKind::Directory,
@@ -207,6 +212,7 @@ impl Commit {
                 continue;
             }
             requests.write_all(&[id, b"\n"].concat())?;
+
             // ID TYPE SIZE
             let answer = read_record(&mut answers, b'\n')?.unwrap_or_default();
             header.size = answer
@@ -214,6 +220,7 @@ impl Commit {
                 .nth(2)
                 .and_then(|size| size.to_str().ok()?.parse().ok())
                 .ok_or_else(unexpected)?;
+
             let mut content = (&mut answers).take(header.size);
             (header.kind, header.mode) = match mode {
                 b"120000" => (HeaderKind::link_from(&mut content)?, 0o777),

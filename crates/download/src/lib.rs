@@ -108,6 +108,7 @@ pub fn fetch(
         };
         (digest, container)
     };
+
     let mut members = Members::new(download.take.as_deref().unwrap_or_default());
     let mut held = HashMap::new();
     let mut positions = HashMap::new();
@@ -119,6 +120,7 @@ pub fn fetch(
         if header.kind != HeaderKind::File {
             return members.add(header, None);
         }
+
         // The beginning of any file shows whether it is a pointer.
         let (content, start) = digest(header, reader, if header.size <= room { header.size } else { 1024 })?;
         if download.transport == Transport::Git && is_lfs_pointer(&start) {
@@ -130,6 +132,7 @@ pub fn fetch(
         }
         members.add(header, Some(content))
     })?;
+
     Ok(Fetched {
         members: members.into_taken()?,
         pin,
@@ -152,12 +155,14 @@ fn digest(header: &Header, reader: &mut dyn Read, kept: u64) -> Result<(Content,
         .update(&start)
         .update_reader(reader)
         .map_err(DownloadError::damaged)?;
+
     if hasher.count() != header.size {
         return Err(DownloadError::damaged(format_args!(
             "{:?} does not have its stated size",
             header.path
         )));
     }
+
     Ok((
         Content {
             digest: hasher.finalize(),
@@ -192,6 +197,7 @@ impl Fetched {
         if unread.is_empty() {
             return Ok(());
         }
+
         let mut position = 0;
         self.container.walk(&mut |_, reader| {
             position += 1;

@@ -139,6 +139,7 @@ impl<'a> Members<'a> {
         if self.headers.max(self.nodes.len()) > MAX_MEMBERS {
             return Err(DownloadError::exceeds(format_args!("{MAX_MEMBERS} members")));
         }
+
         if self.text > MAX_TEXT {
             return Err(DownloadError::exceeds(format_args!(
                 "{} MiB for all its names",
@@ -193,6 +194,7 @@ impl<'a> Members<'a> {
                 }
             }
         }
+
         let is_directory = |node: &Node| *node == Ok(Member::Directory);
         if self
             .nodes
@@ -201,6 +203,7 @@ impl<'a> Members<'a> {
         {
             return Err(refusal(&path, "is both a directory and a link or file"));
         }
+
         self.text += path.len();
         if let Ok(Member::Link(target)) = &node {
             self.text += target.len();
@@ -249,6 +252,7 @@ impl<'a> Members<'a> {
         if self.nodes.values().all(|node| *node == Ok(Member::Directory)) {
             return Err(empty());
         }
+
         let top = self.top()?;
         let mut taken = BTreeMap::new();
         for (path, node) in self.nodes {
@@ -268,6 +272,7 @@ impl<'a> Members<'a> {
             }
             taken.insert(BString::from(rest), member);
         }
+
         if taken.values().all(|member| *member == Member::Directory) {
             return Err(empty());
         }

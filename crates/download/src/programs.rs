@@ -143,6 +143,7 @@ impl Running {
             if now != size {
                 (size, since) = (now, Instant::now());
             }
+
             if since.elapsed() > SILENCE_TIMEOUT {
                 return Err(DownloadError::new(format_args!(
                     "no data for {} seconds",
@@ -153,6 +154,7 @@ impl Running {
         if status.success() {
             return Ok(());
         }
+
         let errors = beginning(&self.errors)?;
         let is_cause = |line: &&[u8]| !line.is_empty() && !line.to_ascii_lowercase().starts_with(b"warning: ");
         let lines: Vec<_> = errors.lines().map(|line| line.trim()).filter(is_cause).collect();

@@ -75,6 +75,7 @@ impl ScratchDir {
                 let _ = fs::remove_dir_all(entry.path());
             }
         }
+
         create(|outer| {
             DirBuilder::new().mode(0o700).create(outer)?;
             let file = File::open(outer)?;

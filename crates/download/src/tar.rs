@@ -53,10 +53,12 @@ pub(crate) fn walk(file: &File, visit: &mut Visit<'_>) -> Result<(), DownloadErr
     let Some((_, words)) = DECOMPRESSORS.iter().find(|(magic, _)| start.starts_with(magic)) else {
         return read(BufReader::new(reopened(file)?), visit);
     };
+
     let command = Account::for_unpacking()?.command(words);
     let mut program = Running::start(words[0], &command, reopened(file)?.into(), Stdio::piped())?;
     let mut output = program.output()?;
     let result = read(&mut output, visit);
+
     // If the output has ended early, the program knows why.
     if output.read(&mut [0])? == 0 {
         program
@@ -83,12 +85,14 @@ fn read(inner: impl Read, visit: &mut Visit<'_>) -> Result<(), DownloadError> {
         if entry.header().entry_type() == EntryType::XGlobalHeader {
             continue;
         }
+
         let header = header_of(&mut entry).map_err(DownloadError::damaged)?;
         allowed.set(header.size);
         visit(&header, &mut entry)?;
         io::copy(&mut entry, &mut io::sink()).map_err(DownloadError::damaged)?;
         allowed.set(MAX_HEADERS);
     }
+
     // The crate also accepts an archive that is cut off between two members.
     if MAX_HEADERS - allowed.get() < BLOCK {
         return Err(DownloadError::damaged("its end is missing"));

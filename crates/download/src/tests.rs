@@ -58,6 +58,7 @@ impl Work {
         fetched.read(all, &mut |content, reader| {
             reader.read_to_end(contents.entry(content).or_default()).map(drop)
         })?;
+
         let describe = |member| match member {
             Member::Directory => ('d', "".into()),
             Member::Link(target) => ('l', target),
@@ -94,6 +95,7 @@ impl Work {
             };
             tree.insert(path.strip_prefix(top).unwrap().to_str().unwrap().into(), object);
         }
+
         let top = self.0.path().join(top);
         let mut tree = Tree::new();
         add(&top, &top, &mut tree);
@@ -139,6 +141,7 @@ fn archives_arrive_as_their_tools_unpack_them() {
         work.sh(&format!("rm -rf a.x out; mkdir out; ({pack}); {unpack}"));
         assert_eq!(work.take(take).expect(pack), work.on_disk(top), "{pack}");
     }
+
     assert_eq!(work.fetch("url = 'file:HERE/a.x'").unwrap(), work.on_disk("a.x"));
     work.sh("git clone -q . clone");
     assert_eq!(
@@ -216,6 +219,7 @@ fn ref_must_have_the_commit() {
     ] {
         assert_eq!(fetch(name, commit).unwrap()[bstr::BStr::new("f")].1, text);
     }
+
     assert_refused(fetch("v2", "v1"), "the tag v2 names");
     assert_refused(fetch("old", "v2"), "does not contain");
     assert_refused(fetch("both", "v2"), "both a tag and a branch");

@@ -23,6 +23,7 @@ pub(crate) fn fetch(
     if file.metadata()?.len() == 0 {
         return Err(DownloadError::new(format_args!("{address} is empty, or is not a file")));
     }
+
     let digest = sha256(&file)?;
     if pin.is_some_and(|pin| pin != digest) {
         let hint = format!("if you expect this content, run 'cfrun --pin {}'", download.pos.file);
@@ -44,6 +45,7 @@ fn curl(account: &Account, url: &str, file: &File, progress: &mut dyn FnMut(u64)
         "url = \"{url}\"\noutput = \"-\"\nproto-redir = \"={redirects}\""
     )?;
     writeln!(config, "max-filesize = {MAX_BYTES}\nconnect-timeout = 30")?;
+
     let words = [
         "curl",
         "--fail",

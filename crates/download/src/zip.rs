@@ -27,6 +27,7 @@ pub(crate) fn walk(file: &File, visit: &mut Visit<'_>) -> Result<(), DownloadErr
             visit(&header, &mut io::empty())?;
             continue;
         }
+
         let entry = archive.get_entry(record.wayfinder()).map_err(DownloadError::damaged)?;
         let data: Box<dyn Read> = if record.compression_method() == CompressionMethod::STORE {
             Box::new(entry.reader())
@@ -58,6 +59,7 @@ fn header_of(record: &ZipFileHeaderRecord<'_>) -> Header {
     if !is_from_unix && !path.contains(&b'/') {
         path = path.replace("\\", "/").into();
     }
+
     let mode = record.mode().value();
     let kind = if path.ends_with(b"/") || mode & S_IFMT == S_IFDIR {
         HeaderKind::Directory

@@ -71,10 +71,12 @@ impl Sequence {
             self.anchored = true;
             return Verdict::Duplicate;
         }
+
         let advanced = std::mem::replace(&mut self.advanced, true);
         let Some((last, next)) = pair else {
             return Verdict::Store;
         };
+
         let same_series = last.series == next.series;
         let distance = next.number.checked_sub(last.number);
         let skipped = distance.and_then(|distance| distance.checked_sub(1));

@@ -238,6 +238,7 @@ impl Parser {
         let Some(&separator) = input.get(length) else {
             return length;
         };
+
         // Of a repeated field the first value counts.
         let is_new = |field: &Field| matches!(separator, b'=' | b'\n') && self.entry.get(*field).is_empty();
         self.field = Field::named(&self.name).filter(is_new);

@@ -81,6 +81,7 @@ pub fn encode(entry: &Entry, time: Timestamp, host: &str, out: &mut Vec<u8>) {
     for part in [" ", host, " ", facility, ".", priority, " "] {
         out.extend_from_slice(part.as_bytes());
     }
+
     // Every user can send any field without a leading underscore.
     let from_root = |field| entry.get(Field::Uid) == b"0" && !entry.get(field).is_empty();
     let source = if entry.get(Field::Transport) == KERNEL {
@@ -102,6 +103,7 @@ pub fn encode(entry: &Entry, time: Timestamp, host: &str, out: &mut Vec<u8>) {
         b"" => escape_word(entry.get(Field::Command), out),
         identifier => escape_word(identifier, out),
     }
+
     // The process of a relayed line is that of the relay.
     let is_relayed = from_root(Field::File) || from_root(Field::Device);
     if let Some(pid) = entry.number::<u32>(Field::Pid)
@@ -158,6 +160,7 @@ pub fn escape(text: &[u8], special: &[u8], out: &mut Vec<u8>) {
     if is_ascii && special.iter().all(|byte| text.find_byte(*byte).is_none()) {
         return out.extend_from_slice(text);
     }
+
     let hex = |bytes: &[u8], out: &mut Vec<u8>| {
         for byte in bytes {
             let _ = write!(out, "\\x{byte:02x}");
@@ -189,6 +192,7 @@ pub fn unescape(mut text: &[u8]) -> Cow<'_, [u8]> {
     if text.find_byte(b'\\').is_none() {
         return Cow::Borrowed(text);
     }
+
     let hex = |digits: &[u8]| u8::from_str_radix(digits.to_str().ok()?, 16).ok();
     let mut out = Vec::with_capacity(text.len());
     while let Some(&first) = text.first() {

@@ -27,6 +27,7 @@ impl Report {
             let more = problems.drain(MAX_PROBLEMS - 1..).count();
             problems.push(format!("{more} more problems"));
         }
+
         Report {
             has_drop_ins_and_labels: true,
             text_logs: text_logs

@@ -86,6 +86,7 @@ impl Settings {
         let mut names: Vec<OsString> = optional(names).map_err(Error::io("read", &dir))?.unwrap_or_default();
         names.retain(|name| name.as_encoded_bytes().ends_with(b".conf") && !name.as_encoded_bytes().starts_with(b"."));
         names.sort();
+
         let mut invalid = Vec::new();
         for name in names {
             match settings.clone().with_drop_in(&dir.join(name)) {
@@ -140,6 +141,7 @@ impl Settings {
                     .filter(|path| path.is_absolute())
                     .ok_or_else(|| invalid("an absolute path"))
             };
+
             let limit = |parse: fn(&str) -> Option<u64>, expected| match parse(&value) {
                 None if !value.is_empty() => Err(invalid(expected)),
                 limit => Ok(limit.filter(|limit| *limit > 0)),
@@ -193,6 +195,7 @@ pub fn change_text_logs(paths: &Paths, add: &[TextLogSetting], remove: &[PathBuf
             .map(|setting| setting.key.to_string())
             .collect()
     };
+
     for log in remove {
         let keys = keys_of(&file, log);
         if keys.is_empty() {
@@ -203,6 +206,7 @@ pub fn change_text_logs(paths: &Paths, add: &[TextLogSetting], remove: &[PathBuf
         }
         keys.iter().try_for_each(|key| file.set(key, ""))?;
     }
+
     for log in add {
         let free = (0..u32::MAX)
             .map(|index| format!("{LOG_DIRS}[{index}]"))
@@ -242,6 +246,7 @@ mod tests {
         );
         write("b.conf", "CLOG_ADDITIONAL_LOG_DIRS[0]=/b\n");
         write("b.conf.cfsaved", "CLOG_ADDITIONAL_LOG_DIRS[0]=/old\n");
+
         let logs = Settings::load_with_drop_ins(&paths).unwrap().0.text_logs;
         let logs: Vec<_> = logs
             .iter()
@@ -250,6 +255,7 @@ mod tests {
         assert_eq!(logs, [("/a", true), ("/b", false)]);
         write("c.conf", "CLOG_KEEP_DAYS=1\n");
         write("d.conf", "CLOG_ADDITIONAL_LOG_DIRS[0]=/d\n");
+
         let (settings, invalid) = Settings::load_with_drop_ins(&paths).unwrap();
         assert_eq!((settings.text_logs.len(), settings.keep_days), (3, Some(90)));
         let error = invalid[0].to_string();

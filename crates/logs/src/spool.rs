@@ -128,6 +128,7 @@ impl Writer {
                 File::options().write(true).open(path)?.set_len(end.offset - start)?;
             }
         }
+
         Ok(Writer {
             dir: dir.to_path_buf(),
             end,
@@ -169,6 +170,7 @@ impl Writer {
         if self.pending.is_empty() {
             return Ok(self.end);
         }
+
         let is_open = |start: &u64| {
             let file = fs::metadata(segment(&self.dir, *start));
             file.is_ok_and(|file| file.len() < SEGMENT && start + file.len() == self.end.offset)
@@ -182,6 +184,7 @@ impl Writer {
             file.set_permissions(fs::Permissions::from_mode(0o644))?;
             File::open(&self.dir)?.sync_all()?;
         }
+
         let length = std::mem::take(&mut self.pending).len() as u64;
         self.end.offset += length;
         self.room = self.room.saturating_sub(length);
@@ -219,6 +222,7 @@ impl Reader {
         let Some(end) = Writer::published(&self.dir)?.filter(|end| Some(*end) != self.position) else {
             return Ok(Vec::new());
         };
+
         let starts = segments(&self.dir)?;
         let from = self
             .position
@@ -232,6 +236,7 @@ impl Reader {
             let length = file.read_at(&mut bytes, from - start)?;
             bytes.truncate(length);
         }
+
         let mut lines = Vec::new();
         let mut parser = Parser::default();
         let mut input = &bytes[..];
@@ -243,6 +248,7 @@ impl Reader {
                 fields: entry.to_export(),
             });
         }
+
         if lines.is_empty() && from != end.offset {
             let offset = starts
                 .into_iter()
@@ -303,6 +309,7 @@ mod tests {
         writer.publish().unwrap();
         writer.make_room(limit).unwrap();
         assert!(writer.is_full());
+
         let mut slow = Reader::new(dir.path(), Some(first));
         slow.note_sent(last.unwrap()).unwrap();
         writer.make_room(limit).unwrap();

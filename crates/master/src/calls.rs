@@ -198,6 +198,7 @@ impl Run<'_> {
                         && sender.send(Progress::Ended(number, work(number))).is_ok()
                     {}
                 };
+
                 let thread = thread::Builder::new().stack_size(THREAD_STACK);
                 if let Err(error) = thread.spawn_scoped(scope, worker.clone()) {
                     // Fewer threads only take longer. Without any, this thread does the work.
@@ -308,6 +309,7 @@ impl Run<'_> {
             } else if !remote.supports_strict() {
                 (self.on_old_host)(host, Lacks::Strict);
             }
+
             result.lacks_generations = !remote.supports_generations();
             let mut args = options.to_vec();
             if let Some(revision) = revision
@@ -315,6 +317,7 @@ impl Run<'_> {
             {
                 args.extend(["--candidate", &revision.id].map(BString::from));
             }
+
             // A host that can no longer fetch would not learn this from the server.
             if let Some(revision) =
                 revision.filter(|revision| !revision.withdrawn.is_empty() && !result.lacks_generations)
@@ -406,19 +409,23 @@ impl Run<'_> {
         if self.list.output_level == OutputLevel::Error {
             args.push("--silent".into());
         }
+
         let by_agent = self.soft_classes && remote.reports();
         if by_agent {
             args.push("--if-class".into());
             args.push(bstr::join(",", &self.classes).into());
         }
+
         let classes = if by_agent { &[][..] } else { &self.classes };
         if !remote.keeps_transcripts() {
             return collect(remote, &args, classes, result);
         }
+
         let random = || RandomState::new().hash_one(number);
         let id = format!("{:016x}{:016x}", random(), random());
         args.insert(0, format!("{RUN_ID}{id}").into());
         let mut status = collect(remote, &args, classes, result);
+
         // The agent may have restarted cfservd, and restarts it again if it reverts the change.
         args[0] = format!("{RESUME}{id}").into();
         let mut deadline = Instant::now() + RESTART_TIMEOUT;
@@ -463,6 +470,7 @@ fn collect(
             dropped += 1
         }
     });
+
     result.is_truncated = dropped > 0;
     if dropped > 0 {
         lines.push(format!("... {dropped} more lines omitted").into());

@@ -175,6 +175,7 @@ impl DownloadStore {
             };
             index.insert(key_of(path), stored);
         }
+
         let store = Store::open(&self.dir)?;
         let batch = self.contents.batch(new.iter().map(|content| content.size).sum())?;
         fetched.read(new, &mut |content, reader| {
@@ -198,6 +199,7 @@ impl DownloadStore {
                 keys.push((!in_use.contains(&key), Reverse(entry.metadata()?.modified()?), key));
             }
         }
+
         keys.sort();
         let mut kept = HashSet::<String>::new();
         for (is_spare, _, key) in keys {
@@ -212,6 +214,7 @@ impl DownloadStore {
                 store.remove(&format!("{key}.lock"))?;
                 continue;
             }
+
             if is_spare {
                 spare = Spare {
                     downloads: spare.downloads - 1,
@@ -250,6 +253,7 @@ mod tests {
                     },
                 )
             }));
+
             batch.commit().unwrap();
             let key = format!("{INDEX}{release}");
             indexes.put(&key, &index).unwrap();
@@ -258,6 +262,7 @@ mod tests {
                 .set_modified(UNIX_EPOCH + Duration::from_secs(release))
                 .unwrap();
         }
+
         for (downloads, bytes, expected) in [(2, 9, &[1, 3, 4][..]), (9, 1, &[1, 4]), (0, 0, &[1])] {
             store
                 .prune(&[format!("{INDEX}1")].into(), Spare { downloads, bytes })

@@ -91,12 +91,14 @@ pub fn members_of_groups(
         .copied()
         .filter(|host| is_staged || is_address(host))
         .for_each(|host| _ = listed.entry(normalized_host_name(host).into_owned()).or_default());
+
     let called = if groups.0.uses_addresses() && is_staged {
         &hosts[..]
     } else {
         &[]
     };
     registry.register(paths, &listed, called);
+
     let names = groups.names();
     let none = Registry::default();
     let site = Site::new(&groups.0, &names, if is_staged { &registry } else { &none });
@@ -117,6 +119,7 @@ pub fn members_of_groups(
         if !is_staged {
             known.name = host;
         }
+
         for (&class, result) in classes.iter().zip(&mut results) {
             let Ok(members) = result else { continue };
             match site.has_class(known, class.into()) {

@@ -31,6 +31,7 @@ impl PushLock {
             }
             lock::exclusive(&file)?;
         }
+
         let since = jiff::Zoned::now().strftime("%H:%M:%S");
         let holder = format!("{purpose} by {}, PID {}, since {since}", caller(), std::process::id());
         // The description is optional: a full disk must not prevent a retry.

@@ -59,6 +59,7 @@ impl Master {
             Some(mount) => Master::on_package(paths, mount),
             None => Master::single(paths),
         };
+
         match fs::metadata(master.tree.join("inputs/cfagent.conf")) {
             Ok(_) => Ok(master),
             // Clients do not depend on the working tree of a master with staging.
@@ -162,6 +163,7 @@ mod tests {
         assert_eq!(Master::find(&paths), Err(NotMaster::Client));
         write(&paths.at(PACKAGE_SCRIPT), "");
         assert_eq!(Master::find(&paths), Err(NotMaster::Standby));
+
         // A link that a power cut has left, while the disk is not mounted.
         fs::create_dir_all(paths.work()).unwrap();
         std::os::unix::fs::symlink(mount.join(PACKAGE_TREE), paths.master()).unwrap();

@@ -121,6 +121,7 @@ impl Registry {
             record.is_provisional |= record.keys != host.keys;
             (record.keys, record.addresses) = (host.keys, host.addresses);
         }
+
         let findings = self.record_names(listed, (&looked_up, &added), resolver);
         self.former.drain(..self.former.len().saturating_sub(MAX_FORMER));
         Findings {
@@ -167,12 +168,14 @@ impl Registry {
                 }
             }
         }
+
         // The machine that had one of the names may come back too. No host is called like a fingerprint.
         for host in self.former.iter_mut().filter(|host| added.contains(&host.name)) {
             let to = host.keys.first().cloned();
             let from = std::mem::replace(&mut host.name, to.clone().unwrap_or_default());
             handovers.push(Handover { from, to });
         }
+
         let mut new_hosts = Vec::new();
         for name in added {
             let record = match returning.remove(name) {

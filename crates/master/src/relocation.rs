@@ -37,6 +37,7 @@ impl Master {
         remove_all(&partial)?;
         let parent = to.records().parent().unwrap_or(Path::new("/"));
         fs::create_dir_all(parent)?;
+
         let parent = Dir::open(parent)?;
         if let Err(error) = copy_tree(self.records(), &partial).and_then(|()| parent.sync_file_system()) {
             let _ = remove_all(&partial);

@@ -49,6 +49,7 @@ fn age(program: &str, args: &[&std::ffi::OsStr], input: Stdio) -> io::Result<Vec
         .stdin(input)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
+
     let mut child = command.spawn().map_err(|error| {
         io::Error::other(format!(
             "cannot run {program}: {}; install the package age",
@@ -61,6 +62,7 @@ fn age(program: &str, args: &[&std::ffi::OsStr], input: Stdio) -> io::Result<Vec
     if ended.status.success() {
         return Ok(output);
     }
+
     // Later lines ask for a bug report. A quotation may be that of a file which is not encrypted.
     let first = ended.stderr.lines().next().unwrap_or_default().to_str_lossy();
     let cause = first.trim_start_matches("age: ").trim_start_matches("error: ");
@@ -88,6 +90,7 @@ pub fn enable(master: &Master) -> io::Result<PathBuf> {
         Store::open(master.records())?;
         replace(&identity, &key, 0o600)?;
     }
+
     let public = age("age-keygen", &["-y".as_ref(), identity.as_os_str()], Stdio::null())?;
     let path = master.tree().join(RECIPIENTS);
     let mut text = match fs::read(&path) {

@@ -93,6 +93,7 @@ impl Download {
                 .unwrap_or("a download has url, sha256 and take, or git, ref, commit and take".into());
             return Err(error(&node.pos, format!("unexpected key '{key}'"), hint));
         }
+
         let text = |key: &str| {
             let Some(node) = table.get(key) else { return Ok(None) };
             match &node.kind {
@@ -108,6 +109,7 @@ impl Download {
                 )),
             }
         };
+
         let start = Pos {
             file: file.into(),
             line: 1,
@@ -116,6 +118,7 @@ impl Download {
         let (address, pos) =
             text(keys[0])?.ok_or_else(|| error(&start, "a download needs url or git", "see cfdownload(5)"))?;
         check_address(transport, &address, &pos)?;
+
         Ok(Download {
             reference: text("ref")?.map(checked_reference).transpose()?,
             take: text("take")?.map(wildcards).transpose()?,
@@ -133,6 +136,7 @@ impl Download {
         let Some((pin, pos)) = &self.pin else {
             return Err(error(&self.pos, format!("the download has no {key}"), hint));
         };
+
         let digits = if self.transport == Transport::Git && pin.len() != 64 {
             40
         } else {
@@ -188,6 +192,7 @@ fn check_address(transport: Transport, address: &str, pos: &Pos) -> Result<(), P
         let hint = "keep it in ~/.netrc, or in a credential helper of git";
         return Err(error(pos, "the address has a password", hint));
     }
+
     let is_unsafe = |c: char| c.is_control() || transport == Transport::Url && " \"\\".contains(c);
     if address.contains(is_unsafe) {
         return Err(error(
@@ -196,6 +201,7 @@ fn check_address(transport: Transport, address: &str, pos: &Pos) -> Result<(), P
             "in a URL, write a space as %20",
         ));
     }
+
     // `HOST:PATH`, as scp has it. Two colons would name a program.
     let is_for_ssh = before_path.contains(':') && !before_path.contains("::") && !address.starts_with('-');
     let is_short_form = transport == Transport::Git && url.is_none() && (is_for_ssh || address.starts_with('/'));

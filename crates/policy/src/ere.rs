@@ -177,6 +177,7 @@ impl Search<'_> {
         while self.unit == Unit::Character && text.get(from).is_some_and(|byte| (0x80..0xc0).contains(byte)) {
             from += 1;
         }
+
         let found = compiled.part.find_at(text, from)?;
         let start = found.start();
         let mut end = found.end();
@@ -259,6 +260,7 @@ fn translate(pattern: &[u8], unit: Unit) -> Result<String, String> {
         level.atom = Some(start);
         level.repeated = false;
     }
+
     if !stack.is_empty() {
         return Err("a ( is not closed".into());
     }
@@ -344,6 +346,7 @@ fn bracket(pattern: &[u8], mut at: usize, unit: Unit, out: &mut String) -> Resul
         out.push('^');
         at += 1;
     }
+
     let first = at;
     loop {
         let byte = *pattern.get(at).ok_or(open)?;

@@ -104,6 +104,7 @@ impl Acceptor {
             if let Err(error) = connections.poll(now) {
                 ::log::error!("cannot wait for connections: {error}");
             }
+
             let answered = connections.take_ready(&mut |pending| {
                 let admission = self
                     .limiter
@@ -117,10 +118,12 @@ impl Acceptor {
             for (pending, slot) in answered {
                 self.start_thread(max_connections, pending.tcp, pending.address, slot, serve);
             }
+
             if !more {
                 break;
             }
         }
+
         if now.saturating_duration_since(*last_expiry) >= EXPIRY_INTERVAL {
             *last_expiry = now;
             let before = now.checked_sub(timeouts.handshake);
@@ -132,6 +135,7 @@ impl Acceptor {
                 None => {}
             }
         }
+
         match connections.len() {
             0 => None,
             _ if connections.has_ready() => Some(SLOT_RETRY),
@@ -172,10 +176,12 @@ impl Acceptor {
         if tcp.set_nonblocking(false).is_err() {
             return;
         }
+
         let full = slot.is_none();
         let Some(slot) = slot.or_else(|| self.limiter.request_rejecting_slot()) else {
             return;
         };
+
         let serve = Arc::clone(serve);
         threads::spawn(address, move || {
             if full {
@@ -205,6 +211,7 @@ mod tests {
         socket::listen(&listener, Backlog::MAXALLOWABLE).unwrap();
         let here = SockaddrStorage::from(listener.local_addr().unwrap());
         let acceptor = Acceptor::with_max_pending(listener, 2 * ACCEPT_BATCH).unwrap();
+
         // Each from its own address, so that no network limit applies.
         let clients: Vec<TcpStream> = (1..=250)
             .flat_map(|n| [[127, 2, 0, n], [127, 2, 1, n], [127, 2, 2, n]])
@@ -218,6 +225,7 @@ mod tests {
                 tcp
             })
             .collect();
+
         let served = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&served);
         let serve: ServeConnection = Arc::new(move |slot, _, _| {

@@ -123,6 +123,7 @@ impl ConnectionLimiter {
         if slots.authenticated >= max_connections {
             return Admission::Full;
         }
+
         let max_unauthenticated = MIN_UNAUTHENTICATED.max(max_connections);
         let network = client_network(address);
         let waiting = slots.unauthenticated.values();
@@ -134,6 +135,7 @@ impl ConnectionLimiter {
             slots.evict(None, now);
             return Admission::Retry;
         }
+
         let number = slots.next_number;
         slots.next_number += 1;
         let waiting = Unauthenticated {

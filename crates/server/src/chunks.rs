@@ -61,10 +61,12 @@ impl ChunkCache {
             let text = format!("{} is too large for delta transfer", want.path);
             return Ok(Err(Refusal::request(Code::Limit, text.clone(), text)));
         }
+
         let meta = file_meta(file)?;
         if meta.size() != want.size {
             return Ok(Err(changed(want.path.as_ref())));
         }
+
         let stamp = Stamp::of(&meta);
         let is_valid = |cached: &CachedList| cached.stamp == stamp && Moment::now().follows(&cached.clock);
         let guard = match self.0.get(meta.inode(), Duration::MAX, is_valid, tick)? {
@@ -80,6 +82,7 @@ impl ChunkCache {
             Err(ReadError::File(error)) => return Ok(Err(failed(want.path.as_ref(), &error))),
             Err(ReadError::Changed) => return Ok(Err(changed(want.path.as_ref()))),
         };
+
         if Stamp::of(&file_meta(file)?) != stamp {
             return Ok(Err(changed(want.path.as_ref())));
         }
@@ -113,6 +116,7 @@ fn read(
         };
         Ok(ChunkList { digest, chunks })
     });
+
     match list {
         Ok(list) if want.digest.is_some_and(|wanted| wanted != list.digest) => Err(ReadError::Changed),
         Ok(list) => Ok(list),
@@ -151,6 +155,7 @@ pub fn copy_ranges(
             done += read as u64;
         }
     }
+
     let after = file_meta(file)?;
     if after.size() != want.size || after.mtime() != want.mtime {
         return Ok(Err(changed(want.path.as_ref())));
@@ -215,6 +220,7 @@ mod tests {
         );
         std::thread::sleep(Duration::from_millis(150));
         assert!(list(&cache, &path).1 > 10, "it was too young to be remembered");
+
         let (again, ticks) = list(&cache, &path);
         assert_eq!((ticks, &again), (0, &first));
         let mut other = content.clone();
@@ -266,6 +272,7 @@ mod tests {
                 .unwrap();
             assert_eq!(refused.unwrap_err().code, Code::Changed);
         }
+
         let large = FileRequest {
             size: MAX_CHUNKED_SIZE + 1,
             ..good

@@ -26,16 +26,19 @@ impl ClientNames {
         {
             return names.clone();
         }
+
         // The look-up may take seconds: other clients must not wait for it.
         drop(cache);
         let mut names = dsau_transfer::dns::names_of(address, timeout).confirmed;
         let master = MasterAddress::read(&Paths::from_env());
         let master = master.filter(|master| master.address == address && !names.contains(&master.name));
         names.extend(master.map(|master| master.name));
+
         let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if cache.len() >= MAX_ADDRESSES {
             cache.clear();
         }
+
         // An empty answer may be a temporary failure of DNS, so it is not cached.
         if !names.is_empty() {
             cache.insert(address, (Instant::now(), names.clone()));

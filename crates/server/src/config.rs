@@ -336,6 +336,7 @@ impl ConfigReader<'_> {
             if !self.context.holds(&rule.class) {
                 continue;
             }
+
             let mut hosts = Vec::new();
             if let Body::Members(members) = &rule.body {
                 for (word, pos) in members {
@@ -347,6 +348,7 @@ impl ConfigReader<'_> {
                 let message = format!("no hosts are listed for {}, so the rule denies nothing", rule.promiser);
                 self.warnings.push(policy_error(rule.pos.clone(), message));
             }
+
             let mut root = Vec::new();
             for attr in rule.attrs.all("root") {
                 let word = self.context.expand(attr.value.as_ref());
@@ -364,6 +366,7 @@ impl ConfigReader<'_> {
                     );
                     continue;
                 }
+
                 if list == ListKind::Forbids && path.find_byteset("*?").is_some() {
                     let message =
                         format!("wildcards in the path {path} are taken literally, so the rule may deny nothing");
@@ -472,6 +475,7 @@ mod tests {
             errors[0].contains("cfservd.conf:2:13: deny: invalid host '$(nosuch)'"),
             "{errors:?}"
         );
+
         let text = "control:\n MaxConnections = ( many )\n DenyConnectionsFrom = ( 10.1. 10.1.0.0/99 )\n";
         let errors = read(text).unwrap_err();
         assert_eq!(errors.len(), 2, "{errors:?}");
@@ -481,6 +485,7 @@ mod tests {
                 .any(|e| e.contains("cfservd.conf:2:2: MaxConnections = ( many )")),
             "{errors:?}"
         );
+
         assert!(
             errors
                 .iter()
@@ -515,6 +520,7 @@ mod tests {
             let allowed = config.allow.map_or(0, |list| list.len());
             assert_eq!(lists.iter().sum::<usize>() + allowed, 1);
         }
+
         let (config, said) = read_warned("admit:\n /srv $(nosuch) 10.1. root=a/b\n").unwrap();
         assert_eq!((config.access.admit[0].hosts.len(), said.len()), (1, 2), "{said:?}");
         assert!(config.access.admit[0].root.is_empty());

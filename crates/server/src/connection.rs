@@ -86,6 +86,7 @@ pub(super) fn serve(context: &ServerContext, mut slot: ConnectionSlot, incoming:
         record_refusal(context, address, "root", &why.to_string(), clock::seconds());
         return incoming.reject();
     }
+
     let (channel, key) = match incoming.handshake(context) {
         Ok(connected) => connected,
         Err(error) => return log_failed_handshake(address, &error),
@@ -104,6 +105,7 @@ pub(super) fn serve(context: &ServerContext, mut slot: ConnectionSlot, incoming:
             None => peer.names = lookup(),
         }
     }
+
     if let Some(named) = &named {
         peer.names.retain(|name| *name != named.name);
         peer.names.insert(0, named.name.clone());
@@ -111,6 +113,7 @@ pub(super) fn serve(context: &ServerContext, mut slot: ConnectionSlot, incoming:
         // DNS may know this host by another name than it knows itself.
         peer.names.push(config.own_name.clone());
     }
+
     let connection = Connection {
         context,
         slot: &mut slot,
@@ -169,6 +172,7 @@ impl Connection<'_> {
                 timeouts.idle
             };
             self.channel.set_timeout(timeout);
+
             let (id, request) = match self.read_request() {
                 Ok(Some(read)) => read,
                 Ok(None) => {
@@ -177,6 +181,7 @@ impl Connection<'_> {
                 }
                 Err(error) => return self.fail(&error),
             };
+
             let config = self.context.config();
             match self.handle(&config, id, request) {
                 Ok(true) => {}
@@ -233,6 +238,7 @@ impl Connection<'_> {
             recognized = Some(client.map_err(|error| Refusal::identity(error.to_string()))?);
             Ok(())
         });
+
         if let Some(recognized) = recognized {
             let file = recognized.file.file_name().unwrap_or_default().to_string_lossy();
             self.key_address = recognized.address;
@@ -241,6 +247,7 @@ impl Connection<'_> {
                 ::log::warn!("{}: {note}", self.client);
             }
         }
+
         match action {
             SessionAction::Welcome { version, features } => return self.welcome(config, now, id, version, features),
             SessionAction::Policy(policy) => {
@@ -294,9 +301,11 @@ impl Connection<'_> {
         if matches!(self.served, revision::Served::Clone) {
             return ::log::debug!("{}: ignoring the report of a clone", self.client);
         }
+
         let Some(mut report) = RunReport::decode(report) else {
             return ::log::warn!("{}: sent an invalid report", self.client);
         };
+
         // Older agents do not know which revision they were served.
         if let Some(served) = self.served.revision()
             && !self.session.revisions()
@@ -305,6 +314,7 @@ impl Connection<'_> {
             let id = served.id.clone();
             report.revision = Some(ReportedRevision { number, id });
         }
+
         let name = self.peer.names.first().map(String::as_str).unwrap_or_default();
         let archive = Archive::of_node(&Paths::from_env());
         let address = self.peer.address.to_string();
@@ -323,6 +333,7 @@ impl Connection<'_> {
             self.refuse(id, Refusal::request(Code::Refused, wire::REPEATED_CONNECTION, why))?;
             return Ok(false);
         }
+
         if !self.slot.authenticate(config.max_connections) {
             let text = "Server is currently too busy -- increase MaxConnections or Splaytime?";
             let refusal = Refusal::request(Code::Busy, text, text);
@@ -331,6 +342,7 @@ impl Connection<'_> {
                 return Ok(false);
             }
             self.log_refusal(&refusal);
+
             let text = text.into();
             self.reply(
                 id,
@@ -341,6 +353,7 @@ impl Connection<'_> {
             )?;
             return Ok(false);
         }
+
         self.channel.set_authenticated()?;
         if config.last_seen {
             self.context
@@ -357,6 +370,7 @@ impl Connection<'_> {
             self.client,
             self.session.user()
         );
+
         let welcome = Reply::Welcome {
             version,
             features,
@@ -365,6 +379,7 @@ impl Connection<'_> {
         };
         self.reply(id, &welcome)?;
         self.assign_revision();
+
         if self.session.revisions() {
             let mut revision = self.served.revision().cloned();
             if let Some(revision) = revision.as_mut()
@@ -374,6 +389,7 @@ impl Connection<'_> {
             }
             self.reply(id, &Reply::Revision(revision))?;
         }
+
         if features & wire::PACKED != 0 {
             self.channel.start_packing()?;
         }

@@ -106,6 +106,7 @@ pub fn with_launcher(launcher: &[BString], env: &[(OsString, OsString)], argv: V
     if launcher.is_empty() {
         return argv;
     }
+
     let mut all = launcher.to_vec();
     if !env.is_empty() {
         // The launcher starts the agent outside of this service, where our environment does not arrive.
@@ -214,6 +215,7 @@ pub fn run_summary(began: SystemTime) -> Option<RunCounts> {
     if u64::try_from(run.began).ok()? < began {
         return None;
     }
+
     let standing: CurrentPolicy = Store::peek(&state.join(CurrentPolicy::FILE))
         .ok()
         .flatten()
@@ -288,6 +290,7 @@ mod tests {
         ] {
             assert!(changes_task(&option.into()), "{option}");
         }
+
         for option in [
             "-q",
             "-K",
@@ -316,6 +319,7 @@ mod tests {
             with_launcher(&launcher, &[], agent.clone()),
             words(&["/bin/run", "--", "/sbin/agent", "-v"])
         );
+
         assert_eq!(
             with_launcher(&launcher, &env, agent),
             words(&[

@@ -171,6 +171,7 @@ impl<'a> AccessView<'a> {
             Decision::NotAdmitted => None,
             _ => Some(self.granted(path, asked)?.0),
         };
+
         let parent = if follow { path } else { parent(path) };
         let real = match std::fs::canonicalize(parent.to_path_lossy()) {
             Ok(real) => BString::from(real.into_os_string().into_encoded_bytes()),
@@ -190,12 +191,14 @@ impl<'a> AccessView<'a> {
             let dir = open_dir(real.as_ref()).map_err(|e| failed(asked, &e))?;
             return Ok(OpenedPath { dir, name: None, real });
         }
+
         let name = path
             .get(parent.len()..)
             .unwrap_or_default()
             .trim_start_with(|c| c == '/');
         let whole = join(real.as_ref(), name.as_bstr());
         self.granted(whole.as_ref(), asked)?;
+
         let dir = open_dir(real.as_ref());
         Ok(OpenedPath {
             dir: dir.map_err(|e| failed(asked, &e))?,
@@ -245,6 +248,7 @@ impl<'a> AccessView<'a> {
                 root.current(asked, &select, (trees, digests), tick)?
             }
         };
+
         let is_staged = matches!(root, Root::Staged { .. });
         let is_whole = is_staged || !self.withheld().any(|withheld| covers(root.real(), withheld));
         let own = match self.access.decide_tree(&self.resolved, root.real(), self.peer) {
@@ -275,6 +279,7 @@ impl<'a> AccessView<'a> {
             }
             seen
         };
+
         let mut entries = Manifest::default();
         for mut entry in tree.entries.iter().filter(|entry| visible(entry.path)) {
             if entry.digest.is_some() {
@@ -285,6 +290,7 @@ impl<'a> AccessView<'a> {
             }
             entries.push(entry).map_err(|error| failed(asked, &error))?;
         }
+
         let unread = tree
             .unread
             .iter()
@@ -312,11 +318,13 @@ impl<'a> AccessView<'a> {
         if !dsau_transfer::wire::relative(want.path.as_ref()) {
             return Err(refused(whole, format!("{whole} is not a path below the root")));
         }
+
         let (_, map_root) = self.granted(whole, whole)?;
         self.check_served(&root.top, whole)?;
         if let (Root::Staged { path, .. }, Some(revision)) = (&root.top, self.revision) {
             return self.staged_file((revision, path.as_ref()), whole, want, map_root);
         }
+
         let file = root.read(want.path.as_ref()).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => missing(whole),
             _ => failed(whole, &error),
@@ -326,6 +334,7 @@ impl<'a> AccessView<'a> {
         if meta.size() != want.size || meta.mtime() != want.mtime {
             return Err(changed(whole));
         }
+
         Ok(OpenedFile {
             file,
             want: Cow::Borrowed(want),
@@ -372,12 +381,14 @@ impl TreeReader {
         let Root::Live(top) = &self.top else {
             return Err(io::ErrorKind::NotFound.into());
         };
+
         if path.is_empty() {
             return match &top.name {
                 Some(name) => top.dir.read(name.as_ref()),
                 None => Err(io::Error::new(io::ErrorKind::InvalidInput, "not a plain file")),
             };
         }
+
         let (parent, name) = split(path);
         if self.last.as_ref().is_none_or(|(last, _)| *last != parent) {
             if self.inner.is_none() {
@@ -389,6 +400,7 @@ impl TreeReader {
             let inner = self.inner.as_ref().ok_or(io::ErrorKind::NotFound)?;
             self.last = Some((parent.into(), inner.dir_beneath(parent.as_bstr())?));
         }
+
         match &self.last {
             Some((_, dir)) => dir.read(name.as_bstr()),
             None => Err(io::ErrorKind::NotFound.into()),

@@ -62,6 +62,7 @@ pub fn identify_named(
     if denies(&config.deny, peer) {
         return Err(IdentityError::Refused(ConnectionRefusal::Denied));
     }
+
     let note = match Location::update(&Paths::from_env(), named, peer.address, now) {
         Ok(moved) => moved.map(|moved| {
             let change = || format!("its address has changed from {}", moved.previous);
@@ -98,6 +99,7 @@ pub fn identify(
             note: None,
         });
     }
+
     let all = store.all_trusted()?;
     let here = all.iter().filter(|trusted| trusted.address == address).count();
     let elsewhere = all
@@ -115,6 +117,7 @@ pub fn identify(
             )),
         });
     }
+
     let fingerprint = key.fingerprint();
     let file = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
     match (stored, elsewhere) {
@@ -170,6 +173,7 @@ mod tests {
         store.trust("root", here.address, &mine).unwrap();
         assert!(identify(&config, &store, &here, "root", &mine).is_ok());
         assert!(identify(&config, &store, &here, "mark", &mine).is_err());
+
         let why = identify(&config, &store, &there, "root", &mine)
             .unwrap_err()
             .to_string();
@@ -192,6 +196,7 @@ mod tests {
         store.trust("root", "10.0.0.1".parse().unwrap(), &mine).unwrap();
         store.trust("root", "10.0.0.3".parse().unwrap(), &key()).unwrap();
         assert!(identify(&config, &store, &peer("10.0.0.2"), "root", &mine).is_ok());
+
         // The address also has a key of another host.
         assert!(identify(&config, &store, &peer("10.0.0.3"), "root", &mine).is_ok());
         assert!(identify(&config, &store, &peer("10.0.1.2"), "root", &mine).is_err());
@@ -209,6 +214,7 @@ mod tests {
         let first = key();
         let second = key();
         assert!(identify(&config, &store, &peer("10.0.0.1"), "root", &first).is_err());
+
         let known = identify(&config, &store, &peer("10.0.0.2"), "root", &first).unwrap();
         assert!(known.file.ends_with("root-10.0.0.2.pub") && known.note.is_some());
         assert!(identify(&config, &store, &peer("10.0.0.2"), "root", &second).is_err());

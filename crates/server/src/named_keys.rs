@@ -32,6 +32,7 @@ impl NamedKeys {
                 index.names.entry(named.key).or_default().push(named.name);
             }
         }
+
         let names = index.names.get(key)?.clone();
         drop(index);
         let mut valid = names

@@ -96,12 +96,14 @@ impl PendingConnections {
                 drop(self.remove(number));
             }
         }
+
         tcp.set_nonblocking(true)?;
         let number = self.next_number;
         let events = EpollFlags::EPOLLIN | EpollFlags::EPOLLRDHUP | EpollFlags::EPOLLET;
         self.epoll.add(&tcp, EpollEvent::new(events, number))?;
         self.next_number += 1;
         *self.per_network.entry(network).or_default() += 1;
+
         let pending = PendingConnection {
             tcp,
             address,
@@ -121,9 +123,11 @@ impl PendingConnections {
                 self.per_network.remove(&network);
             }
         }
+
         if pending.ready.is_some() {
             self.ready.retain(|ready| *ready != number);
         }
+
         // Closing would do, but a duplicate of the descriptor may exist.
         let _ = self.epoll.delete(&pending.tcp);
         Some(pending)
@@ -151,6 +155,7 @@ impl PendingConnections {
         let Some(pending) = self.connections.get_mut(&number) else {
             return;
         };
+
         let closed = events.intersects(EpollFlags::EPOLLRDHUP | EpollFlags::EPOLLHUP | EpollFlags::EPOLLERR);
         let mut start = [0; MAX_PEEK];
         let peeked = loop {
@@ -164,6 +169,7 @@ impl PendingConnections {
             Ok(count) => Some(is_complete(start.get(..count).unwrap_or_default())),
             Err(error) => (error.kind() == io::ErrorKind::WouldBlock).then_some(false),
         };
+
         match complete {
             Some(true) if pending.ready.is_none() => {
                 pending.ready = Some(now);
@@ -187,6 +193,7 @@ impl PendingConnections {
             let Some(pending) = self.connections.get(&number) else {
                 continue;
             };
+
             let network = client_network(pending.address);
             if full_networks.contains(&network) {
                 continue;
@@ -195,6 +202,7 @@ impl PendingConnections {
                 Some(answer) => taken.extend(self.remove(number).map(|pending| (pending, answer))),
                 None => full_networks.push(network),
             }
+
             if full_networks.len() >= MAX_FULL_NETWORKS {
                 break;
             }
@@ -363,6 +371,7 @@ mod tests {
         }
         std::thread::sleep(Duration::from_millis(20));
         fixture.pending.poll(Instant::now()).unwrap();
+
         let full: IpAddr = "10.0.0.1".parse().unwrap();
         let mut asked = 0;
         let admitted = fixture.pending.take_ready(&mut |pending| {

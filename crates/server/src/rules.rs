@@ -126,6 +126,7 @@ fn parse_pattern(part: &[u8], domain: Option<&str>, patterns: &mut Vec<HostPatte
         if text.starts_with('.') {
             text.insert(0, '*');
         }
+
         // No name has an empty label, so the pattern would match nobody.
         if text.split('.').any(str::is_empty) {
             return Err(wrong());
@@ -248,9 +249,11 @@ impl AccessRules {
                 break;
             }
         }
+
         let Some((first, rule, base)) = first else {
             return Decision::NotAdmitted;
         };
+
         let real = |i: usize| self.admit[i].real(resolved.admit.get(i));
         let any_of_this_path = |list: fn(&AccessRule) -> &[HostPattern]| {
             self.admit
@@ -268,6 +271,7 @@ impl AccessRules {
                 return Decision::Denied(deny);
             }
         }
+
         Decision::Granted {
             base,
             root: any_of_this_path(|rule| &rule.root),
@@ -280,6 +284,7 @@ impl AccessRules {
         let Decision::Granted { root, .. } = self.decide(resolved, top, peer) else {
             return None;
         };
+
         let touches = |rule: &AccessRule, real: Option<&OnceCell<BString>>, outside_too: bool| {
             [rule.real(real), &rule.path]
                 .into_iter()
@@ -296,6 +301,7 @@ impl AccessRules {
             .enumerate()
             .take_while(|pair| !deciding(pair))
             .map(|(i, rule)| touches(rule, resolved.admit.get(i), false));
+
         let mut denied = self.deny.iter().enumerate();
         let whole = !inside.any(|touches| touches)
             && !denied.any(|(i, deny)| touches(deny, resolved.deny.get(i), true) && denies(&deny.hosts, peer));

@@ -62,6 +62,7 @@ impl Server {
         };
         // The largest backlog: a client whose SYN is dropped retries only after a second.
         listen(&listener, Backlog::MAXALLOWABLE)?;
+
         let context = Arc::new(ServerContext::new(config, identity, keys, timeouts));
         let serving = Arc::clone(&context);
         let serve: ServeConnection = Arc::new(move |slot, tcp, address| {
@@ -80,6 +81,7 @@ impl Server {
         let Frontend::InProcess(acceptor, serve) = self.frontend else {
             return Ok(self);
         };
+
         // The acceptor has no connections yet; only its listener is still needed.
         let listener = acceptor.listener().try_clone()?;
         drop((acceptor, serve));
@@ -89,6 +91,7 @@ impl Server {
         if !missing.is_empty() {
             ::log::warn!("the network process is only partly confined: {missing}");
         }
+
         Ok(Server {
             context: self.context,
             frontend: Frontend::NetworkProcess(process, Arc::default()),

@@ -286,6 +286,7 @@ impl Session {
             );
             return Err(Refusal::fatal(Code::Protocol, text.clone(), text));
         }
+
         if config.deny_bad_clocks && now.abs_diff(hello.time) > MAX_CLOCK_SKEW {
             let text = format!(
                 "Clocks are too far unsynchronized {now}/{}: {}",
@@ -311,6 +312,7 @@ impl Session {
         if !classes.is_empty() && !classes.iter().any(|class| config.classes.contains(class)) {
             return SessionAction::Irrelevant;
         }
+
         let (run, args) = exec::RunName::take(args);
         let (withdrawals, args): (Vec<_>, Vec<_>) = exec::strip_forbidden(args)
             .into_iter()
@@ -322,6 +324,7 @@ impl Session {
             line.extend_from_slice(&bstr::join(" ", &argv));
             line
         });
+
         // A user who may start the agent may not revert a revision.
         if is_agent_user(&self.user) {
             argv.extend(withdrawals);
@@ -381,6 +384,7 @@ fn normalize(path: &BStr) -> Option<BString> {
     if !path.starts_with(b"/") || path.contains(&0) {
         return None;
     }
+
     let follow = path.ends_with(b"/") || path.ends_with(b"/.");
     let mut out = BString::default();
     for part in path.split(|b| *b == b'/') {
@@ -393,6 +397,7 @@ fn normalize(path: &BStr) -> Option<BString> {
             }
         }
     }
+
     if follow || out.is_empty() {
         out.push(b'/');
     }

@@ -41,6 +41,7 @@ impl Sightings {
         if sightings.len() >= MAX_CLIENTS && !sightings.contains_key(&address) {
             return;
         }
+
         let sighting = sightings.entry(address).or_insert_with(|| Sighting {
             direction: Direction::In,
             address,

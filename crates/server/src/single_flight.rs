@@ -85,6 +85,7 @@ impl<K: Clone + Eq + Hash, V> SingleFlightCache<K, V> {
         }));
         let mut state = lock(&entry.state);
         state.last_used = asked;
+
         while state.computing {
             if asked.elapsed() > timeout {
                 return Ok(Lookup::TimedOut);
@@ -93,6 +94,7 @@ impl<K: Clone + Eq + Hash, V> SingleFlightCache<K, V> {
             state = waited.unwrap_or_else(PoisonError::into_inner).0;
             tick()?;
         }
+
         if let Some(value) = state.value.as_ref().filter(|value| is_valid(value)) {
             return Ok(Lookup::Hit(Arc::clone(value)));
         }
@@ -119,6 +121,7 @@ impl<K: Clone + Eq + Hash, V> SingleFlightCache<K, V> {
         };
         let mut by_use: Vec<_> = entries.iter().map(|(key, entry)| (usage(entry), key)).collect();
         by_use.sort_unstable_by_key(|((last_used, _), _)| std::cmp::Reverse(*last_used));
+
         let mut total = 0;
         let mut evicted = Vec::new();
         for (number, ((_, size), key)) in by_use.into_iter().enumerate() {
@@ -128,6 +131,7 @@ impl<K: Clone + Eq + Hash, V> SingleFlightCache<K, V> {
                 evicted.push(key.clone());
             }
         }
+
         for key in evicted {
             entries.remove(&key);
         }
@@ -188,12 +192,14 @@ mod tests {
         let Lookup::Compute(guard, None) = lookup(&cache, 1) else {
             panic!()
         };
+
         let mut ticks = 0;
         let waited = cache.get(1, TICK, |_| true, &mut || {
             ticks += 1;
             Ok(())
         });
         assert!(matches!(waited, Ok(Lookup::TimedOut)) && ticks > 0);
+
         let gone = cache.get(
             1,
             Duration::MAX,

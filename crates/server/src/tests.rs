@@ -35,6 +35,7 @@ impl Running {
             .trust("root", "127.0.0.1".parse().unwrap(), &client.public())
             .unwrap();
         std::fs::create_dir(dir.path().join("srv")).unwrap();
+
         let mut config = Config {
             bind: Some("127.0.0.1".parse().unwrap()),
             multiple: vec![HostPattern::Any],
@@ -47,6 +48,7 @@ impl Running {
             place: "test".to_string(),
         });
         change(&mut config);
+
         let server = Arc::new(Server::bind(config, Identity::new(&key).unwrap(), store, 0, limits).unwrap());
         let stop = Arc::new(AtomicBool::new(false));
         let running = server.clone();
@@ -57,6 +59,7 @@ impl Running {
                 thread::sleep(Duration::from_millis(2));
             }
         });
+
         Running {
             address: server.address().unwrap(),
             key: key.public(),
@@ -180,6 +183,7 @@ fn client_that_does_not_read_times_out() {
     Request::Fetch { root: running.root() }
         .encode(2, slow.buffer())
         .unwrap();
+
     Request::Want {
         last: true,
         files: vec![want],
@@ -187,6 +191,7 @@ fn client_that_does_not_read_times_out() {
     .encode(2, slow.buffer())
     .unwrap();
     slow.flush().unwrap();
+
     let mut other = running.hello();
     let manifest = Request::Manifest {
         root: running.root(),
@@ -197,6 +202,7 @@ fn client_that_does_not_read_times_out() {
     assert!(matches!(reply(&mut other), Some(Reply::Entries(entries)) if entries.len() == 1));
     drop(other);
     running.empty(Duration::from_secs(5));
+
     // The client has only a part when it reads at last.
     let mut got = 0;
     while let Some(reply) = reply(&mut slow) {
@@ -273,6 +279,7 @@ fn stalled_handshakes_give_way_to_clients() {
             tcp
         })
         .collect();
+
     // All come from the client's address, so it has to wait for evictions, but not for timeouts.
     let start = Instant::now();
     let mut served = 0;
@@ -299,6 +306,7 @@ fn pipelined_requests_are_answered_in_order() {
         };
         manifest.encode(id, stream.buffer()).unwrap();
     }
+
     for id in 10..200 {
         for _ in 0..2 {
             let (header, _) = wire::read_frame(&mut stream, wire::MAX_REPLY).unwrap().unwrap();
@@ -315,6 +323,7 @@ fn chunk_list_and_ranges_match_the_file() {
         .collect();
     let path = running.dir.path().join("srv/big");
     std::fs::write(&path, &content).unwrap();
+
     let want = running.want("big");
     let mut stream = running.hello();
     let ask = |stream: &mut ClientStream, file: &FileRequest, ranges: Option<&[(u64, u64)]>| {
@@ -332,6 +341,7 @@ fn chunk_list_and_ranges_match_the_file() {
             },
         };
         request.encode(5, stream.buffer()).unwrap();
+
         let mut replies = vec![reply(stream)];
         while matches!(
             replies.last(),
@@ -341,11 +351,13 @@ fn chunk_list_and_ranges_match_the_file() {
         }
         replies
     };
+
     for _ in 0..2 {
         let replies = ask(&mut stream, &want, None);
         let [Some(Reply::Chunks(chunks)), Some(Reply::FileEnd { digest })] = &replies[..] else {
             panic!("{replies:?}")
         };
+
         assert_eq!(*digest, dsau_base::digest::blake3(&content));
         let mut rest = &content[..];
         for chunk in chunks {
@@ -354,6 +366,7 @@ fn chunk_list_and_ranges_match_the_file() {
             rest = tail;
         }
         assert!(rest.is_empty());
+
         let replies = ask(&mut stream, &want, Some(&[(10, 100_000), (899_999, 1)]));
         let mut parts = content[10..100_010].to_vec();
         parts.push(content[899_999]);
@@ -363,11 +376,13 @@ fn chunk_list_and_ranges_match_the_file() {
         });
         assert!(came.collect::<Vec<_>>().concat() == parts);
         assert_eq!(replies[0], Some(Reply::File { size: 100_001 }));
+
         let end = Reply::FileEnd {
             digest: dsau_base::digest::blake3(&parts),
         };
         assert_eq!(replies.last(), Some(&Some(end)));
     }
+
     // A file that is missing, not granted or changed is refused, and the connection stays open.
     std::fs::write(running.dir.path().join("secret"), "secret").unwrap();
     for (path, size, code) in [
@@ -388,6 +403,7 @@ fn chunk_list_and_ranges_match_the_file() {
             );
         }
     }
+
     // A range outside the file violates the protocol.
     let replies = ask(&mut stream, &want, Some(&[(899_999, 2)]));
     assert!(matches!(

@@ -38,6 +38,7 @@ pub(super) fn spawn(address: IpAddr, work: impl FnOnce() + Send + 'static) {
         return HAS_JOB.notify_one();
     }
     drop(queue);
+
     let thread = thread::Builder::new().name("client".to_string()).stack_size(STACK_SIZE);
     let started = thread.spawn(|| {
         work();

@@ -87,6 +87,7 @@ impl TreeSnapshot {
         let Some(root) = &rest.next() else {
             return Ok(false);
         };
+
         let meta = match name {
             None => dir.self_meta()?,
             Some(name) => dir.meta(name)?,
@@ -97,6 +98,7 @@ impl TreeSnapshot {
         if rest.peek().is_none() && (root.kind != Kind::Dir || self.select.recurse == 0) {
             return Ok(true);
         }
+
         // Stat the opened directory, not its name: the stamp then belongs to the names that are read from it.
         let open =
             |dir: Dir, entry: &EntryRef<'_>| Ok::<_, std::io::Error>(is_same(entry, &dir.self_meta()?).then_some(dir));
@@ -105,6 +107,7 @@ impl TreeSnapshot {
             Some(name) => dir.dir(name)?,
         };
         let Some(top) = open(top, root)? else { return Ok(false) };
+
         let mut dirs: Vec<(&[u8], Dir)> = vec![(b"", top)];
         while let Some(entry) = &rest.next() {
             let path = entry.path.as_bytes();
@@ -115,10 +118,12 @@ impl TreeSnapshot {
             while dirs.last().is_some_and(|(dir, _)| *dir != parent) {
                 dirs.pop();
             }
+
             let Some((_, dir)) = dirs.last() else { return Ok(false) };
             if !is_same(entry, &dir.meta(name.as_bstr())?) {
                 return Ok(false);
             }
+
             // A directory that was empty need not be opened: a new name would have changed its stamp.
             let entered = rest.peek().is_some_and(|next| {
                 next.path.len() > path.len() && next.path.starts_with(path) && next.path.get(path.len()) == Some(&b'/')
@@ -236,6 +241,7 @@ impl TreeCache {
             Ok(Lookup::Compute(guard, old)) => (guard, old),
             Ok(Lookup::TimedOut) | Err(_) => return walk().map(Arc::new),
         };
+
         let began = Instant::now();
         // An outdated snapshot is freed before the scan, so that a large tree is not in memory twice.
         let old = old.map(|cached| Arc::clone(&cached.tree));

@@ -148,6 +148,7 @@ impl Backups {
                 found.push(Some(name));
             }
         }
+
         found.sort_by(|a, b| b.cmp(a));
         if self.dir.join(LIST).exists() {
             found.insert(0, None);
@@ -199,6 +200,7 @@ impl Backups {
             .to_string();
         let old = self.free(&stamp);
         private_dir(&old)?;
+
         for entry in fs::read_dir(&self.dir)? {
             let entry = entry?;
             // The list moves last, because it makes a directory a backup.
@@ -278,6 +280,7 @@ mod tests {
             backups.finish().unwrap();
         }
         assert_eq!(fs::read_to_string(backups.dir().join("cf.main")).unwrap(), "three");
+
         let mut old: Vec<String> = fs::read_dir(backups.dir())
             .unwrap()
             .map(|e| e.unwrap())
@@ -289,6 +292,7 @@ mod tests {
             .collect();
         old.sort();
         assert_eq!(old, ["one", "two"]);
+
         let versions = backups.versions().unwrap();
         let content = |version: &Option<String>| {
             let saved = backups.read(version.as_deref()).unwrap();
@@ -315,6 +319,7 @@ mod tests {
         fs::write(&there, "half").unwrap();
         fs::write(&fresh, "new").unwrap();
         assert!(backups.unfinished());
+
         for _ in 0..2 {
             for saved in backups.read(None).unwrap() {
                 saved.put_back().unwrap();

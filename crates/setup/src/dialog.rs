@@ -190,6 +190,7 @@ fn fold_line(line: &str, out: &mut String) {
         out.push_str(line);
         return;
     }
+
     let indent = &line[..line.len() - line.trim_start().len()];
     let mut column = 0;
     for word in line.split_whitespace() {

@@ -198,6 +198,7 @@ impl SshRemote {
             ssh.options.push(alias_option(first, host.port));
             host.name = first.to_string();
         }
+
         let password = self.sudo.password_for(&call.host);
         SshCall {
             call,
@@ -264,6 +265,7 @@ impl SshRemote {
         };
         // A host that is down costs the time-out of the connection before anything else is shown.
         on_done(0);
+
         let mut results = fan_out(&calls, &on_done);
         // Hosts with an unknown key are tried again under their other name.
         let mut places = Vec::new();
@@ -278,6 +280,7 @@ impl SshRemote {
                 again.push(self.call(call, !short[place]));
             }
         }
+
         if !again.is_empty() {
             for (place, result) in places.into_iter().zip(fan_out(&again, &|_| {})) {
                 // If no name has a key, the error for the full name is reported.

@@ -26,6 +26,7 @@ pub(super) fn allowances(file: &str, content: &[u8]) -> Vec<Allowance> {
     let Some(content) = text::read(content).ok().filter(|content| content.contains_str(MARK)) else {
         return Vec::new();
     };
+
     let lines: Vec<_> = content.lines().collect();
     let allowance = |(at, line): (usize, &&[u8])| {
         let (before, rest) = line.split_once_str(MARK)?;
@@ -37,6 +38,7 @@ pub(super) fn allowances(file: &str, content: &[u8]) -> Vec<Allowance> {
             .fields()
             .map(|word| word.trim_end_with(|c| c == ':' || c == '-'))
             .collect();
+
         let last = if code.iter().all(|byte| b" \t#".contains(byte)) {
             end_of_statement(&lines, at)
         } else {

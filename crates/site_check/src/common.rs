@@ -59,6 +59,7 @@ impl Site {
             uncopied
                 .iter_mut()
                 .for_each(|finding| finding.what.pos = self.tree.pos(b"master_files/all", 1));
+
             let hint = "add 'copy: any:: $(master_files) dest=/ classdirs=true server=$(policyhost)' to inputs/cf.main";
             return self
                 .tree
@@ -68,6 +69,7 @@ impl Site {
                 .chain(uncopied)
                 .collect();
         }
+
         let files = self.tree.golden_files().filter_map(|(name, entry)| {
             let mut file = golden_file(name.as_bstr(), entry, || self.tree.beginning(entry.path.as_bstr()))?;
             file.in_role = self.tree.role_path(&entry.path).map(|_| entry.path.clone());
@@ -77,6 +79,7 @@ impl Site {
         if !self.outline.class_dirs_map_to_root() {
             found.retain(|finding| !["edited-copy", "golden-class", "world-writable"].contains(&finding.check));
         }
+
         // A clone that was made with the umask 0, as some CI systems do, says nothing about the modes on the master.
         if matches!(purpose, Purpose::Check)
             && entries
@@ -107,6 +110,7 @@ impl Site {
                 }
                 found
             });
+
             let top = path
                 .strip_prefix(b"master_files/")
                 .and_then(|path| path.split_str("/").next());
@@ -117,6 +121,7 @@ impl Site {
             {
                 continue;
             }
+
             let content = tree.content(path.as_bstr(), template::MAX_BYTES).unwrap_or_default();
             let content = text::read(&content).unwrap_or_default();
             let in_text =
@@ -130,6 +135,7 @@ impl Site {
                     .chain(of_names.unwrap_or_default()),
             );
         }
+
         let mut changes = Changes::default();
         if let Purpose::Push(Former { values: former, .. }) = purpose {
             changes.former.extend(former.values().flatten().map(String::as_str));
@@ -139,6 +145,7 @@ impl Site {
                     .map(|(_, name)| name),
             );
         }
+
         let has_hosts = |role: &str| {
             self.outline.uses_role(role)
                 && self
@@ -188,6 +195,7 @@ impl Site {
             .rules
             .iter()
             .filter(|rule| seen.insert((rule.class.text(), &rule.pos.file)) && is_unreachable(&rule.class));
+
         let hint = "'a.b' means both classes and 'a|b' either; the class of the import counts too";
         let finding = |rule: &Rule| {
             // Two groups may get a common host later, but two hosts stay two.
@@ -201,6 +209,7 @@ impl Site {
             } else {
                 Severity::Note
             };
+
             let message = format!("no host has '{}'", rule.class.text());
             Finding {
                 severity,

@@ -74,11 +74,13 @@ impl<'a> Links<'a> {
         if name.is_empty() || source.rule.attrs.get("linktype").is_some() {
             return false;
         }
+
         let target = link.target.as_bstr();
         let (on_host, passes_root) = follow(&source.destination.as_path().join(name.as_path()), target);
         if target.starts_with(b"/") {
             return in_site(target).is_some() || self.is_golden(&on_host);
         }
+
         let (in_tree, leaves_site) = follow(link.path.as_path(), target);
         let in_tree = in_tree.as_os_str().as_encoded_bytes().as_bstr();
         if !leaves_site && self.tree.entries.contains_key(in_tree) {
@@ -123,6 +125,7 @@ impl Host<'_> {
             paths: installed.into_iter().map(|(path, _)| path).collect(),
         };
         let Ok(prepared) = self.prepare() else { return provided };
+
         for rule in &prepared.rules {
             let paths = |text: &BString| {
                 let paths = prepared.context.iterate(text.as_bstr());

@@ -40,6 +40,7 @@ impl<'r> Command<'r> {
         {
             created.clone_from(&named);
         }
+
         for (option, operand) in test.fields().zip(test.fields().skip(1)) {
             if matches!(option, b"-d" | b"-e" | b"-f" | b"-x") {
                 created.extend(absolute_paths(operand).map(Path::to_path_buf));
@@ -72,6 +73,7 @@ impl Host<'_> {
         let Some(Ok(prepared)) = has_commands.then(|| self.prepare()) else {
             return Vec::new();
         };
+
         // One under any other class may react to a change, or have a place of its own in the action sequence.
         let commands = Vec::from_iter(
             rules_of(&prepared, Section::ShellCommands)
@@ -113,6 +115,7 @@ impl Host<'_> {
             if rule.attrs.get("nofile").is_some() || self.holds(&rule.class) != Membership::Yes {
                 continue;
             }
+
             let target = prepared.context.expand(to.as_bstr());
             if let Some(command) = commands.iter().find(|command| has_below(&command.created, &target))
                 && self.links_precede_commands()

@@ -43,6 +43,7 @@ impl Site {
                 Err(_) => Ok(()),
             };
         }
+
         if entry.kind != Kind::File {
             return error(
                 "a download cannot be a link",
@@ -58,12 +59,14 @@ impl Site {
                 "for another version, give a group its own file",
             );
         }
+
         let Some(served) = served_path(path) else {
             return error(
                 "a download cannot be here",
                 "put it where its content belongs, as in master_files/web/opt/shop.cfdownload",
             );
         };
+
         let twins = [&b""[..], TEMPLATE_SUFFIX, ENCRYPTED].map(|suffix| BString::from([served, suffix].concat()));
         if let Some(twin) = twins
             .iter()

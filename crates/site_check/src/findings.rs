@@ -59,6 +59,7 @@ impl Site {
         );
         all.add(self.tree.empty_secrets.clone(), &[]);
         all.add(self.tree.allowances.iter().filter_map(Allowance::unknown_check), &[]);
+
         // What a broken file defines would seem to be missing everywhere.
         if self.judge_hosts(&mut all) {
             self.tree.read_beginnings();
@@ -76,6 +77,7 @@ impl Site {
             }
             all.add(self.common_findings(purpose), &[]);
         }
+
         all.add(self.role_findings(), &[]);
         let mut all = Vec::from_iter(all.0.into_values());
         all.retain(|one| !(one.can_be_allowed() && self.allows(one.finding.check, &one.finding.what.pos)));
@@ -182,6 +184,7 @@ fn without_repeats(mut all: Vec<Problem>) -> Vec<Problem> {
         ))
     };
     all.sort_by_cached_key(|one| (one.finding.what.pos.clone(), rank(one)));
+
     all.dedup_by(|later, first| {
         let is_repeat =
             later.finding.what.pos == first.finding.what.pos && rank(first).is_some() && rank(later) != rank(first);

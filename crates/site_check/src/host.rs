@@ -106,6 +106,7 @@ impl Site {
             .filter(|(group, _)| *group == "all" || self.groups.contains(*group))
             .collect();
         let Some((_, file)) = named.first() else { return };
+
         let place = self.tree.name(file);
         let mut members: BTreeMap<String, Vec<Member>> =
             named.iter().map(|(group, _)| ((*group).clone(), Vec::new())).collect();
@@ -215,6 +216,7 @@ impl<'s> Host<'s> {
                 Membership::No => None,
             };
         }
+
         let class = canonify(name);
         match self.has(class.as_bstr()) {
             _ if name == b"all" => Some(Rank::All),
@@ -297,6 +299,7 @@ impl<'s> Host<'s> {
                 }
             }
         }
+
         if errors.is_empty() {
             Values::merge(layers, self.precedence())
         } else {
@@ -384,6 +387,7 @@ impl<'s> Host<'s> {
                 context.set(*name, UNKNOWN);
             }
         }
+
         context.set_values(self.values(assumed)?);
         let rules = program
             .rules

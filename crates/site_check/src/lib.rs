@@ -109,6 +109,7 @@ impl Site {
             .chain(&hosts)
             .cloned()
             .chain(outline.constant("policyhost"));
+
         let mut seen = HashSet::new();
         let known_names = Vec::from_iter(known_names.filter(|name| seen.insert(name.clone())));
         let mut aliases = HashMap::new();
@@ -116,6 +117,7 @@ impl Site {
         if names_from_master {
             aliases.extend(listed.into_iter().map(|host| (host.name, host.aliases)));
         }
+
         let mut names: Vec<_> = hosts
             .iter()
             .chain(aliases.values().flatten())
@@ -127,6 +129,7 @@ impl Site {
         if names_from_master {
             names.extend(unlisted_master.as_deref());
         }
+
         let groups = outline.groups();
         let host_classes = names.into_iter().flat_map(host::own_classes);
         let mut site = Site {

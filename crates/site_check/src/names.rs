@@ -28,6 +28,7 @@ impl Site {
                     survey.add(host.survey_policies());
                 }
             }
+
             survey.rule_classes.extend(self.tree.layers.keys().map(canonify));
             for (path, _) in self.tree.golden_files() {
                 let file = GoldenFile {

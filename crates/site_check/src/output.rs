@@ -49,6 +49,7 @@ impl Host<'_> {
         let Ok(prepared) = self.prepare() else {
             return Vec::new();
         };
+
         let rules = prepared
             .rules
             .iter()
@@ -102,6 +103,7 @@ impl Host<'_> {
                 entry.mark_secret();
             }
         }
+
         let name = name
             .strip_suffix(TEMPLATE_SUFFIX)
             .filter(|_| is_rendered && content.is_some())
@@ -116,6 +118,7 @@ impl Host<'_> {
             Some(_) => rules.mode_for(&destination.with_extension(""), 0o644, false),
             None => rules.mode_for(&destination, entry.mode, false),
         };
+
         let mode = source
             .rule
             .attrs
@@ -124,6 +127,7 @@ impl Host<'_> {
         entry.mode = mode
             .and_then(|mode| ModeChange::of(&mode))
             .map_or(entry.mode, |change| change.apply(entry.mode));
+
         let is_certain = source.membership == Membership::Yes;
         let is_enclosed = destination
             .ancestors()
@@ -158,6 +162,7 @@ impl Site {
             .collect();
         files.retain(|path, _| !path.ancestors().skip(1).any(|above| links.contains(above)));
         fs::create_dir_all(top)?;
+
         for (destination, file) in files {
             let names = destination
                 .components()

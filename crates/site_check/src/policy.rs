@@ -90,6 +90,7 @@ impl Site {
         for name in REQUIRED.into_iter().filter(|name| self.has_value(name)) {
             before.set(format!("global.{name}"), UNKNOWN);
         }
+
         let mut world = Nowhere {
             site: self,
             is_server: false,
@@ -100,6 +101,7 @@ impl Site {
         for class in context.classes().iter().filter(|class| !before.has(class)) {
             context.undefine(class);
         }
+
         // The outline has decided them.
         for group in &self.groups {
             if key.groups.contains(group) || before.has(group) {
@@ -108,6 +110,7 @@ impl Site {
                 context.negate(group);
             }
         }
+
         world.is_shortened = is_shortened;
         let main = read("cfagent.conf".into(), Phase::Main, context, &mut world)?;
         (world.is_server, world.is_shortened) = (true, false);
@@ -146,12 +149,14 @@ impl World for Nowhere<'_> {
         if name.starts_with(b"/") || name.contains(&b'$') {
             return Ok((shown, b"control:".into()));
         }
+
         let mut shortened = self.site.policies.shortened.borrow_mut();
         if let Some(text) = shortened.get(&path)
             && self.is_shortened
         {
             return Ok((shown, text.clone()));
         }
+
         match tree.read_policy(name.as_ref()) {
             Ok(text) if self.is_shortened => {
                 let text = self.site.outline.without_host_lists(text);

@@ -39,6 +39,7 @@ impl Site {
             };
             found.extend(mistake.map(|(message, hint)| self.role_error(path, message, hint)));
         }
+
         let dir = self.tree.dir.join(ROLES);
         if dir.is_symlink()
             && self
@@ -71,6 +72,7 @@ impl Site {
                 "'csync_wizard --enable strict' makes it one",
             );
         }
+
         if canonify(role) != role {
             let hint = format!("rename the directory to {}", canonify(role));
             return error(
@@ -81,6 +83,7 @@ impl Site {
         if self.known_names.iter().any(is_host) {
             return error(format!("the role {role} has the name of a host"), "rename the role");
         }
+
         if RESERVED.contains(&role) || Outline::is_hard_class(role.into()) {
             return error(
                 format!("the role {role} has the name of a built-in class or value"),
@@ -90,6 +93,7 @@ impl Site {
         if self.groups.contains(role) {
             return None;
         }
+
         let message = format!("no group is named {role}, so no host has the role");
         let is_misspelled = |group: &&String| {
             is_typo(group, role) && !self.outline.asks_for(group.as_str().into()) && !self.has_golden_files(group)
@@ -100,6 +104,7 @@ impl Site {
         if self.defines_class(role.into()) {
             return error(message, "only a line of 'classes:' gives hosts a role");
         }
+
         Some(Finding::warning(
             UNUSED_ROLE,
             &self.tree.pos(path.as_bytes(), 1),
@@ -121,6 +126,7 @@ impl Site {
                     .iter()
                     .any(|source| source.starts_with(dir.as_bytes()) || source == ROLES)
             };
+
             let is_empty = self
                 .tree
                 .entries
@@ -162,6 +168,7 @@ fn layout_mistake(place: RolePath<'_>, entry: &Entry) -> Option<(String, &'stati
                 "a link does not work here; copy its target",
             ));
         }
+
         let class = place
             .variant
             .filter(|class| canonify(class) != *class || !Outline::is_hard_class((*class).into()))?;
@@ -169,6 +176,7 @@ fn layout_mistake(place: RolePath<'_>, entry: &Entry) -> Option<(String, &'stati
             "use one such as debian_13 or aarch64; what differs by host or group belongs in values or master_files";
         return Some((format!("{class} is not a class of the system"), hint));
     }
+
     if let Some(path) = place
         .place()
         .filter(|path| entry.kind == Kind::File && !path[1..].contains(&b'/'))
@@ -182,6 +190,7 @@ fn layout_mistake(place: RolePath<'_>, entry: &Entry) -> Option<(String, &'stati
             "a role has no class directories; move them up into files/",
         ));
     }
+
     let name = entry
         .path
         .splitn_str(3, "/")

@@ -118,6 +118,7 @@ impl Tree {
             allowances: Vec::new(),
             empty_secrets: Vec::new(),
         };
+
         let select = Select {
             recurse: u32::MAX,
             ignore: WORK_FILES.map(BString::from).to_vec(),
@@ -139,6 +140,7 @@ impl Tree {
                 tree.errors.push(tree.error(path, error_text(error)));
             }
         }
+
         let files = tree.entries.values().filter(|entry| {
             entry.kind != Kind::Dir && is_of_site(&entry.path) && tree.role_path(&entry.path).is_none()
         });
@@ -243,6 +245,7 @@ impl Tree {
                 return;
             }
         };
+
         let class = ValueFile::of(name)
             .map(|file| file.class().to_string())
             .unwrap_or_default();
@@ -300,6 +303,7 @@ impl Tree {
                 .error(path, "there is no file 'recipients', so secrets are not enabled".into())
                 .with_hint(Some(hint)));
         }
+
         let content = self.content(path, 2 * template::MAX_BYTES)?;
         if encrypted::is_encrypted(&content) {
             if encrypted::is_empty(&content) {
@@ -309,6 +313,7 @@ impl Tree {
             }
             return Ok(());
         }
+
         let hint = "encrypt it with 'age -R recipients -o FILE'".to_string();
         Err(self
             .error(path, "the file is not in the format of age".into())
@@ -461,6 +466,7 @@ impl Tree {
                     .map(|(name, ..)| name.into())
                     .collect()
             };
+
             let mut all = ClassNames::default();
             for name in names {
                 match canonify(&name) {

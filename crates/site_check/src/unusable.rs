@@ -66,6 +66,7 @@ impl Site {
                 let of_source = by_source.entry(key).or_insert_with(|| self.suspects(&source, &links));
                 suspects.extend(of_source.iter().copied());
             }
+
             if !suspects.is_empty() {
                 found.extend(
                     host.unusable_among(&suspects)
@@ -91,6 +92,7 @@ impl Site {
             Kind::Link => links.is_suspect(source, name, entry),
             _ => false,
         };
+
         let below = Tree::below(&tree.entries, &source.path).map(|(name, _, entry)| (name, entry));
         tree.entries
             .get(&source.path)
@@ -136,6 +138,7 @@ impl Host<'_> {
         let Ok(prepared) = self.prepare() else {
             return Vec::new();
         };
+
         let closes = |rule: &&Rule| {
             let mode = rule
                 .attrs

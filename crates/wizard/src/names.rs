@@ -188,13 +188,16 @@ pub fn find(names: &dyn NameService, name: &str, own: bool) -> Result<ResolvedHo
             }),
         };
     }
+
     if !is_name(name) {
         return Err(NameError::Form(name.chars().take(80).collect()));
     }
+
     let found = names.addresses(name);
     if found.is_empty() && !(own && names.own().is_some_and(|own| same_host(&own, name))) {
         return Err(NameError::Unknown(name.to_string()));
     }
+
     let full = [names.canonical(name), Some(name.to_string())]
         .into_iter()
         .flatten()

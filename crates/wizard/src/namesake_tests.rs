@@ -66,6 +66,7 @@ fn on_master(clients: &str, test: impl FnOnce(&mut Wizard<'_>)) {
         cluster: format!("CLUSTER_NAME c\n{nodes}"),
         ..Applied::default()
     };
+
     let inputs = paths.master().join("inputs");
     local::write(&paths.at("/etc/cmcluster/cmclconfig"), &applied.to_bytes(), 0o600).unwrap();
     local::write(&inputs.join("update.conf"), b"policyhost = ( admin.dc1 )\n", 0o600).unwrap();

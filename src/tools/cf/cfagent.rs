@@ -240,6 +240,7 @@ fn execute(args: &[OsString]) -> Result<Exit, Fail> {
         );
         return Err(fail.hint("add links=traverse to the rules that need it"));
     }
+
     if let Some(answered) = super::undo_history::answer(&given.past, given.json, given.dry_run) {
         return answered;
     }
@@ -255,6 +256,7 @@ fn execute(args: &[OsString]) -> Result<Exit, Fail> {
     if given.facts {
         return condition::facts(&Paths::from_env());
     }
+
     let debug = given.debug.is_some_and(|level| level > 0);
     let levels = Levels {
         silent: given.silent,
@@ -265,6 +267,7 @@ fn execute(args: &[OsString]) -> Result<Exit, Fail> {
         syslog_changes: false,
         excerpts: std::io::stderr().is_terminal(),
     };
+
     let ask = PolicyQuery::new(given.lint, given.explain.as_deref(), given.json);
     let mut options = run_options(&given);
     if ask.is_some() {
@@ -274,6 +277,7 @@ fn execute(args: &[OsString]) -> Result<Exit, Fail> {
     if debug {
         options.define.push("opt_debug".into());
     }
+
     let paths = Paths::from_env();
     if !options.dry_run && !options.parse_only {
         transcript::begin(&paths);
@@ -281,21 +285,25 @@ fn execute(args: &[OsString]) -> Result<Exit, Fail> {
     if options.parse_only && options.file.is_none() {
         can_read_policy(&paths)?;
     }
+
     let host = HostFacts::identified(&paths);
     if !options.dry_run && !options.looks_only() {
         // The run does not depend on it, and the next one tries again.
         let _ = host.remember_name(&paths);
     }
+
     let mut machine = Machine::new(&paths, host.clone());
     if options.parse_only {
         machine = machine.with_inputs(paths.edited_inputs());
     }
+
     let mut servers = servers(&paths, &host, &options, given.candidate.clone());
     let reports = !(options.looks_only() || options.method.is_some());
     let recorder = reports.then(|| Arc::new(Mutex::new(Recorder::new(&paths, &host))));
     let terminal = Terminal::new(given.json, recorder.clone());
     let prefix = format!("cfengine:{}", host.short);
     watch_signals(terminal.clone(), prefix)?;
+
     let setup = Setup {
         options: &options,
         paths: &paths,
@@ -314,6 +322,7 @@ fn execute(args: &[OsString]) -> Result<Exit, Fail> {
             status => Ok(Exit::Code(status)),
         };
     }
+
     let ending = agent::run(setup);
     if options.checks_health {
         return condition::health(&paths, &ending);
@@ -408,6 +417,7 @@ fn run_options(given: &Options) -> RunOptions {
             .map(BString::from)
             .collect()
     };
+
     let pushed = std::env::var_os(PUSHED).is_some();
     RunOptions {
         file: values(&given.file).pop(),

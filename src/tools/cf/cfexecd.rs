@@ -86,6 +86,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         _ => LevelFilter::Info,
     };
     dsau_base::log::init(c"cfexecd", level);
+
     let scheduler = Scheduler {
         paths: Paths::from_env(),
         host: HostFacts::detect(),
@@ -102,6 +103,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if options.parse_only {
         return scheduler.show();
     }
+
     let once = options.no_fork || options.once;
     let pid_file = if once {
         None
@@ -159,6 +161,7 @@ impl Scheduler {
             "EmailFrom = ( {} )",
             settings.from.as_deref().unwrap_or_default()
         ));
+
         let _ = out.line(format!("EmailMaxLines = ( {lines} )"));
         if let Some(server) = &settings.server {
             let _ = out.line(format!("smtpserver = ( {server} )"));
@@ -175,6 +178,7 @@ impl Scheduler {
         for fault in &settings.faults {
             stderr_line(&format!("cfexecd: {fault}"));
         }
+
         Ok(if settings.faults.is_empty() {
             Exit::Done
         } else {
@@ -206,6 +210,7 @@ impl Scheduler {
         if let Some(pid) = guard.ended {
             warn!("terminated process {pid}, whose run took more than ten minutes");
         }
+
         let job = AgentRun {
             agent: sched::agent(&self.paths).map_err(fail).map_err(abort)?,
             no_splay: self.no_splay,
@@ -214,12 +219,14 @@ impl Scheduler {
             ended: guard.ended,
             state: state.clone(),
         };
+
         let outputs = Outputs::at(self.paths.outputs()).map_err(fail).map_err(abort)?;
         // The run reports these facts, and starts no package manager itself.
         if let Err(error) = dsau_master::fleet::Facts::refresh(&self.paths) {
             warn!("cannot ask the package manager: {error}");
         }
         debug!("running {}", job.agent.display());
+
         let (record, differs, outcome) = job.run(&outputs, &self.host.full, &now).map_err(fail).map_err(abort)?;
         debug!("output is in {}", record.file.display());
         match outputs.prune(self.keep) {
@@ -227,6 +234,7 @@ impl Scheduler {
             Ok(count) => debug!("removed {count} old output files"),
             Err(error) => warn!("cannot remove old output files: {error}"),
         }
+
         // Read after the run, because the agent may have fetched a new policy.
         let settings = self.check_for_alerts(&now);
         let unread = |e| Fail::new(Exit::Failed, format!("cannot read {}", record.file.display())).because(e);
@@ -240,6 +248,7 @@ impl Scheduler {
                 Some(mail) => unsent.add(&mail, second).map_err(fail)?,
                 None => debug!("no new output; no mail sent"),
             }
+
             // A slow mail server must not delay the next run.
             drop(guard);
             let mut errors = unsent.send(second, |mail| {

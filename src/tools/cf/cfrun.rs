@@ -155,12 +155,14 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if parts.next().is_some() {
         return Err(Fail::usage("too many '--' separators"));
     }
+
     if let Some(option) = options.iter().find(|option| changes_task(option)) {
         return Err(Fail::usage(format!(
             "{option} cannot be passed to remote agents, so no host was called"
         ))
         .hint("'cexec --sudo -w @cfrun cfagent ...' runs cfagent with any options over ssh"));
     }
+
     let level = match (given.debug, given.verbose) {
         (true, _) => log::LevelFilter::Debug,
         (_, true) => log::LevelFilter::Info,
@@ -174,10 +176,12 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if !given.pin.is_empty() {
         return pin::run(&given.pin);
     }
+
     let paths = Paths::from_env();
     if let Some(answered) = history::answer(&given.pushes, given.json, given.show_private, &paths) {
         return answered;
     }
+
     let audit = Audit::request(mode::kind(&given), mode::pace(&given, &options));
     let ended = call_hosts(given, paths, options, classes, &audit);
     audit.close(&ended);
@@ -210,6 +214,7 @@ fn call_hosts(
         paths,
         is_unrecorded: is_unrecorded.into(),
     };
+
     // Any other error, such as an unknown group, may follow from what the checkout lacks.
     let refusal = source.as_ref().and_then(Source::refusal).cloned();
     let ended = call.run(source, options, classes);
@@ -226,6 +231,7 @@ fn refuse_on_client(hosts: &[&CfrunHost], paths: &Paths) -> Result<(), Fail> {
     if hosts.is_empty() || policy_check::is_master(paths) {
         return Ok(());
     }
+
     let store = KeyStore::at(paths.ppkeys());
     let own = store.load_local().map(|key| key.public()).ok();
     let is_stranger = |host: &&CfrunHost| {
@@ -237,6 +243,7 @@ fn refuse_on_client(hosts: &[&CfrunHost], paths: &Paths) -> Result<(), Fail> {
     if !hosts.iter().all(is_stranger) {
         return Ok(());
     }
+
     match policy_check::master_name(paths) {
         Some(master) => Err(
             Fail::new(Exit::Failed, "this machine is not the master, so no host was called")
@@ -252,10 +259,12 @@ fn hosts_file(given: Option<&PathBuf>, paths: &Paths) -> Result<PathBuf, Fail> {
         let here = file.starts_with(".") || file.starts_with("..");
         return Ok(if here { file.clone() } else { paths.inputs().join(file) });
     }
+
     let file = paths.cfrun_hosts();
     if file.exists() {
         return Ok(file);
     }
+
     let master = paths.master().join("inputs/cfrun.hosts");
     Err(Fail::new(Exit::Policy, format!("Unable to open {}", file.display()))
         .because("no such file")
@@ -274,6 +283,7 @@ fn output_dir(given: Option<&PathBuf>, list: &CfrunHosts) -> Result<Option<PathB
             Err(error) => Err(Fail::new(Exit::Failed, format!("cannot create {}", dir.display())).because(error)),
         };
     }
+
     match &list.output_dir {
         Some(dir) if !dir.is_dir() => Err(Fail::new(
             Exit::Failed,
@@ -304,9 +314,11 @@ fn trusted(hosts: &[&CfrunHost], all: bool, paths: &Paths) -> Vec<bool> {
         if !ask || store.named(&host.name).is_some() {
             return all;
         }
+
         let Ok(addresses) = sync::resolve(&host.name, 0) else {
             return false;
         };
+
         let known = |address: &std::net::SocketAddr| !matches!(store.trusted("root", address.ip()), Ok(None));
         match addresses.first() {
             Some(address) if !addresses.iter().any(known) => {

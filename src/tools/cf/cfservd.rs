@@ -89,6 +89,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             .map(|()| Exit::Done)
             .map_err(|e| Fail::new(Exit::Usage, not_ours).because(e));
     }
+
     let options: Options = crate::tools::options(&TOOL, args)?;
     let level = if options.verbose || options.debug {
         LevelFilter::Debug
@@ -97,6 +98,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     };
     dsau_base::log::init(c"cfservd", level);
     memory::map_large_buffers();
+
     let mut policy = Policy::new(&options);
     let config = match policy.read() {
         Ok(config) => config,
@@ -105,6 +107,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             policy.read_last_good(&errors).ok_or(failed)?
         }
     };
+
     if policy.seen.is_empty() && !policy.await_first() {
         return Err(
             Fail::new(Exit::Policy, format!("policy file {} does not exist", policy.entry))
@@ -118,6 +121,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         return Ok(Exit::Done);
     }
     super::check_configured("cfservd", "CSYNC_CONFIGURED")?;
+
     let identity = identity(&policy.paths)?;
     let pid_file = super::take_pid_file(&policy.paths, "cfservd")?;
     let port = options.port.unwrap_or_else(dsau_transfer::sync::port);
@@ -132,6 +136,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         dsau_base::log::to_syslog();
     }
     pid_file.note();
+
     let server = if nix::unistd::geteuid().is_root() && !options.one_process {
         separate_privileges(server)?
     } else {
@@ -207,6 +212,7 @@ impl Daemon {
             // Registered after the flag, so that the flag is set when the loop wakes.
             signal_hook::low_level::pipe::register(signal, writer.try_clone().map_err(bad)?).map_err(bad)?;
         }
+
         Ok(Daemon {
             policy,
             server,
@@ -226,6 +232,7 @@ impl Daemon {
         // The log destination was not known before.
         self.server.warn_about_limits();
         info!("listening on {address}");
+
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
         // The watchdog of a revision on trial does not survive a reboot.
         if dsau_agent::trial::is_pending(&self.policy.paths.state())
@@ -233,6 +240,7 @@ impl Daemon {
         {
             warn!("cannot start the agent to await a pending confirmation: {error}");
         }
+
         let mut wait = POLICY_POLL;
         loop {
             let mut waited = [
@@ -241,6 +249,7 @@ impl Daemon {
             ];
             let _ = poll(&mut waited, PollTimeout::try_from(wait).unwrap_or(PollTimeout::NONE));
             while matches!((&self.wake).read(&mut [0; 64]), Ok(n) if n > 0) {}
+
             let signal = self.stop.load(Ordering::Relaxed);
             if signal != 0 {
                 self.save_last_seen();
@@ -249,6 +258,7 @@ impl Daemon {
                 wait::until(Duration::from_secs(2), Duration::from_millis(10), is_saved);
                 return Ok(self.end(signal));
             }
+
             if self.reread.swap(0, Ordering::Relaxed) != 0 || self.policy.changed() {
                 self.policy.reload(&self.server);
             }
@@ -269,6 +279,7 @@ impl Daemon {
         if seen.is_empty() {
             return;
         }
+
         let dir = self.policy.paths.state();
         let work = move || {
             let written = state::Store::open(&dir).and_then(|store| {

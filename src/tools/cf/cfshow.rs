@@ -90,6 +90,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             return Err(fail.hint("use --json, which prints one object per line"));
         }
     }
+
     if options.fleet.fleet {
         return fleet::show(&options.fleet, options.regex.as_ref(), options.json);
     }
@@ -99,6 +100,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if options.directories {
         return directories::show(options.regex.as_ref(), options.json);
     }
+
     let mut named: Vec<&View> = VIEWS.iter().filter(|view| matches.get_flag(view.option)).collect();
     let mut query = Query::new(Paths::from_env().state(), options.file.clone());
     if let Some(runs) = matches.get_one::<u16>(LAST.option) {
@@ -108,6 +110,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if options.purge {
         return purge(&options, &query, &named);
     }
+
     match (named.as_slice(), &query.file) {
         ([], _) => Err(Fail::usage("no view selected")
             .hint("one of -l -c -C -p -s -a -A --last --fleet; 'cfshow --help' lists them")),
@@ -125,6 +128,7 @@ fn show(options: &Options, query: &Query, views: &[&View]) -> Result<Exit, Fail>
         if options.verbose {
             stderr_line(&format!("cfshow: {}: {}", view.option, path.display()));
         }
+
         let lines = (view.lines)(query).map_err(|error| {
             let fail = Fail::new(Exit::Failed, format!("cannot read {}", path.display())).because(&error);
             match error.kind() {
@@ -135,6 +139,7 @@ fn show(options: &Options, query: &Query, views: &[&View]) -> Result<Exit, Fail>
                 _ => fail,
             }
         })?;
+
         for line in lines
             .iter()
             .filter(|line| regex.is_none_or(|regex| regex.is_match(&line.name)))
@@ -157,6 +162,7 @@ fn purge(options: &Options, query: &Query, named: &[&View]) -> Result<Exit, Fail
     if !query.dir.is_dir() {
         return Ok(Exit::Done);
     }
+
     let days = options.days;
     let oldest = query.now() - i64::from(days) * 24 * 3600;
     let mut out = Out::stdout();
@@ -167,6 +173,7 @@ fn purge(options: &Options, query: &Query, named: &[&View]) -> Result<Exit, Fail
         else {
             continue;
         };
+
         let count = forget::records(&query.dir, oldest, forget).map_err(|error| {
             Fail::new(
                 Exit::Failed,

@@ -17,6 +17,7 @@ fn folded_among(names: &[&str], namesakes: &Namesakes) -> String {
     if let [one] = names {
         return (*one).to_string();
     }
+
     // Names that are not valid host names, such as one that a host has given itself, come last.
     let (hosts, others): (Vec<_>, Vec<_>) = names
         .iter()
@@ -26,6 +27,7 @@ fn folded_among(names: &[&str], namesakes: &Namesakes) -> String {
     if !names.iter().any(|name| namesakes.contains(name)) {
         (hosts, _) = without_domain(&hosts);
     }
+
     let folded = Some(hosts::fold(hosts.iter())).filter(|folded| !folded.is_empty());
     let others = others.into_iter().filter_map(Result::err);
     folded.into_iter().chain(others).collect::<Vec<_>>().join(",")

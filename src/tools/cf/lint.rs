@@ -20,6 +20,7 @@ pub fn findings(programs: &[Program], hosts: &[String]) -> (Vec<Problem>, bool) 
         let has_failed = findings.iter().any(|finding| !finding.is_advisory());
         return (findings.into_iter().map(problem).collect(), has_failed);
     };
+
     let mut all = site.findings(Purpose::Check);
     let mut has_failed = all.iter().any(|one| one.finding.severity == Severity::Error);
     for finding in own_findings(programs, hosts, &site) {
@@ -33,6 +34,7 @@ pub fn findings(programs: &[Program], hosts: &[String]) -> (Vec<Problem>, bool) 
             continue;
         }
         has_failed |= !finding.is_advisory();
+
         let is_same = |one: &&mut Problem| {
             one.finding.what.pos == pos && (one.finding.check == finding.check || !one.can_be_allowed())
         };

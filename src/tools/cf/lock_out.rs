@@ -25,6 +25,7 @@ pub fn check(
         let text = format!("policyhost in update.conf changes from {old} to {master}, which does not resolve");
         return Err(Fail::new(Exit::Policy, text).hint("clients would no longer be able to fetch a policy"));
     }
+
     if let Some(reason) = server.and_then(refusal)
         && let Ok(Some(old)) = reader.server(&in_force)
         && refusal(&old).is_none()

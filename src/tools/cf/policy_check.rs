@@ -49,6 +49,7 @@ pub fn check(
     if !is_master(paths) {
         return Ok(None);
     }
+
     let tree = source.map_or_else(|| edited_tree(paths), |(dir, _)| dir.into());
     let inputs = tree.join("inputs");
     let name = source.map_or(tree.as_path(), |(_, name)| Path::new(name));
@@ -64,6 +65,7 @@ pub fn check(
         return Err(Fail::new(Exit::Policy, format!("{place}: {what} need staging"))
             .hint("'csync_wizard --enable staging' enables it"));
     }
+
     let mut problems = site.findings(purpose);
     problems.retain(|one| one.finding.severity != Severity::Note);
     site::print(&problems[..problems.len().min(MAX_FINDINGS)]);
@@ -74,6 +76,7 @@ pub fn check(
             name.display()
         ));
     }
+
     if has_json && !problems.is_empty() {
         // Each object of a push names the host that it comes from.
         let master = policy::facts::HostFacts::detect().full;
@@ -82,6 +85,7 @@ pub fn check(
             object
         }))?;
     }
+
     site::conclude(&problems, name, Exit::Policy)?;
     // This runs the commands of functions, so it comes after the check of their names.
     check_access(paths, &tree, name)?;
@@ -133,6 +137,7 @@ fn warn_of_unsupported_values(tree: &Path, hosts: &[(String, Lacks)]) {
     let Ok(site) = site::listed_hosts(tree).and_then(|listed| site::read(tree, listed)) else {
         return;
     };
+
     let mut by_place = BTreeMap::<_, Vec<&str>>::new();
     for (host, lacks) in hosts {
         let unsupported = match lacks {
@@ -143,12 +148,14 @@ fn warn_of_unsupported_values(tree: &Path, hosts: &[(String, Lacks)]) {
             by_place.entry((pos.file, pos.line)).or_default().push(host);
         }
     }
+
     for ((file, line), hosts) in &by_place {
         stderr_line(&format!(
             "cfrun: warning: dsau on {} is too old for {file}:{line}, and has not applied it as written",
             folded(hosts)
         ));
     }
+
     if by_place.keys().any(|(file, _)| !file.starts_with("values/")) {
         stderr_line(
             "  hint: upgrade it, or keep values and unless= in a file that is imported under the class dsau_values",

@@ -45,6 +45,7 @@ impl PolicyQuery {
             let fail = Fail::new(Exit::Code(1), "no policy found");
             return Err(fail.hint("specify one with -f, or put cfagent.conf in the inputs directory"));
         }
+
         let terminal = std::io::stdout().is_terminal();
         let mut out = Out::stdout();
         let mut say = |text: String| {
@@ -56,6 +57,7 @@ impl PolicyQuery {
             out.line(line)
                 .map_err(|e| Fail::new(Exit::Failed, "cannot write").because(e))
         };
+
         match &self.what {
             QueryKind::Lint => {
                 let (problems, has_failed) = lint::findings(programs, &managed_hosts(&Paths::from_env()));
@@ -81,6 +83,7 @@ impl PolicyQuery {
                         explained.known |= !named.is_empty();
                         explained.facts.extend(named);
                     }
+
                     let golden: Vec<String> = program
                         .context
                         .values()
@@ -109,6 +112,7 @@ impl PolicyQuery {
         if self.json {
             return explained_json(explained);
         }
+
         let mut lines = Vec::new();
         if several && let Some(file) = program.files.first() {
             lines.push(format!("{}:", file.display()));
@@ -120,6 +124,7 @@ impl PolicyQuery {
             };
             lines.push(text);
         }
+
         lines.extend(explained.facts.iter().cloned());
         lines.extend(
             explained
@@ -154,6 +159,7 @@ fn golden_files(program: &Program, path: &BString) -> Vec<String> {
         let Some(rel) = path.strip_prefix(to.as_slice()).filter(|_| path.starts_with(b"/")) else {
             continue;
         };
+
         let from = Path::new(OsStr::from_bytes(&from));
         let rel = Path::new(OsStr::from_bytes(rel.trim_start_with(|c| c == '/')));
         let server = rule
@@ -165,6 +171,7 @@ fn golden_files(program: &Program, path: &BString) -> Vec<String> {
         } else {
             server.map_or(Ok(Vec::new()), |server| remote_files(&server.to_str_lossy(), from, rel))
         };
+
         match files {
             Ok(files) => found.extend(files.into_iter().map(|(class, file)| {
                 let place = match class.as_str() {
@@ -234,6 +241,7 @@ fn mention_text(mention: &Mention, about: policy::About, entries: usize) -> Stri
     } else {
         format!(" [decides {}]", mention.decides.join(", "))
     };
+
     let relation = if acts {
         String::new()
     } else {

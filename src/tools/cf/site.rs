@@ -110,6 +110,7 @@ pub fn conclude(problems: &[Problem], dir: &Path, exit: Exit) -> Result<(), Fail
     if errors.is_empty() {
         return Ok(());
     }
+
     let fail = Fail::new(
         exit,
         format!("the site in {} has {}", dir.display(), counted(errors.len(), "error")),

@@ -106,9 +106,11 @@ impl UndoHistory {
         if which != "all" {
             return self.details(which);
         }
+
         let Some((store, runs)) = self.store()? else {
             return Ok(Exit::Done);
         };
+
         let mut records = Vec::new();
         let mut damaged = false;
         for run in runs {
@@ -125,6 +127,7 @@ impl UndoHistory {
                 }
             }
         }
+
         let undone: BTreeMap<u32, u32> = records
             .iter()
             .filter_map(|(run, record)| Some((record.header.undo_of?, *run)))
@@ -201,6 +204,7 @@ impl UndoHistory {
                 .hint("--force-undo restores what it can and overwrites later changes; an undo can be undone"),
             UndoError::Busy(_) | UndoError::NoRecord(_) => Fail::new(Exit::Code(1), error.to_string()),
         })?;
+
         let owing = dsau_agent::owe_reloads(&Paths::from_env(), &restored).map_err(|error| self.trouble(&error))?;
         for service in owing {
             stderr_line(&format!(
@@ -240,6 +244,7 @@ impl UndoHistory {
             let fail = Fail::new(Exit::Code(1), "no policy has run on this machine yet");
             return Err(fail.hint("cfagent runs the policy; cfagent -p only checks it"));
         };
+
         let kept: Option<PolicySnapshot> = Store::peek(&self.state.join(MAIN)).map_err(cannot)?;
         let kept = kept.unwrap_or_default();
         let files = kept.paths();

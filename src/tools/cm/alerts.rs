@@ -30,6 +30,7 @@ pub fn send_alert(paths: &Paths, deliver: impl FnOnce(&Alert) -> Result<(), Fail
     if !ConfigKind::Applied.path(paths).exists() {
         return Ok(());
     }
+
     let site = Site::open(None)?;
 
     // As long as all is well, this takes no login.

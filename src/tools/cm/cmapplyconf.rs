@@ -50,6 +50,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     dsau_base::log::init(c"cmapplyconf", ::log::LevelFilter::Warn);
     let paths = Paths::from_env();
     super::require_engine(&paths)?;
+
     let request = ChangeRequest {
         cluster: options.files.cluster()?,
         packages: options.files.packages()?,
@@ -66,9 +67,11 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             return Err(fail.hint("give each node a FENCE_AGENT, see cmclconf(5); use --unfenced to apply it anyway"));
         }
     }
+
     if !options.unfenced {
         super::warn_unfenced(&TOOL, &proposal);
     }
+
     let steps = preview::announce(&TOOL, &proposal, &paths);
     preview::protect_caller(&paths, || Ok(steps.clone()))?;
     if !options.force {
@@ -79,11 +82,13 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             (None, _) => super::confirm(&format!("Modify the package configuration of cluster {name}"))?,
         }
     }
+
     if !steps.is_empty() {
         let running = proposal.survey.member(&proposal.nodes);
         let packages: BTreeSet<&String> = steps.iter().map(|step| &step.package).collect();
         super::record(&TOOL, args, super::Effect::Other, &Vec::from_iter(packages), running);
     }
+
     let absent = proposal
         .apply(&super::progress_printer(&TOOL, options.verbose))
         .map_err(refused)?;

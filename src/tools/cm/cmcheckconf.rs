@@ -48,12 +48,14 @@ fn reset(node: &str, force: bool) -> Result<Exit, Fail> {
     if node == site.here {
         return Err(Fail::new(Exit::Failed, "cannot reset the local node").hint("run this command on another node"));
     }
+
     let member = site.running_member()?;
     let running = site.running_packages(&member);
     if !force {
         running.check_reset(node)?;
         super::confirm(&format!("Reset node {node} now, as in a power failure"))?;
     }
+
     // Packages elsewhere are halted if they depend on one on that node.
     protect_caller(&site.paths, || {
         let failure = [(node, NodeEvent::Fail)];
@@ -78,6 +80,7 @@ fn print_reasons(printed: &[String]) -> Result<(), Fail> {
             _ => true,
         },
     );
+
     for reason in Summary::of(&view.status, &view.details, &view.troubles).reasons() {
         let label = if reason.kind == DegradationKind::Configured {
             "note"
@@ -98,6 +101,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         super::audit(&TOOL, args);
         return reset(node, options.force);
     }
+
     let request = ChangeRequest {
         cluster: options.files.cluster()?,
         packages: options.files.packages()?,
@@ -113,6 +117,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             .push(text.to_string());
     };
     let proposal = Proposal::make(&request, &paths, &warn).map_err(|error| super::refused(&TOOL, error))?;
+
     if options.verbose {
         let nodes = proposal
             .nodes
@@ -130,6 +135,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             .chain(packages)
             .for_each(|object| stderr_line(&format!("{}: checked {object}", TOOL.name)));
     }
+
     super::warn_unfenced(&TOOL, &proposal);
     if applied {
         print_reasons(&warnings.into_inner().unwrap_or_default())?;

@@ -46,6 +46,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if packages.is_empty() {
         return delete_cluster(site, force);
     }
+
     let request = ChangeRequest {
         deleted: packages.clone(),
         down: options.down,
@@ -60,6 +61,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             proposal.nodes.name
         ))?;
     }
+
     proposal
         .apply(&super::progress_printer(&TOOL, options.verbose))
         .map_err(refused)?;
@@ -78,6 +80,7 @@ fn delete_cluster(mut site: Site, force: bool) -> Result<Exit, Fail> {
             ));
         }
     }
+
     if !force {
         super::confirm(&format!("Delete the cluster {} from all its nodes", site.cluster.name))?;
     }

@@ -56,6 +56,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if !options.nodes.contains(&dsau_cluster::local_node::this_node()) {
         return Err(Fail::usage("this node must be one of the nodes"));
     }
+
     let file = paths.at("/etc/cmcluster/cluster.ascii");
     let path = file.to_string_lossy().into_owned();
     let mut query = vec![format!("-C{path}")];
@@ -65,6 +66,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     query.extend(options.nodes.iter().map(|node| format!("-n{node}")));
     query.extend(options.fence.iter().map(|agent| format!("--fence={agent}")));
     call(&cmquerycl::TOOL, query)?;
+
     let applied = if options.test {
         call(&cmcheckconf::TOOL, ["-C", &path])
     } else {

@@ -39,6 +39,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             failed.push(node);
         }
     }
+
     if failed.is_empty() {
         return Ok(Exit::Done);
     }

@@ -56,11 +56,13 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         }
         changes.extend(parsed.changes);
     }
+
     if options.verbose {
         changes
             .iter()
             .for_each(|change| stderr_line(&format!("{}: assuming that {change}", TOOL.name)));
     }
+
     let votes = view
         .votes
         .ok_or_else(|| Fail::new(Exit::Failed, "cannot read the votes of the cluster"))?;

@@ -42,6 +42,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if !options.preview.test {
         super::audit(&TOOL, args);
     }
+
     let mut site = Site::open(None)?;
     let name = site.cluster.name.to_string();
     let force = options.force;
@@ -56,6 +57,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         let survey = Survey::of(&site.connect(&site.node_names()).0)?;
         return predict(&site, &survey, &site.running_member()?)?.print(&TOOL);
     }
+
     let (nodes, failed) = members::connect(&mut site, Purpose::Halt)?;
     let survey = Survey::of(&nodes)?;
     let say = super::progress_printer(&TOOL, options.verbose);
@@ -68,6 +70,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         let names: Vec<&String> = nodes.members.iter().map(|member| &member.name).collect();
         super::record(&TOOL, args, super::Effect::HaltsCluster, &names, &nodes.members);
     }
+
     let halted = if options.detach {
         detach_cluster(&nodes, &survey, &site.cluster, &say)
     } else {

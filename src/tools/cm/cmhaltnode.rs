@@ -52,6 +52,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if !options.preview.test {
         super::audit(&TOOL, args);
     }
+
     let site = Site::open(None)?;
     let chosen = site.nodes_or_here(&options.nodes)?;
     let nodes = site.connect_all(&chosen)?;
@@ -74,6 +75,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if !options.detach {
         protect_caller(&site.paths, || predict().map(Prediction::into_steps))?;
     }
+
     let before = Survey::of(&nodes)?;
     // At a shutdown nobody reads the messages, and the machine must not wait for them.
     let is_attended = !super::recording::is_system_event();
@@ -92,6 +94,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
                 }
             })?;
         }
+
         let name = &member.name;
         if options.stay_out {
             stderr_line(&format!(
@@ -105,6 +108,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             ));
         }
     }
+
     match before.running.filter(|_| is_attended && !options.detach) {
         Some(before) => report_packages(&site, &chosen, &before),
         None => Ok(Exit::Done),
@@ -119,6 +123,7 @@ fn halt(site: &Site, member: &Member, options: &Options, args: &super::Args) -> 
     } else {
         halt_node(member, options.force, &say)?
     };
+
     // A failure on a later node does not undo this halt.
     super::conclude(true);
     super::print(&format!("cmhaltnode: Node {} successfully halted.", member.name));
@@ -142,6 +147,7 @@ fn report_packages(site: &Site, halted: &[&str], before: &Running) -> Result<Exi
     if packages.is_empty() {
         return Ok(Exit::Done);
     }
+
     let Ok((member, _)) = site.find_running() else {
         let is_last = before
             .state
@@ -157,11 +163,13 @@ fn report_packages(site: &Site, halted: &[&str], before: &Running) -> Result<Exi
         }
         return Ok(Exit::Done);
     };
+
     super::progress_printer(&TOOL, false)("Waiting for the packages to start on other nodes.");
     let failed = super::outcomes::report(&TOOL, &site.running_packages(&member), (&packages, before), START);
     if failed.is_empty() {
         return Ok(Exit::Done);
     }
+
     let names = Vec::from_iter(failed.iter().map(|package| package.name.as_str())).join(", ");
     let what = format!("the halt is complete, but no other node runs {names}");
     Err(Fail::new(Exit::Failed, what).hint(format!("to undo the halt: 'cmrunnode {}'", halted.join(" "))))

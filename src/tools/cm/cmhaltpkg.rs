@@ -44,6 +44,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if !options.preview.test {
         super::audit(&TOOL, args);
     }
+
     let site = Site::open(None)?;
     let nodes = options.nodes;
     nodes.iter().try_for_each(|node| site.check_node(node))?;
@@ -57,6 +58,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if options.dependents {
         packages = running.with_dependents(packages)?;
     }
+
     let packages = running.halt_order(packages)?;
     let predict = || {
         Prediction::of(&site, &member, |_, copy| {
@@ -67,6 +69,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         return predict()?.print(&TOOL);
     }
     protect_caller(&site.paths, || predict().map(Prediction::into_steps))?;
+
     let names: Vec<_> = packages.iter().map(|package| &package.name).collect();
     super::record(&TOOL, args, super::Effect::Other, &names, [&member]);
     let mut failed = false;
@@ -91,6 +94,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             }
         }
     }
+
     if failed {
         return Err(Fail::new(
             Exit::Failed,

@@ -101,6 +101,7 @@ fn failing_node(site: &Site, running: &Packages<'_>, package: &PackageConfig) ->
     let Some((node, false)) = running.maintenance_mode(package)? else {
         return Ok(None);
     };
+
     let (owner, _) = site.connect(&[&node]);
     let name = package.name.to_string();
     let mut faults = Vec::new();
@@ -114,6 +115,7 @@ fn failing_node(site: &Site, running: &Packages<'_>, package: &PackageConfig) ->
                 .map(|service| format!("service {} is down", service.name)),
         );
     }
+
     let action = NodeRequest::Storage { package: name.clone() };
     match owner.tell_all(&Request::Package { action }) {
         Err(error) if error.is_unknown_request() => {}
@@ -140,6 +142,7 @@ fn reset_restarts(
         let node = missing.cloned();
         return Err(ControlError::PackageHalted { package: name, node });
     }
+
     let chosen = if nodes.is_empty() { &owners } else { nodes };
     let action = NodeRequest::ResetRestarts {
         package: name,
@@ -155,6 +158,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if !options.preview.test {
         super::audit(&TOOL, args);
     }
+
     let site = Site::open(None)?;
     options.nodes.iter().try_for_each(|node| site.check_node(node))?;
     match (options.action.maintenance, options.nodes.len()) {
@@ -162,6 +166,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         (Some(Maintenance::Off), 1..) => return Err(Fail::usage("'-m off' does not accept a node")),
         _ => {}
     }
+
     let packages = site.packages(&options.packages)?;
     let member = site.running_member()?;
     let running = site.running_packages(&member);
@@ -171,6 +176,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             failing.extend(failing_node(&site, &running, package)?.map(|node| (&package.name, node)));
         }
     }
+
     let predict = || {
         Prediction::of(&site, &member, |simulation, copy| {
             let modified = packages
@@ -185,6 +191,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if options.preview.test {
         return predict()?.print(&TOOL);
     }
+
     let before = Running::of(&running.engine).map_err(ControlError::from)?;
     if !before.state.quorate {
         super::warner(&TOOL)(
@@ -196,6 +203,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         protect_caller(&site.paths, || predict().map(Prediction::into_steps))?;
         super::record(&TOOL, args, super::Effect::Other, &options.packages, [&member]);
     }
+
     for package in &packages {
         let change = match &options.service {
             Some(service) => {
@@ -208,6 +216,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             stderr_line(&format!("{}: package {}: {change}{nodes}", TOOL.name, package.name));
         }
     }
+
     if options.action.enable {
         super::outcomes::report(&TOOL, &running, (&packages, &before), START);
     }

@@ -90,6 +90,7 @@ fn luns_by_node(matches: &clap::ArgMatches, options: &Options) -> Result<Vec<(St
     if options.luns.len() < 2 {
         return Ok(Vec::new());
     }
+
     let positions = |id: &str| matches.indices_of(id).into_iter().flatten().collect::<Vec<_>>();
     let nodes = positions("nodes");
     let luns = positions("luns");
@@ -97,6 +98,7 @@ fn luns_by_node(matches: &clap::ArgMatches, options: &Options) -> Result<Vec<(St
     if nodes.len() != luns.len() || !alternating.is_sorted() {
         return Err(Fail::usage("give -L once for all nodes, or once after each -n"));
     }
+
     Ok(options
         .nodes
         .iter()
@@ -179,6 +181,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         super::print(TOOL.command().render_help().to_string().trim_end());
         return Ok(Exit::Done);
     }
+
     let luns = luns_by_node(&matches, &options)?;
     let paths = Paths::from_env();
     super::require_engine(&paths)?;
@@ -198,6 +201,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         None if names.is_empty() => names.push(here.clone()),
         _ => {}
     }
+
     let addresses = |name: &String| known.as_ref().and_then(|cluster| cluster.node(name)).map(Node::ips);
     let targets = names
         .iter()
@@ -206,6 +210,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if let Some(error) = failed.into_iter().next() {
         return Err(super::fail(error.into()));
     }
+
     // A quorum server tells its clusters apart by their names, which may have 39 characters.
     let default = match names.first().filter(|_| !options.server.is_empty()) {
         Some(first) => format!("{first:.31}_cluster"),
@@ -216,6 +221,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         name: name.to_string(),
         members,
     };
+
     super::progress_printer(&TOOL, options.verbose)("Querying the networks of the nodes.");
     let mut infos = Vec::new();
     let mut failed = None;
@@ -241,9 +247,11 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             }
         }
     }
+
     if let Some(fail) = failed {
         return Err(fail);
     }
+
     let family = options.family.flatten();
     let unfiltered = infos.clone();
     for interface in infos.iter_mut().flat_map(|info| &mut info.interfaces) {
@@ -251,6 +259,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             .addresses
             .retain(|(ip, _)| family.is_none_or(|family| ip.is_ipv6() == (family == Family::Ipv6)));
     }
+
     let mut cluster = match &known {
         Some(known) => discovery::changed_cluster(known, &infos),
         None => discovery::new_cluster(name, &infos),
@@ -262,6 +271,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if let Some(host) = options.server.first() {
         cluster.quorum_server = Some(QuorumServer::new(host.clone()));
     }
+
     if let Some(address) = options.server.get(1) {
         super::warner(&TOOL)("Corosync uses only the first address of the quorum server");
         let keyword = "QS_ADDR";
@@ -275,6 +285,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             node.lock_lun = Some(lun.clone().into());
         }
     }
+
     let fencing = options.fence;
     for node in cluster.nodes.iter_mut().filter(|_| !fencing.is_empty()) {
         node.fencing = fencing
@@ -290,12 +301,14 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             super::warner(&TOOL)(&format!("node {node} has no FENCE_AGENT yet: add it to the file"));
         }
     }
+
     for node in cluster.nodes.iter().filter(|node| node.heartbeats().next().is_none()) {
         super::warner(&TOOL)(&format!(
             "node {} has no address for the heartbeat: add one to the file",
             node.name
         ));
     }
+
     let listing = options.format.or(options.limit.map(|_| Format::Table));
     let text = match listing.filter(|_| options.file.is_none()) {
         Some(format) => networks(&cluster, format),

@@ -47,6 +47,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if !options.preview.test {
         super::audit(&TOOL, args);
     }
+
     let mut site = Site::open(None)?;
     let named = options.nodes;
     if options.preview.test {
@@ -62,6 +63,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             .without(&site, &survey.present_packages())
             .print(&TOOL);
     }
+
     let purpose = if named.is_empty() {
         Purpose::StartAll
     } else {
@@ -74,6 +76,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     permit_start(&chosen, &survey)?;
     nodes.members.retain(|member| is_chosen(&member.name));
     options.networks.check(&nodes, &survey.nodes, &site.cluster)?;
+
     let absent = if others.is_empty() {
         Absent::Awaited
     } else {
@@ -115,6 +118,7 @@ fn exclude(site: &Site, others: &[&str], survey: &Survey, force: bool) -> Result
         let Some(Presence::Unknown(device_error)) = presence.get(name) else {
             continue;
         };
+
         let warn = |text: &str| stderr_line(&format!("{}: warning: {name} is not known to be down{text}", TOOL.name));
         match device_error {
             _ if !can_be_fenced(node) => {
@@ -131,6 +135,7 @@ fn exclude(site: &Site, others: &[&str], survey: &Survey, force: bool) -> Result
         }
         silent.push(name);
     }
+
     if may_be_outdated {
         stderr_line(&format!(
             "{}: warning: most nodes do not answer, so the list of nodes may be out of date\n  \
@@ -144,6 +149,7 @@ fn exclude(site: &Site, others: &[&str], survey: &Survey, force: bool) -> Result
              Start the cluster",
         )?;
     }
+
     if !silent.is_empty() && !force {
         let silent = silent.join(", ");
         super::confirm(&format!(

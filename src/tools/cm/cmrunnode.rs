@@ -55,6 +55,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         return predict(&site, &site.running_member()?)?.print(&TOOL);
     }
     super::audit(&TOOL, args);
+
     // Some of the other nodes may be down, as after a power failure.
     let (nodes, _) = members::connect(&mut site, Purpose::Start(&named))?;
     let mut survey = Survey::of(&nodes)?;
@@ -64,6 +65,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         // A node that joins can cause a failback.
         protect_caller(&site.paths, || predict(&site, member).map(Prediction::into_steps))?;
     }
+
     let local = nodes.members.iter().find(|member| member.is_local());
     super::record(&TOOL, args, super::Effect::StartsNode, &chosen, running.or(local));
     let say = super::progress_printer(&TOOL, options.verbose);
@@ -71,6 +73,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         if at > 0 {
             survey = Survey::of(&nodes)?;
         }
+
         let member = nodes
             .member(name)
             .ok_or_else(|| Fail::new(Exit::Failed, format!("cannot reach node {name}")))?;

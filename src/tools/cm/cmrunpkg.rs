@@ -111,6 +111,7 @@ fn check_disks(site: &Site, running: &Packages<'_>, package: &PackageConfig, nod
     check
         .warnings()
         .for_each(|warning| stderr_line(&format!("cmrunpkg: warning: {warning}")));
+
     if let Some(conflict) = check.conflict {
         return Err(ControlError::NotEligible {
             package: package.name.to_string(),
@@ -139,6 +140,7 @@ fn run(
     if is_up && !was_partial {
         return running.run(package, node);
     }
+
     let action = NodeRequest::Partial {
         package: package.name.to_string(),
         up_to: options.last_module.clone(),
@@ -212,6 +214,7 @@ fn move_packages(
             format!("package {} cannot move: it is not a failover package", package.name),
         ));
     }
+
     let running = site.running_packages(member);
     let node = options.nodes.first().unwrap_or(&site.here);
     let packages = running.halt_order(packages)?;
@@ -227,17 +230,20 @@ fn move_packages(
                 )));
         }
     }
+
     check_target(site, &running, &packages, node)?;
     if options.preview.test {
         return prediction.print(&TOOL);
     }
     protect_caller(&site.paths, || Ok(prediction.into_steps()))?;
     ignore_interruptions().map_err(|error| Fail::new(Exit::Failed, "cannot handle signals").because(error))?;
+
     // An earlier connection to another node is not protected.
     let member = &site.running_member()?;
     let running = site.running_packages(member);
     let before = Running::of(&running.engine).map_err(ControlError::from)?;
     super::record(&TOOL, args, super::Effect::Other, &options.packages, [member]);
+
     let errors = relocate(&running, &packages, node, &super::print);
     errors.iter().for_each(super::report);
     let failed = super::outcomes::report(&TOOL, &running, (&packages, &before), OBSERVATION);
@@ -256,16 +262,19 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if !options.preview.test {
         super::audit(&TOOL, args);
     }
+
     let site = Site::open(None)?;
     options.nodes.iter().try_for_each(|node| site.check_node(node))?;
     let packages = site.packages(&options.packages)?;
     if options.nodes.len() > 1 && packages.iter().any(|package| package.kind == PackageType::Failover) {
         return Err(Fail::usage("a failover package runs on one node: specify -n only once"));
     }
+
     let member = site.running_member()?;
     if options.moves {
         return move_packages(&site, &member, packages, &options, args);
     }
+
     let running = site.running_packages(&member);
     packages
         .iter()
@@ -285,6 +294,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if options.preview.test {
         return predict()?.print(&TOOL);
     }
+
     // A package with a higher priority can displace others.
     protect_caller(&site.paths, || predict().map(Prediction::into_steps))?;
     super::record(&TOOL, args, super::Effect::Other, &options.packages, [&member]);
@@ -301,6 +311,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
                 }
             }
         }
+
         if options.verbose {
             stderr_line(&format!(
                 "{}: the log of {name} is {}",
@@ -319,6 +330,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             }
         }
     }
+
     if failed {
         return Err(Fail::new(
             Exit::Failed,

@@ -114,6 +114,7 @@ fn selection(site: &Site, options: &Options) -> Result<Selection, Fail> {
             return Err(Fail::new(Exit::Failed, format!("no nodes in site {name}")));
         }
     }
+
     Ok(Selection {
         nodes,
         packages: options.packages.clone(),
@@ -143,6 +144,7 @@ pub(super) fn events(site: &Site) -> Result<Vec<Event>, Fail> {
         }
         Err(_) => fetch_history(&recorder, &site.node_names()),
     }
+
     let events = History::new(&site.paths).read();
     events
         .map(|events| events.into_iter().map(Event::restored).collect())
@@ -162,6 +164,7 @@ fn state(site: &Site, options: &Options, selection: &Selection, events: &[&Event
         Some(_) => View::of_configuration(site),
         None => View::of(site, detailed)?,
     };
+
     if options.json {
         let latest = &events[events.len().saturating_sub(LATEST_EVENTS)..];
         // A command may have begun while the nodes were asked.
@@ -171,12 +174,14 @@ fn state(site: &Site, options: &Options, selection: &Selection, events: &[&Event
             status::json(&status, selection, &details, &troubles, latest, &halts)
         ));
     }
+
     if options.metrics {
         return Ok(status::metrics(&status, selection, &details, &troubles, events));
     }
     if options.source.is_none() {
         print_reasons(&Summary::of(&status, &details, &troubles), options.format);
     }
+
     Ok(if lines {
         status::lines(&status, selection, &details, &troubles)
     } else {

@@ -99,6 +99,7 @@ pub(super) fn answer(paths: &Paths, question: &str) -> serde_json::Result<String
             ports: port::Targets::new(),
         });
     };
+
     let list = |(package, watched): (String, Watched)| (package, watched.list(paths, &needs.excluded));
     serde_json::to_string(&Inventory {
         files: needs.watched.into_iter().map(list).collect(),
@@ -124,6 +125,7 @@ fn ask<T: DeserializeOwned + Send>(
         }),
         _ => Ok(None),
     };
+
     let mut answers = BTreeMap::new();
     for (Member { name, .. }, answer) in nodes.members.iter().zip(nodes.for_each(answer)) {
         match answer {
@@ -152,6 +154,7 @@ pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState, a
     let mut answered = BTreeSet::new();
     let is_asked = |node: &str| !packages.is_empty() && state.node(node).is_some_and(|node| node.online);
     let mut serving = BTreeSet::new();
+
     for (node, own) in ask::<Needs>(nodes, is_asked, None, &mut troubles) {
         for (package, watched) in own.watched {
             needs.watched.entry(package).or_default().merge(watched);
@@ -164,12 +167,14 @@ pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState, a
         }
         answered.insert(node);
     }
+
     if let Some(master) = packages.iter().find(|package| *package.name == CSYNC) {
         needs.ports = port::targets(&site.cluster, master, |node| serving.contains(node));
     }
     if needs.watched.is_empty() && needs.master.is_empty() && needs.ports.is_empty() {
         return troubles;
     }
+
     let inventories = ask::<Inventory>(nodes, |node| answered.contains(node), Some(&needs), &mut troubles);
     let probes = inventories
         .iter()
@@ -190,6 +195,7 @@ pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState, a
         let Some(owner) = running_on(state, name).pop() else {
             continue;
         };
+
         let files = |node: &str| inventories.get(node)?.files.get(name);
         for node in package.nodes_in(&site.cluster) {
             if let Some((own, theirs)) = files(node).zip(files(&owner))
@@ -202,6 +208,7 @@ pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState, a
                     });
                 }
             }
+
             troubles.extend(
                 inventories
                     .get(node)
@@ -235,6 +242,7 @@ fn stale_files(
             &format!("add directories with data to {ignore}"),
         )];
     };
+
     let trouble = |((side, cause), paths): ((Side, Cause), Vec<String>)| {
         let ((node, own), (other, theirs)) = if side == Side::Owner {
             (owner, standby)
@@ -253,6 +261,7 @@ fn stale_files(
         if paths.len() > MAX_NAMED {
             clauses.push(format!("{} files in all", paths.len()));
         }
+
         let (cause_text, hint) = match cause {
             Cause::Paused => (
                 "is paused",
@@ -281,6 +290,7 @@ fn stale_files(
         if side == Side::Standby {
             return Trouble::not_ready(node, package, &format!("it {why}"), &hint);
         }
+
         // A move to the standby would lose an edit, but cures the other causes.
         let at_risk = if cause == Cause::Edited { other } else { node };
         Trouble::new(format!("package {package} runs on {node}, which {why}"), hint)

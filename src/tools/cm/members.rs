@@ -56,6 +56,7 @@ impl Listed {
                 Err(error) => failed.push(error),
             }
         }
+
         Listed {
             members,
             infos,
@@ -91,6 +92,7 @@ pub(super) fn connect(site: &mut Site, purpose: Purpose<'_>) -> Result<(ClusterN
     } = Listed::current(site, purpose)?;
     let needed = purpose.needed(site);
     needed.iter().try_for_each(|name| site.check_node(name))?;
+
     if let Some(error) = failed.iter().find(|error| needed.contains(&error.node())) {
         let fail = fail(error.clone().into());
         return Err(match purpose {
@@ -100,6 +102,7 @@ pub(super) fn connect(site: &mut Site, purpose: Purpose<'_>) -> Result<(ClusterN
             _ => fail,
         });
     }
+
     let mut blank = Vec::new();
     for (member, standing, info) in others {
         if matches!(purpose, Purpose::Delete) {
@@ -112,12 +115,14 @@ pub(super) fn connect(site: &mut Site, purpose: Purpose<'_>) -> Result<(ClusterN
         }
         blank.extend(is_needed.then_some(member));
     }
+
     if let Some(first) = blank.first() {
         distribution::vouch_for(&Survey::of(&nodes)?, &first.name)?;
         nodes.members.extend(blank);
         let infos: Result<Vec<_>, _> = probe::probe(&nodes).into_iter().collect();
         distribution::catch_up(&nodes, &infos.map_err(ControlError::from)?, &needed)?;
     }
+
     let names = site.node_names();
     nodes
         .members

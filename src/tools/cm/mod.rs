@@ -122,6 +122,7 @@ impl Site {
             let what = format!("this node is in the cluster {}, not in {name}", cluster.name);
             return Err(Fail::new(Exit::Failed, what));
         }
+
         Ok(Site {
             paths,
             here: this_node(),
@@ -329,6 +330,7 @@ pub(super) fn with_role(tool: &'static Tool, args: &Args) -> Result<(), Fail> {
     if nix::unistd::geteuid().is_root() || std::env::var_os("DSAU_ROOT").is_some() {
         return Ok(());
     }
+
     let sudo = |options: &[&str]| {
         let mut command = Command::new("sudo");
         command

@@ -164,6 +164,7 @@ pub(super) fn protect_caller(
     if used.is_empty() {
         return Ok(());
     }
+
     let here = this_node();
     let steps = predict()?;
     let mut halted = steps
@@ -206,6 +207,7 @@ fn describe(steps: &[Step]) -> Vec<String> {
             halted.push(&step.node);
         }
     }
+
     let sentence = |(package, (halted, started)): (&str, (Vec<&str>, Vec<&str>))| {
         let from = halted.join(", ");
         let to = started.join(", ");
@@ -239,6 +241,7 @@ mod tests {
             node: node.into(),
             kind,
         });
+
         let expected = [
             "Package db will restart on n2.",
             "Package new will start on n1.",

@@ -46,6 +46,7 @@ impl Recording {
         if self.witnesses.is_empty() {
             return;
         }
+
         let latest = |reply| match reply {
             Ok(Reply::History { mut events }) => events.split_off(events.len().saturating_sub(LATEST_EVENTS)),
             _ => Vec::new(),
@@ -56,6 +57,7 @@ impl Recording {
             .into_iter()
             .flat_map(latest)
             .collect();
+
         let witnesses = ClusterNodes {
             name: self.nodes.name.clone(),
             members: std::mem::take(&mut self.witnesses),
@@ -110,6 +112,7 @@ pub(super) fn record<'a>(
             format!("{}@{here}", login_name()),
         ),
     };
+
     let targets = targets.iter().map(ToString::to_string).collect();
     let halts = matches!(effect, Effect::HaltsNode | Effect::HaltsCluster);
     let others = if halts { online(&nodes) } else { Vec::new() };

@@ -72,6 +72,7 @@ impl View {
         let mut troubles = troubles::troubles(state, &packages);
         troubles.extend(control::waiting(state).map(|(what, hint)| Trouble::new(what, hint)));
         troubles.extend(troubles::unmanaged(state, flags, &packages));
+
         let mut status = status::running(&configured(site), state, &flags.disabled);
         status.apply_modes(&flags.modes);
         let is_unasked = |node: &&EngineNode| node.standby || !node.pending;
@@ -84,12 +85,14 @@ impl View {
                 Trouble::new(error.to_string(), error.hint().unwrap_or_default())
             }));
         }
+
         let mut view = View {
             status,
             details: Details::default(),
             troubles,
             votes: None,
         };
+
         // Without a quorum, the warnings above say all, and the nodes publish nothing new.
         let mut published = Reports::new();
         if state.quorate {
@@ -103,6 +106,7 @@ impl View {
             view.details.packages =
                 status::details(&site.cluster, &site.packages, Some(state), &BTreeMap::new()).packages;
         }
+
         if state.quorate {
             view.troubles.extend(site.readiness(state, &published).troubles());
         }
@@ -120,12 +124,14 @@ impl View {
             }
             known.clone_from(&said.connections);
         }
+
         // A query of a fence device could be in the way of the fencing.
         if state.quorate && state.nodes.iter().all(|node| !node.unclean) {
             self.troubles.extend(check_now(site, &nodes, state, published));
             self.troubles
                 .extend(inventory::troubles(site, &nodes, state, Arriving::Excused));
         }
+
         let readiness = site.readiness(state, published);
         let counted = |votes: Votes| {
             if readiness.has_server_vote() {
@@ -140,6 +146,7 @@ impl View {
             tolerated_failures: self.votes.as_ref().map(|votes| votes.tolerated_failures(state)),
             ..status::details(&site.cluster, &site.packages, Some(state), &said)
         };
+
         let unready: BTreeSet<_> = self
             .troubles
             .iter()
@@ -167,6 +174,7 @@ impl View {
                 status.mark_detached(package, &info.hostname);
             }
         }
+
         let troubles = silent_nodes(site, &answered);
         if !troubles.is_empty() {
             status.mark_down_as_unknown();
@@ -234,6 +242,7 @@ pub(super) fn check_target(site: &Site, engine: &Engine<'_>, target: &str) -> Re
             _ => {}
         }
     }
+
     Ok([
         site.readiness(&state, &reports).troubles(),
         inventory::troubles(site, &nodes, &state, Arriving::Reported),
@@ -257,6 +266,7 @@ fn check_now(site: &Site, nodes: &ClusterNodes, state: &EngineState, published: 
             .then(|| member.ask(&check_request(site)))
             .transpose()
     };
+
     let mut troubles = Vec::new();
     for (member, reply) in nodes.members.iter().zip(nodes.for_each(check)) {
         match reply {

@@ -58,6 +58,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     } else {
         Language::Tokens
     };
+
     let values = values(&options)?;
     let text = template::render(language, &name, &template, &values).map_err(failed)?;
     if options.check {
@@ -121,6 +122,7 @@ fn values(options: &Options) -> Result<Values, Fail> {
             }
         }
     }
+
     for path in &options.rc {
         let file = RcFile::load(path, UnknownLines::Keep).map_err(|e| Fail::new(Exit::Policy, e))?;
         for line in file.commands() {
@@ -133,6 +135,7 @@ fn values(options: &Options) -> Result<Values, Fail> {
             values.set(setting.key, value).map_err(|e| Fail::new(Exit::Policy, e))?;
         }
     }
+
     for path in &options.json {
         let bad = |e: &dyn std::fmt::Display| Fail::new(Exit::Policy, path.display()).because(e);
         let (_, bytes) = read(path)?;

@@ -47,6 +47,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let paths = Paths::from_env();
     dsau_base::log::init(c"csync_dispatcher", ::log::LevelFilter::Info);
     dsau_base::log::to_syslog();
+
     let (others, cluster) = others(&paths, member, added).inspect_err(|fail| ::log::error!("{fail}"))?;
     let members = Members {
         paths: &paths,
@@ -61,6 +62,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         let nodes = cluster.nodes.iter().map(|node| (node.name.as_str(), addresses(node)));
         members.delete(member, &nodes.collect::<Vec<_>>())
     };
+
     crate::tools::logs::site::refresh(TOOL.name, &paths);
     for error in &errors {
         ::log::error!("{error}");
@@ -69,6 +71,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             stderr_line(&format!("csync_dispatcher: {hint}"));
         }
     }
+
     match (errors.is_empty(), added) {
         (false, _) => return Err(Fail::silent(Exit::Failed)),
         (true, true) => ::log::info!("member {member} has been configured"),
@@ -90,6 +93,7 @@ fn others(paths: &Paths, member: &str, added: bool) -> Result<(Vec<String>, Clus
         let first = problems.first().map(|problem| problem.message.clone());
         failed(first.unwrap_or_default())
     })?;
+
     let own = kernel_host_name();
     let own = HostName::new(&own).short();
     let state = Engine::new(&LocalRunner)
@@ -103,6 +107,7 @@ fn others(paths: &Paths, member: &str, added: bool) -> Result<(Vec<String>, Clus
             None => failed("the package csync is not running".to_string()).hint("start it with 'cmmodpkg -e csync'"),
         });
     }
+
     match (configuration.cluster.node(member), added) {
         (None, true) => Err(failed(format!(
             "{member} is not a node of the cluster {}",

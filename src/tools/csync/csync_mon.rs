@@ -45,6 +45,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             let _ = stop.send(());
         }
     });
+
     let paths = Paths::from_env();
     with_collector(&paths, &mount, || {
         MasterService::new(&paths, address, &mount).run(&stopped)

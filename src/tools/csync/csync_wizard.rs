@@ -102,6 +102,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         options.enable.retain(|name| !QUICK.contains(&name.as_str()));
         options.enable.extend(QUICK.map(String::from));
     }
+
     let paths = Paths::from_env();
     let answers = match &options.file {
         Some(file) => Some(recorded(file)?),
@@ -111,6 +112,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if install && answers.is_none() && !options.retry {
         return Err(Fail::usage("--install needs clients").hint("name them, or use @cfrun for all that are managed"));
     }
+
     let packages = options
         .package
         .iter()
@@ -120,6 +122,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         packages: packages.collect::<Result<_, _>>()?,
         no_run: options.no_run,
     };
+
     let prefix = paths.at("/") != Path::new("/");
     if !prefix && !nix::unistd::geteuid().is_root() {
         return Err(Fail::new(Exit::Failed, "only root can configure cfengine"));
@@ -127,6 +130,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if !(options.check || options.backups || options.examples) {
         audit::log_call(TOOL.name, args);
     }
+
     // If connections cannot be kept open, each step opens its own.
     let keep = MultiplexOptions::prepare(&paths, KEEP, false).ok();
     let keep = keep.map(|keep| MultiplexOptions {
@@ -163,6 +167,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         dialog,
         options: adding,
     };
+
     if !options.enable.is_empty() {
         let was_strict = is_strict_policy(&paths.edited_inputs());
         let done = wizard.switch_examples(&options.enable, true).map_err(failed)?;
@@ -174,6 +179,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             return Ok(done);
         }
     }
+
     let done = match (&answers, &options.undo) {
         (Some(answers), _) => wizard.replay(answers),
         (None, Some(backup)) => wizard.undo(Some(backup)),
@@ -195,6 +201,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         (None, None) if options.backups => wizard.backups(),
         (None, None) => wizard.menu(),
     };
+
     if !options.examples && !options.backups {
         site::refresh_with(TOOL.name, &paths, &remote);
     }
@@ -206,6 +213,7 @@ fn report_woken_rules(paths: &Paths, dialog: &mut dyn Dialog) -> Result<(), Fail
     if rules.is_empty() && dialog.is_brief() {
         return Ok(());
     }
+
     let title = if rules.is_empty() {
         "No further rule will run: actionsequence names all sections that are in use."
     } else {

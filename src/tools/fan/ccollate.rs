@@ -113,6 +113,7 @@ impl Collation {
                 }
                 return Ok(());
             }
+
             let mut begin = 0;
             if let Some(host) = long {
                 let end = buffer.find_byte(b'\n');
@@ -126,6 +127,7 @@ impl Collation {
                 begin = end.map_or(buffer.len(), |end| end + 1);
                 long = long.filter(|_| end.is_none());
             }
+
             while let Some(size) = buffer[begin..].find_byte(b'\n') {
                 let line = &buffer[begin..begin + size];
                 begin += size + 1;
@@ -137,6 +139,7 @@ impl Collation {
                     rest.clear();
                 }
             }
+
             rest.extend_from_slice(&buffer[begin..]);
             let all = buffer.len();
             from.consume(all);
@@ -173,6 +176,7 @@ impl Collation {
             self.stray += usize::from(!line.is_empty());
             return None;
         };
+
         let mut likely = last.iter().copied().chain(last.map(|last| self.next_host[last]));
         let number = match likely.find(|&number| self.names[number] == host) {
             Some(number) => number,
@@ -209,6 +213,7 @@ impl Collation {
         let Ok(set) = hosts::expand_nodeset(&name, sources) else {
             return;
         };
+
         let names: Vec<String> = set.iter().map(|host| hosts::written(&host.name).into_owned()).collect();
         if names != [name] {
             let find = |name: &String| {
@@ -226,12 +231,14 @@ impl Collation {
         let Some(separator) = &self.separator else {
             return split_prefix(line);
         };
+
         let line = line.trim_ascii_start();
         if *separator == ":"
             && let Some(found) = split_prefix(line)
         {
             return Some(found);
         }
+
         let at = line.find(separator)?;
         let host = line[..at].trim_ascii_end();
         let text = &line[at + separator.len()..];
@@ -310,11 +317,13 @@ pub fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fail> {
     if collation.separator.as_ref().is_some_and(|text| text.is_empty()) {
         return Err(Fail::usage("the separator is empty"));
     }
+
     let mut headers = profile.headers.clone();
     headers.color = given.color.colors();
     if given.lines {
         headers.dashes = 0;
     }
+
     let options = OutputOptions {
         diff: given.diff,
         headers,
@@ -331,6 +340,7 @@ pub fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fail> {
         }
         Some((system, given.groupbase))
     };
+
     let files = &given.files;
     let fail = |what: String| move |e: io::Error| Fail::new(Exit::Failed, what).because(e);
     for file in files {
@@ -340,11 +350,13 @@ pub fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fail> {
             .read(&mut BufReader::with_capacity(1 << 17, opened))
             .map_err(fail(what()))?;
     }
+
     if files.is_empty() {
         collation
             .read(&mut BufReader::with_capacity(1 << 17, io::stdin().lock()))
             .map_err(fail("cannot read standard input".into()))?;
     }
+
     let mut out = Out::stdout();
     let mut no_file = Vec::new();
     let shown = match &given.dir {
@@ -358,6 +370,7 @@ pub fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fail> {
     shown
         .and_then(|()| out.flush())
         .map_err(fail("cannot write the output".into()))?;
+
     for name in &no_file {
         let name = dsau_base::text::visible(name);
         stderr_line(&format!(
@@ -372,6 +385,7 @@ pub fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fail> {
         };
         stderr_line(&format!("{}: {skipped}", profile.prog));
     }
+
     if collation.stray > 0 || !no_file.is_empty() {
         return Ok(match profile.status_rule {
             StatusRule::Ignore => Exit::Done,

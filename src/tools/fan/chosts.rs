@@ -147,6 +147,7 @@ fn operands(matches: &ArgMatches) -> Vec<(Operation, String)> {
         let places = matches.indices_of(name).unwrap_or_default();
         given.extend(places.zip(texts).map(|(at, text)| (at, operation, text.clone())));
     }
+
     given.sort_by_key(|(at, ..)| *at);
     given
         .into_iter()
@@ -165,10 +166,12 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             .prefer(name)
             .map_err(|e| unusable_list(Some("--groupsource"), &e))?;
     }
+
     let style = style(&given)?;
     if given.groupsources {
         return print(source.groups.sources().map_err(|e| unusable_list(None, &e))?);
     }
+
     let depth = given.list_groups.max(u8::from(given.list_all));
     if depth > 0 {
         let of = if !given.operands.is_empty() || given.all {
@@ -182,6 +185,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             groups::list(&mut source, every, shown, depth, of.as_ref()).map_err(|e| unusable_list(None, &e))?,
         );
     }
+
     let set = combine(&given, &mut source)?;
     let done = match source.skipped {
         0 => Exit::Done,
@@ -196,9 +200,11 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             Exit::Failed
         });
     }
+
     if let Some(text) = summary(&given, &style, &set) {
         return print((!text.is_empty()).then_some(text)).map(|_| done);
     }
+
     let list = arrange(&given, set)?;
     if given.regroup {
         let shown = SourceNames::unless(given.groupbase);
@@ -206,6 +212,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             .map_err(|e| unusable_list(Some("-r"), &e))?;
         return print((!text.is_empty()).then_some(text)).map(|_| done);
     }
+
     let parts: Vec<Vec<Host>> = match given.split {
         Some(n) => split(&list, n as usize).into_iter().map(<[Host]>::to_vec).collect(),
         None if style.contiguous => {
@@ -255,6 +262,7 @@ fn combine(given: &Options, source: &mut SystemSources) -> Result<HostSet, Fail>
     } else {
         set.add(&default_hosts(source)?.0);
     }
+
     for (operation, text) in operands {
         let fail = |e: ListError| unusable_list(operation.option(), &e);
         match operation {
@@ -343,6 +351,7 @@ fn arrange(given: &Options, set: HostSet) -> Result<Vec<Host>, Fail> {
             .map(|at| list[at].clone())
             .collect();
     }
+
     if let Some(wanted) = given.pick {
         list = pick(list, wanted as usize)
             .map_err(|e| Fail::new(Exit::Internal, "cannot get random numbers").because(e))?;
@@ -370,6 +379,7 @@ fn style(given: &Options) -> Result<FoldStyle, Fail> {
             Some(steps.ok_or_else(wrong)?)
         }
     };
+
     let axes = match &given.axis {
         None => None,
         Some(text) => Some(axes(text).ok_or_else(|| {
@@ -378,6 +388,7 @@ fn style(given: &Options) -> Result<FoldStyle, Fail> {
             ))
         })?),
     };
+
     if let Some(format) = &given.output_format
         && format.matches("%s").count() != 1
     {
@@ -385,6 +396,7 @@ fn style(given: &Options) -> Result<FoldStyle, Fail> {
             "-O must contain one %s for the host name, not '{format}'"
         )));
     }
+
     Ok(FoldStyle {
         steps,
         axes,
@@ -412,6 +424,7 @@ fn format_list(given: &Options, style: &FoldStyle, list: &[Host]) -> Option<Stri
     if list.is_empty() {
         return None;
     }
+
     let formed: Option<Vec<Host>> = format.map(|format| {
         let name = |host: &Host| Host {
             name: format.replacen("%s", &host.to_string(), 1),
@@ -420,6 +433,7 @@ fn format_list(given: &Options, style: &FoldStyle, list: &[Host]) -> Option<Stri
         };
         list.iter().map(name).collect()
     });
+
     let separator = given.separator.as_ref();
     if given.expand || separator.is_some() {
         // With --split and --contiguous each list takes one line.
@@ -434,6 +448,7 @@ fn format_list(given: &Options, style: &FoldStyle, list: &[Host]) -> Option<Stri
         };
         return Some(names.join(separator.map_or(between, String::as_str)));
     }
+
     if given.rangeset {
         let folded = hosts::fold_parts(list, style).join(",");
         let numbers = folded.replace(['[', ']'], "");

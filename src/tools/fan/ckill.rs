@@ -81,6 +81,7 @@ fn kill_style(args: &[OsString]) -> Vec<OsString> {
             is_it && option.get_action().takes_values()
         })
     };
+
     let end = args.iter().position(|arg| arg == "--").unwrap_or(args.len());
     let mut out = Vec::with_capacity(args.len() + 1);
     for (at, arg) in args.iter().enumerate() {
@@ -124,12 +125,14 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         let fail = Fail::usage("the -m expression is empty and matches every process");
         return Err(fail.hint("use -m . to select all processes"));
     }
+
     let targets = Targets::from_args(&options.targets, &GroupsOf::Dsau)?;
     targets.report_exclusions(TOOL.name, false);
     targets.report_default(TOOL.name);
     if let Some(exit) = targets.dry_run(&options.targets) {
         return Ok(exit);
     }
+
     let survey = Survey::query(TOOL.name, &targets, LIST)?;
     let labels = targets.labels();
     let mut hit: Vec<(usize, Vec<Process>)> = Vec::new();
@@ -142,12 +145,14 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             hit.push((at, found));
         }
     }
+
     let count: usize = hit.iter().map(|(_, found)| found.len()).sum();
     if count == 0 {
         stderr_line(&format!("{}: no such process on any host", TOOL.name));
         let status = survey.status();
         return Ok(if status == Exit::Code(0) { Exit::Failed } else { status });
     }
+
     let mut table = Table::new(COLUMNS);
     for (at, found) in &hit {
         for process in found {
@@ -159,16 +164,19 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             ]);
         }
     }
+
     print_table(&table)?;
     if options.no_action {
         return Ok(survey.status());
     }
+
     let many = |count: usize, one: &str, more: &str| format!("{count} {}", if count == 1 { one } else { more });
     let processes = many(count, "process", "processes");
     let on = many(hit.len(), "host", "hosts");
     if !options.force && !confirm(&format!("{signal} to {processes} on {on}"))? {
         return Ok(Exit::Failed);
     }
+
     let killed = Survey::query_each(TOOL.name, &targets, |at| {
         let (_, found) = hit.iter().find(|(host, _)| *host == at)?;
         let name = signal.as_str().trim_start_matches("SIG").to_string();
@@ -179,6 +187,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         let words: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
         Some(query(KILL, &words).into())
     })?;
+
     for (label, answer) in killed.labels.iter().zip(&killed.answers) {
         let done = String::from_utf8_lossy(&answer.out).lines().count();
         let wanted = labels
@@ -190,6 +199,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             stderr_line(&format!("{}: {label}: {} had already exited", TOOL.name, wanted - done));
         }
     }
+
     // A host that could not list its processes counts as failed, though nothing was sent to it.
     let asked = survey.status();
     let done = killed.status();

@@ -88,6 +88,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         print_raw(&survey)?;
         return Ok(survey.status());
     }
+
     let survey = Survey::query(TOOL.name, &targets, LIST)?;
     let mut found: Vec<(&str, Process)> = Vec::new();
     for (host, answer) in survey.succeeded() {
@@ -98,6 +99,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
                 .map(|p| (host, p)),
         );
     }
+
     found.sort_by(|(left, a), (right, b)| match options.sort {
         SortBy::Cpu => b.cpu.total_cmp(&a.cpu),
         SortBy::Rss => b.rss.cmp(&a.rss),

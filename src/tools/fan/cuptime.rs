@@ -88,6 +88,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if let Some(exit) = targets.dry_run(&options.targets) {
         return Ok(exit);
     }
+
     let survey = Survey::query(TOOL.name, &targets, QUERY)?;
     let said = |(host, answer): (&str, &dsau_fanout::fan::HostOutput)| {
         HostUptime::parse(host, &String::from_utf8_lossy(&answer.out))
@@ -105,6 +106,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if options.reverse {
         lines.reverse();
     }
+
     if options.json {
         let object = |line: &HostUptime| {
             json!({

@@ -43,6 +43,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if let Some(exit) = targets.dry_run(&options.targets) {
         return Ok(exit);
     }
+
     let internal = |error: io::Error| Fail::new(Exit::Internal, "cannot buffer the message").because(error);
     let words: Vec<&OsStr> = options.words.iter().map(OsString::as_os_str).collect();
     let mut message = words.join(OsStr::new(" ")).as_bytes().to_vec();
@@ -58,6 +59,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             .read_to_end(&mut message)
             .map_err(internal)?;
     }
+
     if message.iter().all(u8::is_ascii_whitespace) {
         return Err(Fail::usage("no message given").hint("try 'cwall the cluster goes down at 18:00'"));
     }
@@ -67,6 +69,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if !message.ends_with(b"\n") {
         message.push(b'\n');
     }
+
     let input = Input::Spool(Arc::new(Spool::of(&message).map_err(internal)?));
     let survey = Survey::ask(TOOL.name, &targets, &input, vec!["wall".into()])?;
     Ok(survey.status())

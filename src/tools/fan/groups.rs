@@ -81,6 +81,7 @@ pub fn list(
             lines.extend(names.iter().map(|name| format!("{prefix}{name}")));
             continue;
         }
+
         let groups = match members(system, &source, names) {
             Ok(groups) => groups,
             // The source `cluster` exists on machines outside a cluster too.
@@ -95,6 +96,7 @@ pub fn list(
                     continue;
                 }
             }
+
             let mut line = format!("{prefix}{}", group.name);
             if depth > 1 {
                 line.push_str(&format!(" {}", hosts::fold(hosts.iter())));
@@ -118,6 +120,7 @@ pub fn regrouped(system: &mut SystemSources, shown: SourceNames, mut rest: HostS
     let mut groups = members(system, &source, names)?;
     groups.retain(|group| !group.hosts.is_empty());
     groups.sort_by_key(|group| std::cmp::Reverse(group.hosts.len()));
+
     let mut taken = Vec::new();
     for group in groups {
         if rest.contains_all(&group.hosts) {
@@ -129,6 +132,7 @@ pub fn regrouped(system: &mut SystemSources, shown: SourceNames, mut rest: HostS
             });
         }
     }
+
     let prefix = shown.prefix(&source, &system.groups.configured_source()?);
     let mut parts: Vec<String> = hosts::fold_parts(&taken, &hosts::FoldStyle::default())
         .into_iter()

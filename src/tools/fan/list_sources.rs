@@ -23,6 +23,7 @@ fn cluster_group(paths: &Paths, which: &str) -> Result<Vec<String>, ListError> {
     if which == "all" {
         return Ok(members);
     }
+
     let up = cluster
         .up()
         .ok_or_else(|| ListError::new("cannot determine which cluster members are up"))?;
@@ -48,6 +49,7 @@ pub fn policy_groups(paths: &Paths) -> GroupTable {
     let Some(clients) = clients(paths) else {
         return GroupTable::new();
     };
+
     let groups = dsau_master::groups::Groups::of_site(paths, None);
     let names = groups.names();
     let hosts = with_master(paths, clients.clone());
@@ -173,6 +175,7 @@ impl ListSources for SystemSources {
         if group.source.is_some() || self.names_as_written || !self.names(group.within).is_ok_and(is_undefined) {
             return Err(error);
         }
+
         let members = match self.copied_groups.get(group.name) {
             Some(members) => members.clone().map_err(ListError::new)?,
             None => policy_group(&Paths::from_env(), self.inputs.as_deref(), group.name).ok_or(error)??,

@@ -57,6 +57,7 @@ pub fn ask(question: &str) -> io::Result<Option<Vec<u8>>> {
     let Ok(tty) = terminal() else {
         return Ok(None);
     };
+
     // Echo goes off before the question is written: a program such as expect answers at once.
     let mut hidden = NoEcho::begin(tty)?;
     hidden.tty.write_all(question.as_bytes())?;

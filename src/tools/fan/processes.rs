@@ -41,6 +41,7 @@ pub fn parse(text: &str) -> Vec<Process> {
     for line in lines.by_ref().take_while(|line| !line.is_empty()) {
         kernel.extend(parse_stat(line));
     }
+
     let mut all: Vec<Process> = lines.filter_map(|line| parse_ps(line, &mut kernel)).collect();
     let parents: HashMap<u32, u32> = all.iter().map(|process| (process.pid, process.parent)).collect();
     let mut ours = vec![own];
@@ -165,6 +166,7 @@ mod tests {
         ] {
             text.push_str(&format!("{pid} ({name}) S 0{} 7{pid} 0 0\n", " 0".repeat(17)));
         }
+
         text.push_str(
             "
     1     0 root                              0.0  9000  86400 Ss   /sbin/init

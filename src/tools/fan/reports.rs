@@ -72,11 +72,13 @@ pub fn retry(
     let Some(which) = options.retry else {
         return Ok(None);
     };
+
     if others.replaced {
         return Err(Fail::usage(format!(
             "--retry takes {what} and the hosts from the report"
         )));
     }
+
     let unusable = |e: &dyn std::fmt::Display| Fail::new(Exit::Policy, "cannot use the report").because(e);
     let given = options.report.as_ref();
     let number = given.map_or(Some(1), |path| path.to_str()?.parse::<usize>().ok());
@@ -104,12 +106,14 @@ pub fn retry(
     if !run.exact {
         return Err(unusable(&format!("{shown}: {what} is not valid UTF-8")));
     }
+
     if run.stdin && !others.stdin {
         return Err(
             unusable(&format!("{shown}: its command read standard input, which is not saved"))
                 .hint("supply it again with --stdin"),
         );
     }
+
     let has = |name: &String| others.env.iter().any(|text| text.split('=').next() == Some(name));
     if let Some(name) = run.env.iter().find(|name| !has(name)) {
         return Err(unusable(&format!(
@@ -117,6 +121,7 @@ pub fn retry(
         ))
         .hint(format!("supply it again with --env {name}=...")));
     }
+
     let hosts = run
         .select(match which {
             Which::Failed => HostFilter::Failed,

@@ -78,6 +78,7 @@ impl Survey {
                 labels.push(label);
             }
         }
+
         let answers = fan::collect(&jobs, &targets.options, Some(&stop), MAX_ANSWER).map_err(cannot_run)?;
         let survey = Survey {
             prog,
@@ -113,6 +114,7 @@ impl Survey {
                     self.prog
                 ));
             }
+
             match &answer.report.state {
                 State::Exited(0) | State::Cancelled => continue,
                 State::Unreachable(trouble) => hints.extend(trouble.hint()),
@@ -120,6 +122,7 @@ impl Survey {
             }
             stderr_line(&format!("{}: {label}: {}", self.prog, answer.report.state));
         }
+
         hints.dedup();
         for hint in hints {
             stderr_line(&format!("  hint: {hint}"));

@@ -114,18 +114,22 @@ impl Targets {
                 excluded.remove_short_names(&before, &mut set, &mut source);
             }
         }
+
         if set.is_empty() {
             return Err(Fail::usage("no hosts are selected").hint("see hostlist(7)"));
         }
+
         let user = given.user.clone().or_else(|| repeated?.user.clone());
         if let Some(user) = user.as_deref().filter(|user| user.is_empty() || user.starts_with('-')) {
             return Err(Fail::usage(format!("'{user}' is not a valid user name")));
         }
+
         let window = match given.fanout {
             Some(n) => (n as usize).min(fan::widest_window()),
             None => fan::default_window(),
         };
         let hosts: Vec<Host> = set.into_iter().collect();
+
         // Of several values ssh takes the first.
         let is_user = |option: &String| option.to_ascii_lowercase().starts_with("user=");
         let kept = repeated
@@ -147,6 +151,7 @@ impl Targets {
         if !ssh.needs_own_connection() {
             ssh.multiplex = given.kept_connections(hosts.len(), local)?;
         }
+
         Ok(Targets {
             hosts,
             local,
@@ -207,6 +212,7 @@ impl Targets {
         if self.local {
             return Ok(());
         }
+
         let prober = Prober {
             ssh: &self.ssh,
             gateways,
@@ -267,6 +273,7 @@ fn ssh_option(text: &String) -> Result<String, Fail> {
     if key.is_empty() || !key.bytes().all(|b| b.is_ascii_alphanumeric()) || value.contains(['\n', '\0']) {
         return fail("expected KEY=VALUE, as in ssh_config(5)");
     }
+
     let own = [
         ("ControlMaster", "use --mux or --no-mux"),
         ("ControlPath", "use --mux or --no-mux"),
@@ -317,6 +324,7 @@ pub fn selected(lists: &[String], option: Option<&str>, source: &mut SystemSourc
     if lists.is_empty() {
         return default_hosts(source);
     }
+
     let text = lists.join(",");
     let fail = |e: ListError| unusable_list(option, &e);
     if hosts::only_filters(&text).map_err(fail)? {
@@ -344,10 +352,12 @@ pub fn default_hosts(source: &mut SystemSources) -> Result<(HostSet, bool), Fail
             return Ok((set, false));
         }
     }
+
     let members = cluster_members()?;
     if !members.is_empty() {
         return Ok((members, false));
     }
+
     let host = Host::named(&kernel_host_name()).unwrap_or(Host {
         name: "localhost".into(),
         user: None,

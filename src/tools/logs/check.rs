@@ -60,6 +60,7 @@ pub(super) fn check(store: &Store, selection: &Selection, zone: &TimeZone, json:
     let (required, others): (Vec<_>, Vec<_>) = missing.into_iter().partition(|host| is_enabled && !host.is_excluded);
     warn_of(&others);
     names.extend(required.iter().map(|host| host.name.clone()));
+
     let exit = selection.check(&names)?;
     let mut hosts = settled_statuses(store, &|name| selection.contains(name, &names)).map_err(failed)?;
     hosts.extend(required.into_iter().map(|host| HostStatus {
@@ -70,6 +71,7 @@ pub(super) fn check(store: &Store, selection: &Selection, zone: &TimeZone, json:
         text_logs: None,
         problems: vec![Problem::Interrupted(host.reason)],
     }));
+
     let width = hosts.iter().map(|host| host.name.len()).fold(4, usize::max);
     let mut out = Out::stdout();
     if !json {
@@ -78,6 +80,7 @@ pub(super) fn check(store: &Store, selection: &Selection, zone: &TimeZone, json:
             "HOST", "NEWEST ENTRY", "DELAY"
         ));
     }
+
     for host in &hosts {
         let _ = out.line(if json {
             serde_json::json!(host.summary()).to_string()
@@ -95,6 +98,7 @@ pub(super) fn check(store: &Store, selection: &Selection, zone: &TimeZone, json:
             )
         });
     }
+
     if !json {
         let space = store.space().map_err(failed)?;
         let _ = out.line(format!(
@@ -104,6 +108,7 @@ pub(super) fn check(store: &Store, selection: &Selection, zone: &TimeZone, json:
             space.total >> 20
         ));
     }
+
     drop(out);
     let server = server_problems(store).map_err(failed)?;
     for problem in &server {
@@ -140,6 +145,7 @@ impl<'a> Warner<'a> {
         if self.due.take_if(|due| *due <= Instant::now()).is_none() {
             return;
         }
+
         let lines = match incomplete(self.store, &self.scope, Timestamp::now()) {
             Ok(hosts) => {
                 self.due = Some(Instant::now() + WARNING_INTERVAL);
@@ -150,6 +156,7 @@ impl<'a> Warner<'a> {
         for line in lines.iter().take(MAX_WARNINGS) {
             stderr_line(&format!("clog: warning: {line}"));
         }
+
         if lines.len() > MAX_WARNINGS {
             let more = lines.len() - MAX_WARNINGS;
             stderr_line(&format!("clog: warning: and {more} more; see 'clog --check'"));
@@ -170,6 +177,7 @@ impl<'a> Warner<'a> {
                 self.known.insert(key);
             }
         }
+
         let line = |((is_of_host, cause), hosts): ((bool, String), Vec<&HostStatus>)| match hosts[..] {
             _ if !is_of_host => cause,
             [host] => format!("{} (newest entry: {}): {cause}", host.name, newest(host, &self.zone)),

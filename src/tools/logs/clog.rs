@@ -185,6 +185,7 @@ fn filter(options: &Options) -> Result<Filter, Fail> {
         .grep
         .as_ref()
         .map(|pattern| Pattern::new(pattern, options.case_sensitive));
+
     let units = |names: &[String]| {
         names
             .iter()
@@ -247,24 +248,29 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         return check::check(&store, &selection, &zone, options.json);
     }
     dsau_logs::raise_file_limit();
+
     let mut logs = query::logs(&store).map_err(failed)?;
     if logs.is_empty() {
         Store::open(store.dir()).map_err(failed)?;
     }
+
     let names: Vec<_> = logs.iter().map(|log| log.name.clone()).collect();
     if !options.quiet {
         check::warn_of_missing(&store, &|name| selection.contains(name, &names));
     }
+
     let exit = selection.check(&names)?;
     if !options.quiet {
         warn_of_idle_exclusions(&store, &options.exclude, &logs);
     }
     logs.retain(|log| selection.contains(&log.name, &names));
+
     let hosts: HashSet<String> = logs.iter().map(|log| log.host.clone()).collect();
     if hosts.iter().all(|host| store.host_dir(host).read_dir().is_err()) {
         // A user who may read nothing gets one message, not one for each host.
         store.try_is_collecting().map_err(failed)?;
     }
+
     let scope = Scope {
         filter: &filter,
         is_selected: &|name| hosts.contains(name) || selection.contains(name, &names),
@@ -273,6 +279,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     };
     let mut warner = check::Warner::new(&store, scope, zone.clone(), options.quiet);
     warner.warn();
+
     let name = if options.json { "json" } else { &options.output };
     let format = Format::NAMES.iter().find(|(known, _)| *known == name);
     let mut printer = Printer::new(
@@ -294,6 +301,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if printer.matches == 0 && !options.quiet {
         unknown_unit::warn(&[options.unit, options.user_unit].concat(), &logs, &filter);
     }
+
     if options.follow {
         let mut follower = Follower::default();
         let mut selected = HashMap::new();
@@ -314,6 +322,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
                     .or_insert_with(|| selection.contains(&log.name, &names))
             });
             warner.warn();
+
             let logs = follower.advance(logs);
             match &mut context {
                 Some(context) => printer.show_groups(context, &logs, false)?,
@@ -321,6 +330,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             }
         }
     }
+
     Ok(if filter.pattern.is_some() && printer.matches == 0 {
         Exit::Failed
     } else {

@@ -97,6 +97,7 @@ fn run_daemon(paths: &Paths) -> Result<(), Fail> {
     })?;
     pid_file.note();
     dsau_logs::raise_file_limit();
+
     let mut status = StatusFile::create(paths).map_err(failed)?;
     let result = match start(paths, &mut status) {
         Ok((tailer, settings)) => follow(paths, tailer, settings, &mut status, &*super::ready()?),
@@ -137,10 +138,12 @@ fn follow(
         // Invalid settings leave the last valid ones in force.
         let invalid;
         (settings, invalid) = load_settings(paths, &tailer).unwrap_or_else(|error| (settings, vec![error]));
+
         let has_more = tailer.poll(&settings)?;
         if is_last {
             return tailer.commit();
         }
+
         let mut report = tailer.report.clone();
         report.problems.extend(invalid.iter().map(ToString::to_string));
         status.write(report)?;

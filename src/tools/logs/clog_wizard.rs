@@ -102,6 +102,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         super::audit::log_call(TOOL.name, args);
     }
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
+
     let mut input = io::BufReader::new(io::stdin());
     let mut out = Out::stdout();
     let mut wizard = Wizard {
@@ -111,10 +112,12 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         master_dir: package_log_dir(&paths),
         failures: Vec::new(),
     };
+
     if !hosts.is_empty() {
         // cfrun.hosts may have been edited. A failure is reported by the second attempt below.
         let _ = log_store(&paths).map(|store| super::site::publish(&paths, &store));
     }
+
     let result = if options.disable {
         wizard.disable()
     } else if options.add_members {
@@ -146,6 +149,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             }),
         })
     };
+
     let text_logs = TextLogs {
         add: options.text_log,
         from_end: options.from_end,
@@ -160,6 +164,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             wizard.dialog.line(&line).map_err(|error| failed(&error.into()))?;
         }
     }
+
     for failure in &wizard.failures {
         failed(failure).report(TOOL.name);
     }

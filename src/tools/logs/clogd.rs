@@ -41,6 +41,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let store = Store::open(options.directory.unwrap_or_else(|| settings.dir(&paths))).map_err(failed)?;
     umask(Mode::from_bits_truncate(0o027));
     dsau_logs::raise_file_limit();
+
     // An installation below DSAU_ROOT has no users of its own.
     if options.prepare || (nix::unistd::geteuid().is_root() && paths.at("/") == Path::new("/")) {
         let user = store.prepare().map_err(failed)?;
@@ -50,6 +51,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         identity::assume(Some(user.uid.as_raw()), Some(user.gid.as_raw()), None, None)
             .map_err(|error| Fail::new(Exit::Failed, format!("cannot switch to user {USER}")).because(error))?;
     }
+
     let collector = Collector::new(store, settings).map_err(failed)?;
     collector.run(&*super::ready()?);
     Ok(Exit::Done)

@@ -98,6 +98,7 @@ impl Logins {
         {
             host.user.get_or_insert_with(|| "root".into());
         }
+
         Logins {
             remote,
             named: RefCell::default(),
@@ -116,6 +117,7 @@ impl Logins {
             });
             host.user = None;
         }
+
         let config = user_config::read();
         for host in hosts
             .iter_mut()

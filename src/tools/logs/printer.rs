@@ -78,10 +78,12 @@ impl Printer {
         if !reverse && lines == usize::MAX {
             return self.show_groups(&mut Context::new(filter, before, after, lines), logs, false);
         }
+
         let mut backwards = Context::new(filter, after, before, lines);
         if reverse {
             return self.show_groups(&mut backwards, logs, true);
         }
+
         let mut last = Vec::new();
         let errors = backwards.search(logs, true, &mut |shown| {
             last.push((
@@ -92,6 +94,7 @@ impl Printer {
             ));
             true
         });
+
         // What started a group backwards ends it now.
         let mut open = BTreeSet::new();
         last.iter().rev().all(|(log, line, is_match, ends_group)| {
@@ -129,6 +132,7 @@ impl Printer {
             }
             true
         });
+
         for value in values {
             escape(&unescape(&value), b"\n", &mut self.buffer);
             self.buffer.push(b'\n');

@@ -24,6 +24,7 @@ impl Selection {
         if !nix::unistd::geteuid().is_root() {
             sources.copied_groups = store.site().groups;
         }
+
         let mut parse = |option, lists: &[String]| -> Result<Vec<HostFilter>, Fail> {
             let parse = |list: &String| {
                 HostFilter::parse(option, list, &mut sources).map_err(|error| unusable_list(Some(option), &error))
@@ -78,6 +79,7 @@ impl Selection {
                 HostName::new(name).is_alike(&host.name) || self.other_names(name).any(|other| *other == host.name)
             })
         });
+
         let unknown = hosts::fold(&unknown);
         let has_lists = !self.included.is_empty() || !self.excluded.is_empty();
         if has_lists && !known.iter().any(|name| self.contains(name, known)) {
@@ -89,6 +91,7 @@ impl Selection {
             return Err(Fail::usage(format!("no logs of {names}"))
                 .hint("'clog --check' lists the hosts that logs are collected from"));
         }
+
         if unknown.is_empty() {
             return Ok(Exit::Done);
         }

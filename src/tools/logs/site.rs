@@ -31,6 +31,7 @@ pub(in crate::tools) fn refresh_with(program: &str, paths: &Paths, remote: &dyn 
     let Some(store) = log_store(paths).filter(is_writable) else {
         return;
     };
+
     let mut messages = io::stderr();
     let mut wizard = Wizard {
         paths,
@@ -39,6 +40,7 @@ pub(in crate::tools) fn refresh_with(program: &str, paths: &Paths, remote: &dyn 
         master_dir: package_log_dir(paths),
         failures: Vec::new(),
     };
+
     let expand = |list: &str| {
         let mut sources = SystemSources {
             stdin_used: true,
@@ -52,6 +54,7 @@ pub(in crate::tools) fn refresh_with(program: &str, paths: &Paths, remote: &dyn 
     for error in wizard.failures.into_iter().chain(result.err()) {
         stderr_line(&format!("{program}: warning: {error}"));
     }
+
     for name in store.site().with_drop_ins {
         let problems = host_status(&store, &name, true, jiff::Timestamp::now()).problems;
         if let Some(problem) = problems
@@ -91,6 +94,7 @@ fn hosts_with_drop_ins(paths: &Paths, site: &Site) -> Option<BTreeSet<String>> {
     if classes.is_empty() {
         return None;
     }
+
     let members: BTreeSet<_> = classes
         .iter()
         .filter_map(|class| site.groups.get(class)?.as_ref().ok())

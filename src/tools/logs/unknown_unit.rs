@@ -39,6 +39,7 @@ pub(super) fn warn(units: &[String], logs: &[Log], filter: &Filter) {
         user_units: filter.user_units.clone(),
         ..last_day.clone()
     };
+
     let mut is_known = false;
     query::search(logs, &of_units, true, &mut |_, _| {
         is_known = true;
@@ -48,6 +49,7 @@ pub(super) fn warn(units: &[String], logs: &[Log], filter: &Filter) {
         return;
     }
     stderr_line(&format!("clog: warning: no entries of the unit {}", units.join(" or ")));
+
     let names = names(logs, &last_day);
     let first = first.trim_end_matches(".service");
     let hint = match names.get(first) {

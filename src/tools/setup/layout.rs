@@ -121,6 +121,7 @@ pub(super) fn entries(paths: &Paths) -> io::Result<Vec<Entry>> {
             });
         }
     }
+
     if paths.at("/sbin").is_dir() && !paths.at("/sbin").is_symlink() {
         entries.push(Entry::link("/sbin/init.d", "../usr/sbin/init.d"));
     }
@@ -133,6 +134,7 @@ pub(super) fn entries(paths: &Paths) -> io::Result<Vec<Entry>> {
         let path = format!("/var/opt/dsau/cfengine/bin/{name}");
         entries.push(Entry::link(path, format!("/opt/dsau/sbin/{name}")));
     }
+
     for tool in all() {
         // bash-completion has files of these two names for another suite.
         let bash = match tool.name {
@@ -171,6 +173,7 @@ fn programs(paths: &Paths) -> io::Result<Vec<Entry>> {
         let target = format!("../../opt/dsau/{directory}/{name}");
         entries.push(Entry::link(format!("/usr/{directory}/{name}"), target));
     }
+
     // Any user runs `cfrun --check`.
     entries.push(Entry::link("/usr/bin/cfrun", "../../opt/dsau/sbin/cfrun"));
     for spelling in spellings::ALL {

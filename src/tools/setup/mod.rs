@@ -66,6 +66,7 @@ pub(super) fn main(args: &[OsString]) -> Result<Exit, Fail> {
         )
         .hint("remove that installation first"));
     }
+
     let entries =
         layout::entries(&paths).map_err(|error| Fail::new(Exit::Failed, "cannot find the programs").because(error))?;
     if options.check {
@@ -78,6 +79,7 @@ pub(super) fn main(args: &[OsString]) -> Result<Exit, Fail> {
         refuse_foreign_program(&paths, entry)?;
     }
     umask(Mode::from_bits_truncate(0o022));
+
     for path in obsolete::directories(&paths, &entries) {
         let saved = obsolete::move_aside(&path).map_err(failed("rename", &path))?;
         let _ = Out::stdout().line(format!(
@@ -86,6 +88,7 @@ pub(super) fn main(args: &[OsString]) -> Result<Exit, Fail> {
             saved.display()
         ));
     }
+
     let mut changed = 0;
     let mark = Entry::file(MARK, 0o644, b"");
     for entry in std::iter::once(&mark).chain(&entries) {
@@ -94,10 +97,12 @@ pub(super) fn main(args: &[OsString]) -> Result<Exit, Fail> {
             changed += 1;
         }
     }
+
     selinux_labels(&paths, "install");
     if !installed {
         manage_services(&paths, &["preset"]);
     }
+
     let _ = Out::stdout().line(match changed {
         0 => "Everything is installed.".to_string(),
         _ => format!(
@@ -140,6 +145,7 @@ fn difference(paths: &Paths, entry: &Entry) -> Option<&'static str> {
     let Ok(meta) = fs::symlink_metadata(&path) else {
         return Some("missing");
     };
+
     let same = entry.setting
         || match &entry.content {
             Content::Link(target) => fs::read_link(&path).is_ok_and(|found| found == *target),
@@ -166,6 +172,7 @@ fn install(paths: &Paths, entry: &Entry) -> io::Result<()> {
     if let Some(parent) = path.parent() {
         fs::create_dir_all(parent)?;
     }
+
     let write = |content: &[u8]| {
         let place = fsx::Place::of(&path)?;
         let wanted = Wanted {
@@ -209,6 +216,7 @@ fn undo(paths: &Paths, entries: &[Entry]) -> Result<Exit, Fail> {
     }
     manage_services(paths, &["disable"]);
     selinux_labels(paths, "remove");
+
     let mut directories: Vec<PathBuf> = Vec::new();
     for entry in entries {
         let path = paths.at(&entry.path);
@@ -225,11 +233,13 @@ fn undo(paths: &Paths, entries: &[Entry]) -> Result<Exit, Fail> {
             _ => directories.extend(path.parent().map(Path::to_path_buf)),
         }
     }
+
     let opt = paths.opt();
     fs::remove_dir_all(&opt).map_err(failed("remove", &opt))?;
     // Only those of this command are empty now.
     directories.sort_unstable();
     directories.dedup();
+
     let own = |path: &&PathBuf| path.ends_with("init.d") || path.ends_with("dsau") || path.ends_with("rc.config.d");
     for directory in directories.iter().filter(own) {
         let _ = fs::remove_dir(directory);

@@ -120,6 +120,7 @@ mod tests {
         let other = top.path().join("other");
         let mut inputs = Inputs::default();
         inputs.note_file(&file);
+
         let mut changes = || [(); 2].map(|()| inputs.refresh(None, None, 0));
         fs::write(&other, "").unwrap();
         assert_eq!(changes(), [false; 2]);

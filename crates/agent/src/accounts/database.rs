@@ -220,6 +220,7 @@ impl Database {
         let [name, password, uid, gid, comment, home, shell] = *fields else {
             return None;
         };
+
         let login = match &self.shadow {
             Ok(shadow) => {
                 let entry = named(shadow, name).next();
@@ -254,6 +255,7 @@ impl Database {
         let Some(home @ (_, _, uid)) = identity(account) else {
             return false;
         };
+
         let owner = entries(&self.passwd)
             .filter_map(|fields| self.local_account(&fields))
             .find(|owner| owner.uid == uid && identity(owner) == Some(home));

@@ -39,6 +39,7 @@ pub fn diagnose(
     if expected.uses_sshd && sshd.as_ref().is_some_and(|sshd| sshd.loaded == Loaded::Unproved) {
         errors.push(UserError::SshdNotReloaded);
     }
+
     let Some(access) = &expected.access else { return errors };
     let account = match database
         .account(name)
@@ -57,6 +58,7 @@ pub fn diagnose(
                 .map(UserError::Sshd),
         );
     }
+
     if let Some(sshd) = sshd.as_mut()
         && access.is_exclusive
     {
@@ -90,6 +92,7 @@ fn obstacles(
             ));
         }
         checks.push(login::check_keys(&access.keys, host.now));
+
         if settings.is_observed {
             checks.extend(shadow.map(|shadow| login::check_password(shadow, &settings, today)));
             checks.extend([

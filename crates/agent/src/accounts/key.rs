@@ -32,6 +32,7 @@ impl Key {
         if is_comment(line) || line.iter().any(|byte| byte.is_ascii_control() && *byte != b'\t') {
             return Err(KeyError::Syntax);
         }
+
         let rest = if is_type(line) { line } else { after_options(line) };
         let mut fields = rest
             .split(|byte| b" \t".contains(byte))
@@ -39,6 +40,7 @@ impl Key {
         let (Some(kind), Some(coded)) = (fields.next().filter(|kind| is_type(kind)), fields.next()) else {
             return Err(KeyError::Syntax);
         };
+
         let data = digest::from_base64(coded).filter(|data| is_complete(kind, data));
         Ok(Key {
             line: line.into(),
@@ -53,6 +55,7 @@ impl Key {
         if !are_options(options) {
             return Err(KeyError::Options);
         }
+
         // The data of every key begins with these letters.
         if rest
             .fields()
@@ -61,6 +64,7 @@ impl Key {
         {
             return Err(KeyError::Joined);
         }
+
         if key.plain_ecdsa().is_some_and(super::keygen::is_damaged_ecdsa) {
             return Err(KeyError::Data);
         }
@@ -271,6 +275,7 @@ pub mod tests {
                 "{options}"
             );
         }
+
         for line in [
             good.replace(' ', "\u{a0}"),
             format!("{good}\u{a0}me"),

@@ -29,6 +29,7 @@ pub(super) fn check_path(file: &Path) -> Result<(), String> {
     let Some(Ok(file)) = selinux::is_enabled().then(|| fs::canonicalize(file)) else {
         return Ok(());
     };
+
     for path in file.ancestors() {
         let is_denied = |label: &Label| selinux::may_read(SSHD, label, path != file) == Some(false);
         if let Some(label) = Label::of_path(path).filter(is_denied) {

@@ -35,6 +35,7 @@ pub fn files(sshd: &mut Sshd, paths: &Paths, database: &Database, account: &Acco
             files.unknown.push(pattern);
             continue;
         };
+
         let base: &[u8] = if name.starts_with(b"/") { b"" } else { &account.home };
         let path = below(paths, &[base, name.as_slice()].join(&b'/').into());
         let is_shared = pattern.starts_with(b"/")
@@ -43,6 +44,7 @@ pub fn files(sshd: &mut Sshd, paths: &Paths, database: &Database, account: &Acco
                 let settings = sshd.settings(&database.identity(&other));
                 settings.variants("authorizedkeysfile").concat().contains(&pattern)
             });
+
         let is_borrowed = pattern.find("%u").is_none()
             && path.starts_with(account.home_below(paths))
             && (!pattern.starts_with(b"/") || pattern.contains_str("%h"))
@@ -56,6 +58,7 @@ pub fn files(sshd: &mut Sshd, paths: &Paths, database: &Database, account: &Acco
             list.push(path);
         }
     }
+
     let usual = account.home_below(paths).join(USUAL_FILE);
     if settings
         .words("authorizedkeysfile")
@@ -86,6 +89,7 @@ pub(super) fn check_others(
             "cannot resolve AuthorizedKeysFile {pattern}; name single files"
         ));
     }
+
     for path in files.shared.iter().filter(|path| path.exists()) {
         let content = at::open_plain(path).and_then(read);
         if content.map_err(UserError::file(path))?.lines().any(is_other) {
@@ -95,6 +99,7 @@ pub(super) fn check_others(
             ));
         }
     }
+
     for words in settings.variants("authorizedkeyscommand") {
         let why = match command_keys(database, &settings, account, words) {
             Ok(lines) if !lines.iter().any(|line| is_other(line)) => continue,
@@ -120,6 +125,7 @@ fn command_keys(
     if words.len() == 1 {
         words.push(account.name.clone());
     }
+
     let is_safe = |path: &std::path::Path| {
         at::Meta::following(path).is_ok_and(|meta| meta.uid() == 0 && meta.mode() & 0o022 == 0)
     };
@@ -127,6 +133,7 @@ fn command_keys(
     if !program.ancestors().all(is_safe) {
         return Err("others than root can replace it".into());
     }
+
     let name = settings.variants("authorizedkeyscommanduser").concat();
     let name = name.first().and_then(|name| sshd::expand(name, account));
     let runner = name
@@ -134,6 +141,7 @@ fn command_keys(
         .ok_or("AuthorizedKeysCommandUser does not exist")?;
     let mut command = Command::new(Argv::Direct(words));
     (command.uid, command.gid, command.timeout) = (Some(runner.uid), Some(runner.gid), Some(sshd::TIMEOUT));
+
     // Status 1 without a message is how grep and many such commands say "no keys".
     match sshd::output(&command)? {
         (0, lines) => Ok(lines),

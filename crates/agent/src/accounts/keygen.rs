@@ -26,6 +26,7 @@ fn ask(words: Vec<BString>) -> Option<Vec<BString>> {
     if !Path::new(PROGRAM).is_file() {
         return None;
     }
+
     let mut command = Command::new(Argv::Direct(words));
     command.timeout = Some(TIMEOUT);
     let mut found = Vec::new();

@@ -37,6 +37,7 @@ pub(super) fn check_password(login: &Login, settings: &Settings, today: i64) -> 
     let methods = settings.fixed("authenticationmethods");
     let asks = |list: &BString| list.contains_str("password") || list.contains_str("keyboard-interactive");
     let needs_password = !methods.is_empty() && methods.iter().all(asks);
+
     // PAM may take the password from elsewhere.
     let lacks_password = !login.has_password() && (settings.is("usepam", "no") || !has_other_passwords());
     refuse_if(needs_password && lacks_password, || {
@@ -73,6 +74,7 @@ pub(super) fn check_chroot(settings: &Settings, account: &Account) -> Checked {
     let Some(dir) = pattern.and_then(|pattern| sshd::expand(pattern, account)) else {
         return Ok(());
     };
+
     for path in dir.as_path().ancestors() {
         let is_roots = fs::metadata(path).is_ok_and(|meta| meta.uid() == 0 && meta.mode() & 0o022 == 0);
         refuse_if(!is_roots, || {
@@ -82,6 +84,7 @@ pub(super) fn check_chroot(settings: &Settings, account: &Account) -> Checked {
             )
         })?;
     }
+
     let has_sftp = settings.is("forcecommand", "internal-sftp")
         || settings.fixed("subsystem").iter().any(|word| word == "internal-sftp");
     let shell = [dir.as_slice(), &account.shell].concat();
@@ -105,6 +108,7 @@ pub(super) fn check_shell(account: &Account, is_named: bool, settings: &Settings
     refuse_if(!shell.is_empty() && !is_program, || {
         format!("shell {shell} does not exist or is not executable; set shell=")
     })?;
+
     let is_closed =
         |path: &&Path| fs::metadata(path).is_ok_and(|meta| meta.uid() != account.uid && meta.mode() & 0o011 == 0);
     let closed = shell.as_path().ancestors().find(is_closed).filter(|_| account.uid != 0);
@@ -129,6 +133,7 @@ pub(super) fn check_settings(settings: &Settings, identity: &Identity, account: 
         let words = settings.fixed(keyword);
         !words.is_empty() && !words.iter().any(test)
     };
+
     // USER@HOST allows some connections, or denies some.
     let names = |pattern: &[u8]| wildcard::matches(pattern, &identity.user);
     let allows = |pattern: &BString| {
@@ -138,6 +143,7 @@ pub(super) fn check_settings(settings: &Settings, identity: &Identity, account: 
                 .map_or(pattern.as_slice(), |(user, _)| user),
         )
     };
+
     let denies = |pattern: &BString| names(pattern.strip_suffix(b"@*").unwrap_or(pattern));
     let has_group = |pattern: &BString| identity.groups.iter().any(|group| wildcard::matches(pattern, group));
     refuse("PubkeyAuthentication", is("pubkeyauthentication", "no"))?;
@@ -145,6 +151,7 @@ pub(super) fn check_settings(settings: &Settings, identity: &Identity, account: 
     refuse("AllowUsers", lacks("allowusers", &allows))?;
     refuse("DenyGroups", settings.fixed("denygroups").iter().any(has_group))?;
     refuse("AllowGroups", lacks("allowgroups", &has_group))?;
+
     // Each `publickey` in a list needs another key.
     let takes_keys =
         |list: &BString| list == "any" || (1..=keys.len().max(1)).contains(&list.find_iter("publickey").count());
@@ -155,6 +162,7 @@ pub(super) fn check_settings(settings: &Settings, identity: &Identity, account: 
     };
     let refuses_root = is("permitrootlogin", "no") || is("permitrootlogin", "forced-commands-only") && is_unforced();
     refuse("PermitRootLogin", account.uid == 0 && refuses_root)?;
+
     for key in keys {
         let least = settings
             .fixed("requiredrsasize")
@@ -170,6 +178,7 @@ pub(super) fn check_settings(settings: &Settings, identity: &Identity, account: 
         refuse("PubkeyAcceptedAlgorithms", lacks("pubkeyacceptedalgorithms", &accepts))?;
         refuse("PubkeyAcceptedKeyTypes", lacks("pubkeyacceptedkeytypes", &accepts))?;
     }
+
     refuse_if(account.uid != 0 && Path::new("/etc/nologin").exists(), || {
         "/etc/nologin exists; remove it".into()
     })?;
@@ -194,6 +203,7 @@ fn check_revocations(file: &BString, keys: &[Key]) -> Checked {
         fields.next().is_some_and(|kind| kind.contains_str("-cert-"))
             && fields.next().and_then(dsau_base::digest::from_base64).is_some()
     };
+
     let mut count = 0;
     // For sshd, a line with only a carriage return is not empty.
     for (at, line) in text.split_str("\n").enumerate() {
@@ -201,6 +211,7 @@ fn check_revocations(file: &BString, keys: &[Key]) -> Checked {
         if line.is_empty() || line.starts_with(b"#") {
             continue;
         }
+
         let parsed = Key::parse(line);
         // sshd skips short RSA keys, which ssh-keygen omits.
         let bits = parsed.as_ref().ok().and_then(Key::rsa_bits);
@@ -216,9 +227,11 @@ fn check_revocations(file: &BString, keys: &[Key]) -> Checked {
             }
         }
     }
+
     let Some(listed) = (count > 0).then(|| keygen::fingerprints(file)).flatten() else {
         return Ok(());
     };
+
     refuse_if(listed.len() < count, || {
         format!(
             "{file} has a damaged or unsupported key, so sshd refuses all keys; remove those that 'ssh-keygen -lf' omits"
@@ -236,6 +249,7 @@ fn is_permitted(path: &Path, meta: &fs::Metadata, (uid, gids): (u32, &[u32]), ne
     if meta.uid() == uid {
         return mode_allows(6);
     }
+
     // A version, then entries of tag, permissions and ID. The group bits of the mode are the mask.
     let acl = xattr::get(path, "system.posix_acl_access")
         .ok()
@@ -246,6 +260,7 @@ fn is_permitted(path: &Path, meta: &fs::Metadata, (uid, gids): (u32, &[u32]), ne
         let id = u32::from_le_bytes([entry[4], entry[5], entry[6], entry[7]]);
         (entry[0], id, u32::from(entry[2]) & needed != 0)
     }));
+
     let is_member = gids.contains(&meta.gid());
     let of_user = entries.iter().filter(|(tag, id, _)| *tag == USER && *id == uid);
     let of_groups = entries
@@ -266,6 +281,7 @@ pub(super) fn check_path(named: &Path, database: &Database, account: &Account, s
     let Ok(file) = fs::canonicalize(named) else {
         return Ok(());
     };
+
     let home = fs::canonicalize(account.home.as_path()).ok();
     let gids = database.gids(account);
     let mut has_strict_modes = settings.is("strictmodes", "yes");
@@ -280,6 +296,7 @@ pub(super) fn check_path(named: &Path, database: &Database, account: &Account, s
             || format!("the user cannot read {shown}; correct its owner, mode or ACL"),
         )?;
     }
+
     for path in file.ancestors() {
         let shown = path.display();
         let meta = meta_of(path)?;

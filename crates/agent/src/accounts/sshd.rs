@@ -138,6 +138,7 @@ impl Sshd {
         {
             return Rc::clone(known);
         }
+
         let mut settings = Settings::default();
         match self.ask(&identity.user) {
             Ok(Some(lines)) => {
@@ -149,6 +150,7 @@ impl Sshd {
             Ok(None) => {}
             Err(why) => settings.failure = Some(why),
         }
+
         let (conditional, plain): (Vec<_>, Vec<_>) = self
             .config
             .lines
@@ -157,6 +159,7 @@ impl Sshd {
             .partition(|line| line.block.by_connection);
         let pair = |line: &Line| (line.keyword.clone(), line.words.clone());
         settings.by_connection = conditional.into_iter().map(pair).collect();
+
         let mut configured = plain.iter().filter(|line| line.keyword == "authorizedkeysfile");
         if let Some(files) = settings.values.get_mut(b"authorizedkeysfile".as_bstr()) {
             // `sshd -T` prints no quotes around a name with blanks.
@@ -170,6 +173,7 @@ impl Sshd {
             }
             settings.values.insert("authorizedkeysfile".into(), files);
         }
+
         let settings = Rc::new(settings);
         self.answers.insert(key, Rc::clone(&settings));
         settings
@@ -184,6 +188,7 @@ impl Sshd {
             format!("-Cuser={user},{CONNECTION}").into(),
         ];
         words.extend_from_slice(&self.options);
+
         let mut command = Command::new(Argv::Direct(words));
         command.timeout = Some(TIMEOUT);
         let mut answer = answer_of(&command);
@@ -195,6 +200,7 @@ impl Sshd {
                 answer = answer_of(&command);
             }
         }
+
         match answer {
             Err(why) if why.contains("no hostkeys available") => Ok(None),
             answer => answer.map(Some),

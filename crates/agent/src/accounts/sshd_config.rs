@@ -81,6 +81,7 @@ impl Config {
             self.is_partial = true;
             return;
         };
+
         self.note_change(file, 0);
         for (keyword, words) in text.lines().filter_map(split) {
             if keyword == "match" {
@@ -113,11 +114,13 @@ impl Config {
         let (Some(dir), Some(name)) = (pattern.parent(), pattern.file_name()) else {
             return;
         };
+
         self.is_partial |= dir.as_os_str().as_encoded_bytes().find_byteset("*?[").is_some();
         // Only a directory shows that a file was removed.
         if name.as_encoded_bytes().find_byteset("*?[").is_some() || !pattern.exists() {
             self.note_change(dir.ancestors().find(|dir| dir.exists()).unwrap_or(dir), 0);
         }
+
         let mut files: Vec<_> = fs::read_dir(dir).into_iter().flatten().flatten().collect();
         files.retain(|file| wildcard::matches(name.as_encoded_bytes(), file.file_name().as_encoded_bytes()));
         files.sort_by_key(fs::DirEntry::file_name);

@@ -53,6 +53,7 @@ impl Daemon {
         if !listens || owner != 0 || is_in_container(pid) {
             return None;
         }
+
         Some(Daemon {
             pid,
             parent: fields.get(1)?.parse().ok()?,

@@ -61,6 +61,7 @@ pub(super) fn loaded(host: Host<'_>, config: &Config, daemons: &[Daemon]) -> Loa
         Some((load, read.clone()))
     };
     let proved: BTreeMap<String, String> = daemons.iter().filter_map(settings_of).collect();
+
     if let Some(store) = store
         && !host.is_dry
         && proved != known
@@ -69,6 +70,7 @@ pub(super) fn loaded(host: Host<'_>, config: &Config, daemons: &[Daemon]) -> Loa
         // Without the record, the next run compares the times again.
         let _ = store.update(FILE, |known: &mut BTreeMap<String, String>| known.clone_from(&proved));
     }
+
     if proved.values().filter(|read| **read == digest).count() == daemons.len() {
         Loaded::Proved
     } else if config.changed >= host.now.timestamp() {

@@ -32,6 +32,7 @@ fn work(run: &mut Run<'_>, _: &mut dyn Promises) {
         run.effects.count(Outcome::Failed);
         return;
     }
+
     let names = names(&run.query.now);
     if wanted
         .iter()
@@ -40,6 +41,7 @@ fn work(run: &mut Run<'_>, _: &mut dyn Promises) {
         return run.effects.count(Outcome::Kept);
     }
     run.effects.count(Outcome::Failed);
+
     let wanted: Vec<BString> = wanted.into_iter().map(|(zone, _)| zone).collect();
     run.effects.report.error(format_args!(
         "{place}the time zone of this machine is {}, expected one of {}",

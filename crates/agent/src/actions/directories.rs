@@ -85,6 +85,7 @@ fn desired(run: &mut Run<'_>, job: &Job, path: &Path) -> Result<DesiredPerms, Ba
     {
         return run.desired_perms(job);
     }
+
     let mut bare = job.clone();
     let mut rule = (*job.rule).clone();
     rule.attrs.0.retain(|attr| attr.name != "owner");
@@ -111,6 +112,7 @@ fn ensure_directory(run: &mut Run<'_>, path: &Path, desired: &DesiredPerms) -> i
     if dir.self_meta()?.inode() == Dir::open(Path::new("/"))?.self_meta()?.inode() {
         return Ok(Outcome::Kept);
     }
+
     let changed = check_held(
         &mut run.effects,
         &dir.as_object()?,
@@ -128,12 +130,14 @@ fn create_directory(run: &mut Run<'_>, path: &Path, desired: &DesiredPerms) -> i
     if run.effects.is_held(&tidy, Intent::Create(S_IFDIR | wanted)) {
         return Ok(Outcome::Kept);
     }
+
     let place = run.effects.place_with_parents(&tidy)?;
     run.effects.remove_stale_temporaries(&place.dir);
     let needed = format!("Directory {shown} is to be made, permission {wanted:o}");
     let change = FileChange::step(Operation::directory(At::of(&place), wanted));
     run.effects.change(change.after(Notice::Needed(needed)))?;
     run.effects.show(path, [format!("new directory mode {wanted:o}")]);
+
     let meta = run.effects.files.look_at(&place)?.ok_or(io::ErrorKind::NotFound)?;
     let owners = DesiredPerms {
         mode: Some(ModeChange::exactly(wanted)),

@@ -43,6 +43,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
     if !run.is_absolute(job) || run.is_widened(job) {
         return;
     }
+
     let outcome = match disable(run, job) {
         Ok(outcome) => outcome,
         Err(why) => {
@@ -80,6 +81,7 @@ fn disable(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
             ),
         },
     };
+
     let place = match run.effects.files.place(job.path()) {
         Ok(place) => place,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Outcome::Kept),
@@ -91,12 +93,14 @@ fn disable(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
             .verbose(format_args!("Filename {shown} is not there"));
         return Ok(Outcome::Kept);
     };
+
     let filters = filters::named(&run.query, job).map_err(|why| wrong(&why))?;
     if !fits(&run.query, job, &meta).map_err(|why| wrong(&why))?
         || !filters.pass(run, &place.dir, place.name(), &place.path, &meta)
     {
         return Ok(Outcome::Kept);
     }
+
     let dest = run
         .query
         .value(job, "destination")
@@ -108,6 +112,7 @@ fn disable(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
         run.effects.left(job);
         return Ok(Outcome::Kept);
     }
+
     let rotation = |copies| {
         FileChange::new(Operation::Rotate {
             place: &place,
@@ -157,9 +162,11 @@ fn fits(query: &Query<'_>, job: &Job, meta: &Meta) -> Result<bool, String> {
             return Ok(false);
         }
     }
+
     let Some(text) = query.value(job, "size") else {
         return Ok(true);
     };
+
     let (sign, number) = match text.first() {
         Some(sign @ (b'<' | b'>')) => (Some(*sign), &text[1..]),
         _ => (None, text.as_slice()),
@@ -193,6 +200,7 @@ fn rename(run: &mut Run<'_>, job: &Job, place: &Place, meta: &Meta, dest: Option
     if shown.ends_with(".cfdisabled") || target == place.path {
         return Ok(Outcome::Kept);
     }
+
     let to = &match run.effects.files.place(&target) {
         // A held change would have created its directory.
         Err(_) if run.effects.awaits_held(&target) => {
@@ -201,6 +209,7 @@ fn rename(run: &mut Run<'_>, job: &Job, place: &Place, meta: &Meta, dest: Option
         }
         to => to.map_err(sys)?,
     };
+
     let to_name = target.display();
     let operation = Operation::Rename {
         at: At::of(place),
@@ -231,12 +240,14 @@ fn to_repository(run: &mut Run<'_>, job: &Job, original: &Place) -> io::Result<(
     let Some((repository, rep_char)) = run.query.repository(own.as_ref()) else {
         return Ok(());
     };
+
     let target = repository.join(dsau_transfer::fsx::canonical(&original.path, rep_char).as_path());
     let place = run.effects.place_in_repository(&target)?;
     // Always a copy, so that the undo log has both places.
     let at = At::of(&place);
     run.effects
         .change(FileChange::step(Operation::Duplicate { at, original }))?;
+
     let done = format!(
         "Moved {} to repository location {}",
         original.path.display(),

@@ -145,6 +145,7 @@ fn run(run: &mut Run<'_>, job: &Job) {
     if !run.is_absolute_or_home(job) || run.is_widened(job) {
         return;
     }
+
     let word = run.query.value(job, "action").unwrap_or_default();
     if word.eq_ignore_ascii_case(LINK_CHILDREN.as_bytes()) {
         for path in places(run, &job.object) {
@@ -153,6 +154,7 @@ fn run(run: &mut Run<'_>, job: &Job) {
         }
         return;
     }
+
     let mut check = match read_rule(run, job) {
         Ok(check) => check,
         Err(bad) => {
@@ -171,6 +173,7 @@ fn run(run: &mut Run<'_>, job: &Job) {
             Err(error) => check.trouble(run, &path, &error),
         }
     }
+
     let outcome = if check.changed {
         Outcome::Repaired
     } else if check.failed || missing {
@@ -213,6 +216,7 @@ fn read_rule<'j>(run: &mut Run<'_>, job: &'j Job) -> Result<FileCheck<'j>, BadAt
     if let Some(pattern) = run.query.empty_pattern(job, &["include"]) {
         return Err(BadAttr(format!("{pattern} is empty; skipping {}", job.object)));
     }
+
     Ok(FileCheck {
         job,
         act,
@@ -244,6 +248,7 @@ fn top(run: &mut Run<'_>, job: &Job, path: &Path, check: &mut FileCheck<'_>) -> 
         inside(run, &dir, &clean, check, 0);
         return Ok(true);
     }
+
     let place = match run.effects.files.place(&clean) {
         Ok(place) => Some(place),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
@@ -292,6 +297,7 @@ fn absent(run: &mut Run<'_>, job: &Job, path: &Path, as_dir: bool, check: &mut F
     run.effects
         .report
         .inform(format_args!("Cannot access file/directory {shown}"));
+
     if !check.act.create {
         run.effects.report.inform(format_args!(
             "File/Dir {shown} did not exist and was marked ({})",
@@ -299,6 +305,7 @@ fn absent(run: &mut Run<'_>, job: &Job, path: &Path, as_dir: bool, check: &mut F
         ));
         return Ok(false);
     }
+
     let what = if as_dir { "directory" } else { "file" };
     run.effects.say_change(
         format_args!("Creating {what} {shown}, mode = {mode:o}"),
@@ -306,6 +313,7 @@ fn absent(run: &mut Run<'_>, job: &Job, path: &Path, as_dir: bool, check: &mut F
     );
     run.effects.show(path, [format!("new {what} mode {mode:o}")]);
     check.repaired(run);
+
     let place = run.effects.place_with_parents(path)?;
     let uid = check.desired.owners.first().copied();
     let gid = check.desired.groups.first().copied();
@@ -318,6 +326,7 @@ fn absent(run: &mut Run<'_>, job: &Job, path: &Path, as_dir: bool, check: &mut F
         carry: false,
         ..Wanted::default()
     };
+
     run.effects.remove_stale_temporaries(at.dir);
     run.effects.change(if as_dir {
         FileChange::step(Operation::Directory { at, mode, owner }).syncing(at.dir)
@@ -371,6 +380,7 @@ fn object(
             format_args!("Alert specified on file {shown} (m={mode:o},o={uid},g={gid})"),
         );
     }
+
     if meta.is_dir() {
         if check.act.dirs && !check.act.alert && passes {
             // Before its content, so that messages come in the order of the tree.
@@ -393,6 +403,7 @@ fn object(
             )?;
             check.checked(run, differs);
         }
+
         let other_device = check.device.is_some_and(|device| device != meta.inode().0);
         if depth < check.recurse && !other_device {
             if depth >= MAX_DEPTH {
@@ -403,6 +414,7 @@ fn object(
         }
         return Ok(());
     }
+
     if check.act.alert || !check.act.plain || !passes || !selected(check, path) {
         return Ok(());
     }
@@ -416,6 +428,7 @@ fn object(
         let algorithms = check.algorithms.clone();
         checksums::check(run, dir, name, path, &algorithms)?;
     }
+
     if meta.is_file()
         && depth > 0
         && meta.uid() == 0
@@ -424,6 +437,7 @@ fn object(
     {
         checksums::note_setuid(run, path);
     }
+
     let enforcement = match (check.act.fix, check.act.dirs) {
         (false, _) => Enforcement::Warn,
         (true, true) => Enforcement::Fix("Object"),
@@ -458,11 +472,13 @@ fn inside(run: &mut Run<'_>, dir: &Dir, path: &Path, check: &mut FileCheck<'_>, 
             return run.effects.mark(check.job, Outcome::Failed);
         }
     };
+
     for name in names {
         let below = path.join(name.as_path());
         if check.ignore.covers(&below) || any_matches(&check.exclude, name.as_bstr()) {
             continue;
         }
+
         let result = match run.effects.files.look(dir, name.as_bstr(), &below) {
             Ok(Some(meta)) => {
                 check.suspicion.look(run, &below, name.as_bstr(), meta.is_dir());
@@ -496,6 +512,7 @@ fn link(
     if !check.follow || depth >= check.recurse.min(MAX_DEPTH) {
         return Ok(());
     }
+
     // Anybody else's link could lead root anywhere.
     let owner = run
         .effects
@@ -506,6 +523,7 @@ fn link(
     if owner != 0 && owner != nix::unistd::geteuid().as_raw() {
         return Ok(());
     }
+
     if behind.is_some_and(|behind| behind.is_dir()) {
         let target = run.effects.files.follow(path)?.0;
         // A link to a parent directory is an endless loop.
@@ -537,6 +555,7 @@ fn compress(run: &mut Run<'_>, dir: &Dir, path: &Path, check: &mut FileCheck<'_>
     {
         return Ok(());
     }
+
     let mut argv = dsau_base::sys::process::split(&run.query.compress_command());
     // A name in the open directory, because the path may lead elsewhere by now.
     argv.push(selection::name_argument(path));
@@ -546,6 +565,7 @@ fn compress(run: &mut Run<'_>, dir: &Dir, path: &Path, check: &mut FileCheck<'_>
         format_args!("compress file {shown}"),
     );
     check.repaired(run);
+
     let mut said = Vec::new();
     let mut command = Command::new(Argv::Direct(argv));
     command.chdir = Some(dir.proc_path());
@@ -556,6 +576,7 @@ fn compress(run: &mut Run<'_>, dir: &Dir, path: &Path, check: &mut FileCheck<'_>
         run.effects.changed(shown, ChangeKind::Changed, "compressed");
         return Ok(());
     };
+
     Err(io::Error::other(format!(
         "the compressor exited with status {}: {}",
         outcome.status,

@@ -69,9 +69,11 @@ fn run(run: &mut Run<'_>, job: &Job) {
     if !run.is_absolute(job) || run.is_widened(job) {
         return;
     }
+
     let Body::Link { children, force, .. } = job.rule.body else {
         return;
     };
+
     let nofile = run.query.value(job, "nofile").unwrap_or_default().to_ascii_lowercase();
     let options = LinkOptions {
         kind: match run
@@ -95,6 +97,7 @@ fn run(run: &mut Run<'_>, job: &Job) {
             .is_some_and(|word| word.eq_ignore_ascii_case(b"silent")),
         remove_dangling: nofile == b"kill" || run.query.options.delete_stale_links,
     };
+
     let from = job.path().to_path_buf();
     let to = if children && job.other == servers::LINK_CHILDREN {
         servers::children_of(run, job.object.as_bstr())
@@ -108,6 +111,7 @@ fn run(run: &mut Run<'_>, job: &Job) {
             return run.record(job, Outcome::Failed);
         }
     };
+
     if children {
         link_children(run, job, &from, &to, &options);
     } else {
@@ -168,6 +172,7 @@ fn link_children(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: 
         copy: [run.query.values(job, "copy"), run.query.list("CopyLinks")].concat(),
         ignore: run.query.ignored(&run.query.values(job, "ignore")),
     };
+
     match link_tree(run, job, from, to, options, &filter, recurse) {
         // [`Run::mark`] has counted each link.
         Ok(true) => run.record_classes(job, Outcome::Repaired),
@@ -209,6 +214,7 @@ fn link_tree(
         }
         source => source?,
     };
+
     let mut changed = false;
     for name in files.names(&source, to)? {
         let from = from.join(name.as_path());
@@ -216,6 +222,7 @@ fn link_tree(
         if filter.ignore.covers(&to) {
             continue;
         }
+
         let Some(meta) = files.look(&source, name.as_bstr(), &to)? else {
             continue;
         };
@@ -223,6 +230,7 @@ fn link_tree(
             changed |= link_tree(run, job, &from, &to, options, filter, recurse - 1)?;
             continue;
         }
+
         let name = name.as_bstr();
         if (!filter.include.is_empty() && !any_matches(&filter.include, name)) || any_matches(&filter.exclude, name) {
             continue;
@@ -234,6 +242,7 @@ fn link_tree(
             super::copy::one_file(run, job, &to, &from);
             continue;
         }
+
         match link_one(run, job, &from, &to, options) {
             Ok(true) => {
                 run.effects.mark(job, Outcome::Repaired);
@@ -268,6 +277,7 @@ fn link_one(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: &Link
         Some(place) => files.look_at(place)?,
         None => None,
     };
+
     if !there && !options.allow_dangling {
         let behind = normalize(&from.parent().unwrap_or(Path::new("/")).join(target.as_path()));
         if run.effects.awaits_held(&behind) {
@@ -277,6 +287,7 @@ fn link_one(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: &Link
         let old_link = place.as_ref().filter(|_| old.is_some_and(|old| old.is_link()));
         return no_target(run, job, old_link, (from, to, &target), options);
     }
+
     if let (Some(place), Some(old)) = (&place, &old) {
         if options.kind == LinkKind::Hard {
             let same = files.meta(to).is_ok_and(|target| target.is_same_file(old));
@@ -287,6 +298,7 @@ fn link_one(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: &Link
             return Ok(false);
         }
     }
+
     if (old.is_none() || options.force) && run.effects.is_held(from, Intent::Link(target.as_bstr())) {
         return Ok(false);
     }
@@ -295,6 +307,7 @@ fn link_one(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: &Link
     {
         return Ok(false);
     }
+
     if run.query.options.diff {
         let old = match (&place, old) {
             (Some(place), Some(old)) if old.is_link() => Some(run.effects.files.read_link(place)?),
@@ -309,6 +322,7 @@ fn link_one(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: &Link
         run.effects
             .show(from, old.into_iter().chain([format!("new {kind} {target}")]));
     }
+
     run.effects.say(Notice::NeededBare(format!("Need to link {arrow}")));
     let hard = options.kind == LinkKind::Hard;
     // cfengine 2 prints no second message for a single link that replaces a file.
@@ -317,6 +331,7 @@ fn link_one(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: &Link
         if moved { Level::Verbose } else { Level::Inform },
         format!("{} files {arrow}", if hard { "Hardlinking" } else { "Linking" }),
     ));
+
     let place = &run.effects.place_with_parents(from)?;
     let operation = if hard {
         Operation::HardLink {
@@ -349,6 +364,7 @@ fn no_target(
     if let (true, Some(place), Some(old_target)) = (options.remove_dangling, old_link, &old_target) {
         return remove_dead(run, At::of(place), format!("deleted link {old_target}"));
     }
+
     let is_wrong = old_target.as_ref() != Some(target);
     if is_wrong && !run.may_follow(job, from.display(), format_args!("created (link to {target})")) && !options.silent {
         run.effects.report.error(format_args!(
@@ -402,6 +418,7 @@ fn clear_name(
         run.effects.say(Notice::Done(format!("Removing link {shown}")));
         return Ok(true);
     }
+
     if options.kind == LinkKind::Hard && !options.silent {
         let text = format_args!("{shown} does not appear to be a hard link to {target}");
         run.effects.report.inform(text);
@@ -410,6 +427,7 @@ fn clear_name(
         if options.silent {
             return Ok(false);
         }
+
         // Reports quote only the first error of a promise.
         let kind = if old.is_dir() { "directory" } else { "file" };
         let arrow_with_force = if options.of_children { "+>!" } else { "->!" };
@@ -423,6 +441,7 @@ fn clear_name(
         run.effects.mark(job, Outcome::Failed);
         return Ok(false);
     }
+
     // Each attempt would leave one more backup.
     if options.kind == LinkKind::Hard
         && run
@@ -433,16 +452,19 @@ fn clear_name(
     {
         return Err(nix::Error::EPERM.into());
     }
+
     // The message names the plain backup, as in cfengine 2; the file has a time stamp.
     run.effects.say_change(
         format_args!("Moving {shown} to {shown}.cfsaved"),
         format_args!("move {shown} to {shown}.cfsaved"),
     );
+
     let mut keep = Backup::beside(&place.path);
     keep.stamp = Some(run.query.now.clone());
     keep.made = run.effects.backups_made.clone();
     let saved = keep.name_of(place.name());
     run.effects.report.verbose(format_args!("The backup is {saved}"));
+
     let at = At::of(place);
     let backup = &keep;
     let is_dir = old.is_dir();

@@ -66,6 +66,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
             }
         },
     };
+
     if is_remote(path) {
         if !run.query.flag(job, "force", false) {
             run.effects
@@ -81,6 +82,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
             return run.record(job, Outcome::Failed);
         }
     }
+
     let suspicious = match is_plausible(run, path) {
         Ok(sensible) => !sensible,
         Err(error) => {
@@ -93,6 +95,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
             .report
             .error(format_args!("The file {shown} does not exist or is suspicious."));
     }
+
     let keep = |run: &mut Run<'_>| {
         if suspicious {
             run.record(job, Outcome::Failed);
@@ -104,6 +107,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
     let Some((room, text)) = wanted.filter(|_| path.exists()) else {
         return keep(run);
     };
+
     match has_room(path, room) {
         Ok(true) => keep(run),
         Ok(false) => {
@@ -114,6 +118,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
             let classes = run.query.class_list(job, "define");
             let number = text.to_str_lossy();
             let number = number.trim_end_matches(|c: char| !c.is_ascii_digit());
+
             // cfengine 2 prints a percentage as a negative number.
             let sign = if matches!(room, FreeSpace::Percent(_)) { "-" } else { "" };
             run.effects.report.inform(format_args!(
@@ -144,6 +149,7 @@ fn is_plausible(run: &mut Run<'_>, path: &Path) -> io::Result<bool> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         Err(error) => return Err(error),
     };
+
     if meta.is_dir() {
         let least = setting(run, "SensibleCount", 2);
         let small = setting(run, "SensibleSize", 1000);
@@ -156,6 +162,7 @@ fn is_plausible(run: &mut Run<'_>, path: &Path) -> io::Result<bool> {
                 return Ok(true);
             }
         }
+
         if least == 0 && small == 0 {
             return Ok(true);
         }

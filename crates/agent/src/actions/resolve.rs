@@ -32,6 +32,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
     if jobs.is_empty() {
         return;
     }
+
     let outcome = match rewrite(run, &jobs) {
         Ok(outcome) => outcome,
         Err(error) => {
@@ -56,6 +57,7 @@ fn rewrite(run: &mut Run<'_>, jobs: &[Job]) -> io::Result<Outcome> {
         Err(error) => return Err(error),
     };
     let old = read(&files, &files.place(&real)?)?;
+
     // A symbolic link stays, and its target is written. The exception is the file in /run of a service such as
     // systemd-resolved, which rewrites it at any time: there the link is replaced by a file, which the service reads and leaves
     // alone.
@@ -76,6 +78,7 @@ fn rewrite(run: &mut Run<'_>, jobs: &[Job]) -> io::Result<Outcome> {
     if !generated && old.as_deref() == Some(new.as_slice()) {
         return Ok(Outcome::Kept);
     }
+
     let shown = path.display();
     let wanted = Wanted {
         mode: 0o644,
@@ -85,6 +88,7 @@ fn rewrite(run: &mut Run<'_>, jobs: &[Job]) -> io::Result<Outcome> {
         format!("Saving edit changes to file {shown}"),
         format!("edit file {shown}"),
     );
+
     let lines = diff::unified(&path, old.as_deref().unwrap_or_default(), &new);
     if !run.effects.change(change.before(Notice::Diff(lines)))? {
         return Ok(Outcome::Kept);
@@ -103,9 +107,11 @@ fn read(files: &Planned, place: &Place) -> io::Result<Option<Vec<u8>>> {
     if files.look_at(place)?.is_none_or(|meta| meta.is_link()) {
         return Ok(None);
     }
+
     let Some(file) = files.read(place)? else {
         return Ok(None);
     };
+
     let mut content = Vec::new();
     file.take(MAX_BYTES + 1).read_to_end(&mut content)?;
     if content.len() as u64 > MAX_BYTES {
@@ -138,6 +144,7 @@ fn content(old: &[u8], domain: Option<&BStr>, servers: &[BString], keep: bool) -
             lines.push(line);
         }
     }
+
     if keep {
         let sets_search = |line: &[u8]| matches!(line.fields().next(), Some(b"domain" | b"search"));
         let has_search = lines.iter().any(|line| sets_search(line));
@@ -148,6 +155,7 @@ fn content(old: &[u8], domain: Option<&BStr>, servers: &[BString], keep: bool) -
             }
         }
     }
+
     let mut content = Vec::new();
     for line in lines {
         content.extend_from_slice(&line);

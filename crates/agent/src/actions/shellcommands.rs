@@ -42,6 +42,7 @@ fn commands(query: &Query<'_>, rule: &Rule) -> Vec<(BString, BString)> {
     if parts.len() < 2 || rule.attrs.get("noabspath").is_some() {
         return parts;
     }
+
     let written_so = query.splits_itself(text.as_bstr());
     let bad = parts.iter().map(|(part, _)| part).find(|part| {
         let program = part.split(u8::is_ascii_whitespace).next().unwrap_or_default().as_bstr();
@@ -70,6 +71,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
         run.effects.broken = true;
         return run.record(job, Outcome::Failed);
     }
+
     let command = match prepare(run, job) {
         Ok(command) => command,
         Err(why) => {
@@ -78,6 +80,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
             return run.record(job, Outcome::Failed);
         }
     };
+
     let test_line = test_line(&run.query, job);
     let is_planned = |path: &Path| run.effects.files.changed(path).is_some();
     let reads_planned = test_line
@@ -103,6 +106,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
         }
         Some(Err(failed)) => return report_test(run, job, "cannot be tested", &failed),
     }
+
     let preview = run.query.flag(job, "preview", false);
     let line = job.object.to_string();
     let program = program_of(&line);
@@ -132,6 +136,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
             run.effects.report.error(error);
         }
     }
+
     run.effects.reload_after_command();
     let id = |id: Option<u32>| id.map_or_else(|| "-1".to_string(), |id| id.to_string());
     run.effects.report.inform(format_args!(
@@ -141,6 +146,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
         id(command.uid),
         id(command.gid),
     ));
+
     let mark = label(&job.object);
     let before = run.before_command(&triggers);
     let report = &mut run.effects.report;
@@ -158,11 +164,13 @@ fn work(run: &mut Run<'_>, job: &Job) {
         }
         ControlFlow::Continue(())
     });
+
     // Other rules must not depend on a preview.
     if run.effects.dry {
         return;
     }
     run.note_command_rewrites(&before, job, &triggers);
+
     let limit = command.timeout.map_or(0, |limit| limit.as_secs());
     let exit = match result {
         Ok(outcome) => {
@@ -176,6 +184,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
                     job.object, outcome.status
                 ));
             }
+
             let exit = match outcome.status {
                 _ if outcome.timed_out => Some(Exit::Timeout(limit)),
                 0 => None,
@@ -205,6 +214,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
         report_test(run, job, "has run, but its test still fails", &failed);
         return owed::conclude(run, job, Some(failed));
     }
+
     match &exit {
         None => run
             .effects
@@ -214,6 +224,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
             .failed(program, format_args!("exited with status {status}"), &output),
         Some(other) => run.effects.failed(program, other, &output),
     }
+
     let success = exit.is_none();
     owed::conclude(run, job, exit.map(|exit| Failed { exit, output }));
     conclude(run, job, success);
@@ -226,6 +237,7 @@ pub(super) fn repeat_triggered(run: &mut Run<'_>, restored: &BTreeSet<PathBuf>, 
     if options.excludes(ACTION.name) || options.off.contains(&ACTION.name) {
         return;
     }
+
     let mut classes: HashSet<BString> = restored
         .iter()
         .flat_map(|path| run.query.changed_classes(path))
@@ -245,6 +257,7 @@ pub(super) fn repeat_unfinished(run: &mut Run<'_>) {
     if run.effects.dry || !run.query.options.is_whole() {
         return;
     }
+
     let Some(repetitions) = owed::Repetitions::read(run) else {
         return;
     };
@@ -257,6 +270,7 @@ pub(super) fn repeat_unfinished(run: &mut Run<'_>) {
         {
             continue;
         }
+
         for job in jobs_of(run, number) {
             if job.other.is_empty() && repetitions.is_due(run, &job) {
                 repeat(run, &job);
@@ -365,6 +379,7 @@ fn repeat(run: &mut Run<'_>, job: &Job) -> bool {
         owed::conclude(run, job, None);
         return false;
     }
+
     let line = job.object.to_string();
     run.effects
         .report
@@ -378,6 +393,7 @@ fn repeat(run: &mut Run<'_>, job: &Job) -> bool {
         owed::conclude(run, job, None);
         return true;
     };
+
     let effects = &mut run.effects;
     for line in &mut failed.output {
         *line = effects
@@ -387,6 +403,7 @@ fn repeat(run: &mut Run<'_>, job: &Job) -> bool {
             .to_str_lossy()
             .into_owned();
     }
+
     effects.report.error(format_args!(
         "Shellcommand {line} failed with the previous files {failed}"
     ));
@@ -479,6 +496,7 @@ fn show_preview(report: &mut crate::reporting::report::Report<'_>, mark: &BStr, 
         (b":error:", Some(Level::Error)),
         (b":logonly:", None),
     ];
+
     for (prefix, level) in LEVELS {
         if let Some(text) = line.strip_prefix(*prefix) {
             if let Some(level) = level {
@@ -487,6 +505,7 @@ fn show_preview(report: &mut crate::reporting::report::Report<'_>, mark: &BStr, 
             return;
         }
     }
+
     if !line.trim().is_empty() {
         report.labelled(mark, line);
     }
@@ -506,6 +525,7 @@ fn prepare(run: &mut Run<'_>, job: &Job) -> Result<Command, String> {
             job.object
         ));
     }
+
     surround(run, job, &mut command)?;
     command.timeout = number(&run.query, job, "timeout", 10)?
         .filter(|seconds| *seconds > 0)
@@ -514,6 +534,7 @@ fn prepare(run: &mut Run<'_>, job: &Job) -> Result<Command, String> {
     if command.background && job.rule.attrs.get("unless").is_some() {
         return Err("unless= and background= are mutually exclusive".into());
     }
+
     for (name, secret) in secrets_of(job) {
         let secret = secret
             .as_ref()

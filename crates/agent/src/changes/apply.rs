@@ -80,6 +80,7 @@ impl Operation<'_> {
         let Some((own, others)) = entries.split_last() else {
             return;
         };
+
         let finish = |entry, at: At<'_>| undo.finish(entry, at.dir, at.name, None);
         match *self {
             Self::Write { at, content, .. } if is_applied => {

@@ -76,6 +76,7 @@ mod tests {
         for (name, content) in [("log", "new"), ("log.1", "1"), ("log.2", "2"), ("log.3", "3")] {
             fs::write(top.path().join(name), content).unwrap();
         }
+
         let place = Place::of(&path).unwrap();
         let meta = place.look().unwrap().unwrap();
         rotate(&place, &meta, 3).unwrap();

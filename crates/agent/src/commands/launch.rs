@@ -33,6 +33,7 @@ pub(crate) fn surround(run: &mut Run<'_>, job: &Job, command: &mut Command) -> R
             ];
         }
     }
+
     if let Some(group) = run.query.value(job, "group") {
         command.gid = Some(owner::gid(group.as_bstr())?);
     }

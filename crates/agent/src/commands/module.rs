@@ -19,6 +19,7 @@ pub fn run(run: &mut Run<'_>, entry: &BStr) {
             .report
             .verbose(format_args!("Dry run: module {name} was not run"));
     }
+
     let classes = all_classes(run);
     run.effects.report.redaction.expire();
     run.effects.state.trial.begin_irreversible();
@@ -42,6 +43,7 @@ pub fn run(run: &mut Run<'_>, entry: &BStr) {
                     .report
                     .verbose(format_args!("Module {name} ended with status {}", output.status));
             }
+
             for class in run.query.classes() {
                 run.check_abort(&class);
             }

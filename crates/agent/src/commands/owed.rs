@@ -119,6 +119,7 @@ pub fn note_classes(run: &mut Run<'_>, before: &[BString]) {
         .map(|attr| run.query.expand(attr.value.as_bstr()))
         .flat_map(|list| dsau_policy::class_list(&list))
         .collect();
+
     let mut classes = run.query.classes();
     // Each file of a large tree has a class.
     let before: HashSet<&BString> = before.iter().collect();
@@ -221,6 +222,7 @@ pub fn report(run: &mut Run<'_>) {
             return update(run, |_| ());
         }
     };
+
     let policy = policy_name(&run.query);
     let rules = run.query.rules(Section::ShellCommands);
     let mut obsolete = Vec::new();
@@ -231,6 +233,7 @@ pub fn report(run: &mut Run<'_>) {
             report_one(run, &owed);
         }
     }
+
     if !obsolete.is_empty() {
         update(run, |all| all.retain(|id, _| !obsolete.contains(id)));
     }

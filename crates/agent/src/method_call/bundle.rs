@@ -167,6 +167,7 @@ impl Call {
             },
             nonce: lines.one("NONCE")?,
         };
+
         lines.end()?;
         if !is_name(&call.name) {
             return wrong("it has an invalid method name");
@@ -214,6 +215,7 @@ impl Reply {
             figures,
             error: lines.maybe("ERROR")?,
         };
+
         lines.end()?;
         if !is_name(&reply.name) || !is_digest(reply.call.as_bytes()) {
             return wrong("it does not identify the call that it answers");
@@ -290,6 +292,7 @@ impl<'a> Reader<'a> {
         if bytes.len() > LIMIT {
             return wrong("it is too large");
         }
+
         let body = bytes
             .strip_prefix(MAGIC)
             .and_then(|rest| rest.strip_prefix(b"\n"))
@@ -297,6 +300,7 @@ impl<'a> Reader<'a> {
         let Some(body) = body else {
             return wrong("its first or last line is invalid");
         };
+
         let mut lines = Vec::new();
         for line in body.split_inclusive(|byte| *byte == b'\n') {
             let Some(pair) = line
@@ -311,6 +315,7 @@ impl<'a> Reader<'a> {
             }
             lines.push(pair);
         }
+
         let mut reader = Reader { lines };
         if reader.one("ISREPLY")? != is_reply {
             return wrong("it is a call instead of an answer, or vice versa");
@@ -450,6 +455,7 @@ mod tests {
             let error = Call::decode(text.replacen(from, to, 1).as_bytes()).unwrap_err();
             assert_eq!(error.to_string(), why);
         }
+
         let many = "SENDCLASS: x\n".repeat(MAX_VALUES + 1) + "NONCE";
         assert!(Call::decode(text.replacen("NONCE", &many, 1).as_bytes()).is_err());
         assert!(Call::decode(&vec![b'x'; LIMIT + 1]).is_err());

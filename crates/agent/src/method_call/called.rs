@@ -57,10 +57,12 @@ impl Called {
         if bundle::digest(&bytes) != digest {
             return Err(format!("the call {name} does not match its digest"));
         }
+
         let call = Call::decode(&bytes).map_err(|why| format!("the call {name}: {why}"))?;
         if call.until < now {
             return Err(format!("the call {name} has expired"));
         }
+
         let policy = read(call.file.as_path())?;
         let out = spool_dir
             .blank(spool::reply_name(name.as_bstr()).as_bstr())
@@ -71,6 +73,7 @@ impl Called {
             until: call.until,
             ..Reply::default()
         };
+
         let id = std::env::var(AgentId::VARIABLE).ok();
         Ok(Called {
             id: id
@@ -119,6 +122,7 @@ impl Called {
             }
             Some(_) => {}
         }
+
         let words = context.list("MethodParameters");
         let parameters = meant(&words);
         let args = &self.call.args;
@@ -220,6 +224,7 @@ fn read(path: &Path) -> Result<(PathBuf, Vec<u8>), String> {
             ));
         }
     }
+
     let mut text = Vec::new();
     file.take(LARGEST + 1).read_to_end(&mut text).map_err(told)?;
     if text.len() as u64 > LARGEST {

@@ -38,6 +38,7 @@ impl SpoolDir {
         if make && place.look().map_err(told)?.is_none() {
             place.dir.mkdir(place.name(), 0o700).map_err(told)?;
         }
+
         let dir = place.dir.dir(place.name()).map_err(told)?;
         let meta = dir.self_meta().map_err(told)?;
         if meta.uid() != nix::unistd::geteuid().as_raw() || meta.mode() & 0o022 != 0 {
@@ -47,6 +48,7 @@ impl SpoolDir {
                 meta.uid()
             ));
         }
+
         if let (true, Some(report)) = (meta.mode() & 0o077 != 0, report) {
             let mode = meta.mode();
             report.error(format_args!(
@@ -183,6 +185,7 @@ mod tests {
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o7777, 0o700);
         mode(0o755);
         assert!(SpoolDir::open(&path, true, None).is_ok());
+
         for bits in [0o770, 0o707, 0o777] {
             mode(bits);
             let Err(why) = SpoolDir::open(&path, true, None) else {
@@ -212,6 +215,7 @@ mod tests {
         };
         room.put("old".into(), &call(100)).unwrap();
         room.put("new".into(), &call(300)).unwrap();
+
         let below = top.path().join("r/h.lab");
         let below = SpoolDir::open(&below, true, None).unwrap();
         below.put("old".into(), &call(100)).unwrap();

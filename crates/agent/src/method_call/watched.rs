@@ -110,6 +110,7 @@ impl Watched {
         if self.journals.is_empty() {
             return Ok(());
         }
+
         let loan = |journal: &Journal| {
             let mut scope = Vec::new();
             let mut links = Vec::new();
@@ -122,6 +123,7 @@ impl Watched {
                     }
                 }
             }
+
             Loan {
                 dir: journal.dir().into(),
                 scope,

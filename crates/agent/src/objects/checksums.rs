@@ -53,6 +53,7 @@ pub fn check(run: &mut Run<'_>, dir: &Dir, name: &BStr, path: &Path, algorithms:
     if run.effects.state.store().is_none() {
         return Ok(());
     }
+
     let key = key_of(path.as_os_str().as_bytes());
     let known = known(run)?.files.get(&key).cloned().unwrap_or_default();
     let update = run.query.is_on("ChecksumUpdates");
@@ -88,6 +89,7 @@ pub fn check(run: &mut Run<'_>, dir: &Dir, name: &BStr, path: &Path, algorithms:
             }
         }
     }
+
     if news != known && !run.effects.dry {
         let watched = &mut run.effects.state.watched;
         if let Some(known) = &mut watched.known {
@@ -103,9 +105,11 @@ pub fn purge(run: &mut Run<'_>) {
     if !run.query.is_on("ChecksumPurge") {
         return;
     }
+
     let Some(store) = run.effects.state.writable_store().cloned() else {
         return;
     };
+
     let path_of = |key: &str| BString::from(Vec::unescape_bytes(key));
     let gone = |key: &str| {
         let found = std::fs::symlink_metadata(path_of(key).as_path());
@@ -117,6 +121,7 @@ pub fn purge(run: &mut Run<'_>) {
     if !any {
         return;
     }
+
     let mut forgotten = Vec::new();
     let written = store.update(Digests::FILE, |known: &mut Digests| {
         forgotten.extend(known.files.keys().filter(|key| gone(key)).cloned());
@@ -152,6 +157,7 @@ pub fn note_setuid(run: &mut Run<'_>, path: &Path) {
     let Some(store) = run.effects.state.store().cloned() else {
         return;
     };
+
     let key = key_of(path.as_os_str().as_bytes());
     let seen = store
         .read::<Digests>("setuid")
@@ -163,9 +169,11 @@ pub fn note_setuid(run: &mut Run<'_>, path: &Path) {
         Level::Silent,
         format_args!("NEW SETUID root PROGRAM {}", path.display()),
     );
+
     let Some(store) = run.effects.state.writable_store() else {
         return;
     };
+
     let written = store.update("setuid", |seen: &mut Digests| {
         seen.files.entry(key).or_default();
     });

@@ -112,6 +112,7 @@ pub fn expand(files: &Planned, path: &BStr) -> Vec<PathBuf> {
     if !is_pattern(path) {
         return vec![path.as_path().to_path_buf()];
     }
+
     let mut found = vec![PathBuf::from(if path.starts_with(b"/") { "/" } else { "." })];
     for part in path.split(|byte| *byte == b'/').filter(|part| !part.is_empty()) {
         let part = part.as_bstr();
@@ -124,9 +125,11 @@ pub fn expand(files: &Planned, path: &BStr) -> Vec<PathBuf> {
                 }
                 continue;
             }
+
             let Ok(names) = files.open(&base).and_then(|dir| files.names(&dir, &base)) else {
                 continue;
             };
+
             next.extend(
                 names
                     .iter()

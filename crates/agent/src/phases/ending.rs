@@ -89,11 +89,13 @@ impl AgentRun<'_> {
         let counts = self.results.counts;
         let is_whole = self.results.end == End::Whole && !self.results.dry;
         let Ok(parts) = self.parts() else { return true };
+
         let undo = parts.state.undo();
         if counts.repaired > 0 {
             // A generation also records commands and services.
             undo.mark_missing_journal();
         }
+
         let finished = parts.state.trial.finish(parts.paths, &undo, is_whole);
         if let Err(error) = &finished {
             parts.report.error(format_args!(
@@ -107,6 +109,7 @@ impl AgentRun<'_> {
         if undo.has_unrecorded() {
             return false;
         }
+
         let has_gaps = undo.has_gaps() || finished.is_err() && undo.changes() > 0;
         if has_gaps && counts.failed == 0 {
             // A log has failed after the last change, so no other finding explains the failure.
@@ -138,6 +141,7 @@ impl AgentRun<'_> {
         let is_whole = self.results.end == End::Whole && !dry;
         let keeps = self.duties.keeps_summary && self.results.end != End::Busy && self.results.pause.is_none();
         let Ok(parts) = self.parts() else { return };
+
         let run = RunSummary {
             began: parts.now.timestamp().as_second(),
             millis: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
@@ -150,6 +154,7 @@ impl AgentRun<'_> {
             failed,
             skipped,
         };
+
         if keeps && !dry {
             statistics::keep(parts);
         }

@@ -40,11 +40,13 @@ impl AgentRun<'_> {
             Err(errors) => errors,
         };
         say_errors(&mut parts.report, &errors);
+
         let kept = parts.state.store().filter(|_| !parts.options.is_named());
         let kept = kept.and_then(|store| PolicySnapshot::load(store, kept_as(phase)).ok());
         let Some(kept) = kept.filter(|kept| !kept.is_empty()) else {
             return Err(EarlyExit(1));
         };
+
         let since = jiff::Timestamp::from_second(kept.since).unwrap_or_default();
         let inputs = parts.machine.inputs().to_path_buf();
         let mut reader = Reader::replaying(parts.machine, kept).in_run(inputs, parts.files.clone());
@@ -53,6 +55,7 @@ impl AgentRun<'_> {
         let program = program.map_err(|_| EarlyExit(1))?;
         let used = reader.used;
         report_files(parts, phase, used);
+
         let when = since
             .to_zoned(parts.now.time_zone().clone())
             .strftime("%Y-%m-%d %H:%M:%S");
@@ -111,6 +114,7 @@ impl AgentRun<'_> {
         let read = reader.read;
         let used = reader.used;
         parts.report.notes(parts.machine.take_notes());
+
         let loaded = loaded.and_then(|program| {
             // `Warnings = ( off )` concerns this policy only.
             parts.report.levels.no_warnings |= !is_on(&program.context, "Warnings", true);
@@ -120,6 +124,7 @@ impl AgentRun<'_> {
         if loaded.is_ok() {
             report_files(parts, phase, used);
         }
+
         if let (Ok(program), Some(store)) = (&loaded, parts.state.store())
             && !program.files.is_empty()
         {
@@ -153,6 +158,7 @@ fn report_files(parts: &mut RunParts<'_>, phase: Phase, used: UsedFiles) {
     if !parts.report.listens() {
         return;
     }
+
     let mut files = used.policy;
     // The update phase reads its data before it fetches the new one.
     let data = used.data.into_inner().into_iter().filter(|_| phase == Phase::Main);
@@ -179,6 +185,7 @@ fn check_files(program: Program) -> Result<Program, Vec<PolicyError>> {
     if secure.and_then(|value| crate::boolean(&value)) != Some(true) {
         return Ok(program);
     }
+
     let wrong = |file: &std::path::PathBuf| {
         let error = check_private(file).err()?;
         let file: Arc<str> = Arc::from(file.to_string_lossy().as_ref());

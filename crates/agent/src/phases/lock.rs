@@ -47,6 +47,7 @@ impl AgentRun<'_> {
         let Some(store) = parts.state.store().cloned().filter(|_| options.method.is_none()) else {
             return Ok(());
         };
+
         let minutes = context.get("ExpireAfter");
         let expire = minutes
             .and_then(|text| text.to_str().ok()?.trim().parse().ok())
@@ -74,6 +75,7 @@ impl AgentRun<'_> {
                 }
             };
             let ran = (now - since) / 60;
+
             if ran >= expire && pid > 1 && std::mem::take(&mut may_terminate) {
                 if !options.uses_locks() {
                     return Ok(());

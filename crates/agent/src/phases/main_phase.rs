@@ -27,6 +27,7 @@ impl AgentRun<'_> {
                 }
             }
         }
+
         if !looks_only {
             follow_identity(parts, &mut context);
         }
@@ -36,6 +37,7 @@ impl AgentRun<'_> {
         if options.file.is_some() && program.files.is_empty() {
             return Err(self.no_such_policy(&entry)?);
         }
+
         let parts = self.parts()?;
         if parts.report.shows(Level::Verbose) {
             say_classes(&mut parts.report, &program.context);
@@ -48,6 +50,7 @@ impl AgentRun<'_> {
             parts.report.bare(Level::Error, &sysadm.unwrap_or_default());
             return Ok(());
         }
+
         if options.print_schedule {
             for class in program.context.list("schedule") {
                 parts.report.bare(Level::Error, format!("[{class}]").as_bytes());
@@ -58,6 +61,7 @@ impl AgentRun<'_> {
             return self.keep(program);
         }
         check_access(&mut parts.report, &program.context)?;
+
         if options.checks_health {
             let run = Run::new(self.parts.take().ok_or(EarlyExit(5))?, Phase::Main, program);
             self.results.unhealthy = (self.actions.unhealthy_services)(&run);
@@ -74,10 +78,12 @@ impl AgentRun<'_> {
             self.results.end = End::NotConcerned;
             return Ok(());
         }
+
         if self.duties.previews_push && options.diff {
             let changed = unread_policy::show_changes(self.parts()?, &program);
             self.results.counts.repaired += changed;
         }
+
         let parts = self.parts()?;
         let nothing = !program.context.has("any");
         if (program.sequence.is_empty() && program.section(Section::Services).next().is_none()) || nothing {
@@ -94,6 +100,7 @@ impl AgentRun<'_> {
                     parts.report.complain(&line);
                 }
             }
+
             if options.query.is_none() {
                 // With status 0, the caller would take this run for a success.
                 if program.files.is_empty() && (options.pushed || options.exit_status) {
@@ -102,6 +109,7 @@ impl AgentRun<'_> {
                 return Ok(());
             }
         }
+
         if let Some(names) = &options.query {
             for name in names {
                 let value = program.context.expand(format!("$({name})").as_bytes().as_bstr());
@@ -109,6 +117,7 @@ impl AgentRun<'_> {
             }
             return Ok(());
         }
+
         let is_current = !self.results.outdated && self.results.counts.failed == 0;
         self.parts()?.state.has_current_policy = is_current;
         self.results.site_rules = program.context.site_rules();
@@ -133,11 +142,13 @@ impl AgentRun<'_> {
                 .is_file()
                 .then(|| format!("to use the one in this directory, specify ./{entry}"));
         }
+
         let message = format!("there is no policy file {entry}{place}, so nothing was {done}");
         parts.report.complain(&format!("{prefix}: {message}"));
         if let Some(hint) = &hint {
             parts.report.complain(&format!("  hint: {hint}"));
         }
+
         let pos = Pos {
             file: entry.to_str_lossy().as_ref().into(),
             line: 1,

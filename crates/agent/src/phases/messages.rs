@@ -95,6 +95,7 @@ pub(super) fn conclude(parts: &mut RunParts<'_>, run: RunSummary, keeps: bool) {
     let Some(store) = parts.state.store().filter(|_| keeps) else {
         return;
     };
+
     match store.update_as(Runs::FILE, Durability::Unsynced, |runs: &mut Runs| runs.add(run)) {
         Ok(None) => {}
         Ok(Some(damage)) => parts.report.error(damage),
@@ -125,6 +126,7 @@ mod tests {
             excerpt: Some("  \"/x\"  preview=y".into()),
             kind: Some(Box::new(DiagnosticKind::InvalidSwitch("preview"))),
         };
+
         let first = [
             "! cf:p:/i/cf.main:4: Illegal switch value",
             "! Switch preview=(true/false)|(on/off)",

@@ -29,6 +29,7 @@ impl AgentRun<'_> {
                 .and_then(|dir| Ok((Watched::borrow(&dir, &digest.to_str_lossy(), &parts.state.undo())?, dir)));
             loan = Some(borrowed.map_err(|why| self.fail_method(&why))?);
         }
+
         let parts = self.parts()?;
         if let Err(error) = called.enter() {
             parts.report.error(format_args!(
@@ -40,6 +41,7 @@ impl AgentRun<'_> {
             .machine
             .give_policy(called.policy.0.clone(), called.policy.1.clone());
         called.prepare(&mut context);
+
         let program = self.load(&file, Phase::Method, context)?.program;
         let parts = self.parts()?;
         if let Err(why) = called.check(&program.context) {
@@ -47,11 +49,13 @@ impl AgentRun<'_> {
             return Err(EarlyExit(1));
         }
         self.called = Some(called);
+
         let result = self.phase(program, Phase::Method);
         if let Some((watched, dir)) = loan {
             watched.give_back(&dir).map_err(|why| self.fail_method(&why))?;
         }
         result?;
+
         let is_recorded = self.close_logs();
         let counts = self.results.counts;
         if let Some(Err(error)) = self.called.take().map(|called| called.finish(counts)) {
@@ -59,6 +63,7 @@ impl AgentRun<'_> {
             report.error(format_args!("Cannot write the method's answer: {error}"));
             return Err(EarlyExit(1));
         }
+
         if is_recorded {
             Ok(())
         } else {

@@ -83,9 +83,11 @@ pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> (Ending, V
         Ok(()) => whole.results.status,
         Err(EarlyExit(status)) => status,
     };
+
     if !options.keep_text && !whole.close_logs() {
         whole.results.counts.failed = whole.results.counts.failed.max(1);
     }
+
     let status = match status {
         0 if options.exit_status && whole.results.counts.failed > 0 => 1,
         status => status,
@@ -93,12 +95,14 @@ pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> (Ending, V
     if !options.keep_text {
         whole.conclude(status, began);
     }
+
     let kept = whole
         .parts
         .map(|parts| (parts.state.trial, parts.state.leftovers, parts.state.rewrites.new));
     let (mut trial, remains, rewritten) = kept.unwrap_or_default();
     let mut leftovers = remains.unwrap_or_else(|| ledger::read_remains(&paths.state()));
     leftovers.extend(Rewrites::read(&paths.state()).leftovers(&rewritten));
+
     let ending = Ending {
         status,
         counts: whole.results.counts,
@@ -195,12 +199,14 @@ impl<'a> AgentRun<'a> {
         if let Some(digest) = &options.method {
             return self.method(digest);
         }
+
         let context = self.context()?;
         let looks_only = options.looks_only();
         if !looks_only {
             self.open_state()?;
         }
         self.end_if_paused(&context)?;
+
         let hard_class = self.host.hard_class();
         let parts = self.parts()?;
         parts.state.trial.promised = promised;
@@ -211,6 +217,7 @@ impl<'a> AgentRun<'a> {
         if !looks_only {
             parts.resources = Resources::load(parts.paths, &hard_class, &mut parts.report);
         }
+
         if !looks_only && options.applies_revision() && trial::is_due(&parts.paths.state(), &options.withdraw) {
             if options.dry_run {
                 self.plan_shortcut()?;
@@ -218,10 +225,12 @@ impl<'a> AgentRun<'a> {
                 self.withdraw(&context)?;
             }
         }
+
         let result = self.phases(context.clone(), looks_only);
         if self.results.end != End::Withdrawn {
             return result;
         }
+
         // The policy that has run so far is that of the withdrawn revision.
         self.results.end = End::Partial;
         self.results.status = 0;

@@ -26,16 +26,19 @@ impl AgentRun<'_> {
         if is_known || options.looks_only() || options.method.is_some() {
             return Ok(());
         }
+
         let pause = Pause::read(&paths.state(), clock::seconds());
         parts.state.is_resumed = pause.as_ref().is_some_and(|pause| pause.is_over);
         let Some(pause) = pause.filter(|pause| !pause.is_over) else {
             return Ok(());
         };
+
         parts.report.say(Level::Silent, format_args!("This host is {pause}"));
         self.results.pause = Some(pause);
         if options.dry_run {
             return Ok(());
         }
+
         let on_trial = trial::withdrawn_trials(&paths.state(), &options.withdraw);
         if !on_trial.is_empty() {
             self.only_one(context)?;

@@ -17,6 +17,7 @@ impl AgentRun<'_> {
         let Some(parts) = self.parts.take() else {
             return Err(EarlyExit(5));
         };
+
         let before = parts.report.levels;
         let prefix = parts.report.prefix().to_string();
         let mut schedule = Schedule::new(self.actions, program.sequence.clone());
@@ -31,15 +32,18 @@ impl AgentRun<'_> {
             withdrawal::add_policy(promised, &run.query, &run.effects.ledger);
         }
         statistics::note_phase(&mut run);
+
         let stop = run.effects.stop.clone();
         let broken = run.effects.broken;
         self.results.counts.add(run.effects.counts);
         self.results.dry = run.effects.dry;
         self.results.version = run.query.get("cfinputs_version").or(self.results.version.take());
         say_outcome(&mut run);
+
         let Some((mut parts, context)) = run.into_parts() else {
             return Err(EarlyExit(5));
         };
+
         parts.report.flush_change_log();
         parts.report.tally = Tally::default();
         if phase == Phase::Update {

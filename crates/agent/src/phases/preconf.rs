@@ -21,6 +21,7 @@ pub fn run(paths: &Paths, hard_class: &str, report: &mut Report<'_>) -> bool {
     else {
         return true;
     };
+
     let shown = script.display();
     let ours = meta.uid() == 0 || meta.uid() == nix::unistd::geteuid().as_raw();
     if !ours || meta.mode() & 0o022 != 0 {
@@ -29,6 +30,7 @@ pub fn run(paths: &Paths, hard_class: &str, report: &mut Report<'_>) -> bool {
         ));
         return true;
     }
+
     report.verbose(format_args!("Running {shown}"));
     // cfengine 2 passes a second argument; scripts use the first one.
     let argv = vec![

@@ -21,6 +21,7 @@ impl AgentRun<'_> {
             return Ok(());
         }
         self.duties.splays = false;
+
         let address = context.get("ipaddress").unwrap_or_default();
         let seed = format!("{}+{address}+{}", host.full, nix::unistd::getuid());
         let seconds = seconds(&seed, minutes.min(24 * 60) * 60);

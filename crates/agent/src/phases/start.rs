@@ -31,6 +31,7 @@ impl AgentRun<'_> {
         for class in &parts.options.define {
             context.define_list(class);
         }
+
         for list in &parts.options.negate {
             for class in policy::class_list(list) {
                 if class == hard.as_bytes() {
@@ -43,6 +44,7 @@ impl AgentRun<'_> {
                 context.negate(class);
             }
         }
+
         if parts.options.dry_run {
             context.define("opt_dry_run");
         }
@@ -59,6 +61,7 @@ impl AgentRun<'_> {
             }
             return Ok(());
         }
+
         match Store::open(&dir) {
             Ok(store) => {
                 let now = parts.now.timestamp().as_second();

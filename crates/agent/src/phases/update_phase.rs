@@ -12,6 +12,7 @@ impl AgentRun<'_> {
         if loaded.program.files.is_empty() {
             return Ok(before);
         }
+
         let mut after = if looks_only {
             let context = loaded.program.context.clone();
             self.keep(loaded.program)?;

@@ -71,6 +71,7 @@ impl AgentRun<'_> {
             program: own.program.clone(),
             ..RunOptions::default()
         };
+
         let mut sink = Discard;
         let setup = Setup {
             options: &options,
@@ -132,6 +133,7 @@ impl AgentRun<'_> {
             trial::revert_update_conf(paths, &undo, &options.withdraw);
             forecast = Some(self.forecast(way)?);
         }
+
         let withdrawal = match (forecast, way) {
             (Some(Forecast::Shortcut(shortcut)), _) => match shortcut.take(paths, &undo, &options.withdraw) {
                 // Unlike a shortcut, a revert gets along without room in the work directory.
@@ -163,6 +165,7 @@ impl AgentRun<'_> {
             unfinished: Some(error),
             ..Withdrawal::default()
         });
+
         // No policy has been read that could ask for it, so a revert is logged on every site.
         let may_log = nix::unistd::geteuid().is_root() && !options.dry_run;
         let logs_changes = std::mem::replace(&mut report.levels.syslog_changes, may_log);
@@ -172,6 +175,7 @@ impl AgentRun<'_> {
             }
             report.say(Level::Inform, format_args!("Reverting revision {number}"));
         }
+
         for (object, kind) in &withdrawal.changes {
             if report.itemizes(object.as_ref()) || !matches!(kind, ChangeKind::Removed | ChangeKind::Reverted) {
                 report.inform(format_args!("{object}: {}", kind.name()));
@@ -185,6 +189,7 @@ impl AgentRun<'_> {
             };
             found(report, object, What::Change(change), options.diff);
         }
+
         report.summarize_downloads();
         report.flush_change_log();
         report.levels.syslog_changes = logs_changes;
@@ -202,9 +207,11 @@ impl AgentRun<'_> {
         parts.state.drains.is_way_back = true;
         parts.state.begun_services = withdrawal.begun_services;
         self.results.counts.repaired += u64::from(!withdrawal.changes.is_empty());
+
         let Some(error) = withdrawal.unfinished else {
             return Ok(());
         };
+
         self.results.counts.failed += 1;
         self.results.status = 1;
         self.results.may_have_withdrawn_policy = !withdrawal.has_earlier_policy;
@@ -213,6 +220,7 @@ impl AgentRun<'_> {
         parts.report.error(format_args!(
             "Cannot revert the withdrawn revision: {error}; the next run tries again"
         ));
+
         let failure = What::Failure {
             cause: error.to_string(),
             output: Vec::new(),

@@ -27,6 +27,7 @@ impl ChangeLog {
             }
             What::Owed(_) | What::AwaitsOwner(_) => return false,
         };
+
         let separator = if self.pending.is_empty() { "" } else { "; " };
         self.pending += &format!("{separator}{}: {what}", finding.object);
         if let Some((file, line)) = &finding.rule {
@@ -74,6 +75,7 @@ mod tests {
                 messages.extend(log.take());
             }
         }
+
         messages.extend(log.take());
         assert_eq!(messages[0].1, "/srv/0: content updated (cf.main:7)");
         assert!(messages.len() < 1300);

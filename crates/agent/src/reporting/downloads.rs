@@ -112,6 +112,7 @@ impl Downloads {
         let Some((top, (kind, word))) = self.covering(finding.action, &finding.object).zip(file_change(finding)) else {
             return false;
         };
+
         let summary = self.pending.entry(top.into()).or_insert_with(|| Summary {
             first: finding.clone(),
             is_shown,
@@ -151,6 +152,7 @@ impl Downloads {
                 );
                 change.kind = summary.kind;
             }
+
             (
                 Finding {
                     object: top,

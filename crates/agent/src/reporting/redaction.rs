@@ -104,6 +104,7 @@ impl Redaction {
                 .filter(move |word| !is_plain(word))
                 .chain([line, setting.trim_matches(separators)])
         });
+
         let mut redaction = Redaction::default();
         redaction.add(parts.filter(|part| part.len() >= MIN_LENGTH_IN_FILE));
         redaction.add(

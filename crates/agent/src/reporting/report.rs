@@ -215,6 +215,7 @@ impl<'a> Report<'a> {
         if !self.tells(level) {
             return;
         }
+
         let shown = self.shows(level);
         let logged = self.logs(level);
         let text = plain(&self.redaction.text(text.to_string()));
@@ -232,6 +233,7 @@ impl<'a> Report<'a> {
         if let Some(heard) = &mut self.heard {
             heard.message(level, text.as_bytes(), shown);
         }
+
         if shown {
             let line = format!("{}: {text}{}", self.head(), self.suffix(level));
             self.sink.out(line.as_bytes());

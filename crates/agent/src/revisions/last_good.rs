@@ -195,6 +195,7 @@ impl<'w> Reader<'w> {
         if let Some(file) = self.replay.as_ref().and_then(|kept| kept.file(&key_of(name))) {
             return Ok((file.path(), Vec::unescape_bytes(&file.content)));
         }
+
         let (path, content) = match self.planned.content(path, usize::MAX) {
             Some(content) => (path.to_path_buf(), content?),
             None => self.world.read_policy(name)?,

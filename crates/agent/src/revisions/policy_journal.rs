@@ -92,6 +92,7 @@ pub fn recover(store: &Store, report: &mut Report<'_>) {
         return;
     }
     report.verbose("The last update of the policy was interrupted; completing it");
+
     for rename in &pending.steps {
         if let Err(error) = rename.complete() {
             report.error(format_args!(
@@ -100,6 +101,7 @@ pub fn recover(store: &Store, report: &mut Report<'_>) {
             ));
         }
     }
+
     if let Err(error) = store.remove(FILE) {
         report.error(format_args!(
             "Cannot remove {}: {error}",
@@ -131,6 +133,7 @@ mod tests {
             let temp = staged.stage(name.into(), &Wanted::default()).unwrap();
             renames.push(Rename::new(&inputs, temp.as_bstr(), name.into()));
         }
+
         let store = Store::open(&top.path().join("state")).unwrap();
         PolicyJournal::new(store.clone()).begin(renames.clone()).unwrap();
         // Killed after the first rename.

@@ -43,6 +43,7 @@ impl FileRules {
                 b"fixdirs" => (false, true),
                 _ => continue,
             };
+
             let recurse = match value("recurse").to_ascii_lowercase().as_slice() {
                 _ if ignores || ["ignore", "xdev"].iter().any(|name| rule.attrs.get(name).is_some()) => 0,
                 b"inf" | b"*" => usize::MAX,
@@ -103,6 +104,7 @@ impl FileRule {
                 name == wanted || matches(wanted, name) && (wanted.starts_with(b".") || !name.starts_with(b"."))
             })
         });
+
         let rest = names.as_path();
         let below = BStr::new(rest.as_os_str().as_encoded_bytes());
         let is_selected = || {

@@ -61,10 +61,12 @@ impl ModeChange {
                 _ => 0o7777,
             }
         });
+
         if rest.is_empty() {
             // An empty part changes nothing; letters without an operator are an error.
             return if letters.is_empty() { Ok(()) } else { Err(()) };
         }
+
         let operator = match rest[0] {
             sign @ (b'+' | b'-' | b'=') => {
                 rest = &rest[1..];
@@ -76,6 +78,7 @@ impl ModeChange {
             if !letters.is_empty() {
                 return Err(());
             }
+
             let mut value: u32 = 0;
             for digit in rest {
                 if !(b'0'..=b'7').contains(digit) || value > 0o7777 {
@@ -89,6 +92,7 @@ impl ModeChange {
             self.change(operator, value, 0o7777);
             return Ok(());
         }
+
         let mut bits = 0;
         for letter in rest {
             bits |= match letter {
@@ -100,6 +104,7 @@ impl ModeChange {
                 _ => return Err(()),
             };
         }
+
         if letters.is_empty() {
             // cfengine 2 ignores `+x` without a class of users; the parser warns about it. There is one sticky bit for all.
             if rest == b"t" && operator != b'=' {

@@ -25,6 +25,7 @@ pub fn relative(from: &Path, to: &Path) -> BString {
     if !to.is_absolute() {
         return to.as_os_str().as_bytes().into();
     }
+
     let base = normalize(from.parent().unwrap_or(Path::new("/")));
     let to = normalize(to);
     let common = base

@@ -76,6 +76,7 @@ pub fn size(text: &[u8], usual: u64) -> Option<u64> {
         Some(b'g') => 1 << 30,
         Some(_) => return None,
     };
+
     if !unit.iter().all(u8::is_ascii_alphabetic) {
         return None;
     }

@@ -38,6 +38,7 @@ impl Effects<'_> {
             {
                 watch.journal.lock()?;
             }
+
             let name = &spec.name;
             let is_reported = self.state.drains.results.contains_key(spec.key());
             if let Err(failure) = self.drain(spec, paths, false) {
@@ -110,6 +111,7 @@ impl Effects<'_> {
             }
             _ => {}
         }
+
         if is_way_back {
             Ok(())
         } else {

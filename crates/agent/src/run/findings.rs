@@ -65,6 +65,7 @@ impl Effects<'_> {
             }
             _ => {}
         }
+
         self.found(object, || {
             What::Change(Change {
                 kind,
@@ -133,6 +134,7 @@ impl Effects<'_> {
             self.report.diff(&diff::secret(path));
             return (diff::secret(path), false);
         }
+
         let private = !lines.is_empty() && modes.iter().any(|mode| mode & 0o004 == 0);
         if private && self.hides_private {
             self.report.diff(&diff::private(path));
@@ -193,6 +195,7 @@ impl Effects<'_> {
         if !self.report.listens() {
             return;
         }
+
         let redaction = &self.report.redaction;
         let mut what = what();
         match &mut what {
@@ -205,6 +208,7 @@ impl Effects<'_> {
                 .for_each(|line| *line = redaction.text(std::mem::take(line))),
             What::Owed(_) | What::AwaitsOwner(_) => {}
         }
+
         let finding = Finding {
             in_update_phase: self.in_update_phase,
             action: self.report.action().unwrap_or_default(),

@@ -140,6 +140,7 @@ impl<'a> Run<'a> {
         for (number, rule) in query.rules.iter().enumerate() {
             query.sections.entry(rule.section).or_default().push(number);
         }
+
         let effects = Effects {
             dry: parts.options.dry_run,
             report: parts.report,
@@ -221,6 +222,7 @@ impl<'a> Run<'a> {
             let why = "no server connection is available";
             return Err(SourceError::Unreachable(why.into()));
         };
+
         let result = sources.open(server, options).map(|mut source| {
             let source = source.as_mut();
             let Some(observer) = self.effects.report.listing_observer() else {
@@ -236,6 +238,7 @@ impl<'a> Run<'a> {
                 },
             )
         });
+
         for note in sources.take_notes() {
             self.effects.report.error(note);
         }
@@ -248,6 +251,7 @@ impl<'a> Run<'a> {
         let Some(called) = self.effects.called.as_ref().filter(|_| !self.effects.dry) else {
             return true;
         };
+
         let wanted = Wanted {
             carry: false,
             ..Wanted::default()

@@ -108,6 +108,7 @@ impl Query<'_> {
                     );
                 }
             }
+
             lists
                 .into_iter()
                 .map(|list| self.expand(list.as_bstr()))
@@ -281,6 +282,7 @@ impl Query<'_> {
         if context.values().is_empty() && !context.site_rules().refuses_unknown_names {
             return None;
         }
+
         let names = Vec::from_iter(rule.attrs.all("filter").map(|attr| self.expand(attr.value.as_bstr())));
         let mut selectors = self.rules(Section::Filters);
         selectors.retain(|filter| names.contains(&filter.promiser));
@@ -290,6 +292,7 @@ impl Query<'_> {
         ) {
             selectors.extend(self.rules(Section::Ignore));
         }
+
         selectors.retain(|selector| context.site_rules().refuses_unknown_names && self.holds(&selector.class));
         let unknown = [rule]
             .into_iter()

@@ -52,6 +52,7 @@ impl Resources {
             if line.is_empty() || line.starts_with(b"#") {
                 continue;
             }
+
             let place = format!("{}:{}", path.display(), number + 1);
             let parts = line.split_once_str(":").and_then(|(left, value)| {
                 let (of, name) = left.trim().split_once_str(".")?;
@@ -61,6 +62,7 @@ impl Resources {
                 report.error(format_args!("{place}: expected class.name: value"));
                 continue;
             };
+
             match NAMES
                 .iter()
                 .find(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name))
@@ -126,6 +128,7 @@ mod tests {
         assert_eq!(found.get("mountcomm").unwrap(), "/bin/mount -va");
         assert_eq!(found.get("fstab").unwrap(), "/etc/tab");
         assert_eq!((found.get("psopts"), found.get("maildir")), (None, None));
+
         assert_eq!(
             lines.0,
             [

@@ -217,6 +217,7 @@ impl Run<'_> {
                 .select(|path, entry| !entry.is_dir && is_related(path));
             paths.extend(copies.into_iter().flatten().map(|(path, _)| path));
         }
+
         let is_removed = |path: &PathBuf| before.present.contains(path) && !path.exists();
         paths.retain(|path| (has_changed_since(path, before.time) || is_removed(path)) && !before.origins.has(path));
 

@@ -30,6 +30,7 @@ impl Effects<'_> {
         if self.state.services.by_key.is_empty() {
             return false;
         }
+
         let ids: Vec<_> = self
             .begun
             .iter()
@@ -50,6 +51,7 @@ impl Effects<'_> {
         } else {
             return false;
         }
+
         for (_, promise) in self.begun.iter_mut().filter(|(id, _)| ids.contains(id)) {
             // Without a lock it is due again after a release, and in the next run.
             (promise.left, promise.key) = (true, None);
@@ -65,14 +67,17 @@ impl Effects<'_> {
                 ..Activated::default()
             };
         }
+
         let mut manager = services::manager_of(spec, paths);
         if self.dry {
             return services::forecast(spec, manager.as_mut(), change, files);
         }
+
         let claims = &mut self.state.services.claims;
         if change.is_some() && !claims.contains_key(spec.key()) {
             claims.extend(services::cluster::claim(manager.as_mut(), paths).map(|lock| (spec.key().into(), lock)));
         }
+
         let spec = &Spec {
             is_claimed: claims.contains_key(spec.key()),
             ..spec.clone()
@@ -81,6 +86,7 @@ impl Effects<'_> {
             self.before_steps(spec, status, paths)
         });
         self.after_steps(spec, paths);
+
         let has_loaded = result.failure.is_none() && result.steps.iter().any(|step| step.loads());
         if spec.is_claimed && has_loaded {
             result.failure = services::cluster::await_health(paths, manager.as_ref())
@@ -140,6 +146,7 @@ impl Effects<'_> {
         }
         self.drain_before_steps(spec, paths, None, Files::Unchanged)?;
         self.before_steps(spec, status, paths);
+
         let result = steps
             .into_iter()
             .try_for_each(|step| manager.perform(step).map(|()| done.push(step)));

@@ -21,6 +21,7 @@ pub(super) fn apply(run: &mut Run<'_>) {
     }
     effects.report.levels.syslog = query.is_on("Syslog") && effects.may_log();
     effects.report.levels.syslog_changes = query.is_on("SyslogChanges") && effects.may_log();
+
     let report = &mut effects.report;
     report.levels.inform |= query.is_on("Inform");
     report.levels.verbose |= query.is_on("Verbose");
@@ -34,6 +35,7 @@ pub(super) fn apply(run: &mut Run<'_>) {
     {
         report.error(format_args!("SyslogFacility: unknown facility {facility}"));
     }
+
     if let Some(word) = query.setting("Sync") {
         effects.sync = Sync::named(&word).unwrap_or_else(|| {
             report.error(format_args!(
@@ -42,6 +44,7 @@ pub(super) fn apply(run: &mut Run<'_>) {
             Sync::default()
         });
     }
+
     effects.state.history.audits = query.is_on("Auditing");
     ignore_interfaces(&mut query.context, query.machine);
     if let Some(dir) = query.setting("moduledirectory") {

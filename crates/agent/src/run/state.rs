@@ -207,6 +207,7 @@ impl RunState {
             hasher.update(&[0]);
         }
         hasher.update(format!("{:?}", bodies(job)).as_bytes());
+
         let digest = hasher.finalize().to_hex();
         let phase = if phase == Phase::Update { "update" } else { "main" };
         format!(
@@ -266,10 +267,12 @@ impl RunState {
             self.known.last.append(&mut self.fresh.last);
             self.released.append(&mut self.failed);
         }
+
         self.failed.clear();
         if self.fresh.last.is_empty() && self.released.is_empty() {
             return;
         }
+
         let newest = self.fresh.last.values().max().copied().unwrap_or(0);
         self.written = Instant::now();
         let fresh = std::mem::take(&mut self.fresh);
@@ -278,6 +281,7 @@ impl RunState {
         if !released.is_empty() {
             durability = Durability::Synced;
         }
+
         let result = store.update_as(Promises::FILE, durability, |promises: &mut Promises| {
             for key in &released {
                 promises.last.remove(key);

@@ -72,6 +72,7 @@ pub(crate) fn note_promise(run: &mut Run<'_>, job: &Job, action: &str, outcome: 
             record.times.push((name, took.as_secs_f64()));
         }
     }
+
     let done = matches!(outcome, PromiseOutcome::Repaired | PromiseOutcome::Failed);
     let record = &run.effects.state.history;
     if done && !run.effects.dry && run.query.flag(job, "audit", record.audits) {
@@ -114,10 +115,12 @@ pub(crate) fn note_phase(run: &mut Run<'_>) {
     if run.query.phase != Phase::Main {
         return;
     }
+
     let days = run.query.get("LastSeenExpireAfter");
     let days = days.and_then(|days| days.to_str().ok()?.trim().parse().ok());
     let wanted = run.query.get("LastSeen").and_then(|value| boolean(&value)) != Some(false);
     let classes = run.query.classes();
+
     // With an older time of a contact, the alert would be false.
     let alerts = run.query.rules(Section::Alerts);
     let has_friend_alert = alerts.iter().any(|rule| rule.promiser.contains_str("FriendStatus"));
@@ -136,6 +139,7 @@ pub(crate) fn keep(parts: &mut RunParts<'_>) {
     let Some(store) = parts.state.store().cloned() else {
         return;
     };
+
     let now = parts.now.timestamp().as_second();
     let mut failure = None;
     let mut tell = |result: std::io::Result<Option<DamagedFile>>| match result {
@@ -157,6 +161,7 @@ pub(crate) fn keep(parts: &mut RunParts<'_>) {
             }),
         );
     }
+
     if let Some(days) = record.friends
         && !sightings.is_empty()
     {
@@ -167,6 +172,7 @@ pub(crate) fn keep(parts: &mut RunParts<'_>) {
             }),
         );
     }
+
     if !record.audit.is_empty() {
         tell(store.update(Audit::FILE, |audit: &mut Audit| audit.add(record.audit)));
     }

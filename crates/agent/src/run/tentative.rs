@@ -24,6 +24,7 @@ pub(crate) fn possible_and_certain(
     if unknown.len() > MAX_UNKNOWN {
         return (true, false);
     }
+
     let holds_with = |values: usize| {
         class.eval(&|name| match unknown.iter().position(|known| *known == name) {
             Some(bit) => values >> bit & 1 == 1,

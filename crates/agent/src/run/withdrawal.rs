@@ -26,6 +26,7 @@ impl Run<'_> {
         if self.query.options.dry_run {
             return self.plan_withdrawal();
         }
+
         let undo = self.effects.state.undo();
         let options = self.query.options;
         if !self.effects.dry
@@ -39,6 +40,7 @@ impl Run<'_> {
                 .report
                 .error(format_args!("Cannot record the changes of this revision: {error}"));
         }
+
         for class in self.effects.state.trial.begin_main(&undo) {
             self.define(class.as_bstr());
             self.effects.state.triggers.classes.insert(class);
@@ -61,6 +63,7 @@ impl Run<'_> {
                 .report
                 .say(Level::Silent, format_args!("Need to revert revision {number}"));
         }
+
         for change in &files {
             let path = change.path();
             effects.say_about(&path, Notice::Needed(format!("Need to revert {}", path.display())));
@@ -76,6 +79,7 @@ impl Run<'_> {
                     .map(String::from),
             );
         }
+
         for line in &withdrawal.remains {
             effects
                 .report
@@ -105,6 +109,7 @@ fn plan_revert(effects: &mut Effects<'_>, change: &NetChange) -> io::Result<()> 
         let _ = effects.foresee(&path, None, ShownDiff::default());
         return Ok(());
     };
+
     let owned = |new: NewObject| new.owned_by(Some(was.uid), Some(was.gid));
     let now = effects.files.node(&path)?;
     match (change.was(), now) {

@@ -85,6 +85,7 @@ impl Schedule {
         if locked.is_empty() && checked.is_empty() || run.effects.dry || !run.effects.report.listens() {
             return;
         }
+
         let mut waiting = self.waiting(run);
         for (mut classes, is_locked) in [(locked, true), (checked, false)] {
             loop {
@@ -113,6 +114,7 @@ impl Schedule {
         else {
             return;
         };
+
         for rule in self.ordered(run, action) {
             let class = &run.query.all_rules()[rule].class;
             if !run.query.holds(class) && class.eval(&|name| run.query.has(name) || name.ends_with(b"_changed")) {
@@ -134,6 +136,7 @@ impl Schedule {
             let action = words.next().and_then(|word| self.actions.find(word));
             entries.extend(action.map(|action| (action, entry.class.clone(), words.map(BString::from).collect())));
         }
+
         let mut waiting = Vec::new();
         for (action, entry_class, suffixes) in entries {
             let has_run = run.query.holds(&entry_class);

@@ -101,6 +101,7 @@ impl Schedule {
             run.read_rewrites();
         }
         (self.actions.watch)(run);
+
         let is_complete = run.write_arguments() && self.passes(run, passes);
         if is_complete {
             self.remove_former(run);
@@ -110,6 +111,7 @@ impl Schedule {
         }
         self.visit(run, self.actions.logins);
         self.entry_class = ClassExpr::any();
+
         if is_complete {
             self.visit(run, self.actions.alerts);
             self.pass_over_left_out(run);
@@ -135,11 +137,13 @@ impl Schedule {
                 if effects.stop.is_some() {
                     return false;
                 }
+
                 let before = effects.activity;
                 self.entry_before(run, entry, &sequence[at + 1..]);
                 for earlier in self.waiting.take_after(entry) {
                     self.entry_before(run, &earlier, &sequence[at + 1..]);
                 }
+
                 let effects = &mut run.effects;
                 // After changes the locks are written at once, otherwise once a second.
                 if effects.activity == before {
@@ -148,6 +152,7 @@ impl Schedule {
                     effects.state.save(&mut effects.report);
                 }
             }
+
             if run.effects.stop.is_some() || !self.more_to_do(run) {
                 break;
             }
@@ -164,6 +169,7 @@ impl Schedule {
         if run.query.phase != Phase::Main || run.effects.stop.is_some() || !is_whole {
             return;
         }
+
         let classes = run.query.classes();
         self.visit(run, self.actions.former);
         if run.effects.counts.repaired != before {
@@ -185,6 +191,7 @@ impl Schedule {
             return self.left_out.push(action.name.into());
         }
         self.pass_over_left_out(run);
+
         // A released change of a shared file is a new one for the other services that watch it.
         while run.effects.stop.is_none() {
             self.released = run.effects.state.services.release(run.effects.dry);
@@ -224,6 +231,7 @@ impl Schedule {
         let Some(action) = self.actions.find(b"users") else {
             return;
         };
+
         for repeat in 0..=USER_REPEATS {
             if run.effects.stop.is_some() || !(self.actions.users_are_outdated)(run) {
                 return;
@@ -234,6 +242,7 @@ impl Schedule {
                 run.effects.failed(action.name, cause, &[""; 0]);
                 return run.effects.count(Outcome::Failed);
             }
+
             let rules = self.ordered(run, action);
             let done = self.done.clone();
             self.done.retain(|(rule, _)| !rules.contains(rule));
@@ -280,6 +289,7 @@ impl Schedule {
         if !run.query.holds(&entry.class) {
             return;
         }
+
         let text = run.query.expand(entry.text.as_bstr());
         let wanted = |list: &[BString]| list.contains(&text);
         let options = run.query.options;
@@ -294,6 +304,7 @@ impl Schedule {
             }
             return;
         }
+
         let mut words = text.split(|byte| *byte == b'.');
         let word = words.next().unwrap_or_default();
         let Some(action) = self.actions.find(word) else {
@@ -304,6 +315,7 @@ impl Schedule {
         }
         self.entry_class = entry.class.clone();
         self.stage = entry.stage;
+
         let mut set = Vec::new();
         for suffix in words.chain((entry.stage == Stage::BeforePackages).then_some(BEFORE_PACKAGES.as_bytes())) {
             if let Some(minutes) = minutes_of(suffix, b"IfElapsed") {
@@ -315,6 +327,7 @@ impl Schedule {
                 set.push(BString::from(suffix));
             }
         }
+
         let phase = if run.query.phase == Phase::Update {
             "Update"
         } else {
@@ -325,6 +338,7 @@ impl Schedule {
             self.pass,
             run.query.now.strftime("%a %b %e %H:%M:%S %Y"),
         ));
+
         if options.off.contains(&action.name) {
             self.left_out.push(text.clone());
             let report = &mut run.effects.report;
@@ -336,6 +350,7 @@ impl Schedule {
             if action.section == Section::Copy {
                 run.undefine_incomplete();
             }
+
             let has_repaired = run.effects.activity.repairs != repairs;
             let may_install = matches!(action.section, Section::Packages | Section::ShellCommands);
             if may_install && !run.effects.dry && has_repaired {
@@ -350,6 +365,7 @@ impl Schedule {
                 owed::announce(run, &due);
             }
         }
+
         for class in set {
             run.undefine(class);
         }
@@ -469,6 +485,7 @@ fn unknown_action(run: &mut Run<'_>, entry: &SequenceEntry, word: &[u8]) {
     let line = format!("{}:{}:{message}", report.prefix(), entry.pos.file);
     report.complain(&line);
     report.complain(&format!("  --> {}", entry.pos));
+
     let error = PolicyError {
         pos: entry.pos.clone(),
         message,

@@ -70,6 +70,7 @@ pub fn report(run: &mut Run<'_>) {
     if !run.effects.report.shows(crate::Level::Verbose) {
         return;
     }
+
     let mut told: HashSet<&'static str> = HashSet::new();
     for rule in run.query.all_rules() {
         if !run.query.holds(&rule.class) {
@@ -93,6 +94,7 @@ pub fn report(run: &mut Run<'_>) {
             }
         }
     }
+
     for vain in TABLE {
         let FeatureKind::Variable(name) = vain.what else {
             continue;

@@ -112,6 +112,7 @@ impl Schedule {
                 self.end(run, job);
                 return false;
             }
+
             if let Some(begun) = run.effects.begun.get_mut(&job.id) {
                 begun.key = Some(key);
             }
@@ -123,6 +124,7 @@ impl Schedule {
         if !run.applies(job.id.0) || self.done.contains(&job.id) {
             return false;
         }
+
         let error = run.query.value_error(&job.rule);
         let turn = match turn::of(run, job, self.stage, self.providers_follow) {
             Turn::Whole if self.providers_follow && self.waiting.holds_up(job) => Turn::Wait,
@@ -131,6 +133,7 @@ impl Schedule {
         if matches!(turn, Turn::Wait | Turn::Only(Part::KnownOwners)) {
             self.waiting.add(&run.query, job);
         }
+
         let part = match turn {
             Turn::Later | Turn::Wait => return false,
             Turn::Only(part) => Some(part).filter(|_| error.is_none()),
@@ -138,6 +141,7 @@ impl Schedule {
         };
         self.done.insert(job.id);
         enter(run, action, job);
+
         let mut begun = OpenPromise {
             part,
             is_reversible: action.is_reversible,
@@ -151,6 +155,7 @@ impl Schedule {
                 begun.copied_early = earlier.copied_early;
             }
         }
+
         if let Some(Suspended { promise, at, .. }) = self.suspended.remove(&job.id) {
             begun = OpenPromise {
                 since: promise.since + at.elapsed(),
@@ -159,6 +164,7 @@ impl Schedule {
             };
         }
         run.effects.begun.insert(job.id, begun);
+
         if let Some(error) = error {
             run.effects.report.error(format_args!("{error}; the rule is skipped"));
             run.record(job, Outcome::Failed);
@@ -174,6 +180,7 @@ impl Schedule {
         let Some(promise) = run.effects.begun.remove(&job.id) else {
             return;
         };
+
         self.note_classes(run, job, &promise);
         tell_trial(run, job, &promise, PromiseOutcome::Skipped);
         let at = Instant::now();
@@ -202,14 +209,17 @@ impl Schedule {
         if run.effects.part_of(job).is_some() {
             run.effects.park(job);
         }
+
         let Some(mut begun) = run.effects.begun.remove(&job.id) else {
             return;
         };
+
         if begun.part.take().is_some() {
             self.done.remove(&job.id);
             self.unfinished.insert(job.id, (job.clone(), begun));
             return;
         }
+
         let took = begun.since.elapsed();
         // Nothing keeps the results of a method, and a revision that fails may be withdrawn and repaired.
         let is_retried = run.query.options.method.is_some() || run.effects.state.trial.is_first_run();
@@ -341,6 +351,7 @@ fn tell_trial(run: &mut Run<'_>, job: &Job, begun: &OpenPromise, outcome: Promis
     if !trial.is_open() && trial.promised.is_none() && begun.objects.failed == 0 {
         return;
     }
+
     let is_command = job.rule.section == Section::ShellCommands;
     let object = job.object.to_str_lossy();
     let pos = &job.rule.pos;
@@ -379,6 +390,7 @@ fn record_outcome(run: &mut Run<'_>, job: &Job, begun: OpenPromise, took: Durati
         note_unchecked(run, begun.action, job);
     }
     statistics::note_promise(run, job, begun.action, outcome, took);
+
     let effects = &mut run.effects;
     match outcome {
         PromiseOutcome::Failed => effects.counts.failed += 1,
@@ -387,6 +399,7 @@ fn record_outcome(run: &mut Run<'_>, job: &Job, begun: OpenPromise, took: Durati
         PromiseOutcome::Kept => effects.counts.kept += 1,
     }
     effects.report.summarize_downloads();
+
     let Some(heard) = effects.report.heard() else { return };
     let mut whole = begun.earlier.map(|earlier| *earlier).unwrap_or_default();
     whole.join(heard);

@@ -130,6 +130,7 @@ fn lacks_file(run: &Run<'_>, job: &Job) -> bool {
             && path.symlink_metadata().is_err()
             && matches!(run.effects.files.node(&path), Ok(None))
     };
+
     match rule.section {
         Section::Copy => rule.attrs.get("server").is_none() && is_missing(job.object.as_bstr()),
         Section::EditFiles => is_missing(job.object.as_bstr()) && !is_auto_created(query, job),

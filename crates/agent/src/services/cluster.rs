@@ -249,6 +249,7 @@ pub fn answer_standby(paths: &Paths, node: &str, question: &Question) -> Verdict
     if !state.exists() || super::key_of_name(key) != Some(key) {
         return Verdict::Accepted;
     }
+
     // An agent that starts after this look has its journal before it changes a file.
     let is_running = AgentLock::holder(&state).is_ok_and(|holder| holder.is_some());
     let has_same_files = question.files.iter().all(|(path, theirs)| state_of(path) == *theirs);
@@ -316,6 +317,7 @@ mod tests {
         };
         assert!(covers(Some((4, "e")), 0) && covers(Some((6, "f")), 0) && !covers(Some((4, "d")), 99));
         assert!(covers(None, 11) && !covers(None, 9));
+
         let last = LastRun {
             unchecked: ["copy".into()].into(),
             ..LastRun::default()

@@ -55,6 +55,7 @@ impl Route {
                     continue;
                 }
                 route.end.push(component);
+
                 let target = target_of(&route.end).unwrap_or_else(|Missing| {
                     route
                         .missing
@@ -100,6 +101,7 @@ fn scope_of(patterns: &[PathBuf], has_future_links: bool) -> impl Iterator<Item 
             );
         }
     }
+
     for (route, counts) in routes {
         all.extend(route.links.into_iter().map(Pattern::Link));
         all.extend(
@@ -147,6 +149,7 @@ fn routes(patterns: &[PathBuf]) -> Vec<(Route, bool)> {
         (route, counts)
     };
     let mut routes: Vec<(Route, bool)> = pending.iter().map(of_match).collect();
+
     while let Some(directory) = pending.pop() {
         for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
             match entry.file_type() {
@@ -209,6 +212,7 @@ mod tests {
                 "{pattern}"
             );
         }
+
         let scope = Scope::below(with_future_links(&[at("new/current/env")]));
         assert!(scope.contains(&at("new/current")) && !scope.contains(&at("new/other")));
         assert_eq!(scope.awaited_below(&at("new")), Some(vec![at("new/current/env")]));

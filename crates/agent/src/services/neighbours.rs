@@ -119,12 +119,14 @@ impl Survey {
         if self.active.is_empty() {
             return Ok(Neighbours::default());
         }
+
         let family = Family::load(&spec.units(), TIMEOUT)?;
         // Clients can start the daemon of a socket or path at any later time.
         toggled.extend(family.triggered.iter().map(|unit| unit.id().into()));
         let mut neighbours = Neighbours::default();
         let changed = &toggled | &relinked;
         let mut units = show(&changed)?;
+
         // A job that has ended since may have pulled in others.
         let mut seen = changed;
         let mut level: Vec<_> = family.all().chain(&units).cloned().collect();
@@ -137,6 +139,7 @@ impl Survey {
             level = show(&names)?;
             units.extend(level.iter().cloned());
         }
+
         for unit in connected(&family, spec, units) {
             let name = unit.id();
             if toggled.contains(name) && is_lasting(&unit) {
@@ -164,6 +167,7 @@ fn connected(family: &Family, spec: &Spec, mut changed: Vec<Unit>) -> Vec<Unit> 
         "Conflicts",
         "Triggers",
     ];
+
     let links = |unit: &Unit| [unit.names(LINKS), unit.install_setting("Also")].concat();
     let mut reached: BTreeSet<_> = spec
         .units()
@@ -211,6 +215,7 @@ impl Neighbours {
         if *self == Neighbours::default() {
             return Ok(Vec::new());
         }
+
         let now = Survey::take(paths)?;
         let mut steps = Vec::new();
         // A unit that is still enabled would count as needed, and `Also=` makes each of these steps reach further.
@@ -280,6 +285,7 @@ impl Neighbours {
             .map(|(unit, needed)| leftovers::stopped_unit(unit, needed));
         restored.remains.extend(blocked);
         wanted.extend(free);
+
         // A daemon gets the descriptors of its sockets at its start.
         wanted.sort_by_key(|unit| !unit.is_socket());
         for unit in &wanted {
@@ -354,6 +360,7 @@ impl Restored {
         };
         let status = manager_of(&spec, paths).status()?;
         spec.enabled = status.enabled.unwrap_or_default();
+
         if !status.is_up || status.is_outdated {
             let result = activate(
                 &spec,

@@ -70,6 +70,7 @@ impl Watched {
                 ..Listing::default()
             };
         }
+
         let provisions: Vec<_> = self
             .services
             .iter()
@@ -88,6 +89,7 @@ impl Watched {
                 is_managed: provisions.iter().any(|known| known.knows(path)),
             })
         };
+
         let with_parents: BTreeSet<_> = files
             .iter()
             .chain(&self.trees)
@@ -170,6 +172,7 @@ impl Listing {
         if self.is_too_large || owner.is_too_large {
             return None;
         }
+
         let mut found = BTreeMap::<_, Vec<String>>::new();
         for path in BTreeSet::from_iter(self.files.keys().chain(owner.files.keys())) {
             if self.agrees(owner, path) {
@@ -274,6 +277,7 @@ mod tests {
             })
             .unwrap();
         }
+
         let watched = Watched {
             services: ["a".into()].into(),
             trees: [top.into()].into(),
@@ -301,6 +305,7 @@ mod tests {
             ("not managed", &[("n2", None)], 1),
             ("only one is in the group", &[("n2", Some((Group, 3)))], 1),
         ];
+
         for is_staged in [true, false] {
             let owner = listing(top.path(), &owner, is_staged);
             for (case, steps, count) in cases {
@@ -332,6 +337,7 @@ mod tests {
         let new = ("new", Some((Group, 2)));
         let good = node(&[new], 2, false);
         let now = clock::seconds();
+
         for (bad, cause) in [
             (node(&[old], 1, true), Cause::Paused),
             (node(&[old], 1, false), Cause::Behind),
@@ -342,6 +348,7 @@ mod tests {
             assert_eq!(causes(&good, &bad, Some(now + 600)), [(Side::Owner, cause)]);
             assert_eq!(causes(&bad, &good, Some(now - 600)).is_empty(), cause != Cause::Paused);
         }
+
         assert_eq!(
             causes(&Listing::default(), &node(&[("x", Some((Host, 2)))], 2, false), None),
             []
@@ -355,6 +362,7 @@ mod tests {
         fs::create_dir(at("release")).unwrap();
         symlink("release", at("current")).unwrap();
         symlink("../key", at("release/link")).unwrap();
+
         let watched = Watched {
             trees: [at("current")].into(),
             ..Watched::default()
@@ -379,6 +387,7 @@ mod tests {
         let before = SystemTime::now();
         let later = before + Duration::from_secs(600);
         fs::write(&file, "a").unwrap();
+
         let provision = |_: &Path| {
             Some(Provision {
                 origin: All,
@@ -387,6 +396,7 @@ mod tests {
             })
         };
         Provisions::record(&dir, std::slice::from_ref(&file), provision).unwrap();
+
         let known = Provisions::read(&dir);
         assert!(!known.is_edited(&file, later));
         fs::write(&file, "b").unwrap();

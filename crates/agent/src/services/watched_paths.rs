@@ -39,6 +39,7 @@ impl Sources {
             stem.filter(|_| !family.main.exists())
                 .map(|stem| format!("{stem}.service")),
         );
+
         for unit in family.all() {
             names.extend(unit.names(&["Id", "Names"]));
             if unit.flag("Accept") {
@@ -47,12 +48,14 @@ impl Sources {
                 names.extend(unit.names(&["Triggers"]));
             }
         }
+
         let mut units = unit_files(paths, names.iter().map(String::as_str));
         // A linked or generated unit has its file elsewhere.
         let linked = family
             .all()
             .filter(|unit| unit.exists() && !unit.is_masked())
             .map(|unit| unit.file().to_path_buf());
+
         // systemd generates a unit from a start script.
         let is_generated = systemd::is_booted(paths) && (!family.main.exists() || family.main.script().is_some());
         let scripts = spec
@@ -69,6 +72,7 @@ impl Sources {
                 units.extend(quadlet_files(paths, unit.id(), Some(source)));
             }
         }
+
         let environment: Vec<PathBuf> = family.all().flat_map(Unit::environment_files).collect();
         Sources {
             units: with_links(&units)

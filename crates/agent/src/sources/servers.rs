@@ -109,6 +109,7 @@ impl Servers {
                 }
             }
         }
+
         let took = |(name, remote): (&String, &mut Remote)| remote.send_report(report).then(|| name.clone());
         self.open
             .iter_mut()
@@ -135,6 +136,7 @@ impl Sources for Servers {
         if is_local(server) && !self.force_net {
             return Ok(Box::new(Local::new(options.stealth)));
         }
+
         let name = server
             .to_str()
             .map_err(|_| SourceError::Unreachable(format!("invalid host name {server}")))?;
@@ -154,6 +156,7 @@ impl Sources for Servers {
                 }
                 return self.this_machine(options);
             }
+
             let mut how = sync::Options {
                 paths: self.paths.clone(),
                 port: self.port,
@@ -165,6 +168,7 @@ impl Sources for Servers {
             how.ipv4_only = options.ipv4_only;
             how.patience = PATIENCE;
             how.candidate.clone_from(&self.candidate);
+
             let file = self.paths.state().join(CurrentPolicy::FILE);
             let policy = || Store::peek(&file).ok().flatten();
             self.policy = self.policy.take().or_else(policy);
@@ -194,6 +198,7 @@ impl Sources for Servers {
                 Err(error) => return Err(error),
             };
         }
+
         match self.open.get_mut(name) {
             Some(remote) => {
                 let manifest_cache = options

@@ -144,6 +144,7 @@ fn roll(hash: &mut u64, bytes: &[u8], mask: u64) -> Option<usize> {
         let two = step(one, *b);
         let three = step(two, *c);
         let four = step(three, *d);
+
         // Written out, because it must be fast in a program that is optimized for size.
         let one = (*hash << 1).wrapping_add(one);
         let two = (*hash << 2).wrapping_add(two);
@@ -156,6 +157,7 @@ fn roll(hash: &mut u64, bytes: &[u8], mask: u64) -> Option<usize> {
         *hash = four;
         at += 4;
     }
+
     for byte in rest {
         *hash = step(*hash, *byte);
         at += 1;

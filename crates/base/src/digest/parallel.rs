@@ -39,6 +39,7 @@ pub fn blake3_of(len: u64, read_at: &ReadAt<'_>, tick: &mut Tick<'_>) -> io::Res
     if let [whole] = &hashed[..] {
         return Ok(*whole.finalize().as_bytes());
     }
+
     let mut values = hashed.iter().map(HasherExt::finalize_non_root);
     let left = left_subtree_len(len);
     let (left, right) = (merge(left, &mut values), merge(len - left, &mut values));
@@ -80,6 +81,7 @@ pub fn chunks_of(size: u64, chunker: &Chunker, read_at: &ReadAt<'_>, tick: &mut 
     let segments = for_each(count, &cut, tick)?;
     let mut chunks: Vec<Chunk> = Vec::new();
     let mut end = 0;
+
     for (number, segment) in segments.into_iter().enumerate() {
         // A segment begins anywhere. Its cuts count from the first one that is also found from the left.
         let mut cuts = segment.into_iter();
@@ -94,6 +96,7 @@ pub fn chunks_of(size: u64, chunker: &Chunker, read_at: &ReadAt<'_>, tick: &mut 
             at == place
         };
         let mut joined = take_until(end);
+
         if !joined {
             let limit = size.min((number as u64 + 1) * SEGMENT);
             cut_from(end..limit, size, chunker, read_at, tick, &mut |chunk| {
@@ -103,6 +106,7 @@ pub fn chunks_of(size: u64, chunker: &Chunker, read_at: &ReadAt<'_>, tick: &mut 
                 !joined
             })?;
         }
+
         if joined {
             end += cuts.as_slice().iter().map(|chunk| u64::from(chunk.len)).sum::<u64>();
             chunks.extend(cuts);

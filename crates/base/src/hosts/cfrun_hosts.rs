@@ -158,6 +158,7 @@ impl Reader<'_> {
         if value.is_empty() {
             return Err(at("include= requires a file name".into()));
         }
+
         let name = path.parent().unwrap_or(Path::new("")).join(value);
         if self.open.contains(&name) {
             return Err(at(format!("{} includes itself", name.display())));
@@ -178,6 +179,7 @@ impl Reader<'_> {
         if value.contains("<%") {
             return Err(at(format!("{key}= still contains the template token {value}")));
         }
+
         let list = &mut self.list;
         match key {
             "domain" => {
@@ -250,6 +252,7 @@ fn line(text: &[u8]) -> Result<ParsedLine<'_>, String> {
     if text.is_empty() {
         return Ok(ParsedLine::Blank);
     }
+
     let end = text.find_byteset(b" \t=").unwrap_or(text.len());
     let (first, rest) = text.split_at(end);
     let first = first.strip_suffix(b",").unwrap_or(first);
@@ -260,6 +263,7 @@ fn line(text: &[u8]) -> Result<ParsedLine<'_>, String> {
             value: utf8(value.trim())?,
         });
     }
+
     let (name, port) = host(first)?;
     Ok(ParsedLine::Host {
         name,
@@ -301,6 +305,7 @@ fn host(text: &[u8]) -> Result<(String, Option<u16>), String> {
     if utf8.parse::<std::net::Ipv6Addr>().is_ok() {
         return Ok((utf8.to_string(), None));
     }
+
     let (name, port) = if let Some(inside) = utf8.strip_prefix('[') {
         let (address, after) = inside.split_once(']').ok_or_else(bad)?;
         address.parse::<std::net::Ipv6Addr>().map_err(|_| bad())?;
@@ -319,6 +324,7 @@ fn host(text: &[u8]) -> Result<(String, Option<u16>), String> {
     if !name.contains(':') && !is_name(name) {
         return Err(bad());
     }
+
     let port = match port.map(str::parse::<u16>) {
         None => None,
         Some(Ok(port @ 1..)) => Some(port),
@@ -429,6 +435,7 @@ impl CfrunHostsFile {
             let Ok(ParsedLine::Host { port, options, .. }) = line(text) else {
                 continue;
             };
+
             let words = without_comment(text.trim_end()).len();
             let end = text.trim_end().len();
             let parts = [

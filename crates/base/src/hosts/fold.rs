@@ -92,12 +92,14 @@ pub(super) fn write_products(
     } else if style.largest_first {
         products.sort_by_key(|sets| Reverse(sets.iter().map(Vec::len).product::<usize>()));
     }
+
     let mut written = Vec::new();
     for product in products {
         let mut lists = vec![String::new()];
         if let Some(user) = &host.user {
             lists[0] = format!("{user}@");
         }
+
         let six = host.port.is_some() && texts[0].contains(':');
         push(&mut lists, if six { "[" } else { "" });
         for (index, piece) in texts.iter().enumerate() {
@@ -116,6 +118,7 @@ pub(super) fn write_products(
                 push(&mut lists, &bracket(&parts.join(",")))
             }
         }
+
         push(&mut lists, if six { "]" } else { "" });
         if let Some(port) = host.port {
             push(&mut lists, &format!(":{port}"));
@@ -153,6 +156,7 @@ fn group_by_template<'a>(hosts: &mut dyn Iterator<Item = &'a Host>) -> Vec<Templ
                 numbers.push(number);
             }
         });
+
         // 0xff separates the parts: it is not in a name, and 0 is not in a user name.
         if let Some(user) = &host.user {
             key.push(0xff);
@@ -162,6 +166,7 @@ fn group_by_template<'a>(hosts: &mut dyn Iterator<Item = &'a Host>) -> Vec<Templ
             key.extend_from_slice(&[0xff, 0]);
             key.extend_from_slice(&port.to_le_bytes());
         }
+
         let at = match known.get(&key) {
             Some(&at) => at,
             None => {
@@ -187,10 +192,12 @@ fn merge_products(numbers: &[Number], places: usize, style: &FoldStyle) -> Vec<V
     if places == 0 {
         return vec![Vec::new()];
     }
+
     let folds = |place: usize| style.folds(place, places);
     if places == 1 && folds(0) {
         return vec![vec![sorted(numbers.to_vec())]];
     }
+
     // Sets are interned, so that comparing and hashing a product is cheap.
     let mut sets: Vec<Set> = Vec::new();
     let mut ids: HashMap<Set, u32> = HashMap::new();
@@ -200,6 +207,7 @@ fn merge_products(numbers: &[Number], places: usize, style: &FoldStyle) -> Vec<V
             (sets.len() - 1) as u32
         })
     };
+
     let mut products: Vec<Vec<u32>> = Vec::with_capacity(numbers.len() / places);
     for point in numbers.chunks_exact(places) {
         products.push(point.iter().map(|&number| id(vec![number], &mut sets)).collect());
@@ -222,6 +230,7 @@ fn merge_products(numbers: &[Number], places: usize, style: &FoldStyle) -> Vec<V
             products.push(block);
         }
     }
+
     products
         .into_iter()
         .map(|block| block.into_iter().map(|id| sets[id as usize].clone()).collect())
@@ -245,6 +254,7 @@ fn write_set(set: &[Number], style: &FoldStyle) -> Vec<String> {
     if !set.iter().any(padded) {
         return runs(set, 0, steps);
     }
+
     let mut left: BTreeSet<Number> = set.iter().copied().collect();
     let mut parts = Vec::new();
     let take = |left: &mut BTreeSet<Number>, (first, digits): Number, width: u8| {

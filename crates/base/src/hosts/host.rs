@@ -145,6 +145,7 @@ impl<'a> HostParts<'a> {
                 port: None,
             });
         }
+
         // Colons inside brackets belong to an IPv6 address.
         let after = rest.rfind(']').map_or(0, |at| at + 1);
         let Some(colon) = rest[after..].find(':').map(|at| at + after) else {
@@ -154,6 +155,7 @@ impl<'a> HostParts<'a> {
                 port: None,
             });
         };
+
         match rest[colon + 1..].parse::<u16>() {
             Ok(port @ 1..) => Ok(HostParts {
                 user,

@@ -27,6 +27,7 @@ pub(super) fn tokens<'a>(text: &'a str, is_file: &dyn Fn(&str) -> bool) -> Resul
             at += 1;
             continue;
         }
+
         let alone = bytes.get(at + 1).is_none_or(u8::is_ascii_whitespace);
         let operator = c == b'&' || (matches!(c, b'!' | b'^') && alone);
         if operator && pending.is_none() {
@@ -38,9 +39,11 @@ pub(super) fn tokens<'a>(text: &'a str, is_file: &dyn Fn(&str) -> bool) -> Resul
             at += 1;
             continue;
         }
+
         if operator || c == b',' {
             break;
         }
+
         let end = file_end(text, at, is_file).map_or_else(|| end(text, at), Ok)?;
         let token = &text[at..end];
         let (excluded, word) = match token.strip_prefix(['!', '-']) {
@@ -58,6 +61,7 @@ pub(super) fn tokens<'a>(text: &'a str, is_file: &dyn Fn(&str) -> bool) -> Resul
             let why = "a '-' by itself means standard input; '-NAME' excludes a host";
             return Err(ListError::new(why).at(text, token));
         }
+
         if found.len() >= MAX_WORDS {
             return Err(ListError::new(format!("more than {MAX_WORDS} words on one line")));
         }
@@ -72,6 +76,7 @@ pub(super) fn tokens<'a>(text: &'a str, is_file: &dyn Fn(&str) -> bool) -> Resul
             at += 1;
         }
     }
+
     match pending {
         Some(at) => {
             let why = format!("missing operand after '{}'", char::from(bytes[at]));
@@ -111,6 +116,7 @@ fn end(text: &str, start: usize) -> Result<usize, ListError> {
         Some(b'^') => at += 1,
         _ => {}
     }
+
     let mut open = None;
     while let Some(&c) = bytes.get(at) {
         match (c, open) {
@@ -126,6 +132,7 @@ fn end(text: &str, start: usize) -> Result<usize, ListError> {
         }
         at += 1;
     }
+
     match open {
         Some(open) => Err(ListError::new("'[' without ']'").at(text, &text[open..open + 1])),
         None => Ok(at),

@@ -289,6 +289,7 @@ impl<'a> Expander<'a> {
                     .map_err(|e| place(number, e.found_in("#include")))?;
                 continue;
             }
+
             let line = line.split(|&b| b == b'#').next().unwrap_or_default();
             let text = std::str::from_utf8(line).map_err(|_| {
                 let hint = text::hint(line).map_or(String::new(), |hint| format!(": {hint}"));
@@ -364,6 +365,7 @@ impl<'a> Expander<'a> {
             }
             return selection.check_size();
         }
+
         let operand = self.operand(token.word)?;
         // A group or file may exclude hosts that it does not have; only the user's own words are reported.
         let word = |sign: char| self.open.is_empty().then(|| format!("{sign}{}", token.word));
@@ -371,6 +373,7 @@ impl<'a> Expander<'a> {
             selection.excluded.push(word('-'), operand);
             return selection.check_size();
         }
+
         let mut filter = HostFilter::default();
         match (token.operator, operand) {
             (b'!', operand) => {
@@ -404,6 +407,7 @@ impl<'a> Expander<'a> {
             self.open.pop();
             return Ok(());
         }
+
         match word.strip_prefix('@') {
             Some(group) => self.groups(group, selection),
             None => self.host(word, &mut selection.set),
@@ -434,6 +438,7 @@ impl<'a> Expander<'a> {
             }
             return Ok(());
         }
+
         let (source, name) = match word.split_once(':') {
             Some((source, name)) => (Some(source), name),
             None => (None, word),
@@ -445,6 +450,7 @@ impl<'a> Expander<'a> {
             let within = source.map(str::to_string).or_else(|| self.within.clone());
             return self.all(within.as_deref(), selection);
         }
+
         if let Some(matcher) = Matcher::parse(name)? {
             for name in self.sources.names(source)? {
                 if matcher.matches(&name) {
@@ -453,6 +459,7 @@ impl<'a> Expander<'a> {
             }
             return Ok(());
         }
+
         for name in range::group_names(name).map_err(ListError::new)? {
             self.group(source, &name, selection)?;
         }
@@ -470,18 +477,21 @@ impl<'a> Expander<'a> {
             selection.set.add(&self.groups[&word]);
             return Ok(());
         }
+
         let found = self.sources.group(GroupName {
             source,
             within: within.as_deref(),
             name,
         })?;
         self.enter(&format!("@{}:{name}", found.source))?;
+
         let skipped = self.skipped;
         let set = self.group_text(found)?;
         self.open.pop();
         self.count_work(set.len_at_most())?;
         selection.set.add(&set);
         self.remembered = self.remembered.saturating_add(set.len_at_most());
+
         // An incomplete group must not serve to take hosts away later.
         if self.remembered <= HOST_LIMIT && self.skipped == skipped {
             self.groups.insert(word, set);
@@ -509,6 +519,7 @@ impl<'a> Expander<'a> {
             selection.set.add(&set);
             return Ok(());
         }
+
         let names = self.sources.names(source)?;
         if self.open.len() >= MAX_DEPTH {
             return self.enter("@*");
@@ -527,6 +538,7 @@ impl<'a> Expander<'a> {
             set.insert(Host::from_parts(&parts).map_err(ListError::new)?);
             return Ok(());
         }
+
         let pattern = range::Pattern::parse(parts.name).map_err(|why| ListError::new(format!("'{word}': {why}")))?;
         check_count(pattern.count())?;
         self.count_work(pattern.count() as usize)?;
@@ -537,6 +549,7 @@ impl<'a> Expander<'a> {
                 ..Host::named(name).map_err(ListError::new)?
             })
         };
+
         if pattern.count() >= MIN_PRODUCT
             && let Some((texts, numbers)) = pattern.product()
         {
@@ -553,6 +566,7 @@ impl<'a> Expander<'a> {
             });
             return Ok(());
         }
+
         for name in pattern.names() {
             set.insert(host(&name)?);
         }

@@ -33,9 +33,11 @@ impl Matcher {
                 ListError::new(format!("'{word}' is not a valid regular expression: {why}"))
             });
         }
+
         if !word.contains(['*', '?']) {
             return Ok(None);
         }
+
         let pattern = range::Pattern::parse(word).map_err(|why| ListError::new(format!("'{word}': {why}")))?;
         if pattern.count() > MAX_GLOBS {
             return Err(ListError::new(format!(
@@ -60,6 +62,7 @@ impl Matcher {
         if name_matches || as_written {
             return name_matches;
         }
+
         let name = normalized_host_name(name);
         let spellings = [&*name, HostName::new(&name).short_in_list()];
         match self {

@@ -159,6 +159,7 @@ impl<'a> HostName<'a> {
         if let Ok(address) = self.0.parse() {
             return machine.addresses.contains(&address);
         }
+
         let own = HostName(&machine.name);
         if self.0.is_empty() || !same_host(self.short(), own.short()) {
             return false;
@@ -166,6 +167,7 @@ impl<'a> HostName<'a> {
         if self.domain().is_none() || same_host(self.0, own.0) {
             return true;
         }
+
         let addresses = resolve(self.0);
         if addresses
             .iter()
@@ -191,11 +193,13 @@ fn machine_called(short: &str) -> Option<ThisMachine> {
     } else if addresses.is_empty() {
         return None;
     }
+
     if HostName(&name).domain().is_none() {
         name = canonical_name(short)
             .filter(|full| HostName(full).is_alike(short))
             .unwrap_or(name);
     }
+
     // A short name in /etc/hosts often has the address of a second network.
     if HostName(&name).domain().is_none() && !HostName(short).has_own_label() {
         return None;

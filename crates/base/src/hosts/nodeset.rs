@@ -23,6 +23,7 @@ pub fn exact(name: &str) -> Cow<'_, str> {
     if !name.contains(changes) && !name.ends_with('.') {
         return Cow::Borrowed(name);
     }
+
     let mut kept = String::with_capacity(name.len() + 4);
     for (at, c) in name.char_indices() {
         match c {
@@ -42,6 +43,7 @@ pub fn written(text: &str) -> Cow<'_, str> {
     if !text.contains(MARK) {
         return Cow::Borrowed(text);
     }
+
     let mut plain = String::with_capacity(text.len());
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
@@ -108,6 +110,7 @@ fn operands(text: &str) -> Result<Vec<(char, &str)>, ListError> {
     if text.trim().is_empty() {
         return Ok(found);
     }
+
     let mut operator = ',';
     let mut from = 0;
     let mut inside = false;
@@ -131,6 +134,7 @@ fn operands(text: &str) -> Result<Vec<(char, &str)>, ListError> {
             _ => {}
         }
     }
+
     if inside {
         Err(ListError::new("'[' without ']'"))
     } else {
@@ -152,6 +156,7 @@ fn nodes(word: &str) -> Result<HostSet, ListError> {
     if !word.contains('[') {
         return Ok(HostSet::from_iter([node(&exact(word))]));
     }
+
     let word = without_blanks(word);
     let mut rest = word.as_str();
     while let Some((_, inside)) = rest.split_once('[') {
@@ -164,6 +169,7 @@ fn nodes(word: &str) -> Result<HostSet, ListError> {
         }
         rest = after;
     }
+
     let name = exact(&word).into_owned();
     let pattern = Pattern::parse(&name).map_err(|why| ListError::new(format!("'{word}': {why}")))?;
     check_count(pattern.count())?;

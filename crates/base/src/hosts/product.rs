@@ -50,6 +50,7 @@ impl Combination<'_> {
                 Vec::new()
             };
         }
+
         // Numbers that are in the same members have the same continuations.
         let mut merged: HashMap<Vec<Spans>, Spans> = HashMap::new();
         for (within, spans) in self.segments(place, members) {
@@ -57,6 +58,7 @@ impl Combination<'_> {
                 merged.entry(rest).or_default().extend(&spans);
             }
         }
+
         let mut products = Vec::with_capacity(merged.len());
         for (rest, spans) in merged {
             let mut add = |numbers: Spans| products.push([vec![numbers], rest.clone()].concat());
@@ -79,6 +81,7 @@ impl Combination<'_> {
             }
         }
         events.sort_unstable();
+
         let mut found: BTreeMap<Vec<usize>, Spans> = BTreeMap::new();
         let mut open: BTreeMap<usize, usize> = BTreeMap::new();
         for (index, &((digits, value), member, begins)) in events.iter().enumerate() {

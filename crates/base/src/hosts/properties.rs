@@ -168,11 +168,13 @@ fn errors_name_the_limit() {
         why("a[1-9999][1-9999][1-9999]"),
         "the list names more than 1000000 hosts (999700029999)"
     );
+
     let brackets = "a".to_string() + &"[1-9]".repeat(10_000);
     assert!(why(&brackets).ends_with("a host name may have at most 253 characters"));
     // A million names of 100 kB each would be 100 GB.
     let long = "n".repeat(100_000) + "[1-1000000]";
     assert!(why(&long).ends_with("a host name may have at most 253 characters"));
+
     let wide = format!("n[{}-{}]", "0".repeat(17) + "1", "0".repeat(12) + "200000");
     assert_eq!(expand(&wide).unwrap().len(), 200_000);
     let ranges = format!("n[{}]", "1,".repeat(1_000_000) + "1");

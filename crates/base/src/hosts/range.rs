@@ -44,6 +44,7 @@ impl Range {
             let span = |value| (count_digits(value).max(width), value, value);
             return (self.count() <= MAX_SPANS as u128).then(|| all.map(span).collect());
         }
+
         let mut spans = Vec::new();
         let mut first = self.first;
         while first <= self.last {
@@ -72,12 +73,14 @@ impl Range {
         if step == 0 {
             return Err(format!("the step in '{text}' must not be 0"));
         }
+
         let (low, high) = span.split_once('-').unwrap_or((span, span));
         let first = number(low, text)?;
         let last = number(high, text)?;
         if first > last {
             return Err(format!("'{text}' runs backwards"));
         }
+
         let padded = |digits: &str| digits.len() > 1 && digits.starts_with('0');
         if padded(high) && high.len() != low.len() {
             return Err(format!("the two ends of '{text}' have different numbers of digits"));
@@ -146,17 +149,20 @@ impl<'a> Pattern<'a> {
                 _ => Err(format!("a host name may have at most {MAX_NAME} characters")),
             }
         };
+
         while let Some(open) = rest.find('[') {
             let close = rest
                 .find(']')
                 .filter(|&c| c > open)
                 .ok_or_else(|| "the brackets do not match".to_string())?;
             pieces.push(Piece::Text(&rest[..open]));
+
             let inside = &rest[open + 1..close];
             count += 1 + inside.bytes().filter(|&b| b == b',').count();
             if count > MAX_RANGES {
                 return Err(format!("more than {MAX_RANGES} ranges"));
             }
+
             let ranges = inside
                 .split(',')
                 .map(str::trim)
@@ -222,6 +228,7 @@ impl<'a> Pattern<'a> {
                         }
                     });
                     after_range = text.is_empty() && after_range;
+
                     // A range would go on with this number.
                     if text.ends_with(|c: char| c.is_ascii_digit()) {
                         after_range = true;
@@ -236,6 +243,7 @@ impl<'a> Pattern<'a> {
                 }
             }
         }
+
         let spans: usize = numbers.iter().map(Vec::len).sum();
         let address = texts.iter().all(|text| text.bytes().all(|b| b == b'.'));
         (numbers.len() <= MAX_NUMBERS && spans <= MAX_SPANS && !address).then_some((texts, numbers))

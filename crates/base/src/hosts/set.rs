@@ -121,6 +121,7 @@ fn combined<'a>(steps: &'a [Step], style: &FoldStyle) -> Vec<(&'a HostPattern, V
             });
         }
     }
+
     let products = |(word, members): (&'a HostPattern, Vec<Member<'a>>)| {
         let places = word.numbers.len();
         let combination = Combination {
@@ -275,6 +276,7 @@ impl HostSet {
         if !self.is_product() {
             return None;
         }
+
         let lists = match (fold_order, self.steps.as_slice()) {
             (true, _) => self.fold_parts(&FoldStyle::node_set()),
             (false, [Step { words, .. }]) if words.len() == 1 => vec![words[0].host.to_string()],
@@ -318,6 +320,7 @@ impl HostSet {
                 }
             };
             steps.push(Step { operator, words });
+
             let count: usize = steps.iter().map(|step| step.words.len()).sum();
             // Products compare texts as they are written.
             let writes_out = count > MAX_WORDS || has_other_spellings(&steps);
@@ -328,6 +331,7 @@ impl HostSet {
             }
             return;
         }
+
         if operator == Operator::Union && !self.is_product() && self.hosts().is_empty() {
             *self = other.clone();
             return;

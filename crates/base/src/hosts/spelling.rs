@@ -23,6 +23,7 @@ fn pairs<'a>(set: &'a HostSet, other: &'a HostSet) -> Vec<(&'a Host, &'a Host)> 
     if !may_differ_in_spelling(set, other) {
         return Vec::new();
     }
+
     let key = |host: &'a Host, kind| {
         (
             normalized_host_name(HostName::new(&host.name).short()),
@@ -33,6 +34,7 @@ fn pairs<'a>(set: &'a HostSet, other: &'a HostSet) -> Vec<(&'a Host, &'a Host)> 
     for host in other.iter().filter(|host| kind(&host.name) != NameKind::Address) {
         by_label.entry(key(host, kind(&host.name))).or_default().push(host);
     }
+
     let mut found = Vec::new();
     for host in set.iter() {
         let opposite = match kind(&host.name) {

@@ -67,6 +67,7 @@ fn users_ports_and_addresses_are_parsed() {
     assert_eq!(hosts[0].user.as_deref(), Some("root"));
     assert_eq!((hosts[1].name.as_str(), hosts[1].port), ("n2", Some(2222)));
     assert_eq!((hosts[2].name.as_str(), hosts[2].port), ("2001:db8::1", Some(22)));
+
     let written: Vec<String> = hosts.iter().map(Host::to_string).collect();
     assert_eq!(
         written,
@@ -209,6 +210,7 @@ fn fold_styles() {
         "n[2-6/2,7,20]"
     );
     assert_eq!(parts("n[004-104/20]", steps(StepThreshold::Count(3))), "n[004-104/20]");
+
     let axes = |axes: &[i32]| FoldStyle {
         axes: Some(axes.to_vec()),
         ..FoldStyle::default()
@@ -218,6 +220,7 @@ fn fold_styles() {
     assert_eq!(parts(four, axes(&[2])), "dc1n[1-2] dc2n[1-2]");
     assert_eq!(parts(four, axes(&[-1])), "dc1n[1-2] dc2n[1-2]");
     assert_eq!(parts("n[1-3]", axes(&[7])), "n1 n2 n3");
+
     let contiguous = FoldStyle {
         contiguous: true,
         ..FoldStyle::default()
@@ -384,6 +387,7 @@ fn host_files_of_other_systems_are_read() {
         let set = expand_lines(bytes, "f", &mut TextOnly).unwrap();
         assert_eq!(fold(set.iter()), "n[1-2]");
     }
+
     let error = |text: &[u8]| expand_lines(text, "f", &mut TextOnly).unwrap_err().to_string();
     assert_eq!(
         error("n1\n\u{201d}n2\u{201d}\n".as_bytes()),

@@ -89,6 +89,7 @@ pub(super) fn parse(raw: &[u8], other: UnknownLines) -> Result<RcLine, String> {
     if raw[at..].starts_with(b"export ") {
         at = blanks(raw, at + "export ".len());
     }
+
     let length = raw[at..].iter().take_while(|b| **b != b'=' && !b.is_ascii_whitespace());
     let key = &raw[at..at + length.count()];
     let key = &key[..key.find_non_ascii_byte().unwrap_or(key.len())];
@@ -96,6 +97,7 @@ pub(super) fn parse(raw: &[u8], other: UnknownLines) -> Result<RcLine, String> {
     if !is_key(key) || raw.get(equals) != Some(&b'=') {
         return verbatim();
     }
+
     let name = at..at + key.len();
     let start = blanks(raw, equals + 1);
     let spaced = equals > name.end || start > equals + 1;
@@ -106,6 +108,7 @@ pub(super) fn parse(raw: &[u8], other: UnknownLines) -> Result<RcLine, String> {
     if raw.get(end) == Some(&b';') && is_blank(&raw[end + 1..]) {
         end += 1;
     }
+
     let rest = blanks(raw, end);
     let comment = raw.get(rest) == Some(&b'#') && rest > end;
     if !comment && !raw[rest..].trim_ascii().is_empty() {
@@ -119,6 +122,7 @@ pub(super) fn parse(raw: &[u8], other: UnknownLines) -> Result<RcLine, String> {
         }
         (value, end) = (crate::text::blanks(text).trim_ascii().to_vec(), start + text.len());
     }
+
     Ok(RcLine::Setting(Assignment {
         raw: BString::from(raw),
         key: key.to_str_lossy().into_owned(),
@@ -269,6 +273,7 @@ mod tests {
             };
             assert_eq!(found.value, "b c", "{text}");
         }
+
         assert_eq!(value("PORT = 8080;\n").unwrap(), "8080");
         assert_eq!(value("NAME =\n").unwrap(), "");
         assert_eq!(value("NAME = # none\n").unwrap(), "");

@@ -148,6 +148,7 @@ impl RcFile {
         if self.format.is_utf16() && !value.is_utf8() {
             return Err(RcError::Value(format!("the value of {key} is not UTF-8")));
         }
+
         let last = self.lines.iter_mut().rev().find_map(|line| match line {
             RcLine::Setting(found) if found.key == key => Some(found),
             _ => None,
@@ -217,6 +218,7 @@ pub fn set_in_file(path: &Path, key: &str, value: &str) -> Result<bool, RcError>
         }
         Err(e) => return Err(e),
     };
+
     // Of `NAME = value` the shell reads nothing.
     let spaced = |line: &RcLine| matches!(line, RcLine::Setting(found) if found.key == key && found.spaced);
     if file.get(key) == Some(value.as_bytes().as_bstr()) && !file.lines.iter().any(spaced) {

@@ -76,6 +76,7 @@ fn follow(from: OwnedFd, path: &[u8], links: &mut usize) -> io::Result<Dir> {
         if !matches!(errno, Errno::ENOTDIR | Errno::ELOOP) {
             return Err(errno.into());
         }
+
         let here = Dir(dir);
         let link = here.object(part.as_bstr())?;
         let maker = link.meta()?;
@@ -86,6 +87,7 @@ fn follow(from: OwnedFd, path: &[u8], links: &mut usize) -> io::Result<Dir> {
         if *links > MAX_LINKS {
             return Err(Errno::ELOOP.into());
         }
+
         // By the descriptor: the name may mean another link by now.
         let target = fcntl::readlinkat(&link.0, "")?;
         let inner = follow(here.0, target.as_bytes(), links)?;
@@ -202,6 +204,7 @@ impl Dir {
         if path.is_empty() {
             return self.try_clone();
         }
+
         let how = OpenHow::new().flags(DIR_FLAGS).resolve(
             ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS | ResolveFlag::RESOLVE_NO_MAGICLINKS,
         );
@@ -305,6 +308,7 @@ impl Dir {
                 names.push(BString::from(name));
             }
         }
+
         // A directory that was removed while it is held lists as empty.
         if names.is_empty() && self.self_meta()?.nlink() == 0 {
             return Err(Errno::ENOENT.into());

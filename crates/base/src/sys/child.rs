@@ -106,6 +106,7 @@ fn exchange(child: &mut Child, mut input: &[u8], limit: Duration, max_output: us
     let start = Instant::now();
     let mut output = [Vec::new(), Vec::new()];
     let mut buffer = vec![0; 1 << 16];
+
     loop {
         match writer
             .as_mut()
@@ -116,6 +117,7 @@ fn exchange(child: &mut Child, mut input: &[u8], limit: Duration, max_output: us
             Some(Err(error)) if is_temporary(&error) => {}
             _ => writer = None,
         }
+
         for (reader, kept) in readers.iter_mut().zip(&mut output) {
             match reader.as_mut().map(|pipe| pipe.read(&mut buffer)) {
                 None | Some(Ok(0)) => *reader = None,
@@ -124,6 +126,7 @@ fn exchange(child: &mut Child, mut input: &[u8], limit: Duration, max_output: us
                 Some(Err(error)) => return Err(error),
             }
         }
+
         writer = writer.filter(|_| !input.is_empty());
         let mut pipes: Vec<PollFd<'_>> = writer
             .iter()
@@ -139,6 +142,7 @@ fn exchange(child: &mut Child, mut input: &[u8], limit: Duration, max_output: us
             // With the pipes still open, so that a SIGPIPE cannot pass for an exit in time.
             return finish(child, limit, limit).map(|_| output);
         }
+
         match poll(&mut pipes, PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX)) {
             Ok(_) | Err(Errno::EINTR) => {}
             Err(error) => return Err(error.into()),

@@ -103,6 +103,7 @@ impl Handled {
             net: if version >= 4 { 3 } else { 0 },
             scoped: if version >= 6 { 3 } else { 0 },
         };
+
         let size = match version {
             ..=3 => 8,
             4 | 5 => 16,
@@ -223,11 +224,13 @@ fn rules() -> Result<Rules, seccompiler::BackendError> {
         rules.insert(call, conditions);
         Ok::<(), seccompiler::BackendError>(())
     };
+
     let word = |value: libc::c_int| u64::from(value.unsigned_abs());
     let equal = |_| SeccompCmpOp::Eq;
     // Threads, not processes.
     let thread = word(libc::CLONE_THREAD);
     some(libc::SYS_clone, 0, &SeccompCmpOp::MaskedEq, &[thread])?;
+
     // No new executable memory.
     let not_run = |_| SeccompCmpOp::MaskedEq(word(libc::PROT_EXEC));
     some(libc::SYS_mmap, 2, &not_run, &[0])?;
@@ -261,6 +264,7 @@ mod tests {
         ] {
             assert!(!rules.contains_key(&call), "{call}");
         }
+
         for arch in ["x86_64", "aarch64"] {
             let arch: seccompiler::TargetArch = arch.try_into().unwrap();
             let filter = SeccompFilter::new(rules.clone(), SeccompAction::Errno(1), SeccompAction::Allow, arch);

@@ -32,10 +32,12 @@ pub fn complete() {
             missing.push((name, user.name.into()));
         }
     }
+
     let path = std::env::var_os("PATH").unwrap_or_default();
     if let Some(path) = whole_path(path) {
         missing.push(("PATH", path));
     }
+
     let is_unset = |name: &&str| std::env::var_os(name).is_none();
     if ["LC_ALL", "LC_CTYPE", "LANG"].iter().all(is_unset)
         && let Some(lang) = LOCALES.iter().find_map(|file| locale(Path::new(file)))
@@ -78,6 +80,7 @@ fn whole_path(path: OsString) -> Option<OsString> {
             dirs.push(dir.to_path_buf());
         }
     }
+
     if dirs.len() > before {
         std::env::join_paths(dirs).ok()
     } else {

@@ -58,6 +58,7 @@ pub fn receive(from: BorrowedFd<'_>, space: &mut [u8], wait: bool) -> io::Result
             got => break got?,
         }
     };
+
     let mut fds = Vec::new();
     for message in got.cmsgs()? {
         if let ControlMessageOwned::ScmRights(raw) = message {

@@ -19,6 +19,7 @@ pub fn assume(uid: Option<u32>, gid: Option<u32>, root: Option<&Path>, dir: Opti
     if let Some(gid) = gid {
         setgid(Gid::from_raw(gid))?;
     }
+
     if let Some(uid) = uid {
         setuid(Uid::from_raw(uid))?;
         if geteuid().as_raw() != uid || (uid != 0 && setuid(Uid::from_raw(0)).is_ok()) {

@@ -100,6 +100,7 @@ mod tests {
             .0
             .split_once('-')
             .unwrap();
+
         let address = |text| usize::from_str_radix(text, 16).unwrap();
         for page in (address(start)..address(end)).step_by(4096) {
             memory.read_exact_at(&mut [0], page as u64).unwrap();
@@ -125,6 +126,7 @@ mod tests {
             );
             return;
         }
+
         let page = |n: usize| std::hint::black_box(format!("{n:?} {:e}", n as f64));
         load_code();
         let before = resident();

@@ -72,6 +72,7 @@ impl Mounts {
             let target = unescape(fields.next()?);
             let writable = fields.next()?.starts_with(b"rw");
             fields.find(|field| *field == b"-")?;
+
             let kind = fields.next()?;
             let source = fields.next()?;
             let mut options = fields.next().unwrap_or_default().split_str(",");

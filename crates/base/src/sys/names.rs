@@ -22,12 +22,14 @@ pub fn canonical_name(host: &str) -> Option<String> {
         ai_canonname: ptr::null_mut(),
         ai_next: ptr::null_mut(),
     };
+
     let mut list: *mut libc::addrinfo = ptr::null_mut();
     // SAFETY: node is a C string, hints is a filled addrinfo, list is a place for the result.
     if unsafe { libc::getaddrinfo(node.as_ptr(), ptr::null(), &raw const hints, &raw mut list) } != 0 || list.is_null()
     {
         return None;
     }
+
     // SAFETY: getaddrinfo succeeded, so list points to an addrinfo; its canonical name is a C string or null.
     let name = unsafe {
         let canonical = (*list).ai_canonname;
@@ -132,6 +134,7 @@ pub fn name_of(address: IpAddr) -> Option<String> {
     if status != 0 {
         return None;
     }
+
     CStr::from_bytes_until_nul(&host)
         .ok()
         .map(|name| name.to_string_lossy().into_owned())

@@ -178,6 +178,7 @@ pub fn advertise(interface: Ethernet, ip: Ipv6Addr) -> io::Result<()> {
     )?;
     // RFC 4861 has anything ignored that came over a router.
     setsockopt(&socket, sockopt::Ipv6MulticastHops, &255)?;
+
     let address = |ip: Ipv6Addr| SockaddrIn6::from(SocketAddrV6::new(ip, 0, 0, interface.index));
     bind(socket.as_raw_fd(), &address(ip))?;
     // ff02::1, all nodes of the link.

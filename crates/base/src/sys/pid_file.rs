@@ -56,6 +56,7 @@ impl PidFile {
                 remove_if_same(path, &found)?;
                 continue;
             }
+
             // The previous owner may have removed the file between open and lock.
             if fs::metadata(path).is_ok_and(|there| same(&there, &found)) {
                 file.set_permissions(Permissions::from_mode(0o600))?;

@@ -179,6 +179,7 @@ pub fn run_until(command: &Command, line: &mut dyn FnMut(&[u8]) -> ControlFlow<(
     } else {
         builder.stdout(Stdio::null()).stderr(Stdio::null());
     }
+
     let mut child = builder.spawn()?;
     let pid = child.id();
     // The builder holds a copy of the writing end, so the pipe would never end.
@@ -193,6 +194,7 @@ pub fn run_until(command: &Command, line: &mut dyn FnMut(&[u8]) -> ControlFlow<(
             pid,
         });
     };
+
     let deadline = command.timeout.map(|limit| Instant::now() + limit);
     let mut lines = Lines::new(command.line_limit, line);
     let timed_out = !listen(&mut child, pipe, deadline, &mut lines)?;
@@ -200,12 +202,14 @@ pub fn run_until(command: &Command, line: &mut dyn FnMut(&[u8]) -> ControlFlow<(
         end_group(&mut child);
     }
     lines.finish();
+
     // A command may close its output before it ends.
     let left = deadline.map_or(Duration::MAX, |end| end.saturating_duration_since(Instant::now()));
     let ended = child::wait(&mut child, left)?;
     if ended.is_none() && !timed_out {
         end_group(&mut child);
     }
+
     Ok(Outcome {
         status: child::code(child::kill(&mut child)?),
         timed_out: timed_out || ended.is_none(),
@@ -239,6 +243,7 @@ pub fn build(command: &Command) -> io::Result<std::process::Command> {
         }
     };
     builder.stdin(Stdio::null());
+
     // What a pushed agent starts is not pushed: a daemon would keep it for ever.
     builder.env_remove(PUSHED);
     for name in &command.unset {
@@ -271,10 +276,12 @@ fn surroundings(builder: &mut std::process::Command, command: &Command) -> io::R
         .copied()
         .map(Gid::from_raw)
         .collect();
+
     let privileged = Uid::effective().is_root();
     if mask.is_none() && root.is_none() && dir.is_none() && uid.is_none() && gid.is_none() {
         return Ok(());
     }
+
     // SAFETY: between fork and exec only system calls are made (umask, chroot, chdir, setgroups, setgid, setuid), on data
     // prepared before the fork; nothing allocates or locks.
     unsafe {

@@ -26,6 +26,7 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
         Err(e) if e.kind() == io::ErrorKind::NotFound => None,
         Err(e) => return Err(e),
     };
+
     let (temp, mut file) = fresh(&path)?;
     let filled = (|| {
         file.write_all(bytes)?;
@@ -84,6 +85,7 @@ fn fresh(path: &Path) -> io::Result<(PathBuf, File)> {
             Err(e) => return Err(e),
         }
     }
+
     Err(io::Error::new(
         io::ErrorKind::AlreadyExists,
         "no unused temporary file name available",

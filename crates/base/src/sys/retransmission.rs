@@ -16,6 +16,7 @@ pub fn limit_interval(tcp: BorrowedFd<'_>, limit: Duration) -> bool {
     let Ok(limit) = libc::c_int::try_from(limit.as_millis()) else {
         return false;
     };
+
     // SAFETY: the kernel reads one int, which is on our stack.
     let status = unsafe {
         libc::setsockopt(

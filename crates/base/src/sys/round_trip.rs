@@ -22,6 +22,7 @@ pub fn shortest(tcp: BorrowedFd<'_>) -> Option<Duration> {
             &raw mut len,
         )
     };
+
     // SAFETY: it is made of numbers alone, and was all zeros.
     let info = unsafe { info.assume_init() };
     let known = usize::try_from(len).ok()? >= offset_of!(libc::tcp_info, tcpi_min_rtt) + size_of::<u32>();

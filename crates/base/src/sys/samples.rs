@@ -18,6 +18,7 @@ pub fn write_program(path: impl AsRef<Path>, text: impl AsRef<[u8]>) {
         }
         super::child::wait_or_kill(&mut writer, super::child::QUERY_TIMEOUT)
     };
+
     let path = path.as_ref().display();
     assert!(
         written().is_ok_and(|status| status.success()),

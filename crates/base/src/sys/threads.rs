@@ -34,6 +34,7 @@ pub fn for_each<T: Send>(
             done.push((number, result.inspect_err(|_| stopped.store(true, Ordering::Relaxed))?));
         }
     };
+
     // Asking for the processors reads several files.
     let processors = if count > 1 {
         thread::available_parallelism().map_or(1, usize::from)
@@ -59,6 +60,7 @@ pub fn for_each<T: Send>(
             .map_while(|_| thread::Builder::new().spawn_scoped(scope, other).ok())
             .collect();
         let mut done = take(tick);
+
         while started.iter().any(|thread| !thread.is_finished()) {
             if done.is_ok()
                 && let Err(error) = tick()
@@ -68,6 +70,7 @@ pub fn for_each<T: Send>(
             }
             thread::park_timeout(WAIT);
         }
+
         for thread in started {
             let other = thread
                 .join()

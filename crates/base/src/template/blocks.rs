@@ -26,6 +26,7 @@ pub(super) fn split(text: &str) -> Split {
     let mut depth = 0;
     let mut at = 0;
     let mut last = 0;
+
     // Partials and decorators are known in the whole template; raw blocks have rules of their own.
     let whole = ["{{>", "{{#>", "{{*", "{{#*", "{{~>", "{{~#>", "{{{{"]
         .iter()
@@ -43,9 +44,11 @@ pub(super) fn split(text: &str) -> Split {
                 }
             }
         }
+
         if next == bytes.len() {
             return Split::Parts(parts);
         }
+
         let inner = &bytes[next + 2..];
         let word = inner.trim_start_with(|c| c == '~' || c.is_whitespace());
         let comment = word.starts_with(b"!--");
@@ -62,6 +65,7 @@ pub(super) fn split(text: &str) -> Split {
         if comment || word.starts_with(b"!") || (next > 0 && bytes[next - 1] == b'\\') {
             continue;
         }
+
         match word.first() {
             Some(b'#') => {
                 open.push(1);
@@ -76,6 +80,7 @@ pub(super) fn split(text: &str) -> Split {
             }
             _ => {}
         }
+
         if depth + brackets(&bytes[next + 2..end]) > MAX_DEPTH {
             return Split::TooDeep(next);
         }

@@ -61,6 +61,7 @@ impl Examined {
         if !(asks_only_type && matches!(block.params[..], [Parameter::Path(_)]) && block.hash.is_empty()) {
             self.examine_arguments(block);
         }
+
         let aliases = match &block.block_param {
             Some(BlockParam::Single(element)) => vec![element],
             Some(BlockParam::Pair((element, key))) => vec![element, key],

@@ -89,6 +89,7 @@ impl GoldenTemplate {
             starts.push(lines);
             lines += part.matches('\n').count();
         }
+
         Ok(GoldenTemplate {
             file: file.into(),
             engine,
@@ -279,6 +280,7 @@ impl Uses {
         if let (Some("lookup"), Some(index)) = (call.name.as_name(), call.params.get_mut(1)) {
             pass_through(index, typed::INDEX);
         }
+
         if let Some((helper, count)) = check {
             call.params
                 .iter_mut()
@@ -301,6 +303,7 @@ impl Uses {
                 {
                     self.conditions.entry(name).or_insert(place.line);
                 }
+
                 self.arguments.extend(names.clone().filter(|_| place.is_argument));
                 self.names.extend(names);
                 let mut names = segments.iter_mut().filter(|_| written.starts_with("@root"));
@@ -427,6 +430,7 @@ mod tests {
         ] {
             assert_eq!(render(&format!("{{{{version_{call}}}}}")).unwrap(), "true", "{call}");
         }
+
         assert!(
             render("{{version_gt 'latest' 1}}")
                 .unwrap_err()

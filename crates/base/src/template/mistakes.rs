@@ -91,6 +91,7 @@ pub(super) fn in_call(call: &HelperTemplate, pos: &Pos) -> Option<Mistake> {
             .unwrap_or("the helper comes first, as in (eq a b); cfvalues(5) lists them".into());
         return Some(mistake("unknown-helper", pos, format!("unknown helper '{name}'"), hint));
     };
+
     let option = call
         .hash
         .keys()
@@ -189,6 +190,7 @@ pub fn mistakes_in_text(file: &str, text: &str, is_name: &dyn Fn(&str) -> bool) 
                 (pos.line, pos.col + 1)
             };
         }
+
         let group = |name: &str| found.name(name).map(|group| group.as_str().trim());
         let before_escape = before.strip_suffix('\\').filter(|rest| !rest.ends_with('\\'));
         let is_in_word = |rest: &str| rest.ends_with(|c: char| c.is_alphanumeric() || ":}.$".contains(c));

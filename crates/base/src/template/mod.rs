@@ -164,6 +164,7 @@ fn render_tokens(file: &str, template: &[u8], values: &Values) -> Result<Vec<u8>
             },
         }
     }
+
     if missing.is_empty() {
         Ok(out)
     } else {
@@ -303,6 +304,7 @@ mod tests {
         values
             .merge(serde_json::json!({"many": vec![serde_json::json!({"a": "x"}); 1500]}))
             .unwrap();
+
         let go = |text: &str| {
             render(Language::Handlebars, "t", text.as_bytes(), &values)
                 .map(|bytes| String::from_utf8(bytes).unwrap())
@@ -310,6 +312,7 @@ mod tests {
         };
         let tree = "{{#*inline \"node\"}}{{name}}({{#each kids}}{{> node}}{{/each}}){{/inline}}";
         assert_eq!(go(&format!("{tree}{{{{> node}}}}")).unwrap(), "r(s(t())u())");
+
         let many = "{{#*inline \"leaf\"}}{{a}}{{/inline}}{{#each many}}{{> leaf}}{{/each}}";
         assert_eq!(go(many).unwrap(), "x".repeat(1500));
         let deep = "{{#if a}}".repeat(900) + "{{> two}}" + &"{{/if}}".repeat(900);
@@ -325,6 +328,7 @@ mod tests {
             let error = go(&text).unwrap_err();
             assert!(error.ends_with("partials are nested more than 1000 deep"), "{error}");
         }
+
         assert_eq!(
             go("{{#*inline \"p\"}}\n {{gone}}{{/inline}}{{> p}}").unwrap_err(),
             "t:2:2: no value for {{gone}}"

@@ -32,6 +32,7 @@ pub(super) fn pieces<'a>(file: &str, template: &'a [u8]) -> Result<Vec<Part<'a>>
             line += 1;
             line_start = at + n + 1;
         }
+
         let column = open - line_start + 1;
         let bad = |what: String| TemplateError::Bad {
             file: file.to_string(),
@@ -45,10 +46,12 @@ pub(super) fn pieces<'a>(file: &str, template: &'a [u8]) -> Result<Vec<Part<'a>>
             at = inner + 1;
             continue;
         }
+
         let window = &template[inner..template.len().min(inner + MAX_NAME + 2)];
         let Some(length) = window.find("%>") else {
             return Err(bad("this '<%' has no '%>'".to_string()));
         };
+
         let name = &window[..length];
         let plain = |b: &u8| b.is_ascii_alphanumeric() || b"_-.".contains(b);
         match name.to_str() {
@@ -59,6 +62,7 @@ pub(super) fn pieces<'a>(file: &str, template: &'a [u8]) -> Result<Vec<Part<'a>>
         }
         at = inner + length + 2;
     }
+
     if at < template.len() {
         pieces.push(Part::Text(&template[at..]));
     }

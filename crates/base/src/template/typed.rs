@@ -216,6 +216,7 @@ pub(super) fn register(engine: &mut Handlebars<'_>) -> Budget {
             _ => Ok(call.list()?.len().into()),
         }),
     ];
+
     let budget = Budget::default();
     for (name, work) in helpers {
         engine.register_helper(name, Box::new(Typed(work, budget.clone())));
@@ -238,6 +239,7 @@ impl HelperDef for Lookup {
         let [table, key, ..] = &helper.params()[..] else {
             return Err(RenderErrorReason::Other("lookup needs a table and a key".into()).into());
         };
+
         let found = match key.value() {
             Value::String(key) => table.value().get(key),
             index => index

@@ -141,6 +141,7 @@ impl Walk<'_> {
         if !call.block && call.params.is_empty() && call.hash.is_empty() {
             return self.parameter(&call.name);
         }
+
         let helper = call.name.as_name().unwrap_or_default();
         self.usage.mistakes.extend(mistakes::in_call(call, &self.pos));
         let mut arguments = Vec::from_iter(call.params.iter().map(|parameter| self.parameter(parameter))).into_iter();
@@ -167,6 +168,7 @@ impl Walk<'_> {
             _ => Vec::new(),
         };
         self.refer(&result, Access::Single);
+
         if matches!(helper, "each" | "with") {
             let names = match &call.block_param {
                 Some(BlockParam::Single(element)) => vec![element],
@@ -226,6 +228,7 @@ impl Walk<'_> {
         if written.starts_with("@root") {
             return vec![Operand::Name(steps)];
         }
+
         for scope in self.scopes.iter().rev() {
             match scope
                 .names
@@ -237,9 +240,11 @@ impl Walk<'_> {
                 None => {}
             }
         }
+
         if written.starts_with("this.") || written.starts_with("./") {
             steps.insert(0, Step::This);
         }
+
         let scope = self
             .scopes
             .iter()

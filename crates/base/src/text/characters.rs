@@ -160,6 +160,7 @@ pub fn plain(text: &str) -> Result<Cow<'_, str>, LookAlike> {
         plain.extend(found.ascii());
         from = at + found.len;
     }
+
     match from {
         0 => Ok(Cow::Borrowed(text)),
         _ => Ok(Cow::Owned(plain + &text[from..])),

@@ -15,6 +15,7 @@ pub fn columns<Row: AsRef<[String]>>(rows: &[Row], alignment: &[Align]) -> Vec<S
             *width = (*width).max(cell.chars().count());
         }
     }
+
     let line = |row: &Row| {
         let mut line = String::new();
         for (column, cell) in row.as_ref().iter().enumerate() {

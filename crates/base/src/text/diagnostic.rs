@@ -95,6 +95,7 @@ pub fn format_error(error: &Diagnostic, excerpt: bool) -> String {
         text.push_str(&format!("\n {gutter} | {shown}"));
         text.push_str(&format!("\n {} | {}^", " ".repeat(gutter.len()), " ".repeat(indent)));
     }
+
     if let Some(hint) = &error.hint {
         text.push_str("\n  hint: ");
         text.push_str(hint);

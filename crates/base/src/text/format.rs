@@ -181,6 +181,7 @@ pub fn read_lines(bytes: &[u8]) -> Result<Cow<'_, [u8]>, TextError> {
     let Some(first) = text.find_non_ascii_byte() else {
         return Ok(text);
     };
+
     let mut lines = text[..first].to_vec();
     let mut at = first;
     while at < text.len() {
@@ -237,6 +238,7 @@ fn decode(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Vec<u8>, TextError> 
             Err(_) => return Err(damaged(&text)),
         }
     }
+
     if rest.is_empty() {
         Ok(text.into_bytes())
     } else {

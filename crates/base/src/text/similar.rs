@@ -21,6 +21,7 @@ pub fn is_typo(word: &str, name: &str) -> bool {
     if word == name || word.len().abs_diff(name.len()) > 2 || word.len() > 256 {
         return false;
     }
+
     let [word, name] = [word, name].map(|text| text.to_ascii_lowercase().replace('-', "_").into_bytes());
     let letters = |text: &[u8]| {
         String::from_utf8_lossy(text)
@@ -32,6 +33,7 @@ pub fn is_typo(word: &str, name: &str) -> bool {
         swapped.swap(at - 1, at);
         swapped == name
     };
+
     let most = match word.len().max(name.len()) {
         0..3 => 0,
         // Two other letters often give another word, as `min` and `max` are.

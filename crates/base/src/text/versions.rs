@@ -74,6 +74,7 @@ fn segments(mut a: &[u8], mut b: &[u8]) -> Ordering {
             (false, true) => return Ordering::Greater,
             (false, false) => {}
         }
+
         match (a.first(), b.first()) {
             (Some(b'^'), Some(b'^')) => {
                 a = &a[1..];
@@ -84,13 +85,16 @@ fn segments(mut a: &[u8], mut b: &[u8]) -> Ordering {
             (None, Some(b'^')) | (Some(b'^'), Some(_)) => return Ordering::Less,
             _ => {}
         }
+
         let (Some(first_a), Some(first_b)) = (a.first(), b.first()) else {
             return a.len().min(1).cmp(&b.len().min(1));
         };
+
         let digits = first_a.is_ascii_digit();
         if digits != first_b.is_ascii_digit() {
             return if digits { Ordering::Greater } else { Ordering::Less };
         }
+
         let run = |text: &[u8]| {
             text.iter()
                 .take_while(|byte| {

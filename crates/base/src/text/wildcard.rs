@@ -12,6 +12,7 @@ pub fn matches(pattern: &[u8], name: &[u8]) -> bool {
     {
         return false;
     }
+
     let mut p = 0;
     let mut n = 0;
     // Where to go on when the part after the last star does not fit: one character further in the name.
@@ -22,6 +23,7 @@ pub fn matches(pattern: &[u8], name: &[u8]) -> bool {
             p += 1;
             continue;
         }
+
         let (character, len) = first_character(&name[n..]);
         match match_one(&pattern[p..], character) {
             Some(used) => {

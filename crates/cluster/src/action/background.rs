@@ -167,6 +167,7 @@ impl<'a> Start<'a> {
         let line = run().map_err(|error| failed(format!("cannot run the start process: {error}")))?;
         let (code, why): Outcome =
             serde_json::from_str(&line).map_err(|_| failed("the start process terminated unexpectedly".into()))?;
+
         // OCF_ERR_INSTALLED becomes a generic error: Pacemaker 2.1.5 neither lists such a failed start nor removes it on cleanup,
         // so the package would never run on this node again.
         let known = [Status::Success, Status::Configured];
@@ -249,11 +250,13 @@ impl<'a> Start<'a> {
             let (Ok(state), Ok(disabled)) = (engine.state(), engine.switching_disabled()) else {
                 continue;
             };
+
             let view = ClusterView {
                 cluster: &configuration.cluster,
                 packages: &configuration.packages,
                 state: &state,
             };
+
             // Older versions would start a dependent too early.
             let mut online = state.nodes.iter().filter(|node| node.online);
             let safe = !configuration.has_dependents(&package.name)
@@ -269,6 +272,7 @@ impl<'a> Start<'a> {
         if *phase != Phase::Foreground {
             return;
         }
+
         let Parameters { package, node, .. } = self.parameters;
         let starting = attributes::starting(package);
         // The owner attribute keeps a package whose switching is disabled on this node.
@@ -296,6 +300,7 @@ impl<'a> Start<'a> {
                 nodes.any(|other| need.location != DependencyLocation::SameNode || other == node)
             })
         };
+
         let missing = |state: &EngineState| {
             let runs = |name: &String| state.node(name).is_some_and(|node| node.online);
             let up = |name: &str| {
@@ -305,6 +310,7 @@ impl<'a> Start<'a> {
             };
             !needs.iter().all(|need| up(&need.package))
         };
+
         let state = || Engine::new(&LocalRunner).state();
         if needs.is_empty() || !state().is_ok_and(|state| starting(&state)) {
             return;

@@ -25,6 +25,7 @@ pub fn run(
     if action == "monitor" {
         return start.status().unwrap_or_else(agent);
     }
+
     // An agent that is called outside of a cluster has nothing to wait for and nobody to report to.
     let Some(configuration) = ["start", "stop"]
         .contains(&action)
@@ -33,6 +34,7 @@ pub fn run(
     else {
         return agent();
     };
+
     let recorder = Recorder::new(paths, &configuration, &parameters.node);
     let package = &parameters.package;
     if action == "stop" {
@@ -49,6 +51,7 @@ pub fn run(
         }
         return result;
     }
+
     if !background::is_worker() {
         return start.spawn_worker();
     }

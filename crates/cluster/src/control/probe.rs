@@ -68,6 +68,7 @@ impl Change {
         if survey.state().is_some_and(|state| state.dc.is_some()) {
             return Vec::new();
         }
+
         let halted = HaltedNodes::read(paths);
         let removed = self.removed();
         let silent = self
@@ -75,6 +76,7 @@ impl Change {
             .iter()
             .flat_map(|(_, before)| &before.cluster.nodes)
             .filter(|node| !gone.contains(&node.name) && survey.node(&node.name).is_none());
+
         // A removal lets the others start without the node, so there the memory of a halt is never enough.
         let is_in_doubt = |node: &&Node| {
             removed.contains(&node.name.as_str())

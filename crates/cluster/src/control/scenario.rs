@@ -91,6 +91,7 @@ pub fn parse(assumed: &str, current: &str) -> Result<Scenario, ScenarioError> {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
+
         let (key, value) = line
             .split_once('=')
             .ok_or_else(|| error("expected ATTRIBUTE=VALUE".into()))?;
@@ -101,6 +102,7 @@ pub fn parse(assumed: &str, current: &str) -> Result<Scenario, ScenarioError> {
             None if !key.ends_with("|owner") => return Err(error(format!("unknown object or attribute '{key}'"))),
             _ => {}
         }
+
         let parts: Vec<(&str, &str)> = key
             .split('|')
             .map(|part| part.split_once(':').unwrap_or((part, "")))
@@ -145,6 +147,7 @@ pub fn parse(assumed: &str, current: &str) -> Result<Scenario, ScenarioError> {
             scenario.changes.push(change);
         }
     }
+
     // `status=down` says nothing of the cause; the `state` beside it does.
     let all = scenario.changes.clone();
     scenario.changes.retain(|change| match change {
@@ -197,6 +200,7 @@ pub fn evaluate(
             }
         }
     }
+
     if !failing.is_empty() {
         let state = engine.state()?;
         let ids: Vec<u32> = failing

@@ -33,6 +33,7 @@ fn report_readiness(paths: &Paths, state: &EngineState) -> Result<(), ControlErr
     let (Some(configuration), here) = (Configuration::load(paths), this_node()) else {
         return Ok(());
     };
+
     let generation = current::own_generation(paths).unwrap_or_default();
     let Configuration { cluster, packages } = &configuration;
     let reports = readiness::keep(paths, cluster, generation, state, &here).map_err(ControlError::Readiness)?;
@@ -57,11 +58,13 @@ fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, whole: bool
             .into_iter()
             .for_each(|node| halted.remove(node));
     }
+
     let remembered = halted.write(paths).map_err(ControlError::Memory);
     if whole {
         return remembered;
     }
     engine.adjust_votes(state, None)?;
+
     let connected = follow_quorum_server(paths);
     let here = this_node();
     if state.attribute(&here, attributes::FEATURES).is_none() {
@@ -75,6 +78,7 @@ fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, whole: bool
         detach::note_join(engine, &here)?;
         engine.node_attribute(attributes::FEATURES, &here, Some("1"))?;
     }
+
     let reattached = detach::finish_join(engine, state, &here);
     let current = current::keep_current(paths, state);
     if let Some(configuration) = Configuration::load(paths) {
@@ -85,6 +89,7 @@ fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, whole: bool
         }
         Recorder::new(paths, &configuration, &here).maintain(state, fetch_history);
     }
+
     connected
         .map_err(ControlError::QuorumDevice)
         .and(current)

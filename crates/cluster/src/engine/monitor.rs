@@ -323,6 +323,7 @@ pub fn parse(xml: &str) -> Result<EngineState, XmlError> {
         let name = element.name().as_ref().to_string();
         let attributes = Attributes::of(element)?;
         let parent = open.last().map(String::as_str).unwrap_or_default();
+
         match (parent, name.as_str()) {
             ("", "pacemaker-result") => answered = true,
             ("summary", "current_dc") if attributes.is("present") => {
@@ -395,10 +396,12 @@ pub fn parse(xml: &str) -> Result<EngineState, XmlError> {
             }),
             _ => {}
         }
+
         if !empty {
             open.push(name);
         }
     }
+
     if answered {
         Ok(state)
     } else {

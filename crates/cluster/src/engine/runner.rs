@@ -166,12 +166,14 @@ pub(super) fn run_tool(
         },
         _ => EngineError::Start { program, error },
     };
+
     let mut command = Command::new(program);
     command.args(args).envs(cib_file.map(|file| ("CIB_file", file)));
     // Called from a resource agent, the tools would restrict themselves to its node and resource.
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"OCF_RES")) {
         command.env_remove(name);
     }
+
     let limit = tool_time_limit(args);
     run_command(&mut command, stdin, limit)
         .map_err(start)?

@@ -123,6 +123,7 @@ impl Simulation {
                 }
             }
         }
+
         // A node joins without attributes and without a history of operations.
         self.edit(|cib| {
             for (node, _) in events.iter().filter(|(_, event)| *event == NodeEvent::Up) {
@@ -160,6 +161,7 @@ impl Simulation {
             if steps.is_empty() {
                 break;
             }
+
             // The real agent sets this attribute, and the constraints for switching depend on it.
             self.edit(|cib| {
                 for step in &steps {

@@ -45,6 +45,7 @@ impl Votes {
             Some(line.split_whitespace().next().unwrap_or_default().to_string())
         };
         let number = |key: &str| value(key)?.parse().ok();
+
         // A row has a node's id and its votes; 0 is the quorum server.
         let (server, members): (Vec<(u32, u32)>, _) = text
             .lines()
@@ -116,6 +117,7 @@ impl Votes {
         if !self.quorate || self.two_node || of_members > self.total {
             return None;
         }
+
         // Corosync expects the vote of the quorum server whether or not it is cast.
         let possible = self.total.max(of_members + u32::from(self.has_server));
         let unit = self
@@ -124,6 +126,7 @@ impl Votes {
             .map(|(_, votes)| *votes)
             .filter(|votes| *votes > 0)
             .min()?;
+
         let present = |id: u32| self.members.iter().any(|(member, _)| *member == id);
         // A member is not online at first after its boot, or after a short loss of connection. A halted one is in standby.
         let runs = |id: u32| {
@@ -133,6 +136,7 @@ impl Votes {
                 (node.online || node.unclean || node.expected_up || is_joining) && leaving != Some(node.name.as_str())
             })
         };
+
         // It may still run somewhere: until it is fenced it counts, also before Pacemaker has noticed the loss.
         let lost = state
             .nodes
@@ -144,6 +148,7 @@ impl Votes {
         if self.expected > expected {
             return Some(VoteChange::Expected(expected));
         }
+
         let running: Vec<u32> = self.members.iter().map(|(id, _)| *id).filter(|id| runs(*id)).collect();
         for (id, votes) in &self.members {
             let others = possible - votes;
@@ -212,6 +217,7 @@ impl Engine<'_> {
             let Some(change) = change.filter(|change| last.replace(*change) != Some(*change)) else {
                 break;
             };
+
             match change {
                 VoteChange::Expected(votes) => self.expect_votes(votes)?,
                 VoteChange::Node { id, votes } => {

@@ -25,6 +25,7 @@ impl AccessReader {
             if words.len() > USERS_MAX {
                 return Err(entry.wrong(format!("USER_NAME takes at most {USERS_MAX} names")));
             }
+
             let users = if any {
                 Vec::new()
             } else {
@@ -33,6 +34,7 @@ impl AccessReader {
             self.rules.push((entry.spanned(users), None, None));
             return Ok(());
         }
+
         let (_, host, role) = needs(self.rules.last_mut(), entry, "USER_NAME")?;
         if entry.keyword == "USER_HOST" {
             *host = Some(match entry.word()? {

@@ -30,6 +30,7 @@ pub(super) fn cluster(config: &ClusterConfig, notes: &mut Notes) {
         notes.errors.push(problem(at, "NODE_NAME is missing"));
         return;
     }
+
     if let Some(node) = config.nodes.get(NODES_MAX) {
         notes.errors.push(problem(
             &node.name.pos,
@@ -47,6 +48,7 @@ pub(super) fn cluster(config: &ClusterConfig, notes: &mut Notes) {
         }
         Ok(_) => {}
     }
+
     lock(config, notes);
     timeouts(config, notes);
     capacities_and_sites(config, notes);
@@ -74,12 +76,14 @@ fn without_effect(config: &ClusterConfig, notes: &mut Notes) {
             );
             continue;
         }
+
         for target in &monitored.polling_targets {
             if !subnet.may_contain(target.value) {
                 warn(&target.pos, format!("{target} is not in the subnet {}", **subnet));
             }
         }
     }
+
     for rule in &config.access {
         if let Some(name) = rule.users.iter().find(|name| !AccessRule::can_name(name)) {
             let warning = format!("'{name}' is not a valid login name, so the role is not granted");
@@ -127,6 +131,7 @@ fn lock(config: &ClusterConfig, notes: &mut Notes) {
             let wrong = format!("Duplicate cluster lock, line {line}. {kind} already specified.");
             notes.errors.push(problem(first, wrong));
         }
+
         let member = |node: &Node| {
             let named = node.name.eq_ignore_ascii_case(&server.host);
             named
@@ -141,6 +146,7 @@ fn lock(config: &ClusterConfig, notes: &mut Notes) {
             );
             notes.errors.push(problem(&server.host.pos, wrong));
         }
+
         // The quorum server stores the name in a record whose fields these characters separate.
         if let Some(c) = config.name.chars().find(|c| "@=|;".contains(*c)) {
             let wrong = format!("with a quorum server, a cluster name cannot contain the character '{c}'");
@@ -148,6 +154,7 @@ fn lock(config: &ClusterConfig, notes: &mut Notes) {
         }
         return;
     }
+
     if let Some(lun) = luns.first() {
         if let Some(node) = config.nodes.iter().find(|node| node.lock_lun.is_none()) {
             let wrong = format!(
@@ -156,6 +163,7 @@ fn lock(config: &ClusterConfig, notes: &mut Notes) {
             );
             notes.errors.push(problem(&node.name.pos, wrong));
         }
+
         if config.nodes.len() > LOCK_LUN_NODES_MAX {
             let wrong = format!(
                 "a CLUSTER_LOCK_LUN supports at most {LOCK_LUN_NODES_MAX} nodes; larger clusters need a QS_HOST"
@@ -211,12 +219,14 @@ fn timeouts(config: &ClusterConfig, notes: &mut Notes) {
         );
         notes.warnings.push(problem(&node.pos, warning));
     }
+
     let Some(interval) = &config.heartbeat_interval else {
         return;
     };
     if config.failure_timeout() >= interval.value * 2 {
         return;
     }
+
     let written = match (&config.member_timeout, &config.node_timeout) {
         (Some(timeout), _) => Some(("MEMBER_TIMEOUT", timeout)),
         (None, node) => node.as_ref().map(|timeout| ("NODE_TIMEOUT", timeout)),
@@ -258,12 +268,14 @@ fn capacities_and_sites(config: &ClusterConfig, notes: &mut Notes) {
                 }
             }
         }
+
         if let Some(site) = node.site.as_ref().filter(|site| !config.sites.contains(site)) {
             notes
                 .errors
                 .push(problem(&site.pos, format!("undefined SITE_NAME {site}")));
         }
     }
+
     for weight in &config.weight_defaults {
         if *weight.name == PACKAGE_LIMIT {
             let wrong = format!("{PACKAGE_LIMIT} takes no WEIGHT_DEFAULT: every package has a weight of 1");
@@ -290,6 +302,7 @@ pub(super) fn package(config: &PackageConfig, start: &Pos, notes: &mut Notes) {
             notes.errors.push(problem(start, format!("{keyword} is missing")));
         }
     }
+
     if let Some(modules) = &config.modules {
         modular::check(config, modules, notes);
     }
@@ -304,6 +317,7 @@ pub(super) fn package(config: &PackageConfig, start: &Pos, notes: &mut Notes) {
             notes.warnings.push(problem(&config.halt_script.pos, warning));
         }
     }
+
     for rule in config
         .access
         .iter()
@@ -314,6 +328,7 @@ pub(super) fn package(config: &PackageConfig, start: &Pos, notes: &mut Notes) {
             "USER_ROLE must be PACKAGE_ADMIN in a package file",
         ));
     }
+
     for dependency in &config.dependencies {
         let at = &dependency.package.pos;
         let location = dependency.location;
@@ -342,12 +357,14 @@ pub fn check_packages(cluster: &ClusterConfig, packages: &[&PackageConfig]) -> V
         );
         errors.push(problem(&package.name.pos, wrong));
     }
+
     for (index, package) in packages.iter().enumerate() {
         let earlier = &packages[..index];
         if earlier.iter().any(|other| other.name == package.name) {
             let wrong = format!("duplicate package name '{}'", package.name);
             errors.push(problem(&package.name.pos, wrong));
         }
+
         let same_priority = |other: &&&PackageConfig| package.priority.is_some() && other.priority == package.priority;
         if let (Some(priority), Some(other)) = (&package.priority, earlier.iter().find(same_priority)) {
             let wrong = format!("the package '{}' already has PRIORITY {priority}", other.name);
@@ -408,6 +425,7 @@ fn in_cluster(cluster: &ClusterConfig, package: &PackageConfig, errors: &mut Vec
             errors.push(problem(&node.pos, wrong).with_hint(Some(hint)));
         }
     }
+
     for subnet in &package.subnets {
         let has = |node: &Node| {
             node.addresses()
@@ -418,6 +436,7 @@ fn in_cluster(cluster: &ClusterConfig, package: &PackageConfig, errors: &mut Vec
             .iter()
             .filter_map(|name| cluster.node(name))
             .find(|node| !has(node));
+
         if let Some(node) = lacking {
             let wrong = if cluster.nodes.iter().any(has) {
                 format!("the node '{}' has no address in the subnet {}", node.name, **subnet)
@@ -427,6 +446,7 @@ fn in_cluster(cluster: &ClusterConfig, package: &PackageConfig, errors: &mut Vec
             errors.push(problem(&subnet.pos, wrong));
         }
     }
+
     let mut capacities = cluster.nodes.iter().flat_map(|node| &node.capacities);
     for weight in &package.weights {
         if !capacities.clone().any(|capacity| capacity.name == weight.name) {
@@ -436,6 +456,7 @@ fn in_cluster(cluster: &ClusterConfig, package: &PackageConfig, errors: &mut Vec
             ));
         }
     }
+
     let limited = capacities.any(|capacity| *capacity.name != PACKAGE_LIMIT);
     let balanced = package.failover_policy == FailoverPolicy::MinPackageNode;
     if limited && (balanced || package.failback_policy == FailbackPolicy::Automatic) {
@@ -447,6 +468,7 @@ fn in_cluster(cluster: &ClusterConfig, package: &PackageConfig, errors: &mut Vec
         let wrong = format!("{policy} cannot be combined with node capacities");
         errors.push(problem(&package.name.pos, wrong));
     }
+
     let by_site =
         [FailoverPolicy::SitePreferred, FailoverPolicy::SitePreferredManual].contains(&package.failover_policy);
     if by_site && cluster.sites.is_empty() {
@@ -455,6 +477,7 @@ fn in_cluster(cluster: &ClusterConfig, package: &PackageConfig, errors: &mut Vec
             "this FAILOVER_POLICY needs nodes with a SITE",
         ));
     }
+
     let fail_fast = match package.services.iter().find(|service| service.fail_fast) {
         Some(service) => Some(("SERVICE_FAIL_FAST_ENABLED", &service.name.pos)),
         None => package
@@ -465,6 +488,7 @@ fn in_cluster(cluster: &ClusterConfig, package: &PackageConfig, errors: &mut Vec
         let wrong = format!("{keyword} needs a FENCE_AGENT in the cluster file for node '{node}'");
         errors.push(problem(at, wrong));
     }
+
     for rule in &package.access {
         if cluster
             .access

@@ -43,6 +43,7 @@ pub fn read_cluster(file: &str, bytes: &[u8]) -> Result<Checked<ClusterConfig>, 
         reader.notes.errors.extend(taken.err());
     }
     reader.notes.check_value();
+
     let Reader {
         mut config,
         access,
@@ -58,6 +59,7 @@ pub fn read_cluster(file: &str, bytes: &[u8]) -> Result<Checked<ClusterConfig>, 
                 .push(problem(&extension.pos, "QS_TIMEOUT_EXTENSION needs a QS_HOST")),
         }
     }
+
     // The checks look at the whole. After an error in a line they would complain about what follows from it.
     if notes.errors.is_empty() {
         check::cluster(&config, &mut notes);
@@ -92,6 +94,7 @@ impl Reader {
         if !REPEATED.contains(&keyword.name) {
             self.notes.once(entry)?;
         }
+
         let config = &mut self.config;
         match keyword.name {
             "CLUSTER_NAME" => {
@@ -230,12 +233,14 @@ impl Reader {
             self.node(entry)?.fencing.push(device);
             return Ok(());
         }
+
         if entry.glued_comment {
             let hint = "quote the value, or put a space before the comment";
             return Err(entry
                 .wrong("a '#' within the value begins a comment")
                 .with_hint(Some(hint.into())));
         }
+
         // The value may be a password: no message shows it.
         let wrong = || entry.wrong("FENCE_PARAMETER is NAME=VALUE");
         let (name, value) = entry.text()?.split_once('=').ok_or_else(wrong)?;
@@ -244,6 +249,7 @@ impl Reader {
         if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c)) {
             return Err(wrong());
         }
+
         let value = value
             .strip_prefix('"')
             .and_then(|rest| rest.strip_suffix('"'))

@@ -74,6 +74,7 @@ pub fn module_environment(config: &PackageConfig) -> String {
                 ("SERVICE_HALT_TIMEOUT", &service.halt_timeout.as_secs()),
             ],
         );
+
         let command: (&str, &dyn Display) = match &service.command {
             Some(ServiceCommand::Line(line)) => ("SERVICE_CMD", line),
             Some(ServiceCommand::Unit) => ("SYSTEMD_UNIT", &service.name),
@@ -85,9 +86,11 @@ pub fn module_environment(config: &PackageConfig) -> String {
         };
         out.row(index, [command, ("SERVICE_RESTART", &restart_word(service.restarts))]);
     }
+
     let Some(modules) = &config.modules else {
         return out.0;
     };
+
     out.list("OPERATION_SEQUENCE", modules.sequence.iter().map(|path| path.display()));
     out.list(
         "EXTERNAL_PRE_SCRIPT",
@@ -99,6 +102,7 @@ pub fn module_environment(config: &PackageConfig) -> String {
     out.set("SG_FS_MOUNT_RETRY_COUNT", modules.storage.mount_retries);
     out.set("SG_FS_UMOUNT_RETRY_COUNT", modules.storage.umount_retries);
     out.list("VG", &modules.volume_groups);
+
     for (index, fs) in modules.file_systems.iter().enumerate() {
         out.row(
             index,
@@ -113,6 +117,7 @@ pub fn module_environment(config: &PackageConfig) -> String {
             ],
         );
     }
+
     let addresses = modules
         .ip_subnets
         .iter()
@@ -128,6 +133,7 @@ pub fn module_environment(config: &PackageConfig) -> String {
             ],
         );
     }
+
     for (index, resource) in modules.resources.iter().enumerate() {
         let when = if resource.before_start { "before" } else { "during" };
         out.row(
@@ -139,9 +145,11 @@ pub fn module_environment(config: &PackageConfig) -> String {
             ],
         );
     }
+
     for (name, value) in &modules.variables {
         out.set(name, value);
     }
+
     // A parameter that is given once is element 0, which bash also reads as $NAME.
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for (parameter, value) in &modules.toolkit {

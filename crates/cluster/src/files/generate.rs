@@ -21,6 +21,7 @@ pub fn modular_script(package: &str, parts: &[Part], storage: &StorageSettings, 
     set("VGCHANGE", &storage.vgchange);
     set("DEACTIVATION_RETRY_COUNT", &storage.deactivation_retries.to_string());
     set("FS_MOUNT_RETRY_COUNT", &storage.mount_retries.to_string());
+
     // The processes that use a file system may be services that are to keep running.
     set(
         "FS_UMOUNT_COUNT",
@@ -92,6 +93,7 @@ pub fn modular_script(package: &str, parts: &[Part], storage: &StorageSettings, 
             steps.push(step);
         }
     }
+
     if !whole {
         functions.push_str("headline() { :; }\n");
     }

@@ -70,6 +70,7 @@ pub(super) fn entries(file: &str, bytes: &[u8]) -> (Vec<Entry>, Vec<Problem>) {
         Ok(_) => return wrong(problem(&pos(0, 0), "not a UTF-8 text file")),
         Err(error) => return wrong(problem(&pos(error.line() - 1, 0), error.to_string())),
     };
+
     let mut entries = Vec::new();
     let mut errors = Vec::new();
     for (index, raw) in text.lines().enumerate() {
@@ -80,6 +81,7 @@ pub(super) fn entries(file: &str, bytes: &[u8]) -> (Vec<Entry>, Vec<Problem>) {
         if start == content.len() {
             continue;
         }
+
         let word = content[start..].split(char::is_whitespace).next().unwrap_or_default();
         let rest = &content[start + word.len()..];
         let value = rest.trim_start();

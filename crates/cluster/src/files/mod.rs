@@ -137,9 +137,11 @@ impl Notes {
             members.iter().for_each(|member| drop(self.once.remove(*member)));
             return Ok(());
         }
+
         let Some(first) = self.once.insert(entry.keyword.clone(), entry.pos.clone()) else {
             return Ok(());
         };
+
         let message = format!("{} is already specified on line {}", entry.keyword, first.line);
         let twice = problem(&entry.pos, message);
         if GROUPS
@@ -187,6 +189,7 @@ impl Notes {
                 .partition_point(|other| other.pos.line <= warning.pos.line);
             self.warnings.insert(before, warning);
         }
+
         if self.errors.is_empty() {
             Ok(Checked {
                 config,
@@ -235,11 +238,13 @@ fn look_up(entry: &mut Entry, table: &'static [Keyword]) -> Result<&'static Keyw
     if let Some((_, name)) = OTHER_NAMES.iter().find(|(other, _)| *other == entry.keyword) {
         entry.keyword = name.to_string();
     }
+
     let word = entry.keyword.as_str();
     let find = |table: &'static [Keyword], word: &str| table.iter().find(|keyword| keyword.name == word);
     if let Some(keyword) = find(table, word) {
         return Ok(keyword);
     }
+
     let (other, kind, way) = if std::ptr::eq(table, CLUSTER) {
         (PACKAGE, "package", "-P")
     } else {
@@ -250,6 +255,7 @@ fn look_up(entry: &mut Entry, table: &'static [Keyword]) -> Result<&'static Keyw
         let hint = format!("specify a {kind} file with {way}");
         return wrong(format!("{word} belongs in a {kind} file"), Some(hint));
     }
+
     let name = word.trim_end_matches([':', '=']);
     if let Some((name, _)) = word
         .split_once(['=', ':'])
@@ -260,6 +266,7 @@ fn look_up(entry: &mut Entry, table: &'static [Keyword]) -> Result<&'static Keyw
             Some(format!("write '{name} VALUE'")),
         );
     }
+
     let modular = if std::ptr::eq(table, PACKAGE) {
         modules::PARAMETERS
     } else {

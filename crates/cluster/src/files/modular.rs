@@ -65,6 +65,7 @@ pub(super) fn take(
     if !REPEATED.contains(&keyword.name) {
         notes.once(entry)?;
     }
+
     let count = || entry.number(0, 1000).map(|count| count as u32);
     match keyword.name {
         "MODULE_NAME" => modules.names.push((entry.word()?.to_string(), None)),
@@ -270,6 +271,7 @@ pub(super) fn check(config: &PackageConfig, modules: &Modules, notes: &mut Notes
                 .push(problem(&service.name.pos, warning).with_hint(Some(hint)));
         }
     }
+
     let mut error = |at: &Pos, message: String| notes.errors.push(problem(at, message));
     for service in config.services.iter().filter(|service| service.command.is_none()) {
         error(
@@ -280,6 +282,7 @@ pub(super) fn check(config: &PackageConfig, modules: &Modules, notes: &mut Notes
     for fs in modules.file_systems.iter().filter(|fs| fs.directory.is_empty()) {
         error(&fs.pos, format!("the file system {} has no FS_DIRECTORY", fs.name));
     }
+
     let addresses = || modules.ip_subnets.iter().flat_map(|subnet| &subnet.addresses);
     if let Some(ip) = addresses().next()
         && config.kind != PackageType::Failover
@@ -289,6 +292,7 @@ pub(super) fn check(config: &PackageConfig, modules: &Modules, notes: &mut Notes
             "a package that runs on several nodes cannot have an IP_ADDRESS".to_string(),
         );
     }
+
     let mut seen = BTreeMap::new();
     let unique = modules
         .file_systems
@@ -309,6 +313,7 @@ pub(crate) fn exclusive(package: &PackageConfig) -> Vec<(String, &Pos)> {
     let Some(modules) = &package.modules else {
         return Vec::new();
     };
+
     let mut all: Vec<(String, &Pos)> = modules
         .ip_subnets
         .iter()
@@ -321,6 +326,7 @@ pub(crate) fn exclusive(package: &PackageConfig) -> Vec<(String, &Pos)> {
             .iter()
             .map(|name| (format!("the volume group {name}"), &name.pos)),
     );
+
     all.extend(
         modules
             .file_systems
@@ -353,6 +359,7 @@ pub(super) fn check_together(cluster: &ClusterConfig, packages: &[&PackageConfig
                 ));
             }
         }
+
         for resource in package.resources() {
             let (first, other) = *resources.entry(&resource.name).or_insert((resource, &package.name));
             if (first.before_start, first.criteria.is_some()) != (resource.before_start, resource.criteria.is_some()) {
@@ -363,6 +370,7 @@ pub(super) fn check_together(cluster: &ClusterConfig, packages: &[&PackageConfig
                 errors.push(problem(&resource.pos, wrong));
             }
         }
+
         for subnet in package.modules.iter().flat_map(|modules| &modules.ip_subnets) {
             let nodes = package.nodes_in(cluster);
             for node in subnet.nodes.iter().filter(|node| !nodes.contains(&node.as_str())) {

@@ -22,6 +22,7 @@ pub fn heartbeat_links(config: &ClusterConfig) -> Result<Vec<Vec<IpAddr>>, Probl
     let Some((first, others)) = config.nodes.split_first() else {
         return Ok(Vec::new());
     };
+
     let own: Vec<&Spanned<IpAddr>> = first.heartbeats().collect();
     let none = |node: &Node| problem(&node.name.pos, format!("the node '{}' has no HEARTBEAT_IP", node.name));
     if own.is_empty() {
@@ -33,12 +34,14 @@ pub fn heartbeat_links(config: &ClusterConfig) -> Result<Vec<Vec<IpAddr>>, Probl
             format!("at most {LINKS_MAX} heartbeat networks are supported"),
         ));
     }
+
     let mut links: Vec<Vec<IpAddr>> = own.iter().map(|ip| vec![ip.value]).collect();
     for node in others {
         let theirs: Vec<&Spanned<IpAddr>> = node.heartbeats().collect();
         if theirs.is_empty() {
             return Err(none(node));
         }
+
         let mut pairs: Vec<(u32, usize, usize)> = Vec::new();
         for (i, a) in own.iter().enumerate() {
             // Addresses of one network have more in common than the networks have.
@@ -57,6 +60,7 @@ pub fn heartbeat_links(config: &ClusterConfig) -> Result<Vec<Vec<IpAddr>>, Probl
                     .filter(|(bits, ..)| *bits >= least),
             );
         }
+
         pairs.sort_by_key(|(bits, i, j)| (std::cmp::Reverse(*bits), *i, *j));
         let mut chosen: Vec<Option<usize>> = vec![None; own.len()];
         for (_, i, j) in pairs {
@@ -75,6 +79,7 @@ pub fn heartbeat_links(config: &ClusterConfig) -> Result<Vec<Vec<IpAddr>>, Probl
             };
             links[i].push(theirs[*j].value);
         }
+
         if let Some((_, ip)) = theirs.iter().enumerate().find(|(j, _)| !chosen.contains(&Some(*j))) {
             let wrong = format!("{ip} is not in any heartbeat network of node '{}'", first.name);
             let hint = "use STATIONARY_IP for a network that only some nodes are on".to_string();
@@ -113,6 +118,7 @@ pub fn check_networks(
             let (Some(at), Some(network)) = (at, network(node, ip)) else {
                 continue;
             };
+
             match common {
                 None if seen.contains(&network) => {
                     let wrong = format!(
@@ -129,12 +135,14 @@ pub fn check_networks(
                 }
                 Some(_) => continue,
             }
+
             if common.is_none() {
                 common = Some((node.name.as_str(), network));
                 seen.push(network);
             }
         }
     }
+
     for package in packages {
         for subnet in &package.subnets {
             let mut nodes = package

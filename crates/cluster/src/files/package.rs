@@ -31,6 +31,7 @@ pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, 
             ..Notes::default()
         },
     };
+
     let value_of = |keyword: &'static str| {
         entries
             .iter()
@@ -44,6 +45,7 @@ pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, 
         .filter(|entry| entry.keyword == "MODULE_NAME")
         .map(|entry| entry.spanned(entry.string()))
         .collect();
+
     if reader.modules.is_none() {
         let modular: Vec<Entry> = entries.extract_if(.., |entry| is_modular_only(entry)).collect();
         reader.notes.errors.extend(refuse_modular(&modular));
@@ -54,6 +56,7 @@ pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, 
     }
     reader.finish_dependencies();
     reader.notes.check_value();
+
     let Reader {
         mut config,
         access,
@@ -66,6 +69,7 @@ pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, 
         config.make_modular(modules);
     }
     notes.warnings.extend(idle_modules(&config, &named));
+
     if config.kind == PackageType::SystemMultiNode {
         if let PackageNodes::Named(nodes) = &config.nodes
             && let Some(node) = nodes.first()
@@ -76,6 +80,7 @@ pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, 
         }
         config.nodes = PackageNodes::Any;
     }
+
     if notes.errors.is_empty() && is_blank(bytes) {
         notes.errors.push(problem(&start, "the file is empty"));
     }
@@ -176,6 +181,7 @@ impl Reader {
         {
             entry.value.value = modules::expand(&entry.value, package);
         }
+
         match modular::parameter(entry) {
             Some(keyword) if keyword.inert => self.take(entry, keyword),
             Some(keyword) => modular::take(modules, &mut self.config.services, entry, keyword, &mut self.notes),
@@ -197,6 +203,7 @@ impl Reader {
             return Ok(());
         }
         self.notes.once(entry)?;
+
         let config = &mut self.config;
         match keyword.name {
             "PACKAGE_NAME" => config.name = entry.spanned(entry.package_name()?),
@@ -290,6 +297,7 @@ impl Reader {
             });
             return Ok(());
         }
+
         let dependency = needs(self.dependencies.last_mut(), entry, "DEPENDENCY_NAME")?;
         if entry.keyword == "DEPENDENCY_LOCATION" {
             dependency.location = Some(entry.choice(&[
@@ -300,6 +308,7 @@ impl Reader {
             ])?);
             return Ok(());
         }
+
         let wrong = || entry.wrong("DEPENDENCY_CONDITION must be PACKAGE = UP or PACKAGE = DOWN");
         let (package, state) = entry.text()?.split_once('=').ok_or_else(wrong)?;
         let package = package.trim();

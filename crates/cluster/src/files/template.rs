@@ -49,6 +49,7 @@ pub fn package_template(name: &str) -> String {
         halt_timeout: Duration::from_secs(30),
         ..Service::new(format!("{name}_mon"))
     });
+
     let subnet = Subnet {
         address: std::net::IpAddr::from([192, 0, 2, 0]),
         prefix: None,
@@ -60,6 +61,7 @@ pub fn package_template(name: &str) -> String {
         up: true,
         location: DependencyLocation::SameNode,
     });
+
     let comment = |line: &str| {
         let optional = OPTIONAL.iter().any(|keyword| line.trim_start().starts_with(keyword));
         format!("{}{line}\n", if optional { "#" } else { "" })
@@ -154,6 +156,7 @@ pub fn modular_template(mut config: PackageConfig, names: &[String], detail: Det
             (_, Some(kind)) => typed = Some((name, kind)),
             _ => {}
         }
+
         if !BASE_MODULES.iter().chain(MODULES).any(|module| module.name == name) {
             return Err(TemplateError::UnknownModule(name.clone()));
         }
@@ -168,6 +171,7 @@ pub fn modular_template(mut config: PackageConfig, names: &[String], detail: Det
                 .map(|module| module.name),
         );
     }
+
     config.kind = typed.map_or(config.kind, |(_, kind)| kind);
     let listed = &mut config.modules.get_or_insert_default().names;
     let named = names.iter().map(String::as_str).chain(wanted.iter().copied());
@@ -176,6 +180,7 @@ pub fn modular_template(mut config: PackageConfig, names: &[String], detail: Det
             listed.push((name.to_string(), Some("1".to_string())));
         }
     }
+
     let mut out = Writer::modular(detail == Detail::Full);
     if detail != Detail::Bare {
         out.text.push_str(
@@ -221,6 +226,7 @@ mod tests {
             read.config,
             PackageConfig::new("web".to_string(), "/etc/cmcluster/web/web.sh")
         );
+
         // The examples are right, too.
         let example = |line: &&str| OPTIONAL.iter().any(|keyword| line.trim_start().starts_with(keyword));
         let all = text

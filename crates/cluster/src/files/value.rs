@@ -98,6 +98,7 @@ impl Entry {
         if (least..=most).contains(&number) {
             return Ok(Duration::from_micros(number));
         }
+
         let wrong = format!(
             "{} must be between {least} and {most} microseconds, not {number}",
             self.keyword
@@ -176,6 +177,7 @@ impl Entry {
         if host || address.is_unspecified() {
             return Err(wrong().with_hint(Some("the host bits of a subnet address must be zero".to_string())));
         }
+
         let first = subnet.network().network();
         if first == address {
             Ok(subnet)

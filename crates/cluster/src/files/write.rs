@@ -55,6 +55,7 @@ impl Writer {
         else {
             return;
         };
+
         if !self.explained.contains(&keyword.name) {
             self.explained.push(keyword.name);
             if depth == 0 && !self.text.is_empty() {
@@ -105,6 +106,7 @@ impl Writer {
                     AccessHost::Named(name) => name,
                 },
             );
+
             self.choice(
                 1,
                 "USER_ROLE",
@@ -154,6 +156,7 @@ pub fn write_cluster(config: &ClusterConfig, comments: bool) -> String {
             AddressFamily::Any => "ANY",
         },
     );
+
     if let Some(server) = &config.quorum_server {
         out.line(0, "QS_HOST", &server.host);
         if !server.timeout_extension.is_zero() {
@@ -166,6 +169,7 @@ pub fn write_cluster(config: &ClusterConfig, comments: bool) -> String {
         out.text.push('\n');
         comment(&mut out.text, "", warning);
     }
+
     config.sites.iter().for_each(|site| out.line(0, "SITE_NAME", site));
     config.nodes.iter().for_each(|node| write_node(&mut out, node));
     let micros = |time: &Duration| time.as_micros();
@@ -180,6 +184,7 @@ pub fn write_cluster(config: &ClusterConfig, comments: bool) -> String {
     }
     out.line(0, "AUTO_START_TIMEOUT", micros(&config.auto_start_timeout));
     out.line(0, "NETWORK_POLLING_INTERVAL", micros(&config.network_polling_interval));
+
     for subnet in &config.subnets {
         out.line(0, "SUBNET", *subnet.subnet);
         out.line(1, "IP_MONITOR", if subnet.ip_monitor { "ON" } else { "OFF" });
@@ -188,6 +193,7 @@ pub fn write_cluster(config: &ClusterConfig, comments: bool) -> String {
             .iter()
             .for_each(|target| out.line(1, "POLLING_TARGET", target));
     }
+
     out.line(0, "MAX_CONFIGURED_PACKAGES", config.max_packages);
     out.weights(0, &config.weight_defaults, "WEIGHT_NAME", "WEIGHT_DEFAULT");
     out.access(&config.access);
@@ -211,6 +217,7 @@ fn write_node(out: &mut Writer, node: &Node) {
             out.line(2, keyword, &address.ip);
         }
     }
+
     if let Some(lun) = &node.lock_lun {
         out.line(1, "CLUSTER_LOCK_LUN", lun.display());
     }
@@ -251,6 +258,7 @@ pub(super) fn package(out: &mut Writer, config: &PackageConfig) {
             .iter()
             .for_each(|version| out.line(1, "MODULE_VERSION", version));
     }
+
     out.choice(
         0,
         "PACKAGE_TYPE",
@@ -260,6 +268,7 @@ pub(super) fn package(out: &mut Writer, config: &PackageConfig) {
             PackageType::SystemMultiNode => "SYSTEM_MULTI_NODE",
         },
     );
+
     out.choice(
         0,
         "FAILOVER_POLICY",
@@ -270,6 +279,7 @@ pub(super) fn package(out: &mut Writer, config: &PackageConfig) {
             FailoverPolicy::SitePreferredManual => "SITE_PREFERRED_MANUAL",
         },
     );
+
     out.choice(
         0,
         "FAILBACK_POLICY",
@@ -298,6 +308,7 @@ pub(super) fn package(out: &mut Writer, config: &PackageConfig) {
     if let Some(log) = &config.log {
         out.line(0, "SCRIPT_LOG_FILE", log.display());
     }
+
     let priority = config.priority.as_ref().map(|priority| priority.to_string());
     out.choice(0, "PRIORITY", priority.as_deref().unwrap_or("NO_PRIORITY"));
     for service in &config.services {
@@ -319,6 +330,7 @@ pub(super) fn package(out: &mut Writer, config: &PackageConfig) {
         out.choice(1, "SERVICE_FAIL_FAST_ENABLED", yes(service.fail_fast));
         out.line(1, "SERVICE_HALT_TIMEOUT", service.halt_timeout.as_secs());
     }
+
     config.subnets.iter().for_each(|subnet| out.line(0, "SUBNET", subnet));
     config
         .dependencies
@@ -359,6 +371,7 @@ fn write_modules(out: &mut Writer, modules: &Modules) {
         subnet.nodes.iter().for_each(|node| out.line(1, "IP_SUBNET_NODE", node));
         subnet.addresses.iter().for_each(|ip| out.line(1, "IP_ADDRESS", ip));
     }
+
     for resource in &modules.resources {
         out.line(0, "GENERIC_RESOURCE_NAME", &resource.name);
         let when = if resource.before_start { "before" } else { "during" };
@@ -367,6 +380,7 @@ fn write_modules(out: &mut Writer, modules: &Modules) {
             out.line(1, "GENERIC_RESOURCE_UP_CRITERIA", resource.criteria_text());
         }
     }
+
     let storage = &modules.storage;
     let default = StorageSettings::default();
     if storage.vgchange != default.vgchange {
@@ -385,6 +399,7 @@ fn write_modules(out: &mut Writer, modules: &Modules) {
             out.line(0, name, count);
         }
     }
+
     modules.volume_groups.iter().for_each(|name| out.line(0, "VG", name));
     let word = |text: &str| {
         if text.contains(|c: char| c.is_whitespace() || "#\"".contains(c)) {
@@ -408,11 +423,13 @@ fn write_modules(out: &mut Writer, modules: &Modules) {
             }
         }
     }
+
     paths(out, "EXTERNAL_PRE_SCRIPT", &modules.pre_scripts);
     paths(out, "EXTERNAL_SCRIPT", &modules.scripts);
     if let Some(line) = &modules.validator {
         out.line(0, "VALIDATE_CMD", quoted(line));
     }
+
     let variables = modules
         .variables
         .iter()

@@ -82,6 +82,7 @@ impl Facts<'_> {
         if let Some(why) = failure {
             return Some(event(EventKind::StartFailed, None, Cause::automatic(why)));
         }
+
         let last = self.latest(package, node);
         let command = self.starting_command(package, node, last);
         let failover = last.filter(|_| command.is_none());
@@ -97,6 +98,7 @@ impl Facts<'_> {
                 ..event(kind, last.node(), cause)
             });
         }
+
         let cause = command.or_else(|| self.dependency_started(package, node, last));
         let from = last.and_then(|last| last.from.as_deref().filter(|_| !last.is_up()));
         Some(event(EventKind::Started, from, cause.unwrap_or_else(Cause::unknown)))
@@ -112,11 +114,13 @@ impl Facts<'_> {
             Program::Modify | Program::Configure => claim.command.names(name),
             _ => false,
         });
+
         // A move is older than the halt that it has caused.
         let moved = || {
             let moves = |_, claim: &Claim| claim.command.is_move_command() && claim.command.names(name) && permitted;
             self.command(Action::Start, package, None, moves)
         };
+
         // A command that was waiting when the node of a running package failed has not caused the failover.
         let was_lost = last.is_some_and(|last| last.is_up() || last.kind == EventKind::Lost);
         let joined = || {
@@ -130,6 +134,7 @@ impl Facts<'_> {
                     || (!was_lost && program.is_about_packages() && self.is_side_effect(package, claim))
             })
         };
+
         let formed = || {
             let formation = |claim: &Claim| {
                 claim.command.program().is_some_and(|program| forms(program, claim))
@@ -229,6 +234,7 @@ impl Facts<'_> {
         if !state.quorate && !state.nodes.is_empty() {
             return or(None, "quorum lost");
         }
+
         if let Some(member) = state.node(node).filter(|node| node.standby || node.shutdown) {
             let command = by(&|program, claim| program == Program::HaltNode && claim.command.names(node));
             let what = if member.standby {
@@ -238,6 +244,7 @@ impl Facts<'_> {
             };
             return or(command, &format!("node {node} is {what}"));
         }
+
         let released =
             package.kind != PackageType::Failover && state.attribute(node, &attributes::disabled(name)).is_some();
         if released || here.is_some_and(|instance| instance.is_halted()) {
@@ -249,6 +256,7 @@ impl Facts<'_> {
                 STOPPED,
             );
         }
+
         let view = ClusterView {
             cluster: &self.configuration.cluster,
             packages: &self.configuration.packages,
@@ -261,6 +269,7 @@ impl Facts<'_> {
         if let Some(cause) = automatic.or_else(|| self.dependent_failed(package, node)) {
             return Some(cause);
         }
+
         let primary = package.nodes_in(&self.configuration.cluster).first().copied();
         let failback = primary.filter(|primary| {
             package.failback_policy == FailbackPolicy::Automatic
@@ -273,6 +282,7 @@ impl Facts<'_> {
             Program::Modify if claim.command.names(name) => failback.is_some() || claim.outstanding.is_some(),
             _ => program.is_about_packages() && self.is_side_effect(package, claim),
         });
+
         match (failback, command) {
             (Some(_), Some(Cause { text, user })) => {
                 let text = format!("{text} (failback)");
@@ -292,9 +302,11 @@ impl Facts<'_> {
             if self.state.instances(name).any(|one| one.failed) || owners.iter().any(lost) {
                 return Some(Cause::automatic(format!("dependency {name} failed")));
             }
+
             let Some(owner) = owners.iter().find(|owner| *owner == node).or(owners.first()) else {
                 return Some(Cause::automatic(format!("dependency {name} is down")));
             };
+
             let cause = self.halt_cause(self.configuration.package(name)?, owner)?;
             Some(match cause.user {
                 Some(_) => cause,

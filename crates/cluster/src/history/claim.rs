@@ -95,6 +95,7 @@ pub(super) fn planned(paths: &Paths) -> Result<(EngineState, Plan), EngineError>
             StepKind::Failing => None,
         })
         .collect();
+
     for package in state.package_names() {
         if state.instances(&package).any(|one| one.is_starting()) {
             plan.insert((Action::Start, package.clone()));

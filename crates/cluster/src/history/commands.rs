@@ -84,6 +84,7 @@ impl Recorder<'_> {
         if before.is_empty() {
             return;
         }
+
         let ended = |claim: &Claim| claim.outstanding.is_some() && before.contains(claim);
         let plan = before
             .iter()

@@ -248,6 +248,7 @@ impl Event {
             .filter(|_| self.kind == EventKind::Command)
             .and_then(|(name, cause)| Some((NOTICES.into_iter().find(|kind| kind.name() == name)?, cause)));
         let Some((kind, cause)) = notice else { return self };
+
         Event {
             kind,
             cause: cause.to_string().into(),

@@ -125,6 +125,7 @@ pub(super) fn readiness_changes(readiness: &Readiness<'_>, events: &[Event]) -> 
     {
         return Vec::new();
     }
+
     let troubles = readiness.troubles();
     let change = |node: &EngineNode| {
         let name = Some(node.name.as_str());

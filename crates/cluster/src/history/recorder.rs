@@ -172,6 +172,7 @@ impl<'a> Recorder<'a> {
         if own.is_some() && events.get(self.node) != own.as_ref() {
             self.publish();
         }
+
         let gaps = self.import(events);
         let mut nodes: Vec<&str> = gaps.iter().map(|event| event.origin.as_str()).collect();
         unreadable.remove(self.node);
@@ -225,6 +226,7 @@ impl<'a> Recorder<'a> {
         if entry.is_some() {
             self.publish();
         }
+
         // Commands write their own line to the system log.
         if event.kind != EventKind::Command {
             log(&event.to_string());

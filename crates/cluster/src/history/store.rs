@@ -114,6 +114,7 @@ impl History {
             known.sort_by_key(|event| event.order);
             return replace(&self.file, &lines(&known[known.len() - KEPT..])?, 0o600);
         }
+
         let mut options = File::options();
         let mut file = options
             .create(true)
@@ -125,6 +126,7 @@ impl History {
         if let Some(offset) = file.metadata()?.len().checked_sub(1) {
             std::os::unix::fs::FileExt::read_exact_at(&file, &mut last, offset)?;
         }
+
         // After a power cut or on a full disk, the last line may be incomplete.
         let separator: &[u8] = if last == [b'\n'] { b"" } else { b"\n" };
         file.write_all(&[separator, &lines(&new)?].concat())

@@ -166,6 +166,7 @@ fn move_is_one_line_with_the_cause_of_the_halt() {
     assert_eq!(halted, "cmhaltnode -f n1 (by ann@n2)");
     assert_eq!(cause("", |cluster| cluster.state.quorate = false), "quorum lost");
     assert_eq!(cause("FAILBACK_POLICY AUTOMATIC\n", |_| {}), "failback to n2");
+
     let subnet = cause("SUBNET 10.0.0.0\n", |cluster| {
         let attribute = ("n1".into(), "sg-net-10.0.0.0".into());
         cluster.state.attributes.insert(attribute, "0".into());
@@ -384,6 +385,7 @@ fn unreadable_event_is_noticed_once() {
     let published = recorder::Published::parse(values.map(|(node, value)| (node.to_string(), value)).into());
     assert_eq!(Vec::from_iter(published.events.into_keys()), ["n1"]);
     assert_eq!(Vec::from_iter(published.unreadable.into_keys()), ["n2"]);
+
     let root = tempfile::tempdir().unwrap();
     let history = History::new(&Paths::under(root.path()));
     let _lock = history.lock("fetch").unwrap();
@@ -408,6 +410,7 @@ fn file_survives_a_torn_line_and_stays_bounded() {
     let file = root.path().join("var/adm/cmcluster/history");
     let mut file = std::fs::File::options().append(true).open(file).unwrap();
     file.write_all(b"{\"order\":1").unwrap();
+
     let second = history.append(Event::default()).unwrap();
     assert_eq!(second.previous, Some(first.order));
     history.merge(vec![first.clone()]).unwrap();

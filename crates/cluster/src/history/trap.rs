@@ -70,6 +70,7 @@ pub(super) fn send(paths: &Paths, cluster: &str, event: &Event) {
     let Some(args) = arguments(cluster, event).filter(|_| file.exists()) else {
         return;
     };
+
     let settings = match RcFile::load(&file, UnknownLines::Keep) {
         Ok(settings) => settings,
         Err(error) => return log(error.to_string()),
@@ -81,6 +82,7 @@ pub(super) fn send(paths: &Paths, cluster: &str, event: &Event) {
         .unwrap_or_else(|| engine_id(&event.origin));
     let clock = engine_clock(clock::milliseconds().unsigned_abs());
     let credentials = paths.at(CREDENTIALS);
+
     for destination in destinations.split([' ', '\t', ',']).filter(|word| !word.is_empty()) {
         let mut command = Command::new("snmptrap");
         if credentials.join("snmp.conf").exists() {
@@ -90,6 +92,7 @@ pub(super) fn send(paths: &Paths, cluster: &str, event: &Event) {
         } else {
             command.args(["-v", "2c", "-c", "public"]);
         }
+
         // No MIB is needed for numeric names. Errors go to the system log.
         command.args(["-m", "", "-LS", "4", "d", "--", destination]).args(&args);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());

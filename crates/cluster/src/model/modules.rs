@@ -354,6 +354,7 @@ impl Modules {
                 order.push(module);
             }
         }
+
         let mut next = 0;
         for module in USUAL {
             // Toolkits come between the addresses and the external scripts.
@@ -428,6 +429,7 @@ impl PackageConfig {
         let Some(modules) = &self.modules else {
             return Vec::new();
         };
+
         let script = |module: &str, path: &Spanned<PathBuf>| Part::Script {
             module: module.to_string(),
             path: path.value.clone(),
@@ -436,12 +438,14 @@ impl PackageConfig {
         parts.extend(modules.pre_scripts.iter().map(|path| script(EXTERNAL_PRE, path)));
         parts.extend(modules.scripts.iter().map(|path| script(EXTERNAL, path)));
         parts.extend(modules.toolkit_scripts().map(|path| script(&module_of(path), path)));
+
         parts.extend(
             modules
                 .volume_groups
                 .iter()
                 .map(|name| Part::VolumeGroup(name.value.clone())),
         );
+
         let mut file_systems: Vec<FileSystem> = modules.file_systems.iter().map(|fs| fs.value.clone()).collect();
         file_systems.sort_by(|one, other| one.directory.cmp(&other.directory));
         while !file_systems.is_empty() {
@@ -462,6 +466,7 @@ impl PackageConfig {
                 }));
             }
         }
+
         parts.extend(self.services.iter().filter_map(|service| {
             Some(Part::Service {
                 name: service.name.to_string(),

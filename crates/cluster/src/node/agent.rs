@@ -73,6 +73,7 @@ impl NodeAgent {
             if line.is_empty() {
                 return Ok(());
             }
+
             let reply = match serde_json::from_slice(&line) {
                 Ok(request) => self.answer(&request),
                 Err(error) => Reply::Failed {
@@ -274,6 +275,7 @@ impl NodeAgent {
         if last_halt(&self.paths) != self.last_halt {
             return Err(HALTED_MEANWHILE.to_string());
         }
+
         let path = ConfigKind::Applied.path(&self.paths);
         let applied = Applied::read(&path)
             .map_err(|error| error.to_string())?
@@ -282,6 +284,7 @@ impl NodeAgent {
             let first = problems.first().map(|problem| problem.message.clone());
             format!("{}: {}", path.display(), first.unwrap_or_default())
         })?;
+
         let here = this_node();
         for package in package::present(&self.paths) {
             let nodes = detached.entry(package).or_default();
@@ -338,6 +341,7 @@ impl NodeAgent {
         roles::apply(&self.paths, None, "");
         History::new(&self.paths).retire();
         Alerted::remove(&self.paths);
+
         // Pacemaker's own copies have the passwords of fence devices.
         for directory in ["/var/lib/pacemaker/cib", "/var/lib/pacemaker/pengine"] {
             for file in fs::read_dir(self.paths.at(directory)).into_iter().flatten().flatten() {
@@ -363,6 +367,7 @@ impl NodeAgent {
         if output.status.success() {
             return Ok(());
         }
+
         let said = String::from_utf8_lossy(&output.stderr);
         Err(said
             .lines()
@@ -456,6 +461,7 @@ fn check_quorum_server(host: &str) -> Result<(), String> {
     if !Path::new(QUORUM_DEVICE).exists() {
         return Err("a quorum server needs corosync-qdevice, which is not installed here".to_string());
     }
+
     let addresses = (host, QUORUM_SERVER_PORT)
         .to_socket_addrs()
         .map_err(|_| format!("the quorum server {host} cannot be resolved"))?;
@@ -466,6 +472,7 @@ fn check_quorum_server(host: &str) -> Result<(), String> {
             Err(error) => last = dsau_base::diag::plain(&error.to_string()),
         }
     }
+
     Err(format!(
         "the quorum server {host} is not responding on port {QUORUM_SERVER_PORT}: {last}; \
          on an rpm system, run 'corosync-qnetd-certutil -i' and 'systemctl enable --now corosync-qnetd' there once"

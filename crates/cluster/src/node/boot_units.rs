@@ -45,6 +45,7 @@ pub(super) fn take_over(paths: &Paths) -> Result<(), String> {
     if !systemd() {
         return Ok(());
     }
+
     let enabled: Vec<&str> = UNITS
         .iter()
         .filter(|unit| run("systemctl", &["--quiet", "is-enabled", unit]).is_ok())
@@ -53,6 +54,7 @@ pub(super) fn take_over(paths: &Paths) -> Result<(), String> {
     if enabled.is_empty() {
         return Ok(());
     }
+
     let mut known = lines(&fs::read_to_string(record(paths)).unwrap_or_default());
     known.extend(enabled.iter().map(ToString::to_string));
     known.sort();
@@ -72,12 +74,14 @@ pub(super) fn permit_daemons(paths: &Paths) -> Result<(), String> {
     if !systemd() {
         return Ok(());
     }
+
     let mut drop_ins = BTreeMap::new();
     for unit in UNITS {
         let path = permit(paths, unit);
         guard::permit(&path).map_err(|error| format!("cannot create {}: {error}", path.display()))?;
         drop_ins.insert(unit.to_string(), guard::condition("cmrunnode(8) or cmruncl(8)", &path));
     }
+
     // A node with a full disk can still run packages.
     if let Err(error) = Owner::Node.install(paths, &drop_ins) {
         log::warn!("cannot keep Corosync and Pacemaker from starting at boot: {error}");
@@ -115,6 +119,7 @@ pub(super) fn restore(paths: &Paths) -> Result<(), String> {
         }
         _ => {}
     }
+
     let units = lines(&fs::read_to_string(record(paths)).unwrap_or_default());
     if units.is_empty() {
         return Ok(());

@@ -34,6 +34,7 @@ pub(super) fn install(paths: &Paths, certificate: Option<&Certificate>) -> Resul
     if installed == certificate.map(digest) {
         return Ok(false);
     }
+
     let replace = || {
         let new = certificate
             .map(|certificate| build(&database, certificate))
@@ -72,6 +73,7 @@ fn build(database: &Path, certificate: &Certificate) -> io::Result<PathBuf> {
     }
     fs::remove_file(bundle)?;
     fs::write(new.join(STAMP), digest(certificate))?;
+
     // The stamp must not survive a power cut without the files.
     for entry in fs::read_dir(&new)? {
         fs::File::open(entry?.path())?.sync_all()?;

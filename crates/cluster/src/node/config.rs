@@ -96,6 +96,7 @@ impl Change {
                 failed.push(format!("cannot restore {}: {error}", path.display()));
             }
         }
+
         if failed.is_empty() {
             Ok(())
         } else {
@@ -174,6 +175,7 @@ mod tests {
         assert!(!applied.exists());
         change.commit(true).unwrap();
         change.keep();
+
         let both = [file(ConfigKind::Applied, "two"), file(ConfigKind::Corosync, "new")];
         change.stage(&paths, &both).unwrap();
         change.commit(true).unwrap();
@@ -197,6 +199,7 @@ mod tests {
             change.finish();
             assert_eq!(fs::read_to_string(&path).unwrap(), left);
         }
+
         // A power cut: nobody could finish. Until then others hear of what was in force.
         let mut change = Change::default();
         change.stage(&paths, &[file(ConfigKind::Applied, "three")]).unwrap();

@@ -52,6 +52,7 @@ impl Connection {
             ssh.options
                 .extend([format!("HostName={address}"), format!("HostKeyAlias={}", host.name)]);
         }
+
         let launch = ssh.launch(host, &[OsString::from(AGENT)]);
         let mut words = launch.argv.iter();
         let program = words.next().cloned().unwrap_or_default();
@@ -71,6 +72,7 @@ impl Connection {
                 && input.write_all(&line).is_ok()
             {}
         });
+
         let (incoming, lines) = channel();
         std::thread::spawn(move || {
             let mut output = output.map(BufReader::new);
@@ -82,6 +84,7 @@ impl Connection {
                 }
             }
         });
+
         let said = std::thread::spawn(move || {
             let mut said = Vec::new();
             if let Some(errors) = errors {
@@ -106,6 +109,7 @@ impl Connection {
         let requests = self.requests.as_ref().ok_or_else(|| broken("connection closed"))?;
         let limit = request.time_limit();
         let deadline = Instant::now() + limit;
+
         // An ssh that has ended shows below.
         let _ = requests.send(line);
         let mut heard = None;
@@ -139,6 +143,7 @@ impl Connection {
             .take()
             .and_then(|thread| thread.join().ok())
             .unwrap_or_default();
+
         match status {
             Some(255) => ConnectionError::Ssh(explain(&said).unwrap_or(SshFailure::silent(Cause::Lost))),
             Some(127) => ConnectionError::Broken(format!("{AGENT} is not installed there")),

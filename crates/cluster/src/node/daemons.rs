@@ -46,6 +46,7 @@ pub fn missing(paths: &Paths) -> Vec<&'static str> {
         !there(path) && !other.is_some_and(|(_, other)| there(other))
     };
     let mut packages: Vec<&str> = NEEDED.iter().filter(absent).map(|(_, package)| *package).collect();
+
     // Debian has all agents in one package. Ubuntu has two, and from 24.04 on none with Debian's name.
     let release = fs::read_to_string(paths.at("/etc/os-release")).unwrap_or_default();
     let is_ubuntu = release
@@ -136,6 +137,7 @@ pub(super) fn start(paths: &Paths, nodes: &[Node], cib: &str) -> Result<(), Stri
     if let Some(need) = outdated_corosync(paths) {
         return Err(format!("it needs {need}"));
     }
+
     // One start at a time: that of the boot and a typed one would both find a daemon missing, and start it twice.
     let lock = super::lock_file::open(paths, "start.lock")?;
     lock::exclusive(&lock).map_err(|error| format!("cannot acquire the node's startup lock: {error}"))?;
@@ -151,6 +153,7 @@ pub(super) fn start(paths: &Paths, nodes: &[Node], cib: &str) -> Result<(), Stri
     }
     boot_units::permit_daemons(paths)?;
     boot_units::guard_packages(paths);
+
     let deadline = Instant::now() + START;
     // It may abort before or after it has gone to the background.
     let started = start_corosync().or_else(|why| if runs("corosync") { Ok(()) } else { Err(why) });
@@ -165,6 +168,7 @@ pub(super) fn start(paths: &Paths, nodes: &[Node], cib: &str) -> Result<(), Stri
         start_corosync()?;
         join_corosync(paths, deadline)?;
     }
+
     if runs("pacemakerd") {
         return Ok(());
     }
@@ -175,11 +179,13 @@ pub(super) fn start(paths: &Paths, nodes: &[Node], cib: &str) -> Result<(), Stri
     } else {
         start_pacemaker().map_err(|error| format!("cannot start pacemakerd: {error}"))?
     }
+
     // Older than 2.1, crmadmin has no such option.
     let answers = || run("crmadmin", &["--pacemakerd"]).is_ok() || run("cibadmin", &["--query", "--local"]).is_ok();
     if !wait_for_answer("pacemakerd", deadline, answers) {
         return Err("Pacemaker is not responding; see /var/log/pacemaker/pacemaker.log".to_string());
     }
+
     let halted = HaltedNodes::read(paths).to_string();
     let tell = || {
         run(
@@ -206,6 +212,7 @@ fn start_pacemaker() -> io::Result<()> {
     }
     chown_to_hacluster("/run/crm")?;
     chown_to_hacluster("/var/log/pacemaker")?;
+
     let status = Command::new("setsid")
         .args(["--fork", "pacemakerd", "--foreground"])
         .stdin(Stdio::null())
@@ -282,6 +289,7 @@ pub(super) fn stop_sample() -> Result<(), String> {
         run("systemctl", &["stop", "pacemaker.service"])?;
         run("systemctl", &["stop", "corosync.service"])?;
     }
+
     if runs("corosync") {
         halt_corosync("corosync-cfgtool")?;
     }
@@ -290,6 +298,7 @@ pub(super) fn stop_sample() -> Result<(), String> {
         run("systemctl", &["stop", "pacemaker.service", "corosync.service"])?;
         let _ = run("systemctl", &["reset-failed", "pacemaker.service"]);
     }
+
     if wait_until(STOP, || !runs("corosync") && !runs("pacemakerd")) {
         Ok(())
     } else {
@@ -311,6 +320,7 @@ pub(super) fn stop_corosync() -> Result<(), String> {
     } else {
         halt_corosync("corosync-cfgtool")?
     }
+
     if wait_until(STOP, || !runs("corosync")) {
         Ok(())
     } else {

@@ -50,11 +50,13 @@ fn input(metadata: &str, parameters: &[(String, String)], node: &str) -> String 
             .map(|(_, value)| value.as_str())
     };
     let mut input = format!("action=status\nnodename={node}\n");
+
     // An action among the parameters would be carried out in place of the query.
     let passed = |name: &str| !name.starts_with("pcmk_") && !matches!(name, "action" | "option");
     for (name, value) in parameters.iter().filter(|(name, _)| passed(name)) {
         input.push_str(&format!("{name}={value}\n"));
     }
+
     // A device that serves several machines gets the name of one as a parameter.
     let has_plug = names_plug(parameters.iter().map(|(name, _)| name.as_str()));
     let known = |name: &&str| !has_plug && metadata.contains(&format!("name=\"{name}\""));
@@ -126,6 +128,7 @@ pub(super) fn check_devices(paths: &Paths, cluster: &ClusterConfig, node: &Node)
             if matches!(power, Ok(Power::Off)) {
                 std::thread::sleep(NOTICE.min(cluster.failure_timeout() + SECOND_TRY * 2));
             }
+
             power
                 .and_then(|power| judge(power, &node.name, true))
                 .map_err(|error| error.to_string())
@@ -204,11 +207,13 @@ fn query(program: &Path, parameters: &[(String, String)], node: &str, limit: Dur
     if registers_nodes(&metadata) && !unfences {
         return Err(FenceError::Unfencing(agent));
     }
+
     let mut input = input(&metadata, parameters, node);
     if agent == "fence_scsi" {
         // It would derive the key from the running cluster, which may not exist or have this node yet. Any key tests the disks.
         input.push_str("key=1\n");
     }
+
     let output = run(&[], &input)?;
     match output.status {
         // The state is that of a registration with a disk.
@@ -289,6 +294,7 @@ mod tests {
         let shell = "#!/bin/sh\nwhile printf '[EXPECT]# ' && read -r line; do case $line in\n\
                      *'domstate vm7'*) echo running ;; *domstate*) echo 'error: failed to get domain' ;; quit* | exit*) exit ;;\nesac; done\n";
         dsau_base::sys::samples::write_program(&ssh, shell);
+
         let ssh = ssh.to_str().unwrap();
         let check = |plug: &[(&str, &str)]| {
             let login = [

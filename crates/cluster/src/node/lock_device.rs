@@ -91,6 +91,7 @@ fn check_header(device: &str) -> Result<(), SbdError> {
         return Err(SbdError::NoBlockDevice(device));
     }
     File::open(&device).map_err(unusable)?;
+
     let dump = run_program(Path::new("sbd"), &["-d", &device, "dump"], "", LIMIT)
         .map_err(|_| SbdError::NotInstalled)?
         .filter(|output| output.status == 0);
@@ -103,6 +104,7 @@ fn check_header(device: &str) -> Result<(), SbdError> {
             .find(|line| line.starts_with(&format!("Timeout ({name})")))?;
         line.rsplit(':').next()?.trim().parse::<u64>().ok()
     };
+
     match (timeout("watchdog"), timeout("msgwait")) {
         // The rule of sbd(8). A timeout of 0 switches the watchdog off.
         (Some(watchdog @ 1..), Some(msgwait)) if msgwait >= 2 * watchdog => Ok(()),
@@ -150,9 +152,11 @@ fn check_armed(settings: &Settings) -> Result<(), SbdError> {
     if let Some(setting) = settings.disarmed {
         return Err(SbdError::Disarmed { setting, file });
     }
+
     let Ok(meta) = fs::metadata(&device) else {
         return Err(SbdError::NoWatchdog(device));
     };
+
     let number = (major(meta.rdev()), minor(meta.rdev()));
     let class = fs::read_link(format!("/sys/dev/char/{}:{}/subsystem", number.0, number.1));
     let is_watchdog = number == WATCHDOG_NUMBER || class.is_ok_and(|class| class.ends_with("watchdog"));
@@ -174,6 +178,7 @@ fn check_daemon(paths: &Paths) -> Result<(), SbdError> {
     if !systemd() {
         return Err(SbdError::NotRunning("without systemd, the cluster does not start it"));
     }
+
     // The sample cluster of a distribution is stopped when the configuration is applied.
     let conf = fs::read_to_string(paths.at("/etc/corosync/corosync.conf"));
     if daemon_runs("corosync") && conf.is_ok_and(|conf| conf.starts_with(CONF_HEADER)) {
@@ -260,6 +265,7 @@ mod tests {
         if device.is_empty() {
             return testkit::skip("no loop device");
         }
+
         // A device that is open is detached when it is closed, whatever becomes of the test.
         let _open = File::open(&device).unwrap();
         run("losetup", &["--detach", &device]).unwrap();

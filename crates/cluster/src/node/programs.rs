@@ -44,6 +44,7 @@ pub(super) fn run(program: &str, args: &[&str]) -> Result<(), String> {
     if output.status.success() {
         return Ok(());
     }
+
     let said = [output.stderr, output.stdout].concat();
     let said = String::from_utf8_lossy(&said);
     let reason = said

@@ -49,6 +49,7 @@ pub(crate) fn follow_quorum_server(paths: &Paths) -> Result<(), String> {
             return Err("timed out waiting for corosync-qdevice to stop".to_string());
         }
     }
+
     if server.is_none() {
         return Ok(());
     }
@@ -60,6 +61,7 @@ pub(crate) fn follow_quorum_server(paths: &Paths) -> Result<(), String> {
         let _ = run("systemctl", &["reset-failed", "corosync-qdevice.service"]);
         return run("systemctl", &["start", "corosync-qdevice.service"]);
     }
+
     let directory = "/run/corosync-qdevice";
     fs::create_dir_all(directory).map_err(|error| format!("cannot create {directory}: {error}"))?;
     run("corosync-qdevice", &[])

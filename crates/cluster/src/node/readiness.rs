@@ -97,6 +97,7 @@ fn update(
     if let Some(server) = &mut connections.server {
         stored.listen(server, now());
     }
+
     let after = serde_json::to_vec(&stored)?;
     // Without the file, no later result would be published either.
     let is_lost = after != before && replace(&paths.at(RESULT), &after, 0o600).is_err();
@@ -148,6 +149,7 @@ pub fn check(paths: &Paths) -> io::Result<Check> {
     if !lock::exclusive_within(&lock, PATIENCE + fence_time.unwrap_or_default())? {
         return Err(io::Error::other("an earlier check has not ended"));
     }
+
     let applied = Applied::read(&ConfigKind::Applied.path(paths)).map_err(io::Error::other)?;
     let (Configuration { cluster, packages }, generation) = applied
         .and_then(|applied| Some((Configuration::read(&applied).ok()?, applied.generation)))
@@ -162,6 +164,7 @@ pub fn check(paths: &Paths) -> io::Result<Check> {
         &published(&engine),
         &node,
     );
+
     let own = packages
         .iter()
         .filter(|package| package.nodes_in(&cluster).contains(&&*node));

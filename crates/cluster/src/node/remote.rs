@@ -81,6 +81,7 @@ impl Remote {
                 (answer, self.connection) = (Ok(reply), connection);
             }
         }
+
         let info = match answer.map_err(|error| explain(node, error))? {
             Reply::Node(info) => info,
             _ => {

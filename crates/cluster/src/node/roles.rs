@@ -44,6 +44,7 @@ fn rules(configuration: &Configuration, here: &str) -> String {
             text.push_str(&format!("{users} ALL = (root) NOPASSWD: {}\n", commands.join(", ")));
         }
     };
+
     let any = |names: &[&str]| names.iter().map(|name| format!("{SBIN}/{name}")).collect::<Vec<_>>();
     for access in &configuration.cluster.access {
         let names = match access.role {
@@ -53,6 +54,7 @@ fn rules(configuration: &Configuration, here: &str) -> String {
         };
         rule(access, names);
     }
+
     for package in &configuration.packages {
         // Every word is fixed: a pattern would allow more packages.
         let name = &package.name;
@@ -66,6 +68,7 @@ fn rules(configuration: &Configuration, here: &str) -> String {
         }
         package.access.iter().for_each(|access| rule(access, commands.clone()));
     }
+
     if text.is_empty() {
         text
     } else {

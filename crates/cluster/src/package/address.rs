@@ -129,6 +129,7 @@ fn configured() -> io::Result<Vec<Configured>> {
         let Ok(prefix) = ipnetwork::ip_mask_to_prefix(mask) else {
             continue;
         };
+
         found.push(Configured {
             interface: entry.interface_name,
             ip: address,
@@ -211,6 +212,7 @@ fn choose(subnet: &str, addresses: &[Configured]) -> Result<Configured, AddressE
         let network = IpNetwork::new(have.ip, have.prefix).map(|network| network.network());
         have.up && network == Ok(address) && prefix.is_none_or(|prefix| prefix == have.prefix)
     };
+
     // An address with a full prefix is a network of its own, but no subnet.
     let host = |have: &&Configured| have.prefix == if have.ip.is_ipv4() { 32 } else { 128 };
     addresses
@@ -319,12 +321,14 @@ pub fn add(paths: &Paths, ip: IpAddr, subnet: &str, package: &str) -> Result<Int
             interface: interface.name,
         });
     }
+
     let marker = marker(paths, ip);
     let here = is_here(ip)?;
     let unmarked = here && !marker.exists();
     if in_corosync_conf(paths, ip) || (unmarked && (package.is_empty() || is_stationary(paths, ip, &interface)?)) {
         return Err(AddressError::Heartbeat(ip));
     }
+
     let owner = relocatable(paths).remove(&ip).unwrap_or_default();
     if here && is_of_other(paths, &owner, package) {
         return Err(AddressError::OtherPackage { ip, package: owner });
@@ -337,6 +341,7 @@ pub fn add(paths: &Paths, ip: IpAddr, subnet: &str, package: &str) -> Result<Int
             owner: Some(owner),
         });
     }
+
     if !here || !package.is_empty() {
         fs::create_dir_all(paths.at("/run/dsau/addresses"))?;
         let marked = format!("{}\n{package}\n{subnet}\n", interface.name);
@@ -352,6 +357,7 @@ pub fn add(paths: &Paths, ip: IpAddr, subnet: &str, package: &str) -> Result<Int
             return Err(error);
         }
     }
+
     match (ip, interface.ethernet) {
         (IpAddr::V4(ip), Some(ethernet)) => neighbour::announce(ethernet, ip)?,
         (IpAddr::V6(ip), Some(ethernet)) => neighbour::advertise(ethernet, ip)?,
@@ -388,6 +394,7 @@ pub(super) fn release(paths: &Paths, ip: IpAddr) -> Result<Option<Interface>, Ad
         ip_addr("del", ip, &interface)?;
         had = Some(interface);
     }
+
     match fs::remove_file(marker(paths, ip)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
         _ => Ok(had),

@@ -43,6 +43,7 @@ pub(super) fn named_by(script: &Path) -> BTreeSet<String> {
         .map(|file| read_from(&file.path(), 0))
         .collect();
     texts.push(text.clone());
+
     let name = |word: &str| match word.split_once('/').map_or(word, |(first, _)| first) {
         "" => Some(word.trim_end_matches('/').to_string()),
         first => first.parse::<std::net::IpAddr>().ok().map(|ip| ip.to_string()),

@@ -35,6 +35,7 @@ pub fn holdings(paths: &Paths, package: &str) -> Holdings {
     if !matches!(state.read(), Ok(Some(_))) {
         return Holdings::default();
     }
+
     let (log, script) = settings::package(paths, package)
         .map(|config| (config.log_file(), config.run_script.value))
         .unwrap_or_default();
@@ -145,6 +146,7 @@ impl StartRecord {
         if let Some(holdings) = state.load::<StartRecord>(HOLDINGS) {
             return StartRecord { disks, ..holdings }.settled(paths);
         }
+
         let logged = Logged::since_last_start(log);
         let named = evidence::named_by(script);
         let automatic = automatic(paths);
@@ -158,6 +160,7 @@ impl StartRecord {
                 own.then_some((mount, Claim::Presumed))
             }
         };
+
         let unowned = address::relocatable(paths)
             .into_iter()
             .filter(|(ip, owner)| owner.is_empty() && named.contains(&ip.to_string()));
@@ -214,6 +217,7 @@ impl StartRecord {
         let Some(before) = self.baseline.take() else {
             return self;
         };
+
         let logged = Logged::since(&before.log, before.log_length);
         let table = mounts::table();
         let automatic = automatic(paths);
@@ -239,6 +243,7 @@ impl StartRecord {
             };
             self.mounts.push((mount.clone(), claim));
         }
+
         let now = address::all();
         self.addresses.retain(|ip| now.contains(ip));
         self.addresses.extend(

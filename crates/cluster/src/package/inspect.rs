@@ -53,6 +53,7 @@ pub fn inspect(paths: &Paths, config: &PackageConfig, node: &str, accounts: &BTr
     inspector.programs();
     inspector.validator();
     inspector.provisional_files();
+
     // Without shared files, the numbers of the accounts do not matter.
     if has_storage && config.kind == PackageType::Failover {
         inspector.identities();
@@ -94,6 +95,7 @@ impl Inspector<'_> {
             .iter()
             .flat_map(|modules| &modules.file_systems)
             .collect();
+
         for fs in file_systems
             .iter()
             .filter(|fs| fs.is_disk() && automatic.contains(&fs.directory))
@@ -103,11 +105,13 @@ impl Inspector<'_> {
                 "/etc/fstab lists the mount point {point}, which only the package may use; remove that line"
             ));
         }
+
         for name in &names.names {
             if matches!(name, Name::Device(device) if !is_activated && is_missing_disk(device)) {
                 self.problem(format!("{name} does not exist"));
             }
         }
+
         let has_storage = !names.names.is_empty() || !file_systems.is_empty();
         for storage in disks::resolve(self.paths, &[Source::Names(names)]) {
             storage.missing.into_iter().for_each(|what| self.problem(what));
@@ -162,6 +166,7 @@ impl Inspector<'_> {
             .filter(|dependency| dependency.up)
             .filter_map(|dependency| settings::package(self.paths, &dependency.package))
             .collect();
+
         // What a script mounts is not known.
         let has_scripts = |config: &PackageConfig| {
             !config.is_modular()
@@ -213,6 +218,7 @@ impl Inspector<'_> {
             self.problem(format!("the unit {name} is not installed, or is masked"));
             return Ok(());
         }
+
         let main = unit.id();
         for unit in unit.members()?.iter().chain([&unit]) {
             let needs = Needs::of(unit.id())?;
@@ -224,6 +230,7 @@ impl Inspector<'_> {
             } else {
                 Vec::new()
             };
+
             for other in &needs.units {
                 if !Unit::show(other)?.is_loaded() {
                     self.problem(format!(
@@ -236,6 +243,7 @@ impl Inspector<'_> {
                     self.problem(format!("the unit {id} needs {}, which does not exist", file.display()));
                 }
             }
+
             let named = [("user", needs.user), ("group", needs.group)]
                 .into_iter()
                 .filter_map(|(kind, name)| Some((kind, name.filter(|name| name.parse::<u32>().is_err())?)));
@@ -286,6 +294,7 @@ impl Inspector<'_> {
             .flat_map(|point| owners_of(point))
             .take(MAX_OWNERS)
             .collect();
+
         let mut accounts = &self.accounts | &self.found.owners;
         accounts.retain(|account| !LOG_ACCOUNTS.contains(&account.as_str()));
         for account in accounts {
@@ -354,6 +363,7 @@ fn owners_of(point: &Path) -> BTreeSet<String> {
     if !own.is_empty() {
         return own;
     }
+
     point
         .read_dir()
         .into_iter()
@@ -392,6 +402,7 @@ mod tests {
                 assert_eq!(service(keyword, line).len(), 1, "{keyword} {line}");
             }
         }
+
         for line in [
             "sleep 1",
             "cd /x && ./run",

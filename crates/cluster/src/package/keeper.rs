@@ -65,6 +65,7 @@ impl Keeper {
             self.adopted.remove(&pid);
             self.end = self.end.or((pid == self.service).then_some(status));
         }
+
         // Only now: a signal that has ended the service must not be missed.
         while let Some(info) = self.signals.read_signal()? {
             let signal = Signal::try_from(info.ssi_signo as i32).ok();
@@ -89,6 +90,7 @@ impl Keeper {
                     .map(|(pid, _)| *pid)
                     .collect());
             }
+
             let has_left =
                 |pid: &Pid| *pid != self.service && getpgid(Some(*pid)).is_ok_and(|group| group != self.group);
             for pid in Vec::from_iter(children.into_iter().filter(has_left)) {
@@ -131,6 +133,7 @@ impl Keeper {
             if let (Some(end), true) = (end, left.is_empty()) {
                 return Ok(end);
             }
+
             // Any of them may have exited meanwhile.
             if self.order == Some(Signal::SIGTERM) {
                 self.terminate(&left, &mut pending);
@@ -160,6 +163,7 @@ pub fn keep() -> io::Result<u8> {
     prctl::set_child_subreaper(true)?;
     // Only the supervisor gives orders.
     SigSet::all().thread_block()?;
+
     let wanted = SigSet::from_iter([Signal::SIGCHLD, Signal::SIGTERM, KILL]);
     let mut command = Command::new(program);
     session::unblock_signals(command.args(arguments).env_clear());
@@ -171,6 +175,7 @@ pub fn keep() -> io::Result<u8> {
         end: None,
         adopted: BTreeMap::new(),
     };
+
     // A SIGKILL for the group must leave somebody to clean up. The service is kept even if the supervisor is gone.
     let _ = getpgid(Some(getppid())).and_then(|group| setpgid(Pid::this(), group));
     let daemons = keeper.watch()?;

@@ -80,6 +80,7 @@ pub(super) fn conflict(paths: &Paths, package: &str, own: &[FileSystem]) -> Opti
                 ))
             })
     };
+
     let binds_too_early = |fs: &FileSystem| {
         let source = resolve(fs.bind_source()?, &table);
         let configuration = Configuration::load(paths)?;

@@ -63,6 +63,7 @@ impl Limits {
         if !options.is_empty() {
             command.args(options).arg("/bin/sh");
         }
+
         let umask = self.umask.filter(|umask| own.umask != Some(*umask));
         let umask = umask.map(|umask| format!("umask {umask:03o}; ")).unwrap_or_default();
         command.arg("-c").arg(format!("{umask}{line}"));

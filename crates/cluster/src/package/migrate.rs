@@ -176,10 +176,12 @@ impl Head<'_> {
                 return Err(MigrateError::Computed(name.to_string()));
             }
         }
+
         for name in names {
             program +=
                 &format!("for _i in \"${{!{name}[@]}}\"; do printf '%s\\0' {name} \"$_i\" \"${{{name}[_i]}}\"; done\n");
         }
+
         let mut bash = Command::new("/bin/bash");
         bash.args(["--norc", "-eur", "-c", &program])
             .env_clear()
@@ -192,6 +194,7 @@ impl Head<'_> {
                 first.splitn(3, ": ").last().unwrap_or_default().to_string(),
             ));
         }
+
         let text = String::from_utf8_lossy(&output.stdout);
         let words: Vec<&str> = text.split('\0').collect();
         let mut variables = Variables::default();
@@ -213,6 +216,7 @@ impl Head<'_> {
                 own.extend([*line, "\n"]);
             }
         }
+
         for body in self.functions.values() {
             own += &format!("\n{}\n", body.join("\n"));
         }
@@ -261,6 +265,7 @@ impl Variables {
                 *count = Variables::parse(name, value)?;
             }
         }
+
         modules.volume_groups = self.all("VG").map(|(_, name)| name.clone().into()).collect();
         if let Some((_, command)) = self.all("VGCHANGE").next()
             && !modules.volume_groups.is_empty()
@@ -279,6 +284,7 @@ impl Variables {
             };
             modules.file_systems.push(fs.into());
         }
+
         for (index, ip) in self.all("IP") {
             let subnet = self.get("SUBNET", index);
             let (address, prefix) = subnet
@@ -326,20 +332,24 @@ pub fn migrate(
     if legacy.run_script != legacy.halt_script {
         return Err(MigrateError::TwoScripts);
     }
+
     let head = Head::read(script)?;
     if head.has_commands() && external.is_none() {
         return Err(MigrateError::NeedsScript);
     }
+
     let variables = head.evaluate(&legacy.name)?;
     if let Some(name) = UNSUPPORTED.iter().find(|name| variables.0.contains_key(**name)) {
         return Err(MigrateError::Unsupported(name.to_string()));
     }
+
     let mut modules = variables.modules()?;
     modules.scripts.extend(external.map(|path| PathBuf::from(path).into()));
     let is_passed = |name: &&String| pev && !is_standard(name) && variables.all(name).all(|(index, _)| index == 0);
     let passed: Vec<&String> = variables.0.keys().filter(is_passed).collect();
     let parameter = |name: &&String| (format!("PEV_{}", name.to_uppercase()), variables.get(name, 0));
     modules.variables = passed.iter().map(parameter).collect();
+
     let mut config = legacy.clone();
     config.services = variables.services(&legacy.services)?;
     config.inert.retain(|inert| inert.keyword != "OPERATION_SEQUENCE");
@@ -367,6 +377,7 @@ pub fn migrate(
                 )
             }),
     );
+
     // Our template has another node tried after a failure, Serviceguard's does not.
     let failure_status = if script.contains("\nstart_package() {") { 2 } else { 1 };
     Ok(Migrated {

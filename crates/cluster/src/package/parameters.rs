@@ -199,6 +199,7 @@ impl Parameters {
         if let Err(why) = check_name(&package) {
             return Err(invalid("package", package, why));
         }
+
         let script = |name: &'static str| match given(name) {
             Some(path) if !path.starts_with('/') => Err(invalid(name, path, "expected an absolute path")),
             path => Ok(path.map(PathBuf::from)),
@@ -208,6 +209,7 @@ impl Parameters {
             Some((Ok(seconds), _)) => Ok(Some(Duration::from_secs(seconds.into()))),
             Some((Err(_), text)) => Err(invalid(name, text, "expected a number of seconds")),
         };
+
         let run_script = script("run_script")?.ok_or(ParameterError::Missing("run_script"))?;
         let default_log = || paths.at("/var/adm/cmcluster/log").join(format!("{package}.log"));
         let node = given("CRM_meta_on_node").unwrap_or_else(this_node);
@@ -279,6 +281,7 @@ pub fn metadata() -> String {
             parameter.kind,
         ));
     }
+
     format!(
         r#"<?xml version="1.0"?>
 <!DOCTYPE resource-agent SYSTEM "ra-api-1.dtd">

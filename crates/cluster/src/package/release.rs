@@ -94,6 +94,7 @@ impl<'a> Release<'a> {
                 }
             }
         }
+
         self.note_unmounted();
         let table = mounts::table();
         for disk in &self.holdings.disks.unmounted {
@@ -118,6 +119,7 @@ impl<'a> Release<'a> {
                 self.unmount(&table, present, claim > Claim::Presumed)?;
             }
         }
+
         self.note_unmounted();
         self.holdings
             .disks
@@ -155,6 +157,7 @@ impl<'a> Release<'a> {
             .map(|(mount, _)| mount)
             .chain(&self.before)
             .filter(|mount| !table.contains(mount));
+
         // Another package may halt at the same time.
         let theirs = |mount: &Mount| self.others.iter().any(|(_, other)| other.claim_on(mount).is_some());
         let disks: Vec<Disk> = gone
@@ -192,6 +195,7 @@ impl<'a> Release<'a> {
                 package: package.clone(),
             });
         }
+
         let point = mount.point.as_str();
         let below = mounts::children(table, mount);
         let has_twin = |other: &Mount| other.device == mount.device && other.id != mount.id;
@@ -202,17 +206,20 @@ impl<'a> Release<'a> {
         below
             .into_iter()
             .try_for_each(|below| self.unmount(table, below, force))?;
+
         let mut users = Users::new(point, self.log);
         for round in 0.. {
             if !mounts::table().contains(mount) {
                 break;
             }
+
             let Err(why) = tool::run_within(STORAGE_TIMEOUT, &["umount", "--no-canonicalize", "--", point]) else {
                 self.log
                     .line(&format!("Unmounted {point}, which the script had left behind"));
                 self.unmounted_any.set(true);
                 break;
             };
+
             if !force || round == KILL_ROUNDS {
                 let device = mount.source.clone();
                 let point = point.to_string();
@@ -232,6 +239,7 @@ impl<'a> Release<'a> {
         if was_mounted.unwrap_or(!left.is_empty()) {
             return Ok(());
         }
+
         // The package had only a bind mount of a disk that somebody else mounted after its start.
         let whole = |mount: &&&Mount| mount.root == "/" && self.holdings.claim_on(mount).is_none();
         let claimed = |(mount, _): &(Mount, Claim)| mount.device == disk.number && mount.root == "/";
@@ -246,6 +254,7 @@ impl<'a> Release<'a> {
         }
         left.into_iter()
             .try_for_each(|mount| self.unmount(&table, mount, true))?;
+
         for (pid, table) in mounts::other_namespaces(&disk.number) {
             let pid = pid.to_string();
             for mount in table.iter().rev().filter(of_disk) {
@@ -256,6 +265,7 @@ impl<'a> Release<'a> {
                 }
             }
         }
+
         let path = disk.path.clone();
         if let Some((pid, _)) = mounts::other_namespaces(&disk.number).first() {
             let process = mounts::describe(*pid);

@@ -94,10 +94,12 @@ pub(super) fn failed(parameters: &Parameters, paths: &Paths, why: &str) {
         return;
     }
     failure_reason(parameters, Some(why));
+
     let _ = state.save(REPORTED, &true);
     if Settings::of(paths, &parameters.package).stays_disabled {
         disable_here(parameters);
     }
+
     let resource = &parameters.resource;
     run(
         parameters,

@@ -74,6 +74,7 @@ pub fn set(paths: &Paths, name: &str, value: Value) -> Result<(), ResourceError>
     fs::create_dir_all(directory(paths))?;
     replace(&directory(paths).join(name), text.as_bytes(), 0o644)?;
     publish(name, Some(&text));
+
     for package in StateDir::packages(paths) {
         let state = StateDir::new(paths, &package);
         if let Some(why) = Running::load(&state).and_then(|running| failure(paths, &running)) {

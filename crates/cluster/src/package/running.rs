@@ -44,6 +44,7 @@ impl Running {
             modules.truncate(last + 1);
         }
         modules.retain(|module| !selection.exclude.contains(module));
+
         let mut parts = config.parts(Some(node));
         parts.retain(|part| modules.iter().any(|module| module == part.module()));
         Running {

@@ -103,6 +103,7 @@ pub(super) fn run(
         .envs(environment(parameters, script))
         .current_dir("/")
         .process_group(0);
+
     if let Verb::Stop(reason) = verb {
         let word = match reason {
             HaltReason::Failure => "failure",
@@ -111,6 +112,7 @@ pub(super) fn run(
         };
         command.env("SG_HALT_REASON", word);
     }
+
     let (input, mut permission) = io::pipe()?;
     command.stdin(input).stdout(log.output()?).stderr(log.output()?);
     let mut child = command.spawn()?;
@@ -121,6 +123,7 @@ pub(super) fn run(
         child::kill(&mut child)?;
         return Err(error);
     }
+
     permission.write_all(b"\n")?;
     let is_cancelled = || cancelled.load(Ordering::SeqCst);
     let end = match child::wait_while(&mut child, timeout.unwrap_or(Duration::MAX), || !is_cancelled())? {
@@ -158,6 +161,7 @@ fn environment(parameters: &Parameters, script: &Path) -> Vec<(OsString, OsStrin
         variables.push(("SG_ENV_FILE".into(), script.with_file_name(ENVIRONMENT).into()));
         variables.push(("SG_UTILS".into(), libexec.join("package_utils.sh").into()));
     }
+
     let inherited = |name: &&str| std::env::var_os(name).map(|value| ((*name).into(), value));
     variables.extend(INHERITED.iter().filter_map(inherited));
     variables

@@ -154,6 +154,7 @@ impl Services {
         {
             return Err(format!("the service {name} is already running"));
         }
+
         let child = self
             .spawn(&command)
             .map_err(|error| format!("cannot start a shell: {error}"))?;
@@ -166,6 +167,7 @@ impl Services {
         };
         table.services.insert(name.to_string(), service);
         drop(table);
+
         let services = Arc::clone(self);
         let name = name.to_string();
         std::thread::spawn(move || services.watch(&name, &command, child));
@@ -205,12 +207,14 @@ impl Services {
         let pid = Pid::from_raw(i32::try_from(child.id()).ok()?);
         let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
         while waitid(Id::Pid(pid), flags) == Err(nix::errno::Errno::EINTR) {}
+
         // SIGTERM ends the shell at once, but the program that it started may take longer.
         while let Some(group) = self.halting_group(name)
             && session::is_group_alive(group)
         {
             std::thread::sleep(POLL);
         }
+
         // The keeper may have been killed.
         session::identify(child.id()).map(session::kill_group);
         let mut table = self.lock();
@@ -220,6 +224,7 @@ impl Services {
         if service.halting {
             service.status = ServiceStatus::Halted;
         }
+
         let halting = service.halting;
         self.changed.notify_all();
         Some((status, halting))
@@ -254,6 +259,7 @@ impl Services {
             Restart::Allowed if cannot_run => Some("its command cannot be run"),
             Restart::Allowed => (!left).then_some("restart limit reached"),
         };
+
         if let Some(why) = refusal {
             service.status = ServiceStatus::Failed;
             self.log.line(&format!("Service {name} {how}; {why}"));
@@ -267,6 +273,7 @@ impl Services {
             }
             return None;
         }
+
         if verdict.restart == Restart::Allowed {
             service.restarts += 1;
             let count = service.restarts;
@@ -276,6 +283,7 @@ impl Services {
                 self.package.restarted(format!("service {name} {how}; restart {count}"));
             }
         }
+
         let halted = |table: &mut Table| table.services.get(name).is_some_and(|service| !service.halting);
         let (mut table, _) = self
             .changed
@@ -287,6 +295,7 @@ impl Services {
             self.changed.notify_all();
             return None;
         }
+
         match self.spawn(command) {
             Ok(child) => {
                 service.group = session::identify(child.id());
@@ -321,10 +330,12 @@ impl Services {
             let _ = kill(Pid::from_raw(group.pid), Signal::SIGTERM);
         }
         self.changed.notify_all();
+
         let (table, ended) = self.wait_until_halted(table, name, timeout);
         if ended {
             return Ok(());
         }
+
         let group = table.services.get(name).and_then(|service| service.group);
         drop(table);
         if !timeout.is_zero() {
@@ -333,6 +344,7 @@ impl Services {
                 .line(&format!("Service {name} did not stop within {seconds} s; killing it"));
         }
         kill_all(&Vec::from_iter(group));
+
         match self.wait_until_halted(self.lock(), name, KILL_TIMEOUT) {
             (_, true) => Ok(()),
             (_, false) => Err(format!(

@@ -174,6 +174,7 @@ impl StateDir {
                 _ => {}
             }
         }
+
         let names = [
             "socket",
             "devices",

@@ -73,6 +73,7 @@ pub(super) fn failure(state: &StateDir) -> Option<String> {
     let parts = Running::load(state).map(|running| running.parts).unwrap_or_default();
     let mut points = mount_points(&parts, &table);
     points.extend(recorded.iter().map(|mount| PathBuf::from(&mount.point)));
+
     // An empty table could not be read.
     let judge = |point: &PathBuf| {
         Some(format!(
@@ -89,6 +90,7 @@ fn defect(point: &Path, recorded: &[Mount], table: &[Mount]) -> Option<String> {
     let Some(now) = table.iter().rfind(at) else {
         return Some("is not mounted".to_string());
     };
+
     let before = recorded.iter().rfind(at).unwrap_or(now);
     // After a mount by hand in maintenance mode, either may differ.
     if now.device != before.device && now.source != before.source {
@@ -100,6 +102,7 @@ fn defect(point: &Path, recorded: &[Mount], table: &[Mount]) -> Option<String> {
     if before.writable && !now.writable {
         return Some("has become read-only".to_string());
     }
+
     // XFS stays mounted after an error, and fails each access. A network file system would block during an outage of its server.
     let error = now.is_disk().then(|| fs::metadata(point).err()).flatten()?;
     Some(format!(

@@ -44,6 +44,7 @@ pub(super) fn start(state: &StateDir, log: &PackageLog) -> io::Result<ProcessId>
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
+
     let listener = UnixListener::bind(&path)?;
     let mut guard = program(GUARD);
     guard
@@ -95,6 +96,7 @@ pub fn supervise(parameters: &Parameters, paths: &Paths, on_restart: OnRestart) 
             let _ = terminated.send(End::Terminated);
         }
     });
+
     let serving = Arc::clone(&services);
     let state = StateDir::new(paths, &parameters.package);
     std::thread::spawn(move || accept(&serving, &state, &listener, &sender));

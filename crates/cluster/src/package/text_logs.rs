@@ -64,6 +64,7 @@ pub fn mounted(paths: &Paths) -> Vec<PackageMount> {
             }
         }
     }
+
     // Packages can share a bind mount or a network file system.
     found.sort_by_key(|mount| (mount.point.clone(), !mount.is_ready));
     found.dedup_by(|one, other| one.point == other.point);
@@ -128,6 +129,7 @@ pub fn save_positions(paths: &Paths, mount: &PackageMount, text: &str) -> io::Re
     if text.len() as u64 > MAX_SIZE {
         return Err(ErrorKind::FileTooLarge.into());
     }
+
     let point = mount.point.clone();
     let text = text.to_string();
     let socket = StateDir::new(paths, &mount.package).socket();

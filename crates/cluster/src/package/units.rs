@@ -99,11 +99,13 @@ fn add_drop_ins(
             drop_ins.insert(name, guard::condition(&starter, &state.file("mount")));
         }
     }
+
     let mut units = Vec::new();
     for (index, part) in parts.iter().enumerate() {
         let Some(name) = names(std::slice::from_ref(part)).pop() else {
             continue;
         };
+
         let unit = Unit::show(name)?;
         let mut condition = guard::condition(&starter, &permit_of(state, name));
         condition.extend(file_systems(&parts[..index]).map(|fs| guard::needs_mount(&fs.directory)));
@@ -135,6 +137,7 @@ pub fn guard_units(
         return Ok(());
     }
     guard::permit(&paths.at(STAMP).with_extension("lock"))?;
+
     let lock = fs::File::open(paths.at(STAMP).with_extension("lock"))?;
     lock::exclusive(&lock)?;
     guard::revoke(&paths.at(STAMP))?;
@@ -157,6 +160,7 @@ pub fn guard_units(
             }
         }
     }
+
     let installed = Owner::Package.install(paths, &drop_ins);
     for (_lock, package, units) in strays {
         for name in units {
@@ -171,6 +175,7 @@ pub fn guard_units(
             systemctl(&["stop", "--no-block", "--", &name])?;
         }
     }
+
     installed?;
     if is_complete {
         replace(&paths.at(STAMP), stamp(paths, &packages).as_bytes(), 0o644)?;
@@ -204,6 +209,7 @@ pub(super) fn start(state: &StateDir, name: &str, parts: &[Part]) -> Result<(), 
             }
         }
     }
+
     new.iter()
         .try_for_each(|other| guard::permit(&permit_of(state, other)))?;
     let unit = Unit::show(name)?;
@@ -211,6 +217,7 @@ pub(super) fn start(state: &StateDir, name: &str, parts: &[Part]) -> Result<(), 
         systemctl(&["start", "--", trigger.id()])?;
     }
     systemctl(&["start", "--", name])?;
+
     // A start also succeeds if a condition of the unit is not met.
     match Unit::show(name)?.failure(false) {
         Some(why) => Err(UnitError::Down(name.to_string(), why)),

@@ -57,6 +57,7 @@ impl<'a> Users<'a> {
                 }
             }
         }
+
         for pid in &users {
             let process = mounts::describe(*pid);
             self.log

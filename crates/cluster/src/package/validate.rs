@@ -179,6 +179,7 @@ pub(super) fn check_watchable(paths: &Paths, config: &PackageConfig, name: &str)
     if !unit.is_wrapper() || config.has_health_check() {
         return Ok(());
     }
+
     let members = unit.members()?;
     let members: Vec<&str> = members
         .iter()
@@ -202,6 +203,7 @@ fn run_script(paths: &Paths, config: &PackageConfig, node: &str, path: &Path) ->
             files::package_environment(config).as_bytes(),
             0o600,
         )?;
+
         let mut parameters = Parameters::of(config, node);
         parameters.log = scratch.log();
         fs::File::options()
@@ -209,12 +211,14 @@ fn run_script(paths: &Paths, config: &PackageConfig, node: &str, path: &Path) ->
             .append(true)
             .mode(0o600)
             .open(&parameters.log)?;
+
         let caller = scratch.file("control");
         let text = format!(
             "set -a\n. \"$SG_ENV_FILE\"\nexec {} validate\n",
             files::shell_quote(&path.to_string_lossy())
         );
         replace(&caller, text.as_bytes(), 0o600)?;
+
         let log = PackageLog::open(&parameters.log, node)?;
         let end = script::run(
             &caller,

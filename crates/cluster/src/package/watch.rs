@@ -187,6 +187,7 @@ impl WatchedService {
             // If it fails, a later look says why.
             let _ = systemctl(&["restart", "--no-block", "--", &self.name]);
         }
+
         let mut restarts = BTreeMap::new();
         let mut warned = None;
         let mut settled = Instant::now();
@@ -200,6 +201,7 @@ impl WatchedService {
                 None => self.look(&mut observed, &mut restarts).unwrap_or_default(),
             };
             observed.failure.take_if(|_| was_claimed || is_claimed());
+
             let is_excused = observed.failure.is_some() && (was_suspended || is_in_maintenance(&self.package));
             observed.in_maintenance = observed.failure.is_some() && (observed.in_maintenance || is_excused);
             observed.save(&self.state, &self.name);
@@ -210,9 +212,11 @@ impl WatchedService {
                 warned.iter().for_each(|_| self.warn(None));
                 return self.down(why);
             }
+
             if !observed.is_changing {
                 settled = Instant::now();
             }
+
             let warning = (self.is_blind(&observed).then_some("has no process to watch"))
                 .or((settled.elapsed() > SLOW_CHANGE).then_some("is not running: it is taking long to start or stop"));
             if warning != warned {
@@ -239,6 +243,7 @@ impl WatchedService {
             if member.is_running() {
                 observed.had_process.insert(id.clone());
             }
+
             let had_process = observed.had_process.contains(&id);
             let is_self = id == unit.id();
             // A wrapper need not start all of its members.
@@ -249,6 +254,7 @@ impl WatchedService {
             {
                 failure.get_or_insert_with(|| "was restarted by systemd".to_string());
             }
+
             if let Some(why) = failure {
                 return Ok(Some(if is_self { why } else { format!("is down: {id} {why}") }));
             }

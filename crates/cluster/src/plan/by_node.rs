@@ -15,6 +15,7 @@ pub(super) fn parameters<'a, const N: usize>(
     for (node, value) in values {
         nodes.entry(value).or_default().push(node);
     }
+
     let same = nodes.len() == 1;
     let set = |(index, (value, nodes)): (usize, (&'a str, Vec<&str>))| {
         let set = format!("{id}-parameters{}", index + 1);

@@ -43,6 +43,7 @@ pub fn cib_with_detached(
         .children
         .iter_mut()
         .filter(|section| section.name == "resources");
+
     for resource in resources.flat_map(|section| &mut section.children) {
         if let Some(nodes) = detached.get(resource.id()) {
             let mode = Mode::Detached(nodes.clone()).to_string();
@@ -51,6 +52,7 @@ pub fn cib_with_detached(
             resource.children.extend(Element::pairs("meta_attributes", &id, pairs));
         }
     }
+
     let constraints = configuration
         .children
         .iter_mut()
@@ -80,6 +82,7 @@ fn sections(cluster: &ClusterConfig, packages: &[PackageConfig], applied: &Appli
     let mut resources = monitors.resources();
     resources.push(vote_keeper());
     resources.extend(fencing.iter().map(|device| device.resource.clone()));
+
     let mut constraints: Vec<Element> = resources.iter().map(|resource| anywhere(resource.id())).collect();
     constraints.extend(fencing.iter().filter_map(|device| device.elsewhere.clone()));
     constraints.push(no_probes_on_halted_nodes());
@@ -89,6 +92,7 @@ fn sections(cluster: &ClusterConfig, packages: &[PackageConfig], applied: &Appli
         resources.push(package::resource(cluster, relations, fenced));
         constraints.extend(package::constraints(cluster, relations, &monitors));
     }
+
     let options = options(cluster, packages)
         .into_iter()
         .map(|(name, value)| (name, value.to_string()));
@@ -97,6 +101,7 @@ fn sections(cluster: &ClusterConfig, packages: &[PackageConfig], applied: &Appli
         "sg-options",
         options.chain(fencing::timeouts(cluster)),
     );
+
     let generation = [(attributes::GENERATION, applied.generation.to_string())];
     let generation = Element::pairs("cluster_property_set", "sg-applied", generation);
     let levels = fencing.iter().flat_map(|device| device.levels.clone());

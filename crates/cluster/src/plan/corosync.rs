@@ -29,6 +29,7 @@ pub fn corosync_conf_adding(cluster: &ClusterConfig, applied: &Applied, new: &[&
         conf.item("crypto_cipher", "aes256");
         conf.item("crypto_hash", "sha256");
         conf.item("token", times.token);
+
         // The default adds 650 ms for each node above two.
         conf.item("token_coefficient", 0);
         conf.item("consensus", times.token * 6 / 5);
@@ -41,6 +42,7 @@ pub fn corosync_conf_adding(cluster: &ClusterConfig, applied: &Applied, new: &[&
             });
         }
     });
+
     let mut ids = applied.clone();
     ids.number_nodes(cluster.nodes.iter().map(|node| node.name.as_str()));
     conf.section("nodelist", |conf| {
@@ -60,6 +62,7 @@ pub fn corosync_conf_adding(cluster: &ClusterConfig, applied: &Applied, new: &[&
             });
         }
     });
+
     let voters = cluster
         .nodes
         .iter()
@@ -82,6 +85,7 @@ fn quorum(conf: &mut Conf, cluster: &ClusterConfig, applied: &Applied, voters: u
         // The first nodes to boot after a power failure would fence those that still boot.
         conf.item("wait_for_all", 1);
     }
+
     if let Some(server) = &cluster.quorum_server {
         let extension = server.timeout_extension.as_millis() as u64;
         conf.section("device", |conf| {

@@ -112,6 +112,7 @@ impl<'a> Relations<'a> {
                 .set("with-rsc", first)
                 .set("score", score)
         };
+
         // `value`: "1" for the node of `first`, none for all others.
         let yields = |first: &str, then: &str, value: Option<&str>| {
             let condition = [("own", attributes::owner(first), value)];
@@ -120,6 +121,7 @@ impl<'a> Relations<'a> {
             location.attributes.retain(|(attribute, _)| attribute != "rsc");
             location.set("rsc", then)
         };
+
         let after = order(format!("{id}-order"), other, name);
         let movable = self.movable(need);
         match (need.up, need.location) {
@@ -161,6 +163,7 @@ impl<'a> Relations<'a> {
         let mut all: Vec<&str> = needs(&self.package.name).collect();
         let direct = all.len();
         let mut next = 0;
+
         while let Some(name) = all.get(next).copied() {
             for other in needs(name) {
                 if !all.contains(&other) && other != *self.package.name {

@@ -40,6 +40,7 @@ pub fn difference(
             "constraints" => keep_switching(current, section.unwrap_or(&empty), packages, &mut wanted),
             _ => {}
         }
+
         let path = format!("/cib/configuration/{}", wanted.name);
         match section {
             None if wanted.children.is_empty() => {}
@@ -48,6 +49,7 @@ pub fn difference(
             Some(section) => compare(&path, section, &wanted, &mut deletions, &mut changes),
         }
     }
+
     let target = |name: &str| {
         changes[0].children[1].children[0]
             .get(name)
@@ -62,6 +64,7 @@ pub fn difference(
         .iter()
         .fold(Element::new("target"), |e, name| e.set(name, target(name)));
     deletions.extend(changes);
+
     let patch = Element::new("diff")
         .set("format", 2)
         .with([Element::new("version").with([from, to])]);
@@ -89,6 +92,7 @@ fn version_change(running: &Element, generation: u64) -> Element {
         }
         result = result.set(name, new);
     }
+
     Element::new("change")
         .set("operation", "modify")
         .set("path", "/cib")
@@ -140,6 +144,7 @@ fn compare(path: &str, current: &Element, wanted: &Element, deletions: &mut Vec<
         };
         position += usize::from(kept);
     }
+
     for element in wanted
         .children
         .iter()

@@ -91,6 +91,7 @@ fn node_device(node: &Node, level: usize, device: &FenceDevice, has_advantage: b
             ("pcmk_host_check", "static-list"),
         ]);
     }
+
     if names_plug(names()) && !names().any(|name| name == "pcmk_host_argument") {
         parameters.push(("pcmk_host_argument", "none"));
     }
@@ -106,6 +107,7 @@ fn node_device(node: &Node, level: usize, device: &FenceDevice, has_advantage: b
                 .filter(|(action, _)| !names().any(|name| name == *action)),
         );
     }
+
     let times = FenceTimes::of(device);
     let action = format!("{}s", times.action.as_secs());
     if times.action > times::ACTION {
@@ -116,12 +118,14 @@ fn node_device(node: &Node, level: usize, device: &FenceDevice, has_advantage: b
                 .map(|name| (name, action.as_str())),
         );
     }
+
     parameters.extend(
         device
             .parameters
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str())),
     );
+
     let parameters = Element::pairs("instance_attributes", &format!("{id}-parameters"), parameters);
     Fencing {
         resource: fence_resource(&id, &device.agent, parameters, times),
@@ -148,6 +152,7 @@ pub(super) fn devices(cluster: &ClusterConfig) -> Vec<Fencing> {
                 .map(|(level, device)| node_device(node, level, device, undecided && position == 0)),
         );
     }
+
     // One lock device serves all nodes: each reads there whether it must reset itself.
     let luns: Vec<(&str, &str)> = cluster
         .nodes
@@ -168,6 +173,7 @@ pub(super) fn devices(cluster: &ClusterConfig) -> Vec<Fencing> {
                 ("pcmk_delay_max", ADVANTAGE),
             ]
         });
+
         let level = |node: &Node| fence_level(&node.name, node.fencing.len() + 1, id);
         devices.push(Fencing {
             resource: fence_resource(id, LOCK_AGENT, parameters, FenceTimes::of_parameters(&[])),
@@ -195,6 +201,7 @@ fn fence_resource(id: &str, agent: &str, parameters: impl IntoIterator<Item = El
     if needs_unfencing(agent) {
         meta.push(("provides", "unfencing"));
     }
+
     Element::with_id("primitive", id)
         .set("class", "stonith")
         .set("type", agent)

@@ -23,6 +23,7 @@ pub(super) fn make_unique(configuration: &mut Element, packages: &[PackageConfig
             }
         }
     }
+
     for section in &mut configuration.children {
         for element in &mut section.children {
             let resource = section.name == "resources";
@@ -54,6 +55,7 @@ fn rename(element: &mut Element, keeps: bool, taken: &mut BTreeSet<String>) {
             *id = format!("{wanted}.{number}");
         }
     }
+
     for child in &mut element.children {
         let keeps = copies && child.name == "primitive";
         rename(child, keeps, taken);

@@ -37,6 +37,7 @@ pub(super) fn resource(cluster: &ClusterConfig, relations: Relations<'_>, fenced
         .iter()
         .map(|subnet| subnet.address.to_string())
         .collect();
+
     let mut parameters = vec![
         ("package", name.to_string()),
         ("run_script", package.run_script.to_string_lossy().into_owned()),
@@ -53,6 +54,7 @@ pub(super) fn resource(cluster: &ClusterConfig, relations: Relations<'_>, fenced
     if !subnets.is_empty() {
         parameters.push(("subnets", subnets.join(" ")));
     }
+
     if !package.services.is_empty() {
         let services = package
             .services
@@ -63,6 +65,7 @@ pub(super) fn resource(cluster: &ClusterConfig, relations: Relations<'_>, fenced
     if package.is_modular() {
         parameters.push(("modules", modules_digest(package)));
     }
+
     let operation = |operation: &str, interval: &str, timeout: Duration, on_fail: &str| {
         Element::with_id("op", format!("sg-{name}-{operation}"))
             .set("name", operation)
@@ -96,11 +99,13 @@ pub(super) fn resource(cluster: &ClusterConfig, relations: Relations<'_>, fenced
         let reloads = ["reload", "reload-agent"].map(|name| operation(name, "0", both, "restart"));
         operations.children.extend(reloads);
     }
+
     if fail_fast {
         // The agent reports a dead service with `crm_resource --fail`, which Pacemaker handles as a failure of this operation.
         let reported = operation("asyncmon", "0", Duration::from_secs(30), after_failure);
         operations.children.push(reported);
     }
+
     let agent = |id: &str| {
         Element::with_id("primitive", id)
             .set("class", "ocf")
@@ -113,6 +118,7 @@ pub(super) fn resource(cluster: &ClusterConfig, relations: Relations<'_>, fenced
             ))
             .with([operations])
     };
+
     let meta = Element::pairs("meta_attributes", &format!("sg-{name}-meta"), meta(relations));
     match package.kind {
         PackageType::Failover => {
@@ -141,6 +147,7 @@ fn meta(relations: Relations<'_>) -> Vec<(&'static str, String)> {
         // If a node was frozen, the package may be active on two nodes. Neither can be trusted.
         ("multiple-active", "stop_start".to_string()),
     ];
+
     // With automatic failback, the package would retry a broken primary after each timeout, and be down meanwhile.
     let retry = (package.failback_policy == FailbackPolicy::Manual).then_some(RETRY);
     if let Some(timeout) = package.failure_timeout.or(retry) {
@@ -157,6 +164,7 @@ fn meta(relations: Relations<'_>) -> Vec<(&'static str, String)> {
         // An instance waits for what it needs on its own node only.
         meta.push(("interleave", "true".to_string()));
     }
+
     meta.extend(
         package
             .priority
@@ -197,6 +205,7 @@ fn scores<'a>(cluster: &'a ClusterConfig, relations: Relations<'a>) -> Vec<(&'a 
     if package.kind != PackageType::Failover {
         return nodes.into_iter().map(|node| (node, 0)).collect();
     }
+
     let site = |name: &str| cluster.node(name).and_then(|node| node.site.as_ref());
     let primary = nodes.first().and_then(|primary| site(primary));
     match package.failover_policy {
@@ -204,6 +213,7 @@ fn scores<'a>(cluster: &'a ClusterConfig, relations: Relations<'a>) -> Vec<(&'a 
         FailoverPolicy::SitePreferredManual => nodes.retain(|node| site(node) == primary),
         _ => {}
     }
+
     let balanced = package.failover_policy == FailoverPolicy::MinPackageNode;
     let returns = package.failback_policy == FailbackPolicy::Automatic;
     let score = |(index, node): (usize, &'a str)| match (index, balanced) {
@@ -237,6 +247,7 @@ pub(super) fn constraints(
         ("own", format!("sg-own-{name}"), None),
     ];
     constraints.push(ban(name, "nodeoff", NOT_CHOSEN, off));
+
     for subnet in &package.subnets {
         for attribute in monitors.attributes(subnet) {
             let id = attribute.trim_start_matches("sg-");
@@ -252,6 +263,7 @@ pub(super) fn constraints(
             constraints.push(location);
         }
     }
+
     constraints.extend(
         package
             .resources()
@@ -285,6 +297,7 @@ fn resource_bans(name: &str, resource: &GenericResource) -> [Element; 2] {
                 .set("type", "number")
         }
     };
+
     let mut down = ban(name, &id, "-INFINITY", []);
     down.children[0].children = vec![expression("set").set("operation", "defined"), is_down];
     let unset = [

@@ -26,6 +26,7 @@ pub fn package_problems<'a>(
         .filter_map(|node| Some((node, checks.get(node)?.packages.get(&*package.name)?)))
         .collect();
     found.sort_by_key(|(node, _)| !owners.iter().any(|owner| owner == node));
+
     let mut problems = Vec::new();
     for (node, inspection) in &found {
         problems.extend(inspection.problems.iter().map(|problem| (*node, problem.clone())));
@@ -122,6 +123,7 @@ impl Readiness<'_> {
                 .iter()
                 .filter_map(|node| Some((*node, view.lost_resource(package, node)?))),
         );
+
         // One node with room is enough, and a priority makes room.
         if package.kind == PackageType::Failover && package.priority.is_none() && !owners.is_empty() {
             problems.extend(
@@ -146,6 +148,7 @@ impl Readiness<'_> {
                     .map(|(node, why)| Trouble::not_ready(node, &package.name, &why, RECHECK)),
             );
         }
+
         for (node, check) in self.checks() {
             troubles.extend(
                 check
@@ -160,6 +163,7 @@ impl Readiness<'_> {
                 );
             }
         }
+
         for node in self
             .online()
             .filter(|node| self.reports.get(*node).is_some_and(|report| report.is_overdue))
@@ -197,6 +201,7 @@ impl Readiness<'_> {
                         .map(|other| (*one, *other)),
                 );
             }
+
             let partners = |pairs: &[(&str, &str)], node: &str| {
                 let partner = |(one, other): &(&str, &str)| match node {
                     _ if *one == node => Some(other.to_string()),

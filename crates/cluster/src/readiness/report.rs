@@ -84,6 +84,7 @@ impl Scope {
                     .extend(found.owners.clone());
             }
         }
+
         let is_up = |package: &String| {
             let mut instances = state.instances(package);
             instances.any(|one| one.role == "Started" && !one.is_starting() && one.nodes.iter().any(|on| on == node))

@@ -27,6 +27,7 @@ impl Site {
             packages: [("db".into(), "package_name db\nnode_name *\nsystemd_unit db\n".into())].into(),
             ..Applied::default()
         };
+
         let node = |id| EngineNode {
             id,
             name: format!("n{id}"),
@@ -49,6 +50,7 @@ impl Site {
             },
             reports: Reports::new(),
         };
+
         for node in NODES {
             let inspection = Inspection {
                 values: [(UID.into(), "801".into())].into(),

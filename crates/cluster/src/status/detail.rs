@@ -216,6 +216,7 @@ fn node_detail(
     if let Some(lun) = &node.lock_lun {
         fencing.push((lun.display().to_string(), device("sg-fence-lock".to_string())));
     }
+
     let interfaces = node.interfaces.iter().map(|interface| {
         let found = report.map(|report| report.interfaces.iter().find(|found| found.name == *interface.name));
         InterfaceStatus {
@@ -233,6 +234,7 @@ fn node_detail(
                 .collect(),
         }
     });
+
     let quorum_server = cluster.quorum_server.as_ref().map(|server| {
         let (status, state) = match report.map(|report| &report.connections) {
             Some(connections) if connections.has_vote_of(&server.host) => ("up", "running"),
@@ -293,6 +295,7 @@ fn package_detail(
             restarts: found.map_or(0, |found| found.restarts),
         }
     });
+
     let subnet = |subnet: &Subnet| {
         let on = |node: &PackageNode| (node.name.clone(), subnet_status(cluster, subnet, state, &node.name));
         (subnet.to_string(), nodes.iter().map(on).collect())

@@ -145,6 +145,7 @@ pub fn metrics(
     );
     out.sample(&[], details.tolerated_failures.unwrap_or_default());
     out.family("warnings", "The number of cmviewcl warnings.");
+
     let summary = Summary::of(cluster, details, troubles);
     out.sample(&[], summary.warnings().count());
     out.family("ok", "Whether everything runs that should, and could fail over.");
@@ -161,6 +162,7 @@ pub fn metrics(
         "package_ready",
         "Whether the node has passed its check for the package.",
     );
+
     for package in &packages {
         for node in details
             .packages
@@ -173,6 +175,7 @@ pub fn metrics(
             }
         }
     }
+
     out.family("package_autorun", "Whether the package starts and moves automatically.");
     for package in &packages {
         out.sample(&[("package", &package.name)], u8::from(package.auto_run));
@@ -185,6 +188,7 @@ pub fn metrics(
             1,
         );
     }
+
     out.family("service_restarts", "Restarts of the service since its package started.");
     for package in &packages {
         for service in details
@@ -215,6 +219,7 @@ fn event_metrics(out: &mut Metrics<'_>, events: &[&Event]) {
         let group = groups.entry((label, name, event.kind.name())).or_insert((0, event));
         *group = (group.0 + 1, event);
     }
+
     out.family("events", "The number of events of this type in the history.");
     for ((label, name, kind), (count, _)) in &groups {
         out.sample(&[(label, name), ("event", kind)], count);
@@ -223,6 +228,7 @@ fn event_metrics(out: &mut Metrics<'_>, events: &[&Event]) {
         "last_event_timestamp_seconds",
         "The time of the latest event of this type.",
     );
+
     for ((label, name, kind), (_, event)) in &groups {
         let [from, to] = [&event.from, &event.to].map(|node| node.as_deref().unwrap_or_default());
         let labels = [

@@ -46,6 +46,7 @@ pub fn lines(cluster: &ClusterStatus, selection: &Selection, details: &Details, 
         .iter()
         .filter(|package| selection.package(package))
         .collect();
+
     let one_package = selection.packages.len() == 1;
     let one_node = selection.nodes.len() == 1;
     let whole = selection.nodes.is_empty() && selection.packages.is_empty() && !selection.packages_only;
@@ -63,6 +64,7 @@ pub fn lines(cluster: &ClusterStatus, selection: &Selection, details: &Details, 
             out.say("tolerated_failures", count);
         }
     }
+
     if selection.cluster_only {
         return out.text;
     }
@@ -77,6 +79,7 @@ pub fn lines(cluster: &ClusterStatus, selection: &Selection, details: &Details, 
             }
         }
     }
+
     for package in packages {
         if !selection.nodes.is_empty() && !package.nodes.iter().any(|node| selection.nodes.contains(node)) {
             continue;
@@ -100,6 +103,7 @@ fn node_lines(out: &mut Lines, node: &NodeStatus, detail: Option<&NodeDetail>, s
     out.say("state", node.state);
     out.say("summary", summary.node(node));
     let Some(detail) = detail else { return };
+
     out.say("stays_out", yes(detail.stays_out));
     if let Some((name, status, state)) = &detail.quorum_server {
         out.within("quorum_server", name, |out| {
@@ -108,6 +112,7 @@ fn node_lines(out: &mut Lines, node: &NodeStatus, detail: Option<&NodeDetail>, s
             out.say("tls", detail.has_tls.map_or("unknown", yes));
         });
     }
+
     for (device, status) in &detail.fencing {
         out.within("fence_device", device, |out| out.say("status", status));
     }
@@ -127,6 +132,7 @@ fn package_lines(out: &mut Lines, package: &PackageStatus, details: &Details, su
     let Some(detail): Option<&PackageDetail> = details.packages.get(&package.name) else {
         return;
     };
+
     let enabled = |enabled: bool| if enabled { "enabled" } else { "disabled" };
     out.say("type", detail.kind);
     out.say("status", package.status);
@@ -144,6 +150,7 @@ fn package_lines(out: &mut Lines, package: &PackageStatus, details: &Details, su
     out.say("style", detail.style);
     out.say("last_halt_failed", yes(package.state == "halt_aborted"));
     out.say("online_modification_failed", yes(detail.modification_failed));
+
     for (index, node) in detail.nodes.iter().enumerate() {
         out.within("node", &node.name, |out| {
             out.say("status", if node.current { package.status } else { "down" });
@@ -159,6 +166,7 @@ fn package_lines(out: &mut Lines, package: &PackageStatus, details: &Details, su
             }
         });
     }
+
     for service in &detail.services {
         out.within("service", &service.name, |out| {
             out.say("status", service.status);
@@ -169,6 +177,7 @@ fn package_lines(out: &mut Lines, package: &PackageStatus, details: &Details, su
     for (subnet, _) in &detail.subnets {
         out.within("subnet", subnet, |_| {});
     }
+
     for dependency in &detail.dependencies {
         out.within("dependency", &dependency.name, |out| {
             out.say("condition", &dependency.condition);

@@ -219,12 +219,14 @@ fn package(name: &str, state: &EngineState) -> (&'static str, &'static str, Vec<
     let background = state.starting_in_background(name).next().is_some();
     let failed = state.has_failed(name);
     let lost = |node: &String| state.node(node).is_some_and(|node| node.unclean && !node.online);
+
     // Such a node may be running a cluster of its own.
     let is_unaccounted = |node: &EngineNode| match (node.online, node.expected_up) {
         (true, _) => false,
         (false, true) => !state.quorate,
         (false, false) => node.unclean,
     };
+
     // Pacemaker remembers an unmanaged package as started on a node that has left.
     let has_left = |node: &String| state.node(node).is_some_and(|node| !node.online && !node.unclean);
     let is_unobserved = !nodes.is_empty() && nodes.iter().all(has_left);

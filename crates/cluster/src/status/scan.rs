@@ -11,11 +11,13 @@ pub fn scan(member: &Member) -> Result<String, MemberError> {
     let Reply::Node(info) = member.ask(&Request::Probe)? else {
         return Ok(text);
     };
+
     let mut line = |name: &str, value: &str| text.push_str(&format!("  {name:<16}{value}\n"));
     let running = |running: bool| if running { "running" } else { "stopped" };
     line("dsau", &info.version);
     line("corosync", running(info.corosync));
     line("pacemaker", running(info.pacemaker));
+
     let applied = info
         .applied
         .as_ref()
@@ -28,6 +30,7 @@ pub fn scan(member: &Member) -> Result<String, MemberError> {
     line("configuration", &configuration);
     info.missing.iter().for_each(|package| line("not installed", package));
     info.packages.iter().for_each(|package| line("package", package));
+
     for interface in &info.interfaces {
         let addresses = interface.addresses.iter().map(|(ip, prefix)| format!(" {ip}/{prefix}"));
         let state = if interface.up { "up" } else { "down" };
@@ -36,6 +39,7 @@ pub fn scan(member: &Member) -> Result<String, MemberError> {
             &format!("{} {state}{}", interface.name, addresses.collect::<String>()),
         );
     }
+
     if let Some(links) = member.run(EngineTool::CorosyncCfgtool, &["-s"], "").ok()
         && info.corosync
     {

@@ -83,6 +83,7 @@ impl Summary {
                 )
             })
             .collect();
+
         if cluster.status != "up" {
             let what = format!("the status of the cluster is {}", cluster.status);
             if cluster.nodes.iter().all(|node| node.status != "up") {
@@ -98,6 +99,7 @@ impl Summary {
                 "it is up once enough nodes have joined",
             )));
         }
+
         reasons.extend(cluster.nodes.iter().flat_map(|node| of_node(node, details)));
         reasons.extend(
             cluster
@@ -152,6 +154,7 @@ fn of_node(node: &NodeStatus, details: &Details) -> Vec<Degradation> {
             )
         }];
     }
+
     let mut reasons: Vec<_> = details
         .nodes
         .get(name)
@@ -184,6 +187,7 @@ pub fn lost(package: &str, events: &[Event]) -> Option<Trouble> {
             EventKind::Started | EventKind::Moved | EventKind::Lost => Some(true),
             _ => None,
         })?;
+
     let what = format!("package {package} is down, though no administrator has halted it");
     let hint = format!("run 'cmrunpkg {package}', and then 'cmhaltpkg {package}' if it should stay down");
     is_lost.then(|| Trouble {
@@ -213,6 +217,7 @@ fn of_package(package: &PackageStatus, details: &Details, troubles: &[Trouble]) 
             )
         }];
     }
+
     let mut reasons = Vec::from_iter(match package.state {
         "running" if package.auto_run => None,
         "running" => Some(Degradation {
@@ -235,6 +240,7 @@ fn of_package(package: &PackageStatus, details: &Details, troubles: &[Trouble]) 
             format!("'cmviewcl --history -p {name}' shows what has happened"),
         )),
     });
+
     for node in detail
         .iter()
         .flat_map(|detail| &detail.nodes)

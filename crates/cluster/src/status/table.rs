@@ -101,6 +101,7 @@ fn node_sections(out: &mut String, node: &NodeDetail) {
         out.push_str("\n    Network_Parameters:\n");
         line(out, 4, &[("INTERFACE", 10), ("STATUS", 10), ("NAME", 10)]);
     }
+
     for interface in &node.interfaces {
         let kind = if interface.primary { "PRIMARY" } else { "STANDBY" };
         line(out, 4, &[(kind, 10), (interface.status, 10), (&interface.name, 10)]);
@@ -120,6 +121,7 @@ fn package_sections(out: &mut String, package: &PackageStatus, detail: &PackageD
             None => items_of_unowned(out, detail),
         }
     }
+
     if !detail.dependencies.is_empty() {
         out.push_str("\n      Dependency_Parameters:\n");
         line(out, 6, &[("DEPENDENCY_NAME", 16), ("NODE_NAME", 10), ("SATISFIED", 9)]);
@@ -130,6 +132,7 @@ fn package_sections(out: &mut String, package: &PackageStatus, detail: &PackageD
             line(out, 6, &[(&dependency.name, 16), (node, 10), (satisfied, 9)]);
         }
     }
+
     out.push_str("\n      Node_Switching_Parameters:\n");
     line(
         out,
@@ -173,6 +176,7 @@ fn items_of_running(out: &mut String, owner: &str, detail: &PackageDetail) {
             &service.name,
         );
     }
+
     for (item, (subnet, status)) in monitored(detail) {
         row(item, status.get(owner).copied().unwrap_or("unknown"), "0", "0", subnet);
     }
@@ -187,6 +191,7 @@ fn items_of_unowned(out: &mut String, detail: &PackageDetail) {
     for service in &detail.services {
         row("Service", service.status, "", &service.name);
     }
+
     for node in &detail.nodes {
         for (item, (subnet, status)) in monitored(detail) {
             row(
@@ -209,6 +214,7 @@ pub fn table(cluster: &ClusterStatus, selection: &Selection, details: Option<&De
         multi_node(&mut out, cluster, selection, details);
         return out;
     }
+
     if selection.nodes.is_empty() {
         let width = cluster.name.len().max(12);
         out.push('\n');
@@ -221,9 +227,11 @@ pub fn table(cluster: &ClusterStatus, selection: &Selection, details: Option<&De
             let _ = writeln!(out, "  Nodes that may fail at once: {count}");
         }
     }
+
     if selection.cluster_only {
         return out;
     }
+
     // A header stands before the first node and again after each node that has packages.
     let mut header = true;
     for node in &cluster.nodes {
@@ -243,6 +251,7 @@ pub fn table(cluster: &ClusterStatus, selection: &Selection, details: Option<&De
         header = details.is_some() || !owned.is_empty();
         package_rows(&mut out, &owned, details);
     }
+
     let unowned: Vec<&PackageStatus> = packages
         .iter()
         .filter(|package| package.nodes.is_empty())
@@ -269,6 +278,7 @@ fn multi_node(out: &mut String, cluster: &ClusterStatus, selection: &Selection, 
         if packages.is_empty() {
             continue;
         }
+
         let _ = write!(out, "\n{title}\n\n");
         line(out, 2, &[("PACKAGE", 12), ("STATUS", 14), ("STATE", 14)]);
         for package in packages {

@@ -132,6 +132,7 @@ fn halted_node_that_votes_is_down() {
     );
     let node = &recorded(&halted).nodes[2];
     assert_eq!((node.status, node.state), ("down", "halted"));
+
     let starting = with_h3(
         "online=\"true\" standby=\"false\" pending=\"true\" unclean=\"false\" expected_up=\"false\"",
         "",
@@ -209,6 +210,7 @@ fn what_keeps_packages_down_is_told() {
             .collect::<Vec<_>>()
             .join("\n")
     };
+
     let failed = include_str!("../engine/recorded/failed.xml");
     assert_eq!(told(failed), "package A failed on h2: a service has failed");
     let reason = failed.replace("exitreason=\"\"", "exitreason=\"no disk\"");
@@ -216,6 +218,7 @@ fn what_keeps_packages_down_is_told() {
     let running = include_str!("../engine/recorded/running.xml");
     let maintained = running.replace("maintenance-mode=\"false\"", "maintenance-mode=\"true\"");
     assert!(told(&maintained).starts_with("the cluster is in maintenance mode"));
+
     let stopped = running.replace("stop-all-resources=\"false\"", "stop-all-resources=\"true\"");
     assert!(told(&stopped).starts_with("all packages are kept down: stop-all-resources"));
     let warning =
@@ -251,6 +254,7 @@ fn detailed(state: &str) -> (ClusterStatus, Details) {
         nodes: vec!["h1", "h2"],
         packages: vec![("B", PackageType::Failover, true)],
     };
+
     let state = crate::engine::parse(state).unwrap();
     let interface = |name: &str, up| InterfaceInfo {
         name: name.into(),
@@ -344,6 +348,7 @@ fn selected_object_has_no_prefix() {
         "{all}"
     );
     assert!(all.contains("\nnode:h2|interface:eth0|status=unknown\n"), "{all}");
+
     let only = Selection {
         packages: vec!["B".into()],
         ..Selection::default()
@@ -364,6 +369,7 @@ fn degraded_has_a_reason() {
     fn link(details: &mut Details, status: &'static str) {
         details.nodes.get_mut("h2").unwrap().interfaces[0].status = status;
     }
+
     let halt_node: Damage =
         |cluster, details| (cluster.nodes[1].state, detail(details).nodes[1].up) = ("halted", false);
     let park: Damage =
@@ -400,18 +406,21 @@ fn degraded_has_a_reason() {
         ),
         (park, "as configured", [false, true, true]),
     ];
+
     for (damage, reason, expected) in cases {
         let (mut cluster, mut details) = detailed(include_str!("../engine/recorded/failed.xml"));
         details.nodes.remove("h1");
         link(&mut details, "up");
         assert_eq!(Summary::of(&cluster, &details, &[]).cluster(), "ok");
         damage(&mut cluster, &mut details);
+
         let document = json(&cluster, &Selection::default(), &details, &[], &[], &Default::default());
         assert_eq!(document["summary"], "degraded");
         assert!(
             document["reasons"][0]["message"].as_str().unwrap().contains(reason),
             "{document}"
         );
+
         let [node, package] = [&document["nodes"][1], &document["packages"][0]].map(|it| it["summary"] == "degraded");
         let health: Health = serde_json::from_value(document).unwrap();
         assert_eq!([node, package, health.ok], expected, "{reason}");

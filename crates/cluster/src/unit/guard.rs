@@ -51,6 +51,7 @@ impl Owner {
             // The directory may have other drop-ins.
             let _ = path.parent().map(fs::remove_dir);
         }
+
         for (unit, text) in wanted {
             let path = self.drop_in(paths, unit);
             if fs::read_to_string(&path).ok().as_ref() != Some(text) {
@@ -61,6 +62,7 @@ impl Owner {
                 result = result.and(written.map_err(place));
             }
         }
+
         if reload.exists() && super::has_systemd() {
             systemctl(&["daemon-reload"]).map_err(io::Error::other)?;
             revoke(&reload)?;

@@ -145,6 +145,7 @@ impl Unit {
         if !(self.is_stopped() || has_died || self.get("SubState").starts_with("auto-restart")) {
             return None;
         }
+
         // The codes are those of waitid(2).
         Some(match (self.get("Result"), code) {
             ("success", _) if has_died => "has no process left".to_string(),

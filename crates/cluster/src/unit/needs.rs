@@ -55,10 +55,12 @@ impl Needs {
                 .map(String::as_str)
                 .filter(|value| !value.is_empty())
         };
+
         let program = |command: &str| Some(command.strip_prefix("{ path=")?.split_once(" ; argv[]=")?.0.to_string());
         let preparations = values("ExecStartPre").filter(|command| command.contains(" ; ignore_errors=no ;"));
         let has_own_root = values("RootDirectory").chain(values("RootImage")).next().is_some();
         let programs = preparations.chain(values("ExecStart")).filter(|_| !has_own_root);
+
         // An earlier command of the unit, or another unit, may write such a file.
         let is_lasting = |path: &&str| values("ExecStartPre").next().is_none() && !Path::new(path).starts_with("/run");
         let environment = values("EnvironmentFiles").filter_map(|file| file.strip_suffix(" (ignore_errors=no)"));
@@ -78,6 +80,7 @@ impl Needs {
             .chain(words("ReadWritePaths"))
             .chain(words("ReadOnlyPaths"))
             .filter(|path| !has_own_root && path.starts_with('/') && !is_created(Path::new(path)));
+
         let units = ["Requires", "Requisite", "BindsTo"].into_iter().flat_map(words);
         let account = |name| {
             values(name)
@@ -167,6 +170,7 @@ mod tests {
             (vec!["/opt/my db".into()], vec!["/etc/a".into()])
         );
         assert_eq!((needs.user.as_deref(), needs.group), (Some("db"), None));
+
         let text =
             command("ExecStartPre", "/a", "no") + &command("ExecStartPre", "/b", "yes") + files + "DynamicUser=yes\n";
         let expected = Needs {

@@ -30,6 +30,7 @@ pub(crate) fn stop(name: &str) -> Result<bool, SystemctlError> {
         std::thread::sleep(POLL);
         unit = Unit::show(name)?;
     }
+
     // With `KillMode=process`, which all start scripts have, systemd leaves the other processes running.
     let group = unit.get("ControlGroup");
     let left = || {
@@ -40,6 +41,7 @@ pub(crate) fn stop(name: &str) -> Result<bool, SystemctlError> {
             .collect::<Vec<Pid>>()
     };
     let was_running = is_queued || !left().is_empty();
+
     for signal in [Signal::SIGTERM, Signal::SIGKILL] {
         let mut signalled = Vec::new();
         let begun = Instant::now();
@@ -56,6 +58,7 @@ pub(crate) fn stop(name: &str) -> Result<bool, SystemctlError> {
             std::thread::sleep(POLL);
         }
     }
+
     Err(SystemctlError {
         verb: "stop".to_string(),
         why: format!("processes of {name} cannot be killed"),

@@ -186,6 +186,7 @@ impl Child {
                 (theirs, Some(held))
             }
         };
+
         let mut protocol = start_protocol(index, job);
         let (stdin, held) = match (&job.input, held) {
             (Input::SpoolHeld(_) | Input::Protocol(_), Some(ours)) => {
@@ -226,6 +227,7 @@ impl Child {
         if own_group {
             parent_exit::kill_on_parent_exit(&mut command);
         }
+
         let mut process = if own_group {
             sys::spawn_group(&mut command)?
         } else {
@@ -245,6 +247,7 @@ impl Child {
                 None
             }
         };
+
         let mut child = Self::new(index, attempt, Step::Process(process), launch.ssh);
         (child.stdout, child.stderr, child.ssh_log) = (stdout, stderr, ssh_log);
         (child.stdin, child.protocol, child.log_end) = (stdin, protocol, log_end);
@@ -322,6 +325,7 @@ impl Child {
             }
             ChildFd::Stdin => return false,
         };
+
         for _ in 0..4 {
             // Not `self.pipe`, which would borrow all of `self`.
             let slot = if stream == Stream::Out {
@@ -332,6 +336,7 @@ impl Child {
             let Some(pipe) = slot else {
                 return false;
             };
+
             match pipe.file.read(buffer) {
                 Ok(count @ 1..) => match self.protocol.as_mut().filter(|_| stream == Stream::Out) {
                     Some(protocol) => {
@@ -369,6 +374,7 @@ impl Child {
             let Some(pipe) = &mut self.ssh_log else {
                 return false;
             };
+
             match pipe.file.read(buffer) {
                 Ok(count @ 1..) => {
                     self.log.extend_from_slice(&buffer[..count]);

@@ -346,6 +346,7 @@ pub fn list(dir: &Path, tool: &str) -> io::Result<Vec<PathBuf>> {
             found.push(dir.join(&name));
         }
     }
+
     // The name contains the time.
     found.sort_unstable_by(|a, b| b.cmp(a));
     Ok(found)

@@ -172,6 +172,7 @@ impl Prober<'_> {
         if candidates.is_empty() {
             return Ok(chosen);
         }
+
         let mut cache = Cache::read(paths, self.ssh, self.gateways);
         if self.sudo != SudoUse::No && self.ssh.login_name().is_some_and(|name| name == "root") {
             let searches: Vec<_> = candidates
@@ -185,6 +186,7 @@ impl Prober<'_> {
                     Search::new(host, recorded.clone(), root, &cache)
                 })
                 .collect();
+
             let command = if self.sudo == SudoUse::WithPassword {
                 LOGIN_PROBE
             } else {
@@ -197,6 +199,7 @@ impl Prober<'_> {
                     .map(|search| (search.host.clone(), search.login)),
             );
         }
+
         let searches: Vec<_> = candidates
             .into_iter()
             .filter(|(host, _)| !chosen.contains_key(*host))

@@ -183,6 +183,7 @@ impl Reply {
             let Some(piece) = self.queue.front_mut() else {
                 break;
             };
+
             let (count, whole) = match piece {
                 Piece::Bytes(bytes) => {
                     let rest = &bytes[self.done..];
@@ -231,6 +232,7 @@ fn write_range(spool: &Spool, at: u64, left: u64, pipe: &mut File, buffer: &mut 
         Err(Errno::EINVAL | Errno::ENOSYS) => {}
         Err(errno) => return Err(errno.into()),
     }
+
     let piece = &mut buffer[..most.min(64 * 1024)];
     let count = std::os::unix::fs::FileExt::read_at(&spool.file, piece, at)?;
     Ok(pipe.write(&piece[..count])? as u64)
@@ -257,6 +259,7 @@ mod tests {
             reply.send_bytes(Vec::new());
             reply.send(Piece::Part(Arc::new(spool), 8, text.len() as u64 - 8));
         }
+
         reply.close();
         let mut got = Vec::new();
         let mut buffer = vec![0; 64 * 1024];
@@ -270,6 +273,7 @@ mod tests {
                 }
             }
         }
+
         drop(pipe);
         reader.read_to_end(&mut got).unwrap();
         let once = [b"head", &text[8..]].concat();
@@ -288,6 +292,7 @@ mod tests {
             let count = reader.read(&mut buffer).unwrap();
             String::from_utf8(buffer[..count].to_vec()).unwrap()
         };
+
         reply.send_bytes(b"before".as_slice());
         assert_eq!(written(&mut reply), "before|");
         reply.send_bytes(b"abcdef".as_slice());

@@ -199,6 +199,7 @@ impl EventLoop<'_> {
             if self.sink.draining() {
                 self.cancel_unstarted();
             }
+
             let ready = |w: &QueuedJob| w.not_before.is_none_or(|time| time <= now);
             let Some(next) = self
                 .waiting
@@ -208,6 +209,7 @@ impl EventLoop<'_> {
             else {
                 return;
             };
+
             match Child::start(
                 next.job,
                 &self.jobs[next.job],
@@ -258,6 +260,7 @@ impl EventLoop<'_> {
         {
             fds.push(PollFd::new(stop.fd(), PollFlags::POLLIN));
         }
+
         let watched = fds.len();
         fds.extend(self.watched.iter().map(|fd| PollFd::new(fd.as_fd(), PollFlags::POLLIN)));
         let first = fds.len();
@@ -271,11 +274,13 @@ impl EventLoop<'_> {
                 fds.push(PollFd::new(fd, PollFlags::POLLOUT));
             }
         }
+
         let mut count = retry_interrupted(|| poll(&mut fds, PollTimeout::ZERO))?;
         if count == 0 {
             self.sink.idle();
             count = retry_interrupted(|| poll(&mut fds, timeout(self.next_due())))?;
         }
+
         let ready = |fd: &PollFd<'_>| fd.revents().is_some_and(|events| !events.is_empty());
         let readable = match count {
             0 => Vec::new(),
@@ -286,6 +291,7 @@ impl EventLoop<'_> {
                 .map(|(_, source)| source)
                 .collect(),
         };
+
         let woken = fds[watched..first].iter().any(ready);
         drop(fds);
         if woken && !self.sink.woken() {
@@ -318,6 +324,7 @@ impl EventLoop<'_> {
                 child.write_stdin(&mut self.buffer);
                 continue;
             }
+
             let job = child.job;
             let host = &self.jobs[child.job].host;
             let share = self.shares[job];
@@ -353,14 +360,17 @@ impl EventLoop<'_> {
                 self.waiting.push_front(QueuedJob::dedicated(&child));
                 continue;
             }
+
             let Some(exit) = self.running[index].exit(any_exited) else {
                 index += 1;
                 continue;
             };
+
             let mut child = self.running.swap_remove(index);
             if self.stop.is_some_and(|stop| stop.signal().is_some()) {
                 child.cancelled_by_terminal(exit);
             }
+
             let job = child.job;
             let host = &self.jobs[child.job].host;
             child.drain(
@@ -374,12 +384,14 @@ impl EventLoop<'_> {
                     }
                 },
             );
+
             let marker = self.options.end_marker.as_ref();
             let writes_marker = || marker.is_some_and(|marker| self.jobs[job].writes(marker));
             let Some(state) = child.state(exit, self.limit(job), &writes_marker) else {
                 self.waiting.push_front(QueuedJob::dedicated(&child));
                 continue;
             };
+
             // At LogLevel=ERROR ssh prints nothing when the server closes the connection without an error.
             let state = match state {
                 State::Exited(255) if self.options.own_commands && child.ssh => {
@@ -390,10 +402,12 @@ impl EventLoop<'_> {
             if self.retry(&child, &state) {
                 continue;
             }
+
             let troubles = child.end_protocol(state.is_ok());
             for trouble in &troubles {
                 self.sink.line(job, host, Stream::Err, trouble.as_bytes());
             }
+
             let state = match state {
                 State::Exited(0) if !troubles.is_empty() => State::Exited(1),
                 state => state,
@@ -407,6 +421,7 @@ impl EventLoop<'_> {
         let State::Unreachable(trouble) = state else {
             return false;
         };
+
         let tries = match trouble.cause {
             cause if cause.passing() => self.options.retries.max(self.options.patience),
             Cause::Connect | Cause::TimeOut => self.options.patience,
@@ -415,6 +430,7 @@ impl EventLoop<'_> {
         if child.attempt > tries || child.stopping() {
             return false;
         }
+
         let spread = Duration::from_millis(u64::from(child.started.elapsed().subsec_nanos() % 250));
         self.waiting.push_back(QueuedJob {
             job: child.job,

@@ -56,6 +56,7 @@ fn held(script: &str, answer: &[u8], listens: bool) -> (State, Vec<String>, Stri
     let far = listens.then_some(far);
     let names = "E=$2 S=${3#-oControlPath=}";
     dsau_base::sys::samples::write_program(&ssh, format!("#!/bin/sh\n{names} O={}\n{script}\n", ready.display()));
+
     let mut job = job(&wanted);
     started(&mut job).mux.as_mut().unwrap().master = Some(MasterSetup {
         name: "127.0.0.1".into(),
@@ -63,12 +64,14 @@ fn held(script: &str, answer: &[u8], listens: bool) -> (State, Vec<String>, Stri
         timeout: Duration::from_secs(5),
         argv: vec![ssh.into()],
     });
+
     let answer = answer.to_vec();
     std::thread::spawn(move || {
         let (mut stream, _) = owner.accept().unwrap();
         let _ = stream.write_all(&answer);
         std::thread::sleep(Duration::from_millis(50));
     });
+
     let mut lines = Lines(Vec::new());
     let reports = run(&[job], &Options::default(), None, &mut lines).unwrap();
     let mut text = String::new();
@@ -166,6 +169,7 @@ fn owner(answer: &[u8], then: Then) -> (State, Vec<String>) {
         let listener = (then != Then::Gone).then_some(listener);
         stream.write_all(&answer).unwrap();
         drop(stream);
+
         let Some(listener) = listener else { return };
         // A clear answer causes no second request.
         listener.set_nonblocking(true).unwrap();
@@ -265,6 +269,7 @@ fn time_out_closes_the_session() {
         let mut all = Vec::new();
         stream.read_to_end(&mut all).unwrap();
     });
+
     let limit = Duration::from_millis(200);
     let options = Options {
         command_timeout: Some(limit),

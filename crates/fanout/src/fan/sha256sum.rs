@@ -41,6 +41,7 @@ pub(super) fn write_line(to: &mut Vec<u8>, digest: &[u8], name: &[u8]) {
             _ => escaped.push(b),
         }
     }
+
     if escaped != name {
         to.push(b'\\');
     }

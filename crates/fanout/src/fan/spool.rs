@@ -22,6 +22,7 @@ fn unnamed_file(dir: &Path) -> io::Result<File> {
     }) {
         return unnamed;
     }
+
     // The keys of the standard hasher are random for each call.
     let random = RandomState::new().build_hasher().finish();
     let path = dir.join(format!(".dsau-{}-{random:016x}", std::process::id()));
@@ -127,6 +128,7 @@ mod tests {
         .unwrap()
         .try_into()
         .unwrap();
+
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().to_path_buf();
         let write = move || {

@@ -42,6 +42,7 @@ impl StopSignals {
             signal_hook::flag::register_usize(signal, Arc::clone(&last), number)?;
             signal_hook::low_level::pipe::register(signal, sender.try_clone()?)?;
         }
+
         Ok(StopSignals {
             last,
             receiver,

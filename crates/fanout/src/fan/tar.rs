@@ -89,6 +89,7 @@ fn number(field: &mut [u8], value: u64) {
         field[..digits].copy_from_slice(octal.as_bytes());
         return;
     }
+
     let bytes = value.to_be_bytes();
     let start = field.len().saturating_sub(bytes.len());
     if start == 0 {

@@ -125,6 +125,7 @@ fn end_marker_ends_a_held_connection() {
         end_marker: Some(mark),
         ..Options::default()
     };
+
     let mut job = job("a", &text);
     job.input = Input::Held;
     let (reports, record) = run_all(&[job], &options);
@@ -204,6 +205,7 @@ fn held_spool_stays_open() {
         started(job).argv[0] = "/bin/bash".into();
         job.input = Input::SpoolHeld(Arc::clone(&spool));
     }
+
     let answers = collect(&jobs, &Options::default(), None, 1000).unwrap();
     // After a time-out `read` has a status above 128, at the end of the input 1.
     assert_eq!(answers[0].out, b"700000\nopen\n");
@@ -244,6 +246,7 @@ fn stand_in(dir: &std::path::Path, name: &str) -> Job {
             echo 'kex_exchange_identification: read: Connection reset by peer' >>$log; exit 255;;\nesac\n";
         dsau_base::sys::samples::write_program(&program, text);
     }
+
     Job {
         host: Host::named(name).unwrap(),
         start: Launch {
@@ -286,6 +289,7 @@ fn silent_loss_differs_from_status_255() {
         started(&mut job).argv.extend(ssh::tied(&[command.into()], marker));
         run_all(&[job], &options).0.remove(0).state
     };
+
     let inner = "echo 'Connection to x closed by remote host.' >&2; exit 255";
     assert_eq!(run("tied", inner, Some(&mark)), State::Exited(255));
     assert_eq!(run("silent", "true", None), State::Exited(255));
@@ -323,6 +327,7 @@ fn same_output_is_grouped() {
         job("d", "true"),
         job("e", "echo short >&2"),
     ];
+
     struct Gather(Transcripts);
     impl Sink for Gather {
         fn line(&mut self, job: usize, _: &Host, stream: Stream, line: &[u8]) {
@@ -330,11 +335,13 @@ fn same_output_is_grouped() {
         }
         fn done(&mut self, _: usize, _: &Report) {}
     }
+
     let mut gather = Gather(Transcripts::new(jobs.len()));
     run(&jobs, &Options::default(), None, &mut gather).unwrap();
     let groups = gather.0.gather(Stream::Out);
     let found: Vec<&[usize]> = groups.iter().map(|g| g.jobs.as_slice()).collect();
     assert_eq!(found, [&[0, 2][..], &[1]]);
+
     let mut text = Vec::new();
     gather.0.write(2, Stream::Out, &mut text).unwrap();
     assert_eq!(text.len(), 305_000);
@@ -353,6 +360,7 @@ fn closed_sink_stops_the_run() {
             self.0 > 0
         }
     }
+
     let blocker = testkit::Blocker::default();
     let jobs = [
         job("a", &format!("echo x; {}", blocker.command())),
@@ -378,11 +386,13 @@ fn run_after_a_signal_is_cancelled() {
             true
         }
     }
+
     let (sender, receiver) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let reports = run(&[job("a", "sleep 60")], &Options::default(), None, &mut ClosedSink).unwrap();
         sender.send(states(&reports))
     });
+
     let states = receiver
         .recv_timeout(Duration::from_secs(20))
         .expect("it waits for nothing");

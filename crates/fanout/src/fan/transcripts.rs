@@ -206,6 +206,7 @@ impl Transcripts {
                 format!("cannot store the output: {error}"),
             ));
         }
+
         let text = &self.texts[job][stream as usize];
         let mut buffer = Vec::new();
         for &(at, size) in &text.extents {

@@ -84,6 +84,7 @@ impl CommandWrapper {
         if self.needs_home {
             text.extend(LOGIN_HOME.as_bytes());
         }
+
         let setting = self.setting();
         let command = self.command(words);
         match &self.user {
@@ -210,6 +211,7 @@ impl CommandWrapper {
             bond,
         ];
         arguments.extend(marker.iter().flat_map(|marker| marker.arguments()).map(str::as_bytes));
+
         let sudo_rs = if self.sudo.is_some() {
             include_str!("wrapper/sudo_rs.sh")
         } else {

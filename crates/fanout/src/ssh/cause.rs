@@ -176,6 +176,7 @@ pub fn explain(log: &[u8]) -> Option<SshFailure> {
             ],
         ),
     ];
+
     // A failure to share a connection is not fatal to ssh.
     let noise = |line: &&[u8]| line.starts_with(b"ControlSocket ") || line.starts_with(b"mux_client_");
     let log: Vec<&[u8]> = log.lines().filter(|line| !noise(line)).collect();
@@ -184,6 +185,7 @@ pub fn explain(log: &[u8]) -> Option<SshFailure> {
         .map(|line| line.to_str_lossy().trim().to_string())
         .filter(|line| !line.is_empty() && !line.starts_with('@'))
         .collect();
+
     let all: Vec<String> = log.iter().map(|line| line.to_str_lossy().trim().to_string()).collect();
     for (cause, signs) in SIGNS {
         let matches = |line: &&String| signs.iter().any(|sign| line.contains(sign));
@@ -199,6 +201,7 @@ pub fn explain(log: &[u8]) -> Option<SshFailure> {
             });
         }
     }
+
     lines.last().map(|line| SshFailure {
         cause: Cause::Setup,
         said: line.clone(),

@@ -181,10 +181,12 @@ impl Ssh {
         option(format!("BatchMode={}", if self.batch { "yes" } else { "no" }));
         option(format!("ConnectTimeout={}", self.connect_seconds.max(1)));
         option("LogLevel=ERROR".into());
+
         // ssh takes the first value of an option: those below are defaults.
         for more in &self.options {
             option(more.clone());
         }
+
         // Only one connection could have a forwarded port that ssh_config names for all hosts.
         if !["LocalForward", "RemoteForward", "DynamicForward"]
             .iter()
@@ -198,6 +200,7 @@ impl Ssh {
         if let Some(ciphers) = self.ciphers {
             option(format!("Ciphers={ciphers}"));
         }
+
         // Notices a dead peer within a minute.
         option("ServerAliveInterval=15".into());
         option("ServerAliveCountMax=3".into());
@@ -233,6 +236,7 @@ impl Ssh {
             };
             multiplex.target(&login, command)
         });
+
         for undo in self.undone(|key| key == SESSION_TYPE) {
             argv.extend([OsString::from("-o"), undo.into()]);
         }

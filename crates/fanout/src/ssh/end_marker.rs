@@ -82,6 +82,7 @@ impl EndMarkerFilter {
                 Err(false) => from = at + 1,
             }
         }
+
         // The end may be the beginning of a marker.
         let tail = bytes.len().saturating_sub(mark.len() - 1).max(from);
         let end = (tail..bytes.len())

@@ -196,6 +196,7 @@ impl HostConfig {
                 _ => {}
             }
         }
+
         found.known_as = found
             .alias
             .clone()
@@ -251,6 +252,7 @@ mod tests {
         );
         fs::write(home.path().join(".ssh/known_hosts"), text).unwrap();
         fs::write(groups.join("web"), format!("h4 {KEY}\n")).unwrap();
+
         let pinned = Pinned::look(home.path());
         for name in ["h1", "H1", "10.0.0.1", "h4"] {
             assert!(pinned.has(name), "{name}");

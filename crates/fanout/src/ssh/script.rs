@@ -120,6 +120,7 @@ fn with_hidden_text(command: &[OsString], marker: Option<&EndMarker>, program: &
         Some(separator) => (bytes.to_vec(), "", separator),
         None => (encode(bytes), "C=$(printf %b. \"$C\"); C=${C%.}; ", b'~'),
     };
+
     let mut join = String::from("C=$1; ");
     if shown.len() <= MAX_HIDDEN {
         let separator = char::from(separator);
@@ -128,6 +129,7 @@ fn with_hidden_text(command: &[OsString], marker: Option<&EndMarker>, program: &
         );
         shown = shown.iter().flat_map(|&b| [b, separator as u8]).collect();
     }
+
     let mut line = format!("exec /bin/sh -c '{join}{decode}{program}' dsau '").into_bytes();
     line.extend(shown);
     line.push(b'\'');

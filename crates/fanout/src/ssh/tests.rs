@@ -91,6 +91,7 @@ fn ssh_errors_are_classified() {
         cause("Connection timed out during banner exchange\nConnection to 10.0.0.1 port 22 timed out\n"),
         Cause::TimeOut
     );
+
     assert_eq!(
         cause(
             "No ED25519 host key is known for h and you have requested strict checking.\nHost key verification failed.\n"
@@ -104,6 +105,7 @@ fn ssh_errors_are_classified() {
         ),
         Cause::HostKeyChanged
     );
+
     let revoked = explain(
         b"@@@@@@@@\n@       WARNING: REVOKED HOST KEY DETECTED!               @\n@@@\n\
           The ED25519 host key for h is marked as revoked.\nHost key verification failed.\n",
@@ -170,6 +172,7 @@ fn tied_command_keeps_status_and_output() {
             assert_eq!(child.wait().unwrap().code(), Some(status), "{command}");
             drop(held);
         }
+
         for command in [
             "echo \"a'b!\"; cat; exit 3",
             "printf 'a\\047b!\\n'; exit 3",
@@ -181,6 +184,7 @@ fn tied_command_keeps_status_and_output() {
             assert_eq!((out.stdout.as_slice(), out.status.code()), (&b"a'b!\n"[..], Some(3)));
             drop(held);
         }
+
         let mut child = start_tied("x=\"a  *\"; echo \"$x\" `echo ^%~` | cat", leads);
         let held = child.stdin.take();
         assert_eq!(child.wait_with_output().unwrap().stdout, b"a  * ^%~\n");
@@ -198,6 +202,7 @@ fn run_in_bash(command: &str, first: &std::path::Path) -> (Vec<u8>, Option<i32>)
         .arg(&line[0])
         .env("PATH", path)
         .env("SHELL", "/bin/bash");
+
     let mut child = shell
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -291,6 +296,7 @@ fn start_with_input(command: &str, leads: bool, input: &[u8]) -> (std::process::
     if leads {
         shell.process_group(0);
     }
+
     let mut child = shell.spawn().unwrap();
     let mut held = child.stdin.take().unwrap();
     held.write_all(input).unwrap();
@@ -315,6 +321,7 @@ fn tied_command_reads_its_input_and_ends_with_its_connection() {
             );
             drop(held);
         }
+
         let (mut child, held) = start_with_input("echo $$; sleep 63", leads, b"");
         let mut pid = String::new();
         BufReader::new(child.stdout.take().unwrap())
@@ -322,6 +329,7 @@ fn tied_command_reads_its_input_and_ends_with_its_connection() {
             .unwrap();
         drop(held);
         child.wait().unwrap();
+
         let begin = std::time::Instant::now();
         let stat = format!("/proc/{}/stat", pid.trim());
         while std::fs::read_to_string(&stat).is_ok_and(|stat| !stat.contains(") Z")) {
@@ -347,6 +355,7 @@ fn tied_command_ends_with_its_connection() {
         let out = BufReader::new(child.stdout.take().unwrap());
         let mut pids: Vec<String> = out.lines().take(2).map(Result::unwrap).collect();
         pids.push(child.id().to_string());
+
         let alive = |pid: &String| {
             // A zombie that nobody waits for has ended as well.
             std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z"))
@@ -354,6 +363,7 @@ fn tied_command_ends_with_its_connection() {
         assert!(pids.iter().all(alive));
         drop(held);
         child.wait().unwrap();
+
         let begin = std::time::Instant::now();
         while pids.iter().any(alive) {
             assert!(begin.elapsed().as_secs() < 10, "{command}: {pids:?} are still there");

@@ -139,6 +139,7 @@ fn scan(text: &[u8], path: &Path, base: &Path, mut scope: Scope, depth: u32, fou
         let Some((keyword, rest)) = words.split_first() else {
             continue;
         };
+
         let keyword = keyword.to_ascii_lowercase();
         if matches!(keyword.as_str(), "user" | "port") {
             found.logins.push((keyword.clone(), scope.about.clone()));
@@ -190,6 +191,7 @@ fn words(line: &[u8]) -> Vec<String> {
     if line.starts_with('#') {
         return Vec::new();
     }
+
     let (keyword, rest) = line
         .split_once(|c: char| c.is_whitespace() || c == '=')
         .unwrap_or((line, ""));
@@ -212,6 +214,7 @@ fn included(word: &str, base: &Path) -> Option<Vec<PathBuf>> {
     if word.starts_with('~') || word.contains(['%', '$', '[', '\\']) {
         return None;
     }
+
     let path = base.join(word);
     let dir = path.parent()?;
     let name = path.file_name()?.to_str()?;
@@ -221,9 +224,11 @@ fn included(word: &str, base: &Path) -> Option<Vec<PathBuf>> {
     if !name.contains(['*', '?']) {
         return Some(vec![path]);
     }
+
     let Ok(entries) = std::fs::read_dir(dir) else {
         return Some(Vec::new());
     };
+
     let fits = |path: &PathBuf| {
         path.file_name()
             .is_some_and(|found| fits(name, &found.to_string_lossy()))

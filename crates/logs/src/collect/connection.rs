@@ -152,11 +152,13 @@ impl<'a> Connection<'a> {
         if std::mem::take(&mut writer.state.connected) && !self.is_renewal {
             writer.commit()?;
         }
+
         let request = request(&writer.state)?;
         let mut ssh = Ssh(self.command(writer.state.cursor.as_deref()).stdin(request).spawn()?);
         let (Some(mut stdout), mut stderr) = (ssh.0.stdout.take(), ssh.0.stderr.take()) else {
             return Err(Interruption::Silent);
         };
+
         let mut ingest = Ingest::new(self.host, writer);
         let mut parser = Parser::default();
         let mut buffer = vec![0; 32 << 10];
@@ -167,6 +169,7 @@ impl<'a> Connection<'a> {
         let mut backlog = 0usize;
         let mut last_backlog = start;
         let mut last_beat = start;
+
         while !self.stop.load(Ordering::Relaxed) {
             if is_dirty && Instant::now() >= next_commit {
                 ingest.writer.commit()?;
@@ -176,6 +179,7 @@ impl<'a> Connection<'a> {
                 }
                 self.check_room()?;
             }
+
             if !is_dirty && ingest.writer.state.connected && last_beat.elapsed() >= HEARTBEAT {
                 // A commit restores a state that was removed, or says why it cannot.
                 (is_dirty, last_beat) = (State::touch(&dir).is_err(), Instant::now());
@@ -183,11 +187,13 @@ impl<'a> Connection<'a> {
             if !ingest.writer.state.connected && start.elapsed() > LOGIN_TIMEOUT {
                 return Err(Interruption::Silent);
             }
+
             let may_be_upgraded = ingest.writer.state.is_old_host() && start.elapsed() > OLD_HOST_RENEWAL;
             if may_be_upgraded || (backlog >= BACKLOG_BYTES && last_backlog.elapsed() > BACKLOG_SETTLE_TIME) {
                 ingest.summarize_gaps()?;
                 return Ok(ingest.writer.commit()?);
             }
+
             let until_commit = next_commit.saturating_duration_since(Instant::now());
             let timeout = if is_dirty {
                 until_commit.as_millis() as u16 + 1
@@ -204,6 +210,7 @@ impl<'a> Connection<'a> {
                 }
                 messages.drain(..messages.len().saturating_sub(MAX_MESSAGES));
             }
+
             if !has_output {
                 if !is_dirty {
                     is_dirty = ingest.summarize_gaps()?;
@@ -213,6 +220,7 @@ impl<'a> Connection<'a> {
                 }
                 continue;
             }
+
             let length = stdout.read(&mut buffer)?;
             if length == 0 {
                 if is_dirty {
@@ -227,6 +235,7 @@ impl<'a> Connection<'a> {
                 }
                 return Err(explain(&messages));
             }
+
             is_dirty = true;
             let mut input = &buffer[..length];
             let now = Timestamp::now();
@@ -236,6 +245,7 @@ impl<'a> Connection<'a> {
                     return Ok(ingest.writer.commit()?);
                 }
             }
+
             // Input that yields no lines counts too; the export format has about four times the bytes of the lines.
             let pause = self.pause_after(std::mem::take(&mut ingest.written).max(length as u64 / 8));
             if pause > COMMIT_INTERVAL {
@@ -265,6 +275,7 @@ impl<'a> Connection<'a> {
         let mut command = Command::new(ssh::program("DSAU_SSH", "ssh"));
         // Relative paths need no quoting in ssh's options.
         command.current_dir(store.config(""));
+
         let has_config = store.config("ssh_config").exists();
         command.args(["-F", if has_config { "ssh_config" } else { "/dev/null" }]);
         command.args(["-T", "-a", "-x", "-l", LOGIN, "-p", &host.port.to_string()]);
@@ -285,6 +296,7 @@ impl<'a> Connection<'a> {
         ] {
             command.args(["-o", option]);
         }
+
         command.args(["--", &host.address, cursor.unwrap_or("start")]);
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         dsau_base::sys::parent_exit::kill_on_parent_exit(&mut command);

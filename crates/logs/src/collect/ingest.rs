@@ -71,6 +71,7 @@ impl<'a> Ingest<'a> {
             }
             return Ok(ControlFlow::Continue(()));
         };
+
         let time = entry
             .number(Field::Time)
             .map(Timestamp::from_microsecond)
@@ -86,6 +87,7 @@ impl<'a> Ingest<'a> {
         if (last.is_none() || is_text) && self.stored_until >= Some(time.as_microsecond()) {
             return Ok(ControlFlow::Continue(()));
         }
+
         let corrected = time.checked_sub(SignedDuration::from_secs(state.clock_offset));
         let corrected = corrected.unwrap_or(now).clamp(Timestamp::UNIX_EPOCH, now);
         let is_clock_wrong = state.clock_offset.saturating_abs() > DAY_SECONDS;
@@ -100,6 +102,7 @@ impl<'a> Ingest<'a> {
             self.sequences.clear();
             return Ok(ControlFlow::Break(()));
         }
+
         let device = self.device(entry, collected);
         let log = device.as_deref().unwrap_or(OWN_LOG);
         let name = device.as_deref().unwrap_or(&self.host.name);
@@ -118,6 +121,7 @@ impl<'a> Ingest<'a> {
             }
             Verdict::Store => {}
         }
+
         record::encode(entry, time, name, &mut self.line);
         self.writer.append(log, day, &self.line)?;
         self.written += self.line.len() as u64;
@@ -134,6 +138,7 @@ impl<'a> Ingest<'a> {
             state.text_losses.insert(0, (now.as_second(), message));
             state.text_losses.truncate(MAX_TEXT_LOSSES);
         }
+
         state.newest = Some(time.as_microsecond());
         state.delay = now.as_second() - corrected.as_second();
         if let Verdict::Gap(count) = verdict {

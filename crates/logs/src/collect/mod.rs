@@ -86,6 +86,7 @@ impl Collector {
                     sleep(COMPRESSION_INTERVAL, stop);
                 }
             });
+
             let mut list_warning = Warning::default();
             let mut expiry_warning = Warning::default();
             let mut next_expiry = Instant::now();
@@ -95,6 +96,7 @@ impl Collector {
                 if let Some(hosts) = list_warning.check(store.hosts()) {
                     self.hosts = hosts;
                 }
+
                 let start = Instant::now();
                 if start >= next_expiry {
                     let expired = expiry::expire(store, &shared.settings, Timestamp::now());
@@ -102,6 +104,7 @@ impl Collector {
                     // A large directory is scanned less often.
                     next_expiry = start + EXPIRY_INTERVAL.max(start.elapsed() * 100).min(COMPRESSION_INTERVAL);
                 }
+
                 let labels = self
                     .hosts
                     .iter()
@@ -130,10 +133,12 @@ impl Collector {
         for worker in outdated {
             let _ = worker.thread.join();
         }
+
         for host in &self.hosts {
             if self.workers.contains_key(&host.name) {
                 continue;
             }
+
             let stop = Arc::new(AtomicBool::new(false));
             let shared = Arc::clone(&self.shared);
             let own_host = host.clone();

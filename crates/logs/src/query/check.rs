@@ -198,6 +198,7 @@ pub fn incomplete(store: &Store, scope: &Scope<'_>, now: Timestamp) -> Result<Ve
     let mut names = [store.stored_hosts()?, listed.clone()].concat();
     names.sort_by(|a, b| dsau_base::hosts::natural(a.as_bytes(), b.as_bytes()));
     names.dedup();
+
     let [since, until] = [scope.filter.since, scope.filter.until].map(|stamp| record::time_of(&stamp?));
     let mut hosts = Vec::new();
     for name in names.iter().filter(|name| (scope.is_selected)(name)) {
@@ -215,6 +216,7 @@ pub fn incomplete(store: &Store, scope: &Scope<'_>, now: Timestamp) -> Result<Ve
         if until.zip(host.newest).is_some_and(|(until, newest)| until < newest) {
             host.problems.retain(|problem| !problem.is_outage());
         }
+
         if scope.filter.needs_labels()
             && listed.contains(name)
             && State::load(&store.host_dir(name))
@@ -224,12 +226,14 @@ pub fn incomplete(store: &Store, scope: &Scope<'_>, now: Timestamp) -> Result<Ve
         {
             host.problems.push(Problem::NoLabels);
         }
+
         if let Some(earliest) = since.or(until) {
             host.problems
                 .extend(expired.filter(|day| day_of(earliest) <= *day).map(Problem::Expired));
         } else {
             host.problems.retain(|problem| !matches!(problem, Problem::Clock(_)));
         }
+
         if !host.problems.is_empty() {
             hosts.push(host);
         }
@@ -262,6 +266,7 @@ fn status_since(store: &Store, name: &str, is_collecting: bool, since: i64, now:
     } else if state.heartbeat && State::confirmed(&dir).is_some_and(is_stale) {
         problems.push(Problem::Stalled);
     }
+
     let connected = problems.is_empty();
     let newest = state.newest.and_then(|time| Timestamp::from_microsecond(time).ok());
     if connected && state.delay > TOLERANCE {
@@ -273,6 +278,7 @@ fn status_since(store: &Store, name: &str, is_collecting: bool, since: i64, now:
     if state.is_old_host() && store.site().with_drop_ins.contains(name) {
         problems.push(Problem::DropInsIgnored);
     }
+
     let recent = |gap: Option<Gap>| Some(gap.filter(|gap| gap.noticed >= since)?.entries);
     problems.extend(recent(state.missing).map(Problem::Missing));
     problems.extend(recent(state.suppressed).map(Problem::Suppressed));
@@ -282,6 +288,7 @@ fn status_since(store: &Store, name: &str, is_collecting: bool, since: i64, now:
             .filter(|(noticed, _)| *noticed >= since)
             .map(|(_, message)| Problem::TextLost(message)),
     );
+
     let report = state.report.filter(|_| connected);
     let (text_logs, reported) = report.map(|report| (report.text_logs, report.problems)).unzip();
     problems.extend(reported.into_iter().flatten().map(Problem::Reported));

@@ -78,9 +78,11 @@ impl Context {
         if !self.windows.contains_key(log) {
             self.windows.insert(log.to_string(), Window::default());
         }
+
         let Some(window) = self.windows.get_mut(log) else {
             return true;
         };
+
         let is_match = self.matches_left > 0 && self.filter.matches(line);
         if is_match || window.owed > 0 {
             let neighbours = window.hidden.iter().map(|line| (line.as_slice(), false));

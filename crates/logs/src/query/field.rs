@@ -48,6 +48,7 @@ impl Field {
             Field::Pid => record.pid,
             Field::UserUnit | Field::Container => None,
         };
+
         let names: &[export::Field] = match self {
             Field::Unit => &UNIT_LABELS,
             Field::UserUnit => &USER_UNIT_LABELS,

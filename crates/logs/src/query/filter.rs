@@ -109,6 +109,7 @@ impl Filter {
                     None => is_damaged = true,
                 }
             }
+
             start = end + 1;
             if start >= block.len() {
                 break;
@@ -130,16 +131,19 @@ impl Filter {
         {
             return Some(false);
         }
+
         let lists = self.facilities.len() + self.units.len() + self.programs.len() + self.packages.len();
         let lists = lists + self.user_units.len() + self.fields.len();
         let needs_fields = lists > 0 || self.kernel || self.priorities.is_some();
         if !needs_fields && self.pattern.is_none() {
             return Some(true);
         }
+
         let is_found = |text: &[u8]| self.pattern.as_ref().is_none_or(|pattern| pattern.is_match(text));
         let Some(record) = Record::parse(line) else {
             return (!needs_fields && is_found(line)).then_some(true);
         };
+
         let is_in = |names: &[String], field: Option<&[u8]>| {
             names.is_empty() || field.is_some_and(|field| names.iter().any(|name| name.as_bytes() == &*unescape(field)))
         };

@@ -122,6 +122,7 @@ impl Formatter {
             out.push(b']');
         }
         out.extend_from_slice(b": ");
+
         // Further lines of a message are indented, so that they cannot pass for entries.
         let indent = (out.len() - start).min(80);
         let message = unescape(record.message);
@@ -144,6 +145,7 @@ impl Formatter {
         if let Some(facility) = FACILITIES.iter().position(|name| name.as_bytes() == record.facility) {
             let _ = write!(out, ",\"SYSLOG_FACILITY\":\"{facility}\"");
         }
+
         let source = match record.source.strip_prefix(PACKAGE.as_bytes()) {
             Some(package) => ("CLOG_PACKAGE", package),
             None if record.source == KERNEL => ("_TRANSPORT", KERNEL),

@@ -155,6 +155,7 @@ impl Reader<'_> {
                 Some(Err(error)) => errors.push(error),
                 _ => {}
             }
+
             let Some(day) = self.days.pop() else { return false };
             let offset = |position: Option<Position>| Some(position.filter(|position| position.day == day)?.offset);
             let range = offset(self.log.start).unwrap_or(0)..offset(self.log.end).unwrap_or(u64::MAX);
@@ -211,6 +212,7 @@ pub fn search<'a>(
         if !reverse {
             days.reverse();
         }
+
         let mut reader = Box::new(Reader {
             log,
             index,
@@ -228,6 +230,7 @@ pub fn search<'a>(
             readers.push(reader);
         }
     }
+
     while let Some(mut reader) = readers.peek_mut() {
         let log = reader.log;
         if !visit(&log.name, &reader.block[reader.line.clone()]) {
@@ -295,6 +298,7 @@ mod tests {
         append(&mut writer, 2);
         drop(writer);
         assert_eq!(poll(), [1]);
+
         let mut writer = Writer::open(&store.host_dir("a")).unwrap();
         append(&mut writer, 3);
         append(&mut writer, 9000);

@@ -16,6 +16,7 @@ pub(super) fn level(stamps: &mut [Stamp], now: &Stamp) {
         if high[..MINUTE] <= low[..MINUTE] {
             continue;
         }
+
         let ahead = stamps[..at].iter().rev().take_while(|stamp| **stamp > low).count();
         let behind = stamps[at..]
             .iter()

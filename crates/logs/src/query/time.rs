@@ -14,6 +14,7 @@ pub fn parse_time(text: &str, now: &Zoned) -> Option<Timestamp> {
     if let Some(text) = text.strip_suffix(" UTC") {
         return parse_time(text, &now.with_time_zone(TimeZone::UTC));
     }
+
     // systemctl prints the day of the week, and the abbreviation of the local zone.
     if let Some((day, rest)) = text.split_once(' ')
         && WEEKDAYS.contains(&day)
@@ -29,6 +30,7 @@ pub fn parse_time(text: &str, now: &Zoned) -> Option<Timestamp> {
         let is_in_zone = |time: &Timestamp| now.time_zone().to_offset_info(*time).abbreviation() == zone;
         return [times.earlier(), times.later()].into_iter().flatten().find(is_in_zone);
     }
+
     if let Some(seconds) = text.strip_prefix('@') {
         return Timestamp::UNIX_EPOCH.checked_add(duration(seconds)?).ok();
     }
@@ -38,6 +40,7 @@ pub fn parse_time(text: &str, now: &Zoned) -> Option<Timestamp> {
     if let Some(span) = text.strip_prefix('+').or_else(|| text.strip_suffix(" left")) {
         return now.timestamp().checked_add(duration(span)?).ok();
     }
+
     let local: DateTime = match text {
         "now" => return Some(now.timestamp()),
         "today" => now.date().into(),
@@ -75,6 +78,7 @@ mod tests {
         ] {
             assert_eq!(parse_time(text, &now), expected.parse().ok(), "{text}");
         }
+
         for text in ["", "1h", "10", "2026-13-01", "-", "3 moons ago", "25:00"] {
             assert_eq!(parse_time(text, &now), None, "{text}");
         }

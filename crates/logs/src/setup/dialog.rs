@@ -65,11 +65,13 @@ impl Wizard<'_> {
         if !self.confirm(&CONFIGURE)? {
             return Ok(());
         }
+
         let own = host::own_name();
         self.dialog.say(&format!(
             "\nYou can configure this system {own} as either a:\n- Consolidation server\n- Client that forwards logs to a remote \
              consolidation server\n"
         ))?;
+
         let prompt = format!("Do you want to configure {own} as a Consolidation Server? (y/n) [y]:");
         if !self.confirm(&question(
             prompt.leak(),
@@ -78,6 +80,7 @@ impl Wizard<'_> {
         ))? {
             return self.interview_client(&own);
         }
+
         let default = settings.dir.to_string_lossy().into_owned();
         let prompt =
             format!("Enter the fully qualified directory where the consolidated logs should be stored [{default}]:");
@@ -87,6 +90,7 @@ impl Wizard<'_> {
             dir: Some(dir),
             ..Server::default()
         };
+
         let is_package = self.has_package()?;
         if !is_package && !settings.server && !self.members()?.is_empty() && self.confirm(&PACKAGE)? {
             let word = |answer: &str| {
@@ -102,6 +106,7 @@ impl Wizard<'_> {
         } else if !is_package {
             server.own_logs = self.confirm(&OWN_LOGS)?;
         }
+
         server.hosts = self.ask_until(
             &HOSTS,
             |list| if list.is_empty() { Ok(Vec::new()) } else { expand(list) },
@@ -124,6 +129,7 @@ impl Wizard<'_> {
                 })?
             }
         };
+
         let _lock = self.begin()?;
         let output = self.authorize_here(&server, &key)?;
         let host = own.to_string();

@@ -85,6 +85,7 @@ impl Wizard<'_> {
                 expected: "expected NAME or NAME:PORT",
             });
         }
+
         let mut roster = store.roster()?;
         let mut candidates = Vec::new();
         for candidate in self.candidates(hosts, addition) {
@@ -93,9 +94,11 @@ impl Wizard<'_> {
                 None => candidates.push(candidate),
             }
         }
+
         if candidates.is_empty() {
             return Ok(Vec::new());
         }
+
         // Before clogd can log in: it would take the new journal for a loss of entries.
         for candidate in &candidates {
             if let Some(name) = candidate.known_as(&roster, addition)?.first() {
@@ -103,6 +106,7 @@ impl Wizard<'_> {
             }
         }
         roster.save()?;
+
         let hosts: Vec<_> = candidates.iter().map(|candidate| candidate.host.clone()).collect();
         let outputs = match &addition.host_key {
             Some(key) => hosts.iter().map(|_| Ok(key.to_string())).collect(),
@@ -114,6 +118,7 @@ impl Wizard<'_> {
             for warning in output.iter().flat_map(|output| host::warnings_in(output)) {
                 self.say(&format!("Warning: {}: {warning}", candidate.host.name))?;
             }
+
             let identity = &candidate.probe.identity;
             let twin = added
                 .iter()
@@ -131,15 +136,18 @@ impl Wizard<'_> {
                 }
             }
         }
+
         if addition.site.is_none() {
             roster.mark_clients();
         }
+
         // The directories come first: clogd starts on a host as soon as it is listed.
         let saved = store.prepare_for(&roster.hosts).and_then(|_| roster.save());
         if saved.is_err() && addition.host_key.is_none() {
             let _ = self.revoke_keys(store, &new_hosts);
         }
         saved?;
+
         let added: Vec<_> = added
             .into_iter()
             .map(|(name, candidate)| (name, candidate.host))
@@ -186,6 +194,7 @@ impl Wizard<'_> {
             return Ok(());
         }
         machine.final_cursor = state.cursor;
+
         let old_id = std::mem::replace(&mut machine.id, probe.identity.machine_id.clone());
         self.say(&format!(
             "{name} has been reinstalled. Its new logs follow the stored ones."
@@ -218,6 +227,7 @@ impl Wizard<'_> {
             port: candidate.port,
             relay: addition.relay || host::is_own(typed),
         };
+
         for other in known {
             if let Some(second) = roster.unlist(&other) {
                 entry.relay |= second.relay;
@@ -228,6 +238,7 @@ impl Wizard<'_> {
                 ))?;
             }
         }
+
         let is_other_name = !HostName::new(typed).is_same_host(&entry.name);
         let is_connected = roster.is_connected(&entry.name);
         let keeps_name = addition.site.is_none() && !roster.is_gone(&entry.name);
@@ -245,12 +256,14 @@ impl Wizard<'_> {
                 (entry.address, entry.port) = (old.address.clone(), old.port);
             }
         }
+
         if is_other_name && (addition.site.is_some() || !keeps_name && typed.parse::<IpAddr>().is_err()) {
             self.rename(roster, &entry.name, typed)?;
             entry.name.clone_from(typed);
         } else if is_other_name {
             self.say(&format!("{typed} is the host {}.", entry.name))?;
         }
+
         let name = entry.name.clone();
         let machine = roster.machine(&name);
         machine.key = Some(entry.key.to_string());
@@ -285,6 +298,7 @@ impl Wizard<'_> {
                 .and_then(|state| state.endpoint);
             used.is_none_or(|used| list.iter().any(|entry| entry.name == name && entry.endpoint() == used))
         };
+
         let mut connected = Vec::new();
         wait::until(CONNECT_TIMEOUT, Duration::from_millis(100), || {
             connected.extend(waiting.extract_if(.., |name| is_current(name) && status(name).connected));
@@ -299,6 +313,7 @@ impl Wizard<'_> {
             let source = HostError::Script(format!("added, but clogd cannot log in as user clog yet: {problem}"));
             self.failures.push(SetupError::Host { host, source });
         }
+
         if !connected.is_empty() {
             self.say(&format!(
                 "Collecting the logs of {} in {}.",

@@ -44,6 +44,7 @@ impl Wizard<'_> {
                 });
             }
         }
+
         let nodes = if self.is_shared(store)? {
             self.members()?
         } else {
@@ -89,6 +90,7 @@ impl Wizard<'_> {
             }
             roster.records.failures.extend(failures.remove_entry(&client.name));
         }
+
         for (client, name) in site.iter().zip(&mut names) {
             let Some(name) = name else { continue };
             if !HostName::new(name).is_same_host(&client.name) {
@@ -121,6 +123,7 @@ impl Wizard<'_> {
             else {
                 continue;
             };
+
             if roster.unlist(&name).is_some() {
                 stopped.push(name.clone());
             } else if !visit.includes(&host.name, || true) {
@@ -133,6 +136,7 @@ impl Wizard<'_> {
             names.push(name);
             hosts.push(host);
         }
+
         if hosts.is_empty() {
             return Ok(());
         }
@@ -142,6 +146,7 @@ impl Wizard<'_> {
             let dir = roster.store.dir().display();
             self.say(&format!("Stopped collecting from {names}. The logs remain in {dir}."))?;
         }
+
         let mut reached = Vec::new();
         let mut failed = Vec::new();
         for (host, probe) in hosts.iter().cloned().zip(self.probe(&hosts)) {
@@ -150,6 +155,7 @@ impl Wizard<'_> {
                 Err(error) => failed.push((host, error)),
             }
         }
+
         let reached = self.without_listed(roster, reached)?;
         let outputs = self.revoke_keys(&roster.store, &reached)?;
         failed.extend(
@@ -158,6 +164,7 @@ impl Wizard<'_> {
                 .zip(outputs)
                 .filter_map(|(host, output)| Some((host, output.err()?))),
         );
+
         for (name, host) in names.iter().zip(&hosts) {
             match failed.iter().find(|(other, _)| other == host) {
                 None | Some((_, HostError::NotInstalled)) => roster.machine(name).client = None,

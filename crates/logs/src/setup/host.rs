@@ -152,6 +152,7 @@ impl Wizard<'_> {
                 stdin: [].into(),
             });
         }
+
         let mut remote = self.remote.run_all(&calls).into_iter().map(result);
         let output = |is_own| {
             if is_own { Some(locally()) } else { remote.next() }

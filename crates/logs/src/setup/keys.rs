@@ -20,6 +20,7 @@ pub(super) fn create_first(store: &Store) -> Result<(), SetupError> {
     if private.exists() && public.exists() {
         return Ok(());
     }
+
     let generate = |kind| {
         let _ = fs::remove_file(&private);
         let mut keygen = Command::new("ssh-keygen");
@@ -29,6 +30,7 @@ pub(super) fn create_first(store: &Store) -> Result<(), SetupError> {
                 .arg(&private),
         )
     };
+
     let [best, others @ ..] = KEY_TYPES;
     let otherwise = |result: Result<(), SetupError>, kind| result.or_else(|_| generate(kind));
     others.into_iter().fold(generate(best), otherwise)?;
@@ -66,12 +68,14 @@ impl Wizard<'_> {
             self.on_hosts(hosts, &args)
         };
         let mut first = public_key(store, "key")?;
+
         // The key may be older than this server's FIPS mode.
         let is_fips = fs::read(self.paths.at("/proc/sys/crypto/fips_enabled")).is_ok_and(|text| text.starts_with(b"1"));
         if is_fips && has_type(&first, "ed25519") {
             key_of_type("ecdsa")?;
             first = public_key(store, "key-ecdsa")?;
         }
+
         let mut outputs = allow(hosts, &first);
         for kind in KEY_TYPES.into_iter().filter(|kind| !has_type(&first, kind)) {
             let (refusing, results): (Vec<_>, Vec<_>) = hosts
@@ -83,6 +87,7 @@ impl Wizard<'_> {
             if refusing.is_empty() {
                 break;
             }
+
             // If this server cannot make such a key, the refusal stands.
             if let Ok(Ok(key)) = key_of_type(kind).map(|output| host::key_in(&output)) {
                 for (result, output) in results.into_iter().zip(allow(&refusing, &key)) {

@@ -42,6 +42,7 @@ impl Wizard<'_> {
                  'clog -D {own_dir}' searches them."
             ));
         }
+
         if let Some(obstacle) = relocation::obstacle(own, &shared)? {
             return self.keep_beside_package(own, &obstacle.to_string());
         }
@@ -54,6 +55,7 @@ impl Wizard<'_> {
             }
             return Err(error);
         }
+
         self.set("CLOG_DIR", &dir)?;
 
         // No new limit is set, because it would remove logs earlier than before.

@@ -83,6 +83,7 @@ impl Wizard<'_> {
         if (settings.server || is_package || self.master_store().is_some()) && is_moved {
             return Err(SetupError::AlreadyServer(settings.dir));
         }
+
         let store = Store::at(self.paths.at(&dir));
         if is_package {
             Store::open(store.dir())?;
@@ -98,6 +99,7 @@ impl Wizard<'_> {
             self.create_package(&store, &dir, storage, &settings)?;
             return self.add_to(&store, &server.hosts, &Addition::default());
         }
+
         self.transact(&store, |wizard| {
             wizard.prepare_server()?;
             create_store(&store)?;
@@ -107,6 +109,7 @@ impl Wizard<'_> {
             }
             wizard.on_this_host(&["services"]).map(drop)
         })?;
+
         let own = host::own_name();
         self.say(&format!("Successfully configured {own} as a log consolidation server."))?;
         let mut hosts = server.hosts;

@@ -117,6 +117,7 @@ impl Wizard<'_> {
             .ok_or(SetupError::NotMember)?;
         let path = self.paths.at(PACKAGE_FILE);
         let text = storage.package_file(dir)?;
+
         // Each member must be able to run the package.
         for (member, output) in members.iter().zip(self.on_hosts(&members, &["server"])) {
             let host = member.name.clone();
@@ -128,6 +129,7 @@ impl Wizard<'_> {
             .map_err(Error::io("write", &path))?;
         self.cluster_command("cmapplyconf", &["-f", "-P", &path.to_string_lossy()])?;
         self.say("Starting the \"clog\" Serviceguard package.")?;
+
         let added = self
             .cluster_command("cmrunpkg", &["-n", &own.name, PACKAGE])
             .and_then(|()| self.cluster_command("cmmodpkg", &["-e", PACKAGE]))
@@ -173,6 +175,7 @@ impl Wizard<'_> {
         if !is_mount_point(mount) {
             return Err(Error::NoStore(store.dir().to_path_buf()).into());
         }
+
         // The limits move with the logs: a node with other settings must not expire them early.
         let limits = store.config("limits");
         if !limits.exists() || !store.config("hosts").exists() {
@@ -192,6 +195,7 @@ impl Wizard<'_> {
             write_limits(store, &settings)?;
             create_store(store)?;
         }
+
         let roster = store.roster()?;
         let mut members = self.members()?;
         // A member that was added as an ordinary host before it joined is not a relay yet, and lacks the package's settings.

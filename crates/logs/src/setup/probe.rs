@@ -96,6 +96,7 @@ mod tests {
             newest: Some(100_000_000),
             ..State::default()
         };
+
         for (output, expected) in [
             (format!("machine {old}\nbegins 150"), false),
             (format!("machine {new}\nbegins 50"), false),

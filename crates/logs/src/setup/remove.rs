@@ -19,6 +19,7 @@ impl Wizard<'_> {
         } else {
             Vec::new()
         };
+
         let members = if self.is_shared(&store)? {
             self.members()?
         } else {
@@ -44,6 +45,7 @@ impl Wizard<'_> {
                 Err(error) => return Err(error),
             }
         }
+
         // Before any change: this may ask for a password.
         let probes = self.probe(&Vec::from_iter(entries.iter().map(host::of_entry)));
         let mut going = Vec::new();
@@ -60,6 +62,7 @@ impl Wizard<'_> {
                 }
             }
         }
+
         for client in clients
             .iter()
             .filter(|client| names.iter().any(|name| client.is_called(name)))
@@ -125,6 +128,7 @@ impl Wizard<'_> {
         if hosts.is_empty() {
             return Ok(());
         }
+
         let outputs = self.revoke_keys(store, hosts)?;
         for (host, output) in hosts.iter().zip(outputs) {
             if let Err(error) = output {
@@ -134,6 +138,7 @@ impl Wizard<'_> {
                 self.fail(&host.name, HostError::Script(message));
             }
         }
+
         let names = hosts::fold(hosts);
         let dir = store.dir().display();
         self.say(&format!("Stopped collecting from {names}. The logs remain in {dir}."))
@@ -153,6 +158,7 @@ impl Wizard<'_> {
                         return Err(SetupError::Host { host, source });
                     }
                 }
+
                 // The list goes last, so that an interrupted run can be repeated.
                 self.revoke(&store, &list)?;
                 let mut roster = store.roster()?;
@@ -167,6 +173,7 @@ impl Wizard<'_> {
             Err(SetupError::Store(Error::NoStore(_))) if !is_package => {}
             Err(error) => return Err(error),
         }
+
         if is_package {
             self.delete_package()?;
         }

@@ -46,18 +46,21 @@ impl Wizard<'_> {
         if logs.add.is_empty() && logs.remove.is_empty() {
             return Ok(());
         }
+
         let _lock = self.begin()?;
         let mut roster = self.store()?.roster()?;
         if let Some(group) = &logs.group {
             logs.apply_to(roster.records.group_logs.entry(group.clone()).or_default());
             roster.records.group_logs.retain(|_, logs| !logs.is_empty());
         }
+
         let mut targets = Vec::new();
         for mut host in hosts.iter().filter(|host| !self.has_failed(&host.name)).cloned() {
             let entry = find(&roster, &host)?;
             host.port = host.port.or(host::of_entry(entry).port);
             targets.push((entry.name.clone(), host));
         }
+
         let mut changed = Vec::new();
         for ((_, host), result) in targets.iter().zip(self.send_text_logs(&mut roster, &targets, logs)) {
             match result {
@@ -69,6 +72,7 @@ impl Wizard<'_> {
                 Err(error) => self.fail(&host.name, error),
             }
         }
+
         roster.save()?;
         if changed.is_empty() {
             return Ok(());
@@ -86,6 +90,7 @@ impl Wizard<'_> {
         if store.roster()?.records.group_logs.is_empty() || self.is_busy() {
             return Ok(());
         }
+
         let _lock = self.begin()?;
         let mut roster = store.roster()?;
         let mut targets = BTreeMap::new();
@@ -95,6 +100,7 @@ impl Wizard<'_> {
                 let Ok(entry) = find(&roster, &host).cloned() else {
                     continue;
                 };
+
                 let machine = roster.machine(&entry.name);
                 for log in &logs {
                     if !machine.group_logs.contains(log) {
@@ -102,6 +108,7 @@ impl Wizard<'_> {
                         machine.pending_logs.push(log.clone());
                     }
                 }
+
                 if roster.is_connected(&entry.name) && !self.has_failed(&host.name) {
                     targets.insert(
                         entry.name.clone(),
@@ -140,6 +147,7 @@ impl Wizard<'_> {
                 }
             }
         }
+
         for ((add, from_end), targets) in batches {
             let paths = add.join(", ");
             let logs = TextLogs {

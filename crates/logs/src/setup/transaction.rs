@@ -58,6 +58,7 @@ impl Wizard<'_> {
         ];
         let begun = backups.begin(&files.map(|(name, path)| (name.to_string(), path)));
         begun.map_err(Error::io("save the configuration in", backups.dir()))?;
+
         let result = match change(self) {
             Ok(()) => Ok(backups.finish().map_err(Error::io("write to", backups.dir()))?),
             Err(cause) => Err(match self.roll_back() {

@@ -48,12 +48,14 @@ impl Journal {
             FIELDS,
         ]);
         command.args(namespace.map(|name| format!("--namespace={name}")));
+
         // Not --after-cursor: it skips an entry if the cursor's own is gone.
         command.args(cursor.map(|cursor| format!("--cursor={cursor}")));
         if std::fs::read_dir(paths.at("/var/log/journal/remote")).is_ok_and(|mut files| files.next().is_some()) {
             command.arg(format!("_MACHINE_ID={}", super::journald::machine_id(paths)));
         }
         dsau_base::sys::parent_exit::kill_on_parent_exit(&mut command);
+
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
         let mut output = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
         let (sender, receiver) = sync_channel(2);
@@ -77,6 +79,7 @@ impl Journal {
                 consumer.unpark();
             }
         })?;
+
         Ok(Journal {
             child,
             receiver,

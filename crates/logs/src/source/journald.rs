@@ -63,6 +63,7 @@ impl Journals {
                 (journals.problems).push(format!("cannot read {path}: {cause}; run 'systemd-tmpfiles --create'"));
             }
         }
+
         let mut namespaces = BTreeSet::new();
         // With Storage=none a namespace has only the directory of its sockets.
         for (dir, prefix) in [(PERSISTENT, &*id), (VOLATILE, &id), ("/run/systemd", "journal")] {
@@ -113,6 +114,7 @@ impl Journals {
                 }
             }
         }
+
         if namespace.is_none() {
             let words = fs::read_to_string(paths.at("/proc/cmdline")).unwrap_or_default();
             let value = |word: &str| priority(word.strip_prefix("systemd.journald.max_level_store=")?);
@@ -123,6 +125,7 @@ impl Journals {
                 .map(|level| (level, "the kernel command line".to_string()))
                 .or(level);
         }
+
         let journal = namespace.map_or("the journal".to_string(), |name| {
             format!("the journal namespace {name}")
         });
@@ -139,6 +142,7 @@ impl Journals {
             )),
             _ => None,
         });
+
         if let Some((level, place)) = level.filter(|(level, _)| *level < PRIORITIES.len() - 1) {
             let name = PRIORITIES[level];
             (self.problems).push(format!(
@@ -176,6 +180,7 @@ fn config_files(paths: &Paths, name: &str) -> Vec<PathBuf> {
             drop_ins.entry(name).or_insert(path);
         }
     }
+
     places
         .into_iter()
         .find(|place| place.exists())
@@ -199,6 +204,7 @@ mod tests {
         };
         assert!(problems_with("etc/machine-id", "1\n").contains("lost at a reboot"));
         assert_eq!(problems_with("var/log/journal/1/system.journal", ""), "");
+
         for (name, text, expected) in [
             ("etc/systemd/journald.conf", "Storage=none", "stores nothing"),
             ("etc/systemd/journald.conf.d/50.conf", "Storage=persistent", ""),

@@ -87,6 +87,7 @@ pub fn serve(paths: &Paths, cursor: &str, input: impl Read, output: impl Write +
     if !is_valid(cursor) {
         return Err(io::Error::other("invalid cursor"));
     }
+
     let mut request = Vec::new();
     input.take(MAX_REQUEST).read_to_end(&mut request)?;
     let requested: Option<BTreeMap<String, String>> = serde_json::from_slice(&request).ok();
@@ -124,6 +125,7 @@ impl<W: Write + AsFd> Source<'_, W> {
                 result = self.spool.read().map(|lines| self.lines = lines.into());
                 has_new_lines = !self.lines.is_empty();
             }
+
             // Lines must not arrive before the news that their problem is over.
             let has_problems = self.report.as_ref().is_some_and(|report| !report.problems.is_empty());
             if Instant::now() >= next_report || (has_new_lines && has_problems) {
@@ -134,6 +136,7 @@ impl<W: Write + AsFd> Source<'_, W> {
                 }
                 next_report = Instant::now() + REPORT_INTERVAL;
             }
+
             let has_more = self.send_some()?;
             self.out.flush()?;
             if let Some(position) = self.position.filter(|position| noted != Some(*position)) {
@@ -146,6 +149,7 @@ impl<W: Write + AsFd> Source<'_, W> {
                 // Its own message, if it had one, is on standard error.
                 return Ok(());
             }
+
             if !has_more {
                 let mut output = [PollFd::new(self.out.get_ref().as_fd(), PollFlags::empty())];
                 if poll(&mut output, 0u8) == Ok(1) {
@@ -178,6 +182,7 @@ impl<W: Write + AsFd> Source<'_, W> {
                 self.namespaces.insert(name, Namespace { journal, started, sent });
             }
         }
+
         let unusable = |error| format!("cannot use {}: {error}", spool::DIR);
         problems.extend(self.spool_error.as_ref().map(unusable));
         let report = report_with(self.paths, problems);
@@ -191,6 +196,7 @@ impl<W: Write + AsFd> Source<'_, W> {
                     &mut entry,
                 );
             }
+
             put(Field::Report, b"1", &mut entry);
             put(Field::Message, &report.to_json(), &mut entry);
             entry.push(b'\n');

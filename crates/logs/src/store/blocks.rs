@@ -99,6 +99,7 @@ impl Blocks {
             block.extend_from_slice(carry);
             0..block.find_byte(b'\n').map_or(block.len(), |end| end + 1)
         };
+
         carry.clear();
         if has_more && partial.len() < MAX_LINE {
             carry.extend(block.drain(partial));

@@ -42,6 +42,7 @@ impl Store {
         let (Ok(roster), Ok(stored)) = (self.roster(), self.stored_hosts()) else {
             return found;
         };
+
         let site = &roster.site;
         let mut lookups = 0;
         for host in typed {
@@ -65,6 +66,7 @@ impl Store {
                     names.extend(roster.find(&host.name, host.port).into_iter().map(|entry| &entry.name));
                 }
             }
+
             for name in names {
                 found.entry(name.clone()).or_default().push(host.name.clone());
             }
@@ -97,6 +99,7 @@ impl Roster {
                 false
             });
         };
+
         let own_name = |entry: &HostEntry| vec![entry.name.clone()];
         let is_exact = |host: &SiteHost, name: &str| same_host(&host.name, name);
         assign(&own_name, is_exact);
@@ -160,6 +163,7 @@ impl Roster {
                 is_excluded,
             }
         };
+
         let mut listed = HashMap::new();
         let mut missing = Vec::new();
         for (host, entry) in site.hosts.iter().zip(self.entries_of(&site.hosts)) {

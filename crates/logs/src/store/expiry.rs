@@ -56,6 +56,7 @@ fn compress(dir: &Path, day: Date, stop: &AtomicBool) -> Result<(), Error> {
     let Some(input) = optional(File::open(&plain)).map_err(Error::io("read", &plain))? else {
         return Ok(());
     };
+
     let write = || {
         let mut output = File::create(&new)?;
         let mut reader = BufReader::new(&input);
@@ -139,6 +140,7 @@ pub fn expire(store: &Store, settings: &Settings, now: Timestamp) -> Result<Hash
             host.bytes -= bytes;
         }
     }
+
     let total = total(&hosts);
     let others = hosts.len().saturating_sub(1) as u64;
     let is_low = store.space()?.is_low();

@@ -48,6 +48,7 @@ fn parse(line: &str) -> Result<HostEntry, &'static str> {
         port: 22,
         relay: false,
     };
+
     for word in words {
         match word.split_once('=') {
             Some(("address", address)) if Host::named(address).is_ok() => host.address = address.to_string(),

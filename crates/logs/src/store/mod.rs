@@ -151,6 +151,7 @@ impl Store {
                 .and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(mode)))
                 .map_err(Error::io("change the owner of", path))
         };
+
         let lock = self.config("lock");
         let created = File::options().append(true).create(true).open(&lock);
         created.map_err(Error::io("create", &lock))?;
@@ -162,6 +163,7 @@ impl Store {
             let dir = self.host_dir(&host.name);
             fs::create_dir_all(&dir).map_err(Error::io("create", &dir))?;
         }
+
         for host in self.stored_hosts()? {
             let dir = self.host_dir(&host);
             if fs::metadata(&dir).map_err(Error::io("stat", &dir))?.uid() != uid {

@@ -222,6 +222,7 @@ impl Roster {
             let has_label = HostName::new(name).short() == HostName::new(&other).short();
             let has_address = entry.is_some_and(|entry| self.leads_to(address, port, entry));
             let is_machine = self.has_key(&other, host) && (has_label || has_address || self.has_system(&other, host));
+
             // A machine that has the new name as its own has only inherited the address.
             let is_successor = !has_label
                 && other.parse::<IpAddr>().is_err()
@@ -290,6 +291,7 @@ impl Roster {
                 .find(|name| !self.store.host_dir(name).exists());
             self.move_directory(new, &free.unwrap_or_default())?;
         }
+
         self.move_directory(old, new)?;
         let name = new.to_string();
         self.hosts.extend(entry.map(|entry| HostEntry { name, ..entry }));

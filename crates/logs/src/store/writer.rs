@@ -72,15 +72,18 @@ impl Writer {
         let Some(end) = self.state.logs.get_mut(log).filter(|_| !self.open.contains_key(log)) else {
             return Ok(());
         };
+
         let dir = self.dir.join(log);
         let path = plain_file(&dir, end.day);
         if !path.exists() {
             create(&dir, end.day)?;
         }
+
         let file = File::options()
             .append(true)
             .open(&path)
             .map_err(Error::io("open", &path))?;
+
         // The file is shorter if it has expired or an administrator has emptied it.
         let found = length(&path)?;
         end.offset = end.offset.min(found);

@@ -105,6 +105,7 @@ impl Content {
         if !file.metadata()?.is_file() {
             return Err(io::Error::other("not a regular file"));
         }
+
         let mut stream: Box<dyn Read> = match packer(path) {
             None => return Ok(Content { file, packed: None }),
             Some("gzip") => Box::new(flate2::read::MultiGzDecoder::new(file.try_clone()?)),
@@ -116,6 +117,7 @@ impl Content {
                 Box::new(Unpacker(child.map_err(failed)?))
             }
         };
+
         let mut start = Vec::new();
         stream.by_ref().take(WINDOW).read_to_end(&mut start)?;
         let bytes = start.clone();
@@ -171,6 +173,7 @@ impl Content {
                 base: kept.base,
             });
         }
+
         let read = |from: u64, length: u64| {
             let mut bytes = vec![0; length as usize];
             let length = self.file.read_at(&mut bytes, from)?;

@@ -204,6 +204,7 @@ impl Disks {
                 && file.mount.is_none_or(|depth| depth == mount_depth(path))
                 && entries.any(|entry| entry.ino() == file.inode)
         };
+
         let mut local: Vec<_> = self.parked.iter_mut().filter(|file| file.disk.is_none()).collect();
         let logs: HashSet<PathBuf> = local
             .iter()
@@ -222,6 +223,7 @@ impl Disks {
         let Some(text) = text.filter(|text| Some(digest(text)) != *known) else {
             return Ok(None);
         };
+
         // The message of the parser would quote the file.
         let mut positions: Positions = serde_json::from_str(&text).map_err(|_| io::ErrorKind::InvalidData)?;
         *known = Some(digest(&text));
@@ -274,6 +276,7 @@ impl Tailer {
         for logs in [&mut found.logs, &mut found.packed] {
             logs.retain(|log, _| disk_of(log).is_none_or(|point| self.disks.open.contains_key(point)));
         }
+
         let with_logs: HashSet<_> = found
             .logs
             .keys()
@@ -296,6 +299,7 @@ impl Tailer {
             // Without the lock a halt does not wait, and kills this process instead.
             _lock: package.and_then(|name| text_logs::hold(&self.paths, name).ok()),
         };
+
         if !disks.digests.contains_key(&point) {
             disks.claim_parked(&point);
         }
@@ -332,6 +336,7 @@ impl Tailer {
                     file.progress.log.path.display()
                 );
             }
+
             // Its lock must outlast the open files.
             let disk = self.disks.open.remove(&point);
             self.disks.park(&mut self.files);
@@ -360,6 +365,7 @@ impl Tailer {
             else {
                 continue;
             };
+
             let files = self
                 .files
                 .iter_mut()
@@ -371,11 +377,13 @@ impl Tailer {
                 copies: self.copies.clone(),
                 directories: directories.cloned().collect(),
             };
+
             let is_used = disk.has_logs || files.iter().any(|file| file.content.is_some());
             // The file may have been removed or given away since it was written.
             if !is_used || disk.saved.as_ref() == Some(&positions) && text_logs::open_positions(point).is_ok() {
                 continue;
             }
+
             let save = || {
                 // Otherwise a power cut could leave a position beyond the end of its log.
                 files.into_iter().try_for_each(Followed::sync)?;

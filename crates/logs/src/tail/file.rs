@@ -243,6 +243,7 @@ impl Followed {
         let Some(content) = &mut self.content else {
             return Ok(false);
         };
+
         let metadata = content.metadata()?;
         let progress = &mut self.progress;
         let is_packed = content.is_packed();
@@ -255,6 +256,7 @@ impl Followed {
                 progress.stamp = None;
                 return Ok(false);
             };
+
             let is_end = bytes.len() < CHUNK;
             let mut rest = bytes;
             let mut count = 0;
@@ -264,6 +266,7 @@ impl Followed {
                 put_line(&progress.log, line, out);
                 count += 1;
             }
+
             if rest.len() < bytes.len() {
                 let mark = view.mark(progress.mark.offset + (bytes.len() - rest.len()) as u64);
                 let old = std::mem::replace(&mut progress.mark, mark.ok_or(io::ErrorKind::UnexpectedEof)?);
@@ -273,11 +276,13 @@ impl Followed {
                     self.changed = Instant::now();
                 }
             }
+
             self.start.clone_from(&view.start);
             if !is_end || count == CHUNK_LINES {
                 (progress.stamp, progress.complete, self.unfinished) = (None, false, Vec::new());
                 return Ok(true);
             }
+
             let growth = metadata
                 .len()
                 .saturating_sub(progress.stamp.map_or(0, |(size, ..)| size));
@@ -285,6 +290,7 @@ impl Followed {
             self.unfinished_due = Instant::now() + if is_buffered { LINGER } else { LINE_FEED_WAIT };
             (progress.stamp, self.unfinished) = (Some(stamp(&metadata)), rest.to_vec());
         }
+
         progress.complete = (progress.rotated || metadata.nlink() == 0) && self.unfinished.is_empty();
         self.caught_up = Instant::now();
         if is_packed {
@@ -304,6 +310,7 @@ fn checkpoint(progress: &mut Progress, next: &mut Option<(Mark, Instant)>, old: 
             None
         }
     };
+
     next.get_or_insert_with(|| (progress.mark.clone(), Instant::now()));
     if let Some(mut mark) = durable {
         // The digest covers it.
@@ -338,6 +345,7 @@ pub fn put_line(log: &TextLog, line: &[u8], out: &mut Vec<u8>) {
         Timestamp::now().as_microsecond().to_string().as_bytes(),
         out,
     );
+
     // local5.info, from root: only root can name a file or package.
     put(Field::Priority, b"6", out);
     put(Field::Facility, b"21", out);

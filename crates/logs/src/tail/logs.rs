@@ -73,6 +73,7 @@ pub fn find(
         found.add(path.clone(), path.file_stem(), &packages);
     }
     found.add_settings(paths, settings);
+
     let live: HashSet<&Path> = found.logs.keys().filter_map(|log| log.parent()).collect();
     directories.retain(|dir| live.contains(dir.as_path()) || dir.exists());
     directories.extend(live.into_iter().map(Path::to_path_buf));
@@ -108,6 +109,7 @@ impl Found {
                 files.extend(if path.is_dir() { self.logs_in(&path) } else { vec![path] });
             }
             files.sort();
+
             // A wildcard also matches rotations, which are read as parts of their logs.
             let is_log = |path: &&PathBuf| {
                 let is_listed = |name: &PathBuf| files.binary_search(name).is_ok() || is_syslog(name);
@@ -124,6 +126,7 @@ impl Found {
                     format!("{name} matches only compressed or rotated files")
                 });
             }
+
             // Without a syslog daemon, a file that is named exactly belongs to another program.
             let is_named =
                 |path: &Path| path == setting.path && !SYSLOG_DAEMONS.iter().any(|daemon| paths.at(daemon).exists());
@@ -135,6 +138,7 @@ impl Found {
                 }
             }
         }
+
         for link in links {
             let target = fs::canonicalize(&link).ok();
             let is_target = |log: &PathBuf| {
@@ -174,6 +178,7 @@ impl Found {
         {
             places.extend(search.expand(parent).into_iter().map(|dir| (dir, name)));
         }
+
         // Among several directories, one that never had a log is an archive of rotations that were read elsewhere.
         let is_single = places.len() == 1;
         places.retain(|(dir, _)| is_single || directories.contains(dir));
@@ -258,6 +263,7 @@ impl Found {
                     Err(error) => self.failed(&dir.join(part), &error),
                 }
             }
+
             // Below a wildcard are directories that the administrator has not seen.
             let is_foreign_link = |path: &mut PathBuf| {
                 is_matched && path.is_dir() && path.symlink_metadata().is_ok_and(|is| is.is_symlink() && is.uid() != 0)

@@ -68,6 +68,7 @@ impl Tailer {
         let state = loaded.unwrap_or_default();
         let mut spool = spool::Writer::open(&dir, state.spool).map_err(Error::io("write to", &dir))?;
         spool.publish().map_err(Error::io("write to", &dir))?;
+
         if is_state_lost {
             let cause = format!(
                 "{} was damaged, so all logs continue at their ends",
@@ -78,6 +79,7 @@ impl Tailer {
                 &mut spool.pending,
             );
         }
+
         Ok(Tailer {
             paths: paths.clone(),
             spool,
@@ -124,6 +126,7 @@ impl Tailer {
             &mut self.directories,
         );
         self.open_disks(&mut found);
+
         let mut problems = std::mem::take(&mut found.problems);
         // The second scan follows up on what the first one found changed.
         if (0..3).any(|_| self.scan(&found, &mut problems)) {
@@ -134,6 +137,7 @@ impl Tailer {
         } else if self.scanned.elapsed() > MAX_DELAY {
             problems.push("the files of text logs change too fast to be followed".to_string());
         }
+
         self.disks.assign(&mut self.files);
         let has_more = self.read(&mut problems);
         for file in &mut self.files {
@@ -147,6 +151,7 @@ impl Tailer {
                 problems.push(format!("{path} is more than {seconds} s behind"));
             }
         }
+
         if self.spool.is_full() {
             problems.push("the spool is full; text logs wait until it is collected".to_string());
         }
@@ -183,6 +188,7 @@ impl Tailer {
         for (index, file) in self.files.iter().enumerate() {
             logs.entry(&file.progress.log.path).or_default().push(index);
         }
+
         let mut queue: std::collections::VecDeque<Vec<usize>> = logs.into_values().collect();
         queue.rotate_left(self.turn % queue.len().max(1));
         while let Some(indices) = queue.pop_front() {
@@ -210,6 +216,7 @@ impl Tailer {
         if self.is_state_lost {
             return Ok(());
         }
+
         let dir = self.paths.at(spool::DIR);
         let files = self.files.iter().map(|file| &file.progress);
         let state = State {

@@ -81,6 +81,7 @@ impl Scan<'_> {
             file.close_if_replaced();
             file.note_head();
         }
+
         let known = self.files.iter().map(|file| &file.progress.log);
         let mut logs: BTreeMap<PathBuf, TextLog> = known
             .filter(|log| !self.found.logs.contains_key(&log.path) && !log.path.exists())
@@ -101,10 +102,12 @@ impl Scan<'_> {
         for path in rotations.cloned().collect::<Vec<_>>() {
             logs.remove(&path);
         }
+
         let (entries, unlisted) = self.list(&logs)?;
         if self.disks.have_changed() {
             return Err(Changed);
         }
+
         let progress = self.files.iter().map(|file| &file.progress);
         let since: HashMap<PathBuf, SystemTime> = progress
             .filter_map(|file| Some((file.log.path.clone(), file.since?)))
@@ -120,6 +123,7 @@ impl Scan<'_> {
                 .filter_map(Followed::metadata)
                 .map(|metadata| identity(&metadata)),
         );
+
         // First, because a copy may have the inode of a file that is gone.
         self.postpone_copies(&entries)?;
         let mut lost = Vec::new();
@@ -132,6 +136,7 @@ impl Scan<'_> {
             {
                 progress.log.clone_from(log);
             }
+
             let is_wanted = logs.contains_key(&progress.log.path);
             let is_listed = !progress.log.path.parent().is_some_and(|dir| unlisted.contains(dir));
             if !is_wanted {
@@ -145,6 +150,7 @@ impl Scan<'_> {
                 }
             }
         }
+
         result?;
         let mut gone = Vec::new();
         for index in lost {
@@ -155,6 +161,7 @@ impl Scan<'_> {
         for index in gone.into_iter().rev() {
             self.give_up(index, &entries)?;
         }
+
         for entry in &entries {
             if let Some(log) = entry.log.as_ref()
                 && self.is_free(entry)
@@ -162,6 +169,7 @@ impl Scan<'_> {
                 self.adopt(entry, log, since.get(&log.path).copied())?;
             }
         }
+
         let free: HashSet<u64> = entries
             .iter()
             .filter(|entry| !self.claimed.contains(&identity(&entry.metadata)))
@@ -183,6 +191,7 @@ impl Scan<'_> {
                 .map(|entry| (entry.path.clone(), entry.metadata.ino()))
                 .collect()
         };
+
         let mut dirs: BTreeSet<PathBuf> = logs.keys().filter_map(|log| Some(log.parent()?.into())).collect();
         let real: HashSet<PathBuf> = dirs.iter().filter_map(|dir| dir.canonicalize().ok()).collect();
         let wanted = self
@@ -195,6 +204,7 @@ impl Scan<'_> {
                 .filter(|dir| !real.contains(*dir))
                 .cloned(),
         );
+
         for dir in &dirs {
             // A listing can miss a file that is renamed meanwhile.
             match list(dir, logs).and_then(|first| Ok((first, list(dir, logs)?))) {
@@ -207,6 +217,7 @@ impl Scan<'_> {
                 }
             }
         }
+
         // Of rotations with the same time, the one with the higher number is older.
         entries.sort_by_cached_key(|entry| {
             let name = std::cmp::Reverse(entry.path.clone());
@@ -252,6 +263,7 @@ impl Scan<'_> {
                 file.deleted.get_or_insert_with(Instant::now);
                 return Ok(false);
             }
+
             let is_name = |entry: &&&Entry| identity(&entry.metadata) == identity(&metadata) && entry.is_current();
             let name = same_inode.iter().rfind(is_name).and_then(|entry| entry.log.as_ref());
             // Its writer may not know yet, however quiet it has been.
@@ -262,6 +274,7 @@ impl Scan<'_> {
             if file.progress.rotated {
                 file.progress.directory = file.content.as_ref().and_then(Content::directory);
             }
+
             // It has the name of another log now, such as `app-1.log`. The lines from before are still those of its old one.
             if let Some(log) = name
                 && file.progress.stamp == Some(stamp(&metadata))
@@ -270,16 +283,19 @@ impl Scan<'_> {
             }
             return Ok(true);
         }
+
         for entry in same_inode {
             if !self.is_free(entry) {
                 continue;
             }
+
             let progress = self.files[index].progress.clone();
             let is_unchanged = progress.stamp == Some(stamp(&entry.metadata));
             if is_unchanged && progress.complete && !entry.is_current() {
                 self.claimed.insert(identity(&entry.metadata));
                 return Ok(true);
             }
+
             // Inodes are reused, so without content to compare the name must agree.
             if progress.mark.offset == 0 && !is_unchanged && entry.path != progress.log.path {
                 continue;
@@ -287,6 +303,7 @@ impl Scan<'_> {
             if entry.is_second_form(entries) {
                 continue;
             }
+
             let Some(mut content) = self.open(entry)? else {
                 self.claimed.insert(identity(&entry.metadata));
                 return Ok(true);
@@ -295,6 +312,7 @@ impl Scan<'_> {
                 self.attach(index, entry, content);
                 return Ok(true);
             }
+
             if entry.path.parent() == progress.log.path.parent() {
                 // If it was truncated just now, the listing lacks the copy.
                 self.files[index].progress.inode = 0;
@@ -311,6 +329,7 @@ impl Scan<'_> {
         let was_missing = self.files[index]
             .deleted
             .is_some_and(|since| since.elapsed() > REWRITE_PAUSE);
+
         // Without known content, any file would do.
         let has_content = progress.mark.offset > 0 || matches!(&deleted_end, Some(Ok(end)) if end.offset > 0);
         // A file with a foreign name comes last: it may be a copy that is about to replace the log.
@@ -332,6 +351,7 @@ impl Scan<'_> {
             if entry.is_second_form(entries) {
                 continue;
             }
+
             let Some(mut content) = self.open(entry)? else { continue };
             if let Some(end) = &deleted_end {
                 // The deleted file can still get lines, so a mere copy does not take its place.
@@ -345,6 +365,7 @@ impl Scan<'_> {
                 };
                 content = again;
             }
+
             if content.ends_at(&progress.mark) {
                 self.claimed.insert(identity(&entry.metadata));
                 self.files[index].finish_at(&entry.metadata);
@@ -367,6 +388,7 @@ impl Scan<'_> {
         if !log.path.exists() && progress.mount.is_some_and(|depth| depth > mount_depth(&log.path)) {
             return Ok(());
         }
+
         let mut is_complete = progress.complete;
         let mut copy = None;
         for entry in entries {
@@ -375,6 +397,7 @@ impl Scan<'_> {
             {
                 continue;
             }
+
             let Some(mut content) = self.open(entry)? else { continue };
             if mark.offset == 0 {
                 // Whatever it got is in a rotation that is read from its start.
@@ -391,10 +414,12 @@ impl Scan<'_> {
                 self.attach(index, entry, content);
                 return Ok(());
             }
+
             let view = content.view(mark.offset, 0).ok();
             let Some(shorter) = view.filter(|view| view.after(mark.offset).is_none()) else {
                 continue;
             };
+
             let is_prefix = !start.is_empty() && start.starts_with(&shorter.start);
             if entry.is_current() {
                 let pause = entry.metadata.modified().ok().and_then(|time| time.elapsed().ok());
@@ -411,6 +436,7 @@ impl Scan<'_> {
                 break;
             }
         }
+
         let file = self.files.remove(index);
         put_line(log, &file.unfinished, self.out);
         if let Some((entry, content)) = copy {
@@ -430,6 +456,7 @@ impl Scan<'_> {
         if !entry.is_current() || progress.rotated {
             return None;
         }
+
         let (size, seconds, nanoseconds) = stamp(&entry.metadata);
         let is_unwritten = progress
             .stamp
@@ -444,6 +471,7 @@ impl Scan<'_> {
                 .filter(|mark| mark.offset > 0 && content.has(mark))?
         };
         mark.head = start[..start.len().min(HEAD).min(mark.offset as usize)].to_vec();
+
         let path = entry.path.display();
         let cause = "its end has changed, as after a power cut";
         put_loss(

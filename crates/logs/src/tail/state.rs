@@ -88,6 +88,7 @@ impl StateFile {
         let Some(bytes) = optional(fs::read(&self.path)).map_err(Error::io("read", &self.path))? else {
             return Ok(Some(State::default()));
         };
+
         if let Ok(mut files) = serde_json::from_slice::<Vec<Progress>>(&bytes) {
             for file in &mut files {
                 file.mark.offset = file.id.as_deref().and_then(journal_offset).unwrap_or(file.mark.offset);
@@ -99,6 +100,7 @@ impl StateFile {
                 ..State::default()
             }));
         }
+
         Ok(self.parse(&bytes).or_else(|| {
             let copy = fs::read(self.path.with_extension("copy")).ok()?;
             self.parse(&copy).filter(|copy| copy.spool == published)
@@ -153,6 +155,7 @@ impl StateFile {
             self.base.clone_from(&state.files);
             files = self.parts(&state.files);
         }
+
         let bytes = write(
             &self.path,
             &Stored {

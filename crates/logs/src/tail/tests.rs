@@ -426,6 +426,7 @@ fn rotations_that_begin_with_zero_bytes_are_no_copies() {
         let rotate = |name: &str| format!("cp app.log {name}; {compress} {name}; : >app.log");
         host.after(&rotate("app.log.1"));
         host.tailer = None;
+
         let second = rotate("app.log.2");
         let third = rotate("app.log.3");
         let steps = [

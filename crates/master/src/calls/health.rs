@@ -81,6 +81,7 @@ impl Run<'_> {
                 drained.insert(change.object.trim_end_matches(".service").into());
             }
         }
+
         match result.failure {
             _ if !drained.is_empty() => Ok(drained),
             Some((_, why)) => Err(why),

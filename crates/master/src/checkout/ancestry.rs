@@ -45,6 +45,7 @@ pub(crate) fn recorded_ancestry(pushes: &[Push], revision: u64, earlier: u64) ->
     if hash.is_some_and(|hash| own().any(|push| has_ancestor(push, hash))) {
         return Some(Ancestry::Contained);
     }
+
     let is_certain = own().any(|push| push.lacks.contains(&earlier) && !push.cut_off.contains(&earlier));
     Some(if is_certain {
         Ancestry::Missing
@@ -62,9 +63,11 @@ impl Repository {
         if self.holds(&["merge-base", "--is-ancestor", hash, "HEAD"]) == Ok(true) {
             return Ancestry::Contained;
         }
+
         let Ok(Some(commits)) = self.commits_if_cut_off() else {
             return Ancestry::Missing;
         };
+
         let is_known = |hash: &str| commits.iter().any(|commit| is_same(commit, hash.as_bytes()));
         let is_proof = |push: &Push| has_ancestor(push, hash) && push.commit.split([' ', '-']).take(1).any(is_known);
         if is_known(hash) || pushes.iter().any(is_proof) {
@@ -79,6 +82,7 @@ impl Repository {
         if self.ask(&["rev-parse", "--is-shallow-repository"], b"")?.trim() != b"true" {
             return Ok(None);
         }
+
         let mut commits = Vec::new();
         for oldest in self.ask(&["rev-list", "--max-parents=0", "HEAD", "--"], b"")?.lines() {
             let text = self.ask(&[b"cat-file", &b"commit"[..], oldest], b"")?;
@@ -88,6 +92,7 @@ impl Repository {
                     .filter_map(|line| line.strip_prefix(b"parent ").map(BString::from)),
             );
         }
+
         if commits.is_empty() {
             return Ok(None);
         }

@@ -71,14 +71,17 @@ fn is_unconverted(
     if filter.starts_with("git-crypt") {
         return Ok(text.starts_with(GIT_CRYPT));
     }
+
     let object = repository.ask(&[b"hash-object", &b"--no-filters"[..], b"--", file.path], b"")?;
     if object.trim() != file.object || text.is_empty() {
         return Ok(false);
     }
+
     let has = |command: &str| config.has(&format!("filter.{filter}.{command}"));
     if !has("smudge") && !has("process") {
         return Ok(!has("clean"));
     }
+
     // The filter may have been set up after the checkout, or may have failed.
     let path_option = [b"--path=", file.path].concat();
     let converted = repository.succeed(&[b"cat-file", &b"--filters"[..], &path_option, file.object], b"")?;

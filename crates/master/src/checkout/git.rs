@@ -132,11 +132,13 @@ impl Repository {
         let options = ["git", "--no-optional-locks", "-c", "core.fsmonitor=false", "-C"];
         let mut words = Vec::from(options.map(BString::from));
         words.push(self.top.as_os_str().as_encoded_bytes().into());
+
         // Git then neither passes over a damaged repository, nor minds who owns the directory around it.
         if is_root || owner.uid() == geteuid().as_raw() {
             words.extend(["--git-dir=.git", "--work-tree=."].map(BString::from));
         }
         words.extend(query.iter().map(|word| BString::from(word.as_ref())));
+
         let mut command = Command::new(Argv::Direct(words));
         (command.search_path, command.timeout) = (true, Some(QUERY_TIMEOUT));
         // A hook has GIT_DIR and the like, which would select its repository instead.

@@ -25,6 +25,7 @@ impl<'a> IndexEntry<'a> {
         let [tag, mode, object, _] = Vec::from_iter(fields.fields())[..] else {
             return None;
         };
+
         let mode = match mode {
             b"160000" => Mode::Submodule,
             b"120000" => Mode::Link,

@@ -120,6 +120,7 @@ impl Checkout {
                 checkout.repository = is_tracked.then_some(repository);
             }
         }
+
         checkout.add_nested(dir)?;
         if checkout.repository.is_none() {
             checkout.repository = git_repository(dir).map(|top| Repository::at(&top));
@@ -136,10 +137,12 @@ impl Checkout {
             if !path.is_empty() && is_repository(&dir) {
                 self.add(&path, WorkTree::read(&Repository::at(&dir), &dir)?);
             }
+
             let mut entries = fs::read_dir(&dir).into_iter().flatten().flatten().peekable();
             if entries.peek().is_none() && self.repository.is_some() {
                 self.empty_directories.push(path.clone());
             }
+
             let names = BTreeSet::from_iter(
                 entries
                     .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
@@ -172,6 +175,7 @@ impl Checkout {
         let Some(repository) = &self.repository else {
             return Ok(None);
         };
+
         let format = "--format=%an%x09%h %s";
         let query = [
             "log",
@@ -221,6 +225,7 @@ mod tests {
         assert_eq!(Checkout::complete(top.path()).unwrap().commit, Commit::default());
         sh("git -c user.name=a -c user.email=a@example.com commit -qm First
             touch -d yesterday motd; chown -R 65534:65534 .");
+
         let index = || fs::read(top.path().join(".git/index")).unwrap();
         let before = index();
         let title = Checkout::complete(top.path()).unwrap().commit.title;

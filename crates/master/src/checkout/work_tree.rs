@@ -62,6 +62,7 @@ impl WorkTree {
             "status --porcelain -z --no-renames --untracked-files=all --ignored=matching --ignore-submodules=dirty";
         let status = ask(status)?;
         let (ignored, changes): (Vec<_>, Vec<_>) = records(&status.stdout).partition(|line| line.starts_with(b"!! "));
+
         // Only this also names a directory that has nothing but ignored files.
         let ignored_whole = ask("ls-files -z --others --ignored --exclude-standard --directory")?.stdout;
         let ignored = ignored.iter().map(|line| &line[3..]).chain(records(&ignored_whole));
@@ -92,6 +93,7 @@ impl WorkTree {
                     }),
             );
         }
+
         gaps.iter_mut().for_each(|gap| gap.path = below(&gap.path));
         if index.is_empty() && changes.iter().any(|line| line.starts_with(b"D")) {
             gaps.push(Gap {
@@ -99,6 +101,7 @@ impl WorkTree {
                 kind: GapKind::NotCheckedOut,
             });
         }
+
         Ok(WorkTree {
             is_tracked: !index.is_empty(),
             edits: changes

@@ -136,6 +136,7 @@ pub fn alert<E>(
                 *known = overview.hosts.iter().filter_map(entry).collect();
             }
         });
+
         if result.is_ok() && saved.is_ok() {
             let state = |host: &HostView| match host.state {
                 HostState::Unknown | HostState::Paused => reported.get(&host.name).copied(),
@@ -143,10 +144,12 @@ pub fn alert<E>(
             };
             let entry = |host: &HostView| Some((host.name.clone(), state(host)?));
             *reported = overview.hosts.iter().filter_map(entry).collect();
+
             let pauses = BTreeSet::from_iter(long_pauses(overview).into_keys());
             if pauses != told_pauses {
                 noted = store.put(PAUSES_FILE, &pauses);
             }
+
             let current = outages.updated(overview);
             if current != outages && noted.is_ok() {
                 noted = store.put(Outages::FILE, &current);
@@ -190,6 +193,7 @@ fn new_failures(host: &HostView, known: Option<&Failures>) -> Option<HostView> {
     if host.state != HostState::Failing || !has_news {
         return None;
     }
+
     let mut host = host.clone();
     host.failures.retain(|note| known.lacks(note));
     if now.undescribed > known.undescribed {
@@ -223,6 +227,7 @@ fn compose(
             (None, false) => {}
         }
     }
+
     let count = |state| new.iter().filter(|host| host.state == state).count();
     let counts = [
         (count(HostState::Failing), "failing"),
@@ -234,6 +239,7 @@ fn compose(
         ),
         (recovered.len(), "recovered"),
     ];
+
     let part = |(count, what): (usize, &str)| format!("{} {what}", counted(count, "host"));
     let mut parts: Vec<String> = counts.into_iter().filter(|(count, _)| *count > 0).map(part).collect();
     let news = outages.news(overview, fold);
@@ -241,6 +247,7 @@ fn compose(
     if parts.is_empty() {
         return None;
     }
+
     let mut text = String::new();
     for problem in problems(new.into_iter().chain(&worse), describe)
         .iter()
@@ -254,6 +261,7 @@ fn compose(
             fold(&problem.names())
         );
     }
+
     for (host, pause) in pauses.values().take(MAX_CAUSES) {
         let _ = writeln!(text, "paused: {host}\n    {pause}");
     }
@@ -263,11 +271,13 @@ fn compose(
     {
         let _ = writeln!(text, "{paragraph}");
     }
+
     for (what, names) in [("recovered", recovered), ("still failing or silent", still)] {
         if !names.is_empty() {
             let _ = writeln!(text, "{what}: {}", fold(&names));
         }
     }
+
     let _ = writeln!(text, "\nRun 'cfshow --fleet' on {} for details.", overview.master);
     Some(Alert {
         subject: parts.join(", "),
@@ -300,6 +310,7 @@ mod tests {
             pause: Pause::of_all(pauses),
             ..HostView::default()
         };
+
         for (age, expected) in [(99, vec![]), (100, vec!["ann"]), (150, vec![]), (200, vec!["bob"])] {
             let overview = Overview {
                 now: LONG_PAUSE + age,
@@ -336,6 +347,7 @@ mod tests {
                 failed => motd(2, &errors[0]).with_errors(errors.iter(), failed - 1),
             }
         };
+
         let command =
             |line: &str| PromiseNote::new("", format!("shellcommands {line}"), "").about("sh", "exited", vec![]);
         let user =
@@ -377,6 +389,7 @@ mod tests {
                 hosts: vec![host],
                 ..Overview::default()
             };
+
             let mut text = String::new();
             let deliver = |alert: &Alert| {
                 text.clone_from(&alert.text);
@@ -409,6 +422,7 @@ mod tests {
             logs.collected = collected;
             logs.faults.extend((!collected).then(|| "connection".into()));
             overview.cluster.get_or_insert_default().reasons = reasons.into_iter().map(String::from).collect();
+
             let mut subject = String::new();
             let deliver = |alert: &Alert| {
                 subject.clone_from(&alert.subject);
@@ -443,6 +457,7 @@ mod tests {
             logs.collected = !reasons.contains(&"n2 is halted");
             logs.faults.extend((!logs.collected).then(|| "connection".into()));
             logs.is_planned = planned;
+
             let cluster = overview.cluster.get_or_insert_default();
             cluster.reasons = reasons.iter().map(ToString::to_string).collect();
             cluster.planned.extend(planned.then(|| "n2 is halted".into()));
@@ -481,6 +496,7 @@ mod tests {
                 hosts: ["a", "b"].into_iter().zip(states).map(host).collect(),
                 ..Overview::default()
             };
+
             let mut subject = String::new();
             let deliver = |alert: &Alert| {
                 subject.clone_from(&alert.subject);

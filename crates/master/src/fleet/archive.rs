@@ -107,12 +107,14 @@ impl StoredReport {
             (true, 0) => now,
             (true, since) => since,
         };
+
         if !report.changes.is_empty() {
             self.last_change = Some(LastChange {
                 at: now,
                 changes: report.changes.clone(),
             });
         }
+
         let clock = jiff::Timestamp::now();
         self.received = now;
         self.received_millis = match clock.as_second() - now {
@@ -373,6 +375,7 @@ fn is_name_of(recorded: &str, host: &str, reports: &[&StoredReport]) -> bool {
     if same_host(recorded, host) {
         return !host.is_empty();
     }
+
     let addresses = |name: &str| {
         reports
             .iter()
@@ -448,6 +451,7 @@ mod tests {
         archive.file(b"key", "10.0.0.2", "n2", report(0, 0), 100).unwrap();
         archive.file(b"key", "10.0.0.9", "n1.x", report(1, 0), 160).unwrap();
         archive.file(b"key", "10.0.0.9", "n1", report(1, 0), 220).unwrap();
+
         let all = archive.all().unwrap();
         assert_eq!(all.len(), 2);
         let one = all.iter().find(|stored| stored.name == "n1").unwrap();
@@ -509,11 +513,13 @@ mod tests {
         for now in 2..100 {
             archive.file(b"key", "10.0.0.1", "c1", report(0, 0), now).unwrap();
         }
+
         // The failure outlives the quiet runs after it.
         assert_eq!(archive.all().unwrap()[0].runs[0].at, 1);
         for now in 100..170 {
             archive.file(b"key", "10.0.0.1", "c1", report(1, 40), now).unwrap();
         }
+
         let file = dir.path().join(&archive.files().unwrap()[0]);
         assert!(file.metadata().unwrap().len() < 80_000);
         assert_eq!(archive.all().unwrap()[0].runs.len(), 50);

@@ -100,6 +100,7 @@ impl MasterTree {
                 .unwrap_or_default();
             Some(Rc::new(self.summarize(&real, entries)))
         };
+
         let mut listings = self.listings.borrow_mut();
         if let Some(known) = listings.get(selection) {
             return known.clone();
@@ -217,6 +218,7 @@ mod tests {
             classes,
             ..RunReport::default()
         };
+
         fs::write(files.join("db/x"), "two").unwrap();
         fs::write(files.join("all/motd~"), "draft").unwrap();
         fs::create_dir(files.join("mail")).unwrap();

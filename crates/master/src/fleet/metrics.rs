@@ -15,11 +15,13 @@ pub fn openmetrics(overview: &Overview) -> String {
             let _ = writeln!(out, "{name}{{{labels}}} {value}");
         }
     };
+
     let count = |state| hosts.iter().filter(|host| host.state == state).count() as i64;
     let mut states = HostState::ALL
         .iter()
         .map(|state| (format!("state=\"{}\"", state.name()), count(*state)));
     family("dsau_hosts", "Hosts by state.", &mut states);
+
     let mut rollout = overview.rollout.iter().filter_map(|rollout| {
         let state = match rollout.state {
             RolloutState::Running => "running",
@@ -33,6 +35,7 @@ pub fn openmetrics(overview: &Overview) -> String {
         "The revision of a rollout that has not succeeded.",
         &mut rollout,
     );
+
     let mut each = |name: &str, help: &str, value: fn(&HostView) -> Option<i64>| {
         let sample = |host: &HostView| Some((format!("host=\"{}\"", escaped(&host.name)), value(host)?));
         family(name, help, &mut hosts.iter().filter_map(sample));
@@ -91,6 +94,7 @@ pub fn openmetrics(overview: &Overview) -> String {
         "The age of the package lists that were counted.",
         |host| i64::try_from(host.facts.as_ref()?.updates?.age).ok(),
     );
+
     let mut systems = hosts.iter().filter_map(|host| {
         let facts = host.facts.as_ref()?;
         let [host, system, kernel] = [&host.name, &facts.system, &facts.kernel].map(|text| escaped(text));
@@ -101,6 +105,7 @@ pub fn openmetrics(overview: &Overview) -> String {
         "The operating system and the kernel, as labels.",
         &mut systems,
     );
+
     let logs = overview.logs.hosts.iter();
     let mut logs = logs.map(|(name, logs)| (format!("host=\"{}\"", escaped(name)), i64::from(logs.collected)));
     family(
@@ -108,6 +113,7 @@ pub fn openmetrics(overview: &Overview) -> String {
         "1 if new log entries of the host arrive.",
         &mut logs,
     );
+
     // cmviewcl has this metric too. A collector that reads both files needs the same help, and labels that differ.
     let mut cluster = overview.cluster.iter().map(|cluster| {
         let [name, master] = [&cluster.name, &overview.master].map(|text| escaped(text));

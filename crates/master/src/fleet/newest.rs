@@ -43,6 +43,7 @@ impl NewestReports {
                 }
             }
         }
+
         let listed = Registry::default().listed_hosts(master).unwrap_or_default();
         Ok(NewestReports {
             archives,
@@ -99,6 +100,7 @@ mod tests {
                 .of(host)
                 .map(|report| report.began)
         };
+
         own.file(b"key", "10.0.0.1", "c1.x", run(900), 1 << 33).unwrap();
         records.file_pushed("c1", run(800)).unwrap();
         assert_eq!(last("c1"), Some(800));

@@ -150,6 +150,7 @@ impl PromiseNote {
         if !self.cause.is_empty() {
             return joined([&*self.object, &self.cause]);
         }
+
         let (action, object) = self.promise.split_once(' ').unwrap_or((&self.promise, ""));
         let text = match &*self.text {
             "" => fallback,

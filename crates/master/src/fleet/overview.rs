@@ -221,6 +221,7 @@ pub fn problems<'a>(
             }
         }
     }
+
     let problem = |((state, cause), hosts)| Problem { state, cause, hosts };
     let mut problems: Vec<Problem<'_>> = causes.into_iter().map(problem).collect();
     problems.sort_by_key(|problem| (problem.state, std::cmp::Reverse(problem.hosts.len())));
@@ -272,10 +273,12 @@ impl Sources {
             found.iter().for_each(|at| taken[*at] = true);
             all.push(self.view(host, &found, &index));
         }
+
         for (at, stored) in self.reports.iter().enumerate() {
             if taken[at] {
                 continue;
             }
+
             let name = if stored.name.is_empty() {
                 &stored.address
             } else {
@@ -289,6 +292,7 @@ impl Sources {
             };
             let mut found = self.reports_of(&host, &index);
             found.retain(|at| !std::mem::replace(&mut taken[*at], true));
+
             let view = self.view(&host, &found, &index);
             let is_current = |at: &usize| self.reports[*at].arrival() > self.list_changed;
             // Hosts that only ever pull were never listed, and stay as long as they report.
@@ -316,6 +320,7 @@ impl Sources {
                 .or_default()
                 .push(&host.name);
         }
+
         for (at, stored) in self.reports.iter().enumerate() {
             index.by_name.entry(index_key(&stored.name)).or_default().push(at);
             if !stored.address.is_empty() {
@@ -387,6 +392,7 @@ impl Sources {
         {
             why += "; run 'cfagent' on it";
         }
+
         let (runs, last_change) = merged_runs(&records, self.now);
         let mut view = HostView {
             name: host.name.clone(),
@@ -405,6 +411,7 @@ impl Sources {
             view.policy = policy.map(|policy| policy.id.clone()).unwrap_or_default();
             return view;
         };
+
         let report = &stored.report;
         view.seen = view.seen.max(stored.received);
         view.policy.clone_from(&report.policy);
@@ -416,6 +423,7 @@ impl Sources {
         }
         view.drained = report.drained().chain(&report.retired_drains).cloned().collect();
         view.pause = stored.pause(self.now);
+
         let age = u64::try_from(self.now / 1000 - stored.received).unwrap_or(0);
         view.facts = report.facts.clone().map(|facts| facts.aged(age));
         view.leftovers = report
@@ -425,6 +433,7 @@ impl Sources {
             .chain(report.further_leftovers())
             .collect();
         view.leftover_count = report.leftover_count;
+
         if report.has_failed() {
             view.failures = report.failures.iter().chain(&report.owed).cloned().collect();
             view.failed = report.failed.max(view.failures.len() as u64);
@@ -465,6 +474,7 @@ fn merged_runs(records: &[&StoredReport], now: i64) -> (Vec<PastRun>, Option<Las
             .runs
             .is_empty()
             .then(|| PastRun::of(&stored.report, stored.received));
+
         // The runs of one record are in order, whatever their times.
         let mut place = i64::MIN;
         let mut changed = None;
@@ -483,6 +493,7 @@ fn merged_runs(records: &[&StoredReport], now: i64) -> (Vec<PastRun>, Option<Las
         }
         changes.extend(stored.last_change.as_ref().map(|last| (changed, last)));
     }
+
     runs.sort_by_key(|(place, _)| *place);
     let mut runs = runs.into_iter().map(|(_, run)| run).collect();
     history::limit(&mut runs);

@@ -42,6 +42,7 @@ pub fn page(overview: &Overview, fold: Fold) -> Result<String, PageError> {
             std::cmp::Reverse(problem.hosts.len()),
         )
     });
+
     let problems: Vec<Value> = problems
         .iter()
         .map(|problem| {
@@ -55,6 +56,7 @@ pub fn page(overview: &Overview, fold: Fold) -> Result<String, PageError> {
         .master
         .strip_prefix(HostName::new(&overview.master).short())
         .unwrap_or_default();
+
     let revision = |(number, hosts): &(u64, Vec<&str>)| json!({"number": number, "hosts": fold(hosts)});
     let values = json!({
         "style": STYLE,
@@ -244,6 +246,7 @@ mod tests {
             runs: vec![run],
             ..HostView::default()
         };
+
         let push = Push {
             user: text.into(),
             changes: vec![('M', text.into())],
@@ -330,6 +333,7 @@ mod tests {
                 assert!(contrast(colour(text), colour(ground)) >= 4.5, "{text} on {ground}");
             }
         }
+
         for state in HostState::ALL {
             let rule = format!(".{} {{ background: ", state.name().replace(' ', ""));
             let ground = STYLE.split_once(&rule).unwrap().1.split(';').next().unwrap();

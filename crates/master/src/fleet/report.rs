@@ -262,6 +262,7 @@ impl RunReport {
                 report.classes.clear();
                 continue;
             }
+
             let lists = [
                 (&mut report.owed, 1),
                 (&mut report.failures, 1),
@@ -292,6 +293,7 @@ impl RunReport {
         if bytes.len() > MAX_REPORT || !bytes.starts_with(b"{") {
             return None;
         }
+
         let mut report: RunReport = serde_json::from_slice(bytes).ok()?;
         for notes in [&mut report.failures, &mut report.changes, &mut report.owed] {
             notes.truncate(MAX_NOTES);
@@ -310,6 +312,7 @@ impl RunReport {
             .for_each(super::GenerationsReport::shorten);
         report.awaits_owner.iter_mut().for_each(shorten);
         report.facts.iter_mut().for_each(super::Facts::shorten);
+
         let mut pauses = report.pause.take().map(|pause| pause.all()).unwrap_or_default();
         pauses.truncate(MAX_NOTES);
         for pause in &mut pauses {
@@ -317,6 +320,7 @@ impl RunReport {
             shorten(&mut pause.user);
         }
         report.pause = Pause::of_all(pauses);
+
         let leftovers = std::mem::take(&mut report.leftovers);
         report.set_leftovers(leftovers);
         let drains = std::mem::take(&mut report.drains);
@@ -345,6 +349,7 @@ mod tests {
             report.add_change(|| PromiseNote::new("r", "p", "t"));
         }
         assert_eq!((report.failures.len(), report.left_out), (MAX_NOTES, 120));
+
         let bytes = report.encode();
         assert!(bytes.len() <= MAX_REPORT);
         let back = RunReport::decode(&bytes).unwrap();

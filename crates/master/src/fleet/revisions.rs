@@ -157,6 +157,7 @@ mod tests {
         site.write("inputs/cf.main.orig", "old");
         site.write("master_files/web1/cf.main", "own");
         std::os::unix::fs::symlink("./cf.main", site.master.tree().join("inputs/cf.link")).unwrap();
+
         let number = site.record();
         let revisions = Revisions::of(&site.master);
         let policy = ("inputs", "");

@@ -103,10 +103,12 @@ pub(super) fn relevant<'e, E: Into<EntryRef<'e>> + Copy>(
             let class: Vec<u8> = entry.path.iter().map(canonical).collect();
             return entry.kind == Kind::Dir && (class == b"all" || classes.iter().any(|name| name.as_bytes() == class));
         }
+
         let below = ignored.and_then(|dir| entry.path.strip_prefix(dir));
         if below.is_some_and(|rest| rest.starts_with(b"/")) {
             return false;
         }
+
         let name = entry.path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
         let is_ignored = name == HOST_LIST || is_work_file(name) || entry.kind == Kind::Socket;
         if is_ignored {
@@ -140,6 +142,7 @@ pub(super) fn digest<'e>(
         for number in [entry.mode, entry.uid, entry.gid] {
             bytes.extend(number.to_le_bytes());
         }
+
         match (entry.kind, entry.digest) {
             (Kind::File, Some(digest)) => {
                 bytes.push(b'c');

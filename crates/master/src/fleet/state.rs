@@ -95,6 +95,7 @@ impl Evidence<'_> {
         if attempt.is_some_and(|attempt| attempt.result == AttemptResult::Unreachable) {
             return (HostState::Silent, "the last push could not reach it".into());
         }
+
         let failed_push = attempt.map(|attempt| match attempt.reason.rsplit(": ").next() {
             None | Some("") => (HostState::Failing, "the last push failed".into()),
             Some(cause) => (HostState::Failing, format!("the last push failed: {cause}")),
@@ -102,6 +103,7 @@ impl Evidence<'_> {
         let Some(stored @ StoredReport { report, .. }) = self.stored else {
             return failed_push.unwrap_or_else(|| self.without_report());
         };
+
         let age = self.now.saturating_sub(stored.arrival()) as f64 / 1000.0;
         let patience = (3.0 * self.interval).max(SILENT_AFTER as f64);
         if age > patience {
@@ -111,6 +113,7 @@ impl Evidence<'_> {
                 format!("no recent report{}", pause.unwrap_or_default()),
             );
         }
+
         if report.pause.is_some() {
             return match stored.pause(self.now) {
                 Some(pause) => (HostState::Paused, pause.to_string()),
@@ -120,6 +123,7 @@ impl Evidence<'_> {
         if !report.failures.is_empty() || !report.owed.is_empty() {
             return (HostState::Failing, String::new());
         }
+
         if report.status != 0 {
             return (
                 HostState::Failing,
@@ -135,6 +139,7 @@ impl Evidence<'_> {
         if report.leftovers.iter().any(|leftover| leftover.is_failure) {
             return (HostState::Failing, "a rollback could not revert a file".into());
         }
+
         let behind = match self.wanted {
             _ if report.awaits_owner.is_some() => report.awaits_owner.as_deref().map(dsau_base::log::clean),
             _ if report.unapplied => Some("DryRun in its policy keeps it from making changes".into()),
@@ -171,6 +176,7 @@ impl Evidence<'_> {
         if let Some(has) = report.revisions().find(|has| has.id != wanted.id) {
             return Ok(Some(format!("has revision {}, should have {number}", has.number)));
         }
+
         if let Some(root) = self.revisions.unstaged_source(report) {
             return Ok(Some(format!(
                 "has not copied {} from revision {number}",
@@ -196,6 +202,7 @@ impl Evidence<'_> {
                 Edits::Unknown if self.revisions.unstaged_source(report).is_some() => None,
                 Edits::Unknown => Some("has not run since staging was disabled".into()),
             });
+
         // A time of another clock cannot be compared with those of files.
         let started = if is_future(arrival, self.now) {
             0

@@ -85,6 +85,7 @@ pub(crate) fn private_files(tree: &TreeState) -> BTreeMap<BString, Vec<BString>>
         let Some(rest) = key.strip_prefix("master_files/") else {
             continue;
         };
+
         let is_enclosed = || {
             rest.match_indices('/')
                 .any(|(end, _)| closed_directories.contains(&rest[..end]))

@@ -112,6 +112,7 @@ impl Contents {
             );
             return Err(io::Error::new(io::ErrorKind::StorageFull, text));
         }
+
         fs::create_dir(&dir)?;
         Ok(Batch {
             contents: self,
@@ -229,6 +230,7 @@ impl Writer {
                 return Ok((digest.to_string(), hasher.count()));
             }
         }
+
         let name = BString::from(self.files.len().to_string());
         let mut file = self.dir.create_new(name.as_bstr(), 0o600)?;
         file.write_all(piece)?;
@@ -237,6 +239,7 @@ impl Writer {
             hasher.update(piece);
             file.write_all(piece)?;
         }
+
         let digest = hasher.finalize().to_hex().to_string();
         self.files.push((name, digest.clone(), hasher.count()));
         Ok((digest, hasher.count()))
@@ -292,6 +295,7 @@ impl Batch<'_> {
         if writers.is_empty() {
             return Ok(());
         }
+
         let files = || {
             writers
                 .iter()
@@ -302,6 +306,7 @@ impl Batch<'_> {
         } else {
             files().try_for_each(|(dir, (name, ..))| dir.read(name.as_bstr())?.sync_all())?;
         }
+
         let mut added = locked(&self.contents.added);
         added.stamp = added.stamp.or_else(|| stamp_of(&self.contents.dir).ok());
         for (dir, (name, digest, size)) in files() {

@@ -31,14 +31,17 @@ pub(super) fn diff(old: &TreeState, new: &TreeState, contents: &Contents, show_p
                 .into(),
             );
         }
+
         if content(before) == content(after) {
             continue;
         }
+
         let summary = format!("{} {path}", change.letter());
         if !show_private && (old.is_private(&path) || new.is_private(&path)) {
             lines.push(format!("{summary}: private; --show-private prints its content").into());
             continue;
         }
+
         let name = |side: &str, absent: Change| {
             if change == absent {
                 "/dev/null".to_string()

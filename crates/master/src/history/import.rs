@@ -18,6 +18,7 @@ impl PushLog {
         if !state.join("pushes").join(LOG).exists() {
             return Ok(());
         }
+
         let old = PushLog::open(state, &self.tree, Default::default())?;
         let mut pushes = self.pushes()?;
         let identity = |push: &Push| (push.at, push.user.clone(), push.outcome.clone());
@@ -35,6 +36,7 @@ impl PushLog {
                     None => {}
                 }
             }
+
             for push in &mut imported {
                 push.number += offset;
                 push.restores += if push.restores > 0 { offset } else { 0 };
@@ -44,6 +46,7 @@ impl PushLog {
                     push.tree += offset;
                 }
             }
+
             let mut from = 0;
             for push in imported {
                 let later = pushes.iter().skip(from).position(|known| known.at > push.at);

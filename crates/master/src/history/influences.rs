@@ -41,6 +41,7 @@ pub(super) fn influences(tree: &TreeState, contents: &Contents, path: &[u8]) -> 
         names: BTreeSet::new(),
         uses_any_value: false,
     };
+
     let outlines = ["update.conf", "cfagent.conf"].map(|entry| tree.outline(entry, contents));
     // A rule may read other files of the host, which the site manages too.
     let mut pending = vec![BString::from(path)];
@@ -50,6 +51,7 @@ pub(super) fn influences(tree: &TreeState, contents: &Contents, path: &[u8]) -> 
             pending.extend(search.add_path(path, &outlines));
         }
     }
+
     // A value counts for the members of its group, and a variable can name further values.
     let mut known = None;
     while known.replace(search.names.len()) != Some(search.names.len()) {
@@ -139,6 +141,7 @@ impl Search<'_> {
                     }
                 }
             }
+
             if counts {
                 self.add_statement(rule.statement);
             }
@@ -185,6 +188,7 @@ impl Search<'_> {
         self.found.insert((key.into(), format!("{digest} {target} {mode}")));
         let class = file.split_str("/").nth(1).filter(|_| place_of(file).is_some());
         self.names.extend(class.map(|class| canonify(class).to_string()));
+
         let plain = file.strip_suffix(SECRET_SUFFIX.as_bytes());
         if plain.unwrap_or(file).ends_with(TEMPLATE_SUFFIX) {
             let text = self.contents.text(digest, MAX_POLICY).filter(|_| plain.is_none());
@@ -211,6 +215,7 @@ impl Search<'_> {
                     .and_then(|name| ValueFile::of(name.as_bytes()))
             };
             let Some(file) = name else { continue };
+
             let layer = || self.tree.values_in(key, self.contents);
             let mut values = match &file {
                 ValueFile::Secret { name, .. } => vec![(name[0].to_string(), object.digest.clone())],
@@ -220,6 +225,7 @@ impl Search<'_> {
             if !values.is_empty() {
                 self.names.insert(canonify(file.class()).to_string());
             }
+
             let described = values
                 .into_iter()
                 .map(|(name, text)| (key.clone(), format!("{name} {text}")));

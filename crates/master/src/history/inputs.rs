@@ -146,6 +146,7 @@ fn resolve(tree: &TreeState, name: &[u8]) -> Option<BString> {
     if name.starts_with(b"/") {
         return None;
     }
+
     let reversed = |path: &[u8]| path.rsplit_str("/").map(BString::from).collect::<Vec<_>>();
     let mut here = vec![BString::from("inputs")];
     let mut rest = reversed(name);
@@ -159,6 +160,7 @@ fn resolve(tree: &TreeState, name: &[u8]) -> Option<BString> {
             }
             _ => here.push(part),
         }
+
         let object = tree.get(&bstr::join("/", &here))?;
         if object.kind != ObjectKind::Link {
             continue;
@@ -167,6 +169,7 @@ fn resolve(tree: &TreeState, name: &[u8]) -> Option<BString> {
         if links > MAX_LINKS {
             return None;
         }
+
         let target = path_of(&object.target);
         if !target.starts_with(b"/") {
             here.pop();

@@ -226,6 +226,7 @@ impl PushLog {
         let last = pushes.last().map_or(0, |push| push.tree);
         let restored = pushes.iter().find(|other| other.number == push.restores);
         let restored = restored.map_or(push.restores, |restored| restored.tree);
+
         // The trees count too: a revision that is in use must keep its number even if the list is lost.
         let numbers = pushes.iter().map(|push| push.number).chain(self.trees()?);
         let number = numbers.max().unwrap_or_default() + 1;
@@ -240,6 +241,7 @@ impl PushLog {
         let is_equal = |tree: &u64| *tree > 0 && changes_since(*tree) == (true, Vec::new());
         push.number = number;
         push.tree = [push.tree, last, restored].into_iter().find(is_equal).unwrap_or(number);
+
         let mut changes = BTreeMap::new();
         let has_checkouts = pushes.iter().chain([&push]).any(|push| !push.from.is_empty());
         if let Some(moves) = &mut push.moves {
@@ -249,6 +251,7 @@ impl PushLog {
                 let old = self.tree_or_empty(step.from);
                 let paths = old.changes(new);
                 step.to = if step.to == 0 { push.tree } else { step.to };
+
                 let has_changes = !paths.is_empty();
                 // Between a checkout and the working tree the owners of all files differ, which no host sees.
                 let is_seen = |(path, _): &(BString, Change)| {
@@ -263,6 +266,7 @@ impl PushLog {
         } else {
             changes.extend(changes_since(last).1);
         }
+
         push.left_out = changes.len().saturating_sub(MAX_PATHS);
         push.changes = changes
             .into_iter()
@@ -335,6 +339,7 @@ impl PushLog {
         } else if self.size_of_trees() + self.contents.estimated_size(&self.store) <= MAX_BYTES {
             return Ok(());
         }
+
         let mut recent: Vec<u64> = pushes.iter().map(|push| push.tree).collect();
         recent.dedup();
         loop {
@@ -351,6 +356,7 @@ impl PushLog {
                     self.store.remove(&format!("{}.lock", file_of(tree)))?;
                 }
             }
+
             self.contents.keep_only(&used);
             // The last two trees stay in any case: the one before is what a rollback needs.
             if self.size_of_trees() + self.contents.size() <= MAX_BYTES || recent.len() <= 2 {
@@ -387,6 +393,7 @@ impl PushLog {
             stack.pop_if(|top| top.tree == push.tree);
             stack.push(restored.unwrap_or(push));
         }
+
         let Some(now) = stack.pop() else { return Ok(None) };
         let current = self.restorable(now.number)?;
         for push in stack.into_iter().rev() {

@@ -54,6 +54,7 @@ pub(super) fn read(entry: &str, files: &mut dyn PolicyFiles) -> Arc<Outline> {
     {
         return Arc::clone(outline);
     }
+
     let accesses = Vec::new();
     let mut recorder = Recorder { files, accesses };
     let outline = Arc::new(Outline::read(entry, &mut recorder));

@@ -64,6 +64,7 @@ impl PushLog {
         };
         let is_of_site = search.is_of_site()?;
         let mut found = Vec::new();
+
         for push in pushes.iter().filter(|push| push.outcome != Outcome::Draft) {
             let moves = self.moves(push, &pushes);
             let certain = narrowed(push, &moves, |step| search.own_changes(push, step, moves.len()));
@@ -131,6 +132,7 @@ impl Search<'_> {
         if push.changes.is_empty() {
             return Changes::new();
         }
+
         let path = [&b"/"[..usize::from(!self.wanted.starts_with(b"/"))], &self.wanted].concat();
         for revision in [step.from, step.to] {
             if !self.influences.contains_key(&revision) {
@@ -140,6 +142,7 @@ impl Search<'_> {
                 self.influences.insert(revision, found);
             }
         }
+
         let (Some(old), Some(new)) = (&self.influences[&step.from], &self.influences[&step.to]) else {
             // Without the trees, only the files of class directories are known to be for other paths.
             let mut changes = push.changes.clone();
@@ -148,6 +151,7 @@ impl Search<'_> {
             });
             return changes;
         };
+
         let files = BTreeSet::from_iter(old.symmetric_difference(new).map(|(file, _)| file));
         let mut changes = Changes::new();
         if !files.is_empty() {

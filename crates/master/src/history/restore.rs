@@ -36,6 +36,7 @@ pub(super) fn keep_site(
             "it would change the master from {current} to {old}"
         )));
     }
+
     if let Some((old, current)) = values(wanted, "cfservd.conf", "domain_list")
         && current
             .split(',')
@@ -90,11 +91,13 @@ pub(super) fn restore(
             .iter()
             .try_for_each(|(path, _)| check_contents(path, now, wanted, contents))
     })?;
+
     let top = Dir::open(tree)?;
     // What is in a directory goes before the directory itself.
     for (path, _) in changes.iter().rev().filter(|(_, change)| *change == Change::Removed) {
         remove(&top, path.as_bstr())?;
     }
+
     let mut files = Vec::new();
     for (path, _) in changes.iter().filter(|(_, change)| *change != Change::Removed) {
         if let Some(object) = wanted.objects.get(&key_of(path)) {
@@ -113,6 +116,7 @@ pub(super) fn restore(
             }
         }
     }
+
     let mut rest = files.as_slice();
     while !rest.is_empty() {
         let batch;
@@ -139,6 +143,7 @@ fn check_contents(path: &BString, now: &TreeState, wanted: &TreeState, contents:
     };
     let current = file(now);
     let old = file(wanted);
+
     if let Some(current) = current.filter(|current| old.as_ref() != Some(current))
         && contents.open(&current).is_err()
     {
@@ -147,6 +152,7 @@ fn check_contents(path: &BString, now: &TreeState, wanted: &TreeState, contents:
         );
         return Err(io::Error::other(why));
     }
+
     if let Some(old) = old
         && let Err(error) = contents.open(&old)
     {

@@ -120,6 +120,7 @@ impl TreeState {
                 .filter(|object| reuse(object))
                 .map(|object| (MEMBERS.into(), object.clone())),
         );
+
         for entry in entries.iter().filter(|entry| !entry.path.is_empty()) {
             let key = key_of(entry.path);
             let object = match entry.kind {

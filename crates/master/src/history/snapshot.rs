@@ -48,6 +48,7 @@ impl Snapshot {
                 let _ = remove_all(&entry.path());
             }
         }
+
         let dir = records.join(format!("{PREFIX}{}", clock::now()));
         DirBuilder::new().mode(0o700).create(&dir)?;
         let file = File::open(&dir)?;
@@ -119,6 +120,7 @@ impl Snapshot {
                     }
                 }
             }
+
             // This process must be able to read and to remove it.
             match object.kind {
                 ObjectKind::Dir => fs::set_permissions(&path, Permissions::from_mode(object.mode | 0o700))?,

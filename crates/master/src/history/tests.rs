@@ -27,6 +27,7 @@ fn earlier_tree_is_restored() {
     site.write("new/file", "new\n");
     assert!(log().has_unpushed_edits().unwrap());
     assert_eq!(site.record(), 2);
+
     // A push without a change is not a step of its own.
     assert_eq!(site.record(), 3);
     let diff = diff_of(&site, 2, false);
@@ -107,6 +108,7 @@ fn work_files_are_not_recorded() {
     ] {
         site.write(name, "x");
     }
+
     let pushed = site.master.push_log().unwrap().newest().unwrap();
     let unpushed = pushed.changes(&TreeState::read(site.master.tree(), &pushed).unwrap());
     assert_eq!(unpushed, [(".profile".into(), Change::Added)]);
@@ -139,6 +141,7 @@ fn rollback_keeps_the_name_of_the_master() {
         site.write("inputs/update.conf", text);
         site.record();
     }
+
     let log = site.master.push_log().unwrap();
     let error = restore(&log, 2).unwrap_err();
     assert_eq!(
@@ -184,6 +187,7 @@ fn histories_of_members_are_merged() {
             .unwrap();
         }
     };
+
     site.write("motd", "single");
     member(&[(20, false), (40, false)]);
     drop(site.master.push_log().unwrap());
@@ -193,6 +197,7 @@ fn histories_of_members_are_merged() {
     assert!(!state.join("pushes").exists());
     site.write("motd", "bad");
     site.record();
+
     let log = site.master.push_log().unwrap();
     let pushes = log.pushes().unwrap();
     let numbers: Vec<(u64, u64)> = pushes.iter().map(|push| (push.number, push.tree)).collect();
@@ -213,6 +218,7 @@ fn large_tree_is_restored_in_batches() {
             .for_each(|path| site.write(path, &format!("{path} {version}")));
         site.record();
     }
+
     // A killed restore has left this; no process has its number.
     let litter = "d1/.dsau-new.99999999-0123456789abcdef";
     site.write(litter, "half");

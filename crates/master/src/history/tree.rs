@@ -309,6 +309,7 @@ impl TreeState {
                 buffer.extend_from_slice(part.as_bytes());
                 buffer.push(0);
             }
+
             buffer.extend(
                 object
                     .permissions()
@@ -316,6 +317,7 @@ impl TreeState {
                     .map(u32::to_be_bytes)
                     .as_flattened(),
             );
+
             // BLAKE3 is several times as fast on large pieces.
             if buffer.len() >= 64 << 10 {
                 hasher.update(&buffer);

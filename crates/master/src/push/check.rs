@@ -35,6 +35,7 @@ impl Prepared<'_> {
         // A rollback is checked less strictly.
         let input = (request.kind == Kind::Push).then(|| CheckInput::new(&frozen, request.managed, replaced));
         drop(log);
+
         let passed = input.as_ref().and_then(|input| input.passed(self.master, &newest));
         let is_accepted = match passed {
             Some(_) => operator.check_access(source.dir(), &source.name()),
@@ -43,6 +44,7 @@ impl Prepared<'_> {
                 operator.check_policy(source.dir(), &source.name(), replaced.as_ref())
             }
         };
+
         let discard = || {
             if let Ok(log) = self.master.push_log() {
                 log.contents.remove_since(mark);
@@ -52,6 +54,7 @@ impl Prepared<'_> {
             discard();
             return Err(PushError::Policy);
         }
+
         // The working tree is checked in place, where somebody may be editing it.
         let is_edited = |dir: &str| {
             let frozen = if dir.is_empty() {
@@ -71,10 +74,12 @@ impl Prepared<'_> {
         {
             return Err(PushError::PolicyChanged);
         }
+
         super::fetch::downloads(staging, std::slice::from_ref(&frozen), operator).inspect_err(|_| discard())?;
         if request.pace == Pace::Preview {
             return Ok((frozen, None));
         }
+
         let is_known = passed.is_some();
         let closed = passed.or_else(|| operator.closed_by_rules());
         if let Some((input, closed)) = input.zip(closed.as_ref())

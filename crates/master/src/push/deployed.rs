@@ -146,6 +146,7 @@ impl<'a> Deployed<'a> {
             let Some(commit) = self.commit_of(revision) else {
                 continue;
             };
+
             let required = self.required_commit(revision, commit);
             match source.ancestry(&required, &self.pushes) {
                 Some(Ancestry::Contained) => comparison.ancestors.extend(hash_of(&required).map(String::from)),

@@ -27,6 +27,7 @@ pub(super) fn downloads(
     if wanted.is_empty() {
         return Ok(());
     }
+
     let store = DownloadStore::of(staging.master());
     let mut fetcher = Fetcher {
         stored: store.contents.names(),
@@ -37,6 +38,7 @@ pub(super) fn downloads(
         let provided = fetcher.provide(tree, path.as_ref(), pinned, operator);
         provided.map_err(|error| PolicyError::new(&pinned.download.pos, error.message).with_hint(error.hint))
     });
+
     if fetcher.has_written {
         let pruned = keys_in_use(staging).and_then(|mut keys| {
             keys.extend(wanted.into_iter().map(|(.., pinned)| pinned.key));
@@ -84,6 +86,7 @@ impl Fetcher {
             return check_place(tree, path, matches!(index.get(""), Some(Stored::Directory)));
         }
         operator.tell(Notice::Fetching(download));
+
         let is_stored = |content: &Content| self.stored.contains(content.digest.to_hex().as_str());
         let progress = &mut |progress| operator.tell(Notice::Fetched(progress));
         let fetched = dsau_download::fetch(download, Some(pin), &is_stored, progress)?;
@@ -93,6 +96,7 @@ impl Fetcher {
             fetched.members.get(BStr::new("")) == Some(&Member::Directory),
         )?;
         self.has_written = true;
+
         self.store
             .add(key, &fetched, &is_stored)
             .map_err(|error| DownloadError {

@@ -23,6 +23,7 @@ impl Prepared<'_> {
         {
             return Err(PushError::Policy);
         }
+
         if request.pace != Pace::Preview
             && let Err(error) = self.record_live(
                 Push {

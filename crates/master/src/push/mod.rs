@@ -293,16 +293,20 @@ impl<'a> Prepared<'a> {
             is_repeatable: false,
             limits_drains: matches!(request.kind, Kind::Rollback(_)) && request.pace != Pace::Preview,
         };
+
         if request.kind == Kind::Push && *source.origin() == Origin::WorkingTree && !source.gaps().is_empty() {
             operator.tell(Notice::Incomplete(source.gaps()));
         }
+
         let Some(mut staging) = staging else {
             push.prepare_live(source, request, operator)?;
             return Ok(push);
         };
+
         if request.pace == Pace::Preview {
             push.contents = Some(master.contents().mark());
         }
+
         let prepared = push.prepare_staged(&mut staging, source, request, operator);
         let is_refused = !matches!(prepared, Ok(()) | Err(PushError::Staging(StagingError::Unsynced(_))));
         if is_refused && request.kind == Kind::Push && request.pace != Pace::Preview {
@@ -359,6 +363,7 @@ impl<'a> Prepared<'a> {
             Event::Untested(hosts) if hosts.iter().any(|host| standbys.waits(*host)) => observe(Event::Standbys(hosts)),
             event => observe(event),
         });
+
         let observe = &mut |progress| observe(Event::Call(progress));
         if matches!(ended, Ok(None)) {
             standbys.call_again(run, &self.caller(run), observe);
@@ -405,6 +410,7 @@ impl<'a> Prepared<'a> {
                 }
                 observe(event);
             })?;
+
             if let Some(number) = self.number
                 && !withheld.is_empty()
             {
@@ -421,6 +427,7 @@ impl<'a> Prepared<'a> {
             }
             return Ok(ended);
         }
+
         let drains = match (&self.staging, &self.plan) {
             (Some(staging), Some(plan)) if self.limits_drains => DrainLimit::new(staging, plan, run),
             _ => DrainLimit::default(),

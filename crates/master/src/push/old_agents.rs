@@ -25,6 +25,7 @@ pub(super) fn check(
     if !needs_new_master && !outline.has_attribute("drain") {
         return Ok(());
     }
+
     let reports = NewestReports::read(master).map_err(|source| StagingError::Read {
         path: master.records().into(),
         source,
@@ -34,6 +35,7 @@ pub(super) fn check(
             .of(host)
             .is_some_and(|report| !report.version.is_empty() && !report.knows_roles)
     };
+
     // After a failover, such a node would serve all roles to all hosts, and no download.
     if master.is_package() && needs_new_master {
         let nodes: Vec<_> = operator
@@ -45,6 +47,7 @@ pub(super) fn check(
             return Err(PushError::OldNodes(nodes));
         }
     }
+
     let groups = outline.groups();
     let registry = &staging.targets().registry;
     let site = Site::new(&outline, &groups, registry);
@@ -61,6 +64,7 @@ pub(super) fn check(
         };
         outline.reads_attribute("drain", &outline.classes_with(registry.known_host(&name), &other))
     };
+
     let (with_roles, mut others): (Vec<_>, Vec<_>) = request
         .hosts
         .iter()

@@ -74,6 +74,7 @@ impl<'a> CheckInput<'a> {
             env!("CARGO_PKG_VERSION"),
             stamp_of(Path::new("/proc/self/exe")).ok()
         );
+
         // The hosts are taken to run the system of this machine.
         let system = HostFacts::of_system();
         let former_values = BTreeSet::from_iter(replaced.map(|tree| tree.below("values").id()));
@@ -99,6 +100,7 @@ impl<'a> CheckInput<'a> {
         if passed.input != self.digest || passed.contents != plain_contents(newest) {
             return None;
         }
+
         let contents = master.contents();
         let changes = newest.changes(self.tree);
         let new_content = |path: &[u8]| {
@@ -124,6 +126,7 @@ impl<'a> CheckInput<'a> {
         if has_suspects.ok()?.contains(&true) {
             return None;
         }
+
         Some(
             passed
                 .closed_by_rules
@@ -165,6 +168,7 @@ mod tests {
         ] {
             site.write(path, "old");
         }
+
         let pushed = || {
             let number = site.record();
             site.master.push_log().unwrap().tree_at(number).unwrap()
@@ -174,6 +178,7 @@ mod tests {
         let input = CheckInput::new(&old, &["web1"], [old.clone()].into_iter());
         input.remember(&site.master, &closed).unwrap();
         edit(&site);
+
         let newest = site.master.push_log().unwrap().newest().unwrap();
         let new = pushed();
         let passed = CheckInput::new(&new, hosts, [old].into_iter()).passed(&site.master, &newest);

@@ -60,12 +60,14 @@ impl<'a> Replaced<'a> {
         if matches!(request.kind, Kind::Rollback(to) if drafts.all(|draft| Some(draft.number) != to)) {
             return None;
         }
+
         let read = |number| log.as_ref()?.tree(number).ok()?;
         let trees: Vec<_> = revisions.into_iter().filter_map(read).collect();
         let mut values = ValueNames::new();
         for tree in &trees {
             tree.add_value_names(&master.contents(), &mut values);
         }
+
         Some(Replaced {
             master,
             values,

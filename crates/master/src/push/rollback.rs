@@ -35,10 +35,12 @@ impl Prepared<'_> {
         if self.rules.rollback_spares_others || !staging.targets().of_checkouts(request.hosts).is_empty() {
             staging.ignore_others(request.named());
         }
+
         let is_repeated = to.is_none() && staging.has_unfinished_rollback();
         if to.is_none() && staging.was_refused() && !self.rules.rollback_undoes_last_attempt {
             operator.tell(Notice::AfterRefusal);
         }
+
         let rollback = match to {
             Some(to) => staging.plan_return(request.named(), to, request.pace == Pace::Preview)?,
             None => staging.plan_rollback(request.named(), request.pace == Pace::Preview)?,
@@ -54,6 +56,7 @@ impl Prepared<'_> {
             }
             return Err(RollbackError::NotPushed.into());
         }
+
         if rollback.is_new {
             request.check_stopped(staging, &rollback.tree, self.rules, operator)?;
         }
@@ -66,6 +69,7 @@ impl Prepared<'_> {
         if rollback.is_beyond_stack {
             operator.tell(Notice::BeyondJournals(rollback.restores));
         }
+
         // A tree that is new to the hosts gets a whole review when it is recorded.
         for Move { hosts, from, to } in moves.iter().filter(|_| !rollback.is_new) {
             operator.tell(Notice::Review(&staging.review_return([*from, *to], hosts)?));
@@ -77,11 +81,13 @@ impl Prepared<'_> {
                 )));
             }
         }
+
         let mut returning = vec![rollback.tree.clone()];
         for Move { to, .. } in moves.iter().filter(|_| !rollback.is_new) {
             returning.push(self.master.push_log().map_err(PushError::History)?.tree_or_empty(*to));
         }
         super::fetch::downloads(staging, &returning, operator)?;
+
         // On a strict site the next push must not take a change from the hosts that keep it.
         let in_use = if self.rules.rollback_spares_others {
             rollback.still_in_use()
@@ -138,6 +144,7 @@ impl Prepared<'_> {
             Some(revision) => staging.tree_of(revision)?,
             None => rollback.tree.clone(),
         };
+
         let moves = Some(rollback.plan.moves(request.hosts));
         let entry = Push {
             restores,

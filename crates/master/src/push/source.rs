@@ -65,6 +65,7 @@ impl Source {
         if !dir.join("inputs/cfagent.conf").exists() {
             return Err(SourceError::NoPolicy(dir.into()));
         }
+
         let dir = dir
             .canonicalize()
             .map_err(|error| SourceError::Freeze(dir.into(), error))?;
@@ -204,6 +205,7 @@ impl Source {
         let (Origin::Checkout(_), Ok(checkout)) = (&self.origin, self.git()) else {
             return Vec::new();
         };
+
         let directories = checkout
             .empty_directories
             .iter()
@@ -252,6 +254,7 @@ impl Source {
         let Some(snapshot) = &mut self.snapshot else {
             return Ok(None);
         };
+
         snapshot.store(&log.contents)?;
         let mut tree = snapshot.tree.clone();
         let copy = match self.origin {

@@ -60,6 +60,7 @@ impl Prepared<'_> {
         if let Some(refusal) = source.refusal() {
             return Err(SourceError::from(refusal.clone()).into());
         }
+
         // The members of groups need the current address of every host.
         let newest = self.master.push_log().and_then(|log| log.newest());
         let has_members = request.kind == Kind::Push && newest.is_ok_and(|tree| tree.get(MEMBERS.as_bytes()).is_some());
@@ -74,6 +75,7 @@ impl Prepared<'_> {
                 operator.tell(Notice::NewHosts(&new));
             }
         }
+
         if request.kind == Kind::Rerun || request.hosts.is_empty() {
             // With a full disk, hosts can still run the revisions that they have.
             if request.pace != Pace::Preview
@@ -83,13 +85,16 @@ impl Prepared<'_> {
             }
             return Ok(());
         }
+
         if let Kind::Rollback(to) = request.kind {
             return self.prepare_rollback(staging, to, request, operator);
         }
+
         let ignored = source.ignored();
         if !ignored.is_empty() {
             operator.tell(Notice::Ignored(&ignored));
         }
+
         let (frozen, closed) = self.freeze(staging, source, request, operator)?;
         self.rules = staging.outline(&frozen).site_rules();
         let mut uncommitted = source.uncommitted();
@@ -98,6 +103,7 @@ impl Prepared<'_> {
             uncommitted.retain(|path| is_delivered(path));
             operator.tell(Notice::Uncommitted(&uncommitted));
         }
+
         // A stale tree is the cause of what the review would find, so it is named first.
         let comparison = Deployed::new(staging, request, &frozen)?.compare(source, operator)?;
         super::old_agents::check(staging, &frozen, request, operator)?;
@@ -108,6 +114,7 @@ impl Prepared<'_> {
         {
             operator.tell(Notice::RollbackSpreads(revision, &hosts));
         }
+
         let before = request
             .hosts
             .iter()
@@ -125,6 +132,7 @@ impl Prepared<'_> {
                 .departures_by_push(self.master, (&frozen, &entry), request.hosts);
             operator.tell(Notice::Departed(&departures));
         }
+
         let commit = match source.origin() {
             Origin::WorkingTree => String::new(),
             _ => entry.commit.clone(),
@@ -134,6 +142,7 @@ impl Prepared<'_> {
         } else {
             self.record(entry, &frozen).map_err(StagingError::from)?
         };
+
         let number = self.number.unwrap_or(u64::MAX);
         let mut plan = staging.plan_push((&revision, &frozen), number, request.named())?;
         if source.is_from_checkout() {
@@ -144,6 +153,7 @@ impl Prepared<'_> {
         } else if request.pace == Pace::Batches {
             staging.forgive_completed(&mut plan, &frozen, request.hosts)?;
         }
+
         if request.pace == Pace::AtOnce {
             let hosts = super::draining::hosts(staging, &plan, &frozen, request.hosts);
             if !hosts.is_empty() {
@@ -184,6 +194,7 @@ impl Prepared<'_> {
         if !review.refusals.is_empty() {
             return Err(StagingError::Privacy(review.refusals.swap_remove(0)).into());
         }
+
         let opened = review.opened(|paths| operator.stay_private(paths));
         operator.tell(Notice::Review(&review));
         if !opened.is_empty() {
@@ -222,6 +233,7 @@ impl Prepared<'_> {
                 ..Revision::default()
             });
         }
+
         match log.pushes()?.last() {
             Some(last) if log.newest()?.changes(frozen).is_empty() => log.revision(last.number, frozen),
             _ => Ok(Revision {

@@ -56,6 +56,7 @@ impl Registry {
             .flat_map(|name| HostName::new(name).own_classes())
             .chain(groups)
             .collect();
+
         let spellings: BTreeSet<String> = self.known_hosts().flat_map(own_directories).collect();
         let private_files = private_files(tree);
         for name in top_names(tree).chain(value_classes(tree)) {
@@ -67,6 +68,7 @@ impl Registry {
             if class == "all" {
                 continue;
             }
+
             if listed.contains(&class) || spellings.contains(&class) && !is_public && !is_system {
                 self.private.insert(class);
             } else if has_private_files
@@ -149,6 +151,7 @@ impl<'a> Site<'a> {
         if self.outline.roles().is_empty() {
             return None;
         }
+
         let other = |class: &BStr| {
             if class == ROLES_CLASS {
                 Some(Membership::No)
@@ -174,6 +177,7 @@ impl<'a> Site<'a> {
                 }
             }
         }
+
         if let Some(aliases) = &self.all_aliases(host) {
             let with_all = self.outline.classes_with(KnownHost { aliases, ..host }, &other);
             for (group, _) in classes.memberships().possible() {
@@ -182,6 +186,7 @@ impl<'a> Site<'a> {
                 }
             }
         }
+
         let mut own = own_directories(host);
         if self
             .registry
@@ -227,10 +232,12 @@ impl Access {
         if let Some(path) = RolePath::of(directory) {
             return self.may_have_role(path.role);
         }
+
         let class = class_name(directory);
         if let Some(membership) = self.groups.get(canonify(directory)) {
             return membership != Membership::No || HostName::new(host.name).own_classes().contains(&class);
         }
+
         let is_entitled = if is_of_host(directory, outline, registry) {
             self.own.contains(&class)
         } else {

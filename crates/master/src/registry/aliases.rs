@@ -107,6 +107,7 @@ impl Registry {
                 !found.is_empty()
             },
         );
+
         let taken = self.listed_classes();
         let mut gained: BTreeSet<_> = added
             .iter()
@@ -116,6 +117,7 @@ impl Registry {
             let (Some(record), Some(declared)) = (self.identities.get_mut(name), listed.get(name)) else {
                 continue;
             };
+
             let claims = own_directories(record.host(name));
             if !is_complete {
                 found.extend(
@@ -128,6 +130,7 @@ impl Registry {
                         .cloned(),
                 );
             }
+
             found.extend(declared.iter().cloned());
             found.remove(name);
             let is_refused = |alias: &String| {
@@ -142,6 +145,7 @@ impl Registry {
                 }
                 continue;
             }
+
             for alias in conflicts
                 .iter()
                 .filter(|alias| declared.contains(alias) || !record.conflicts.contains(*alias))
@@ -154,6 +158,7 @@ impl Registry {
                     Conflict::Resolved { host, alias }
                 });
             }
+
             gained.extend(
                 aliases
                     .iter()
@@ -208,6 +213,7 @@ impl Registry {
                     .map(|label| (label, host.name.to_string())),
             );
         }
+
         for name in added {
             let [full, short] = HostName::new(name).own_classes();
             let has_full_name =
@@ -242,6 +248,7 @@ impl Registry {
                     .filter(|full| !taken.contains(full)),
             );
         }
+
         let is_lost = |name: &str| {
             HostName::new(name)
                 .own_classes()

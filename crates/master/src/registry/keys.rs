@@ -57,6 +57,7 @@ impl Registry {
             let known = self.identities.get(name).filter(|_| !renamed.contains(name));
             *found = store.named(name).map(|named| by_name(paths, &named, resolved, known));
         });
+
         let mut observed = Observed {
             hosts: BTreeMap::new(),
             resolved: BTreeMap::from_iter(lines.iter().map(|(name, resolved, _)| (name.clone(), resolved.clone()))),
@@ -71,6 +72,7 @@ impl Registry {
                 .map(|named| (named.key.fingerprint(), named))
                 .collect::<BTreeMap<_, _>>()
         });
+
         let is_listed = |name: &String| {
             self.identities.contains_key(name) || lines.binary_search_by(|line| line.0.cmp(name)).is_ok()
         };
@@ -87,6 +89,7 @@ impl Registry {
                 unnamed.push((name.clone(), by_name(paths, old, resolved, known)));
                 continue;
             }
+
             let found = by_address(&store, resolved);
             let has_left = |other: &NamedKey| {
                 Location::read(paths, &other.name)
@@ -104,6 +107,7 @@ impl Registry {
                 None => unnamed.push((name.clone(), found)),
             }
         }
+
         observed.hosts.extend(
             lines
                 .into_iter()
@@ -125,6 +129,7 @@ impl Registry {
         });
         let mut renamed = BTreeSet::new();
         let mut pending: Vec<_> = names.iter().cloned().collect();
+
         while let Some(name) = pending.pop() {
             let is_new = |key: &String| self.identities.get(&name).is_none_or(|known| !known.keys.contains(key));
             if let Some(key) = key_of(&name).filter(is_new)
@@ -145,6 +150,7 @@ impl Registry {
         if !observed.hosts.values().any(is_loopback) {
             return;
         }
+
         let known = self.identities.values().map(|host| &host.addresses);
         let sources: BTreeSet<_> = observed
             .hosts
@@ -157,6 +163,7 @@ impl Registry {
             .collect();
         let mut own = Vec::from_iter(sources);
         own.retain(|address| by_address(store, &[*address]).keys.first() == observed.shared_key.as_ref());
+
         if let Some(key) = observed.shared_key.as_ref()
             && !own.is_empty()
         {
@@ -201,6 +208,7 @@ fn by_name(paths: &Paths, named: &NamedKey, resolved: &[IpAddr], known: Option<&
             );
         }
     }
+
     let fallbacks = [
         among(recorded, &|address| seen.contains(address)),
         named.addresses.clone(),

@@ -20,6 +20,7 @@ fn names_after(steps: &str) -> (String, Findings) {
         let address = |host: &str| IpAddr::from([192, 0, 2, host.as_bytes()[0]]);
         let mut listed = Listed::new();
         let mut observed = Observed::default();
+
         for host in &hosts {
             let fields = fields(host);
             let addresses = vec![address(host)];
@@ -31,6 +32,7 @@ fn names_after(steps: &str) -> (String, Findings) {
                 registry.identities.get_mut(&fields[1]).unwrap().is_provisional = true;
             }
         }
+
         findings = registry.enter(&listed, observed, &|asked| {
             let host = hosts.iter().find(|host| address(host) == asked).unwrap();
             dns::Names {

@@ -140,6 +140,7 @@ impl<'a> Canaries<'a> {
             if open.peek().is_none() {
                 continue;
             }
+
             // This host may lack changes that the others have had for long.
             let of_others = known.entry(revision_before(*host)).or_insert_with(|| {
                 let kinds: HashSet<usize> = self

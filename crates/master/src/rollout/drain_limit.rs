@@ -25,6 +25,7 @@ fn hosts_of_rules(staging: &Staging<'_>, plan: &Plan, names: &[&str]) -> BTreeMa
             let Some(outline) = outlines.entry(number).or_insert_with(read) else {
                 continue;
             };
+
             let name = normalized_host_name(name);
             let classes = outline.classes_with(staging.targets().registry.known_host(&name), &|_| None);
             for (rule, applies) in outline.all_rules().zip(outline.memberships_of_rules(&classes)) {
@@ -69,6 +70,7 @@ impl DrainLimit {
         if rules.is_empty() {
             return limit;
         }
+
         for ([service, ..], hosts) in rules {
             if service.contains('$') {
                 limit.of_variables.push(hosts);
@@ -76,6 +78,7 @@ impl DrainLimit {
                 limit.of_rules.push(hosts);
             }
         }
+
         // Without the reports, the pools of the policy remain.
         let reports = NewestReports::read(staging.master()).unwrap_or_default();
         for (host, name) in names.iter().enumerate() {
@@ -134,6 +137,7 @@ impl DrainLimit {
                     .extend(self.of_variables.extract_if(.., |hosts| hosts.contains(&host)));
             }
         }
+
         // A paused host has not looked at its services.
         if result.pause().is_some() {
             return;
@@ -148,6 +152,7 @@ impl DrainLimit {
         } else {
             self.out.remove(&host);
         }
+
         if let Some(report) = &result.report {
             let undrained = report.drains.iter().filter(|(_, is_drained)| !**is_drained);
             self.serving

@@ -123,6 +123,7 @@ impl Rollout<'_> {
             .filter(|host| drains.stays_last(*host))
             .collect();
         self.spare_last(staging, &last, &drains)?;
+
         let limit = if self.rules.single_canary {
             1
         } else {
@@ -131,6 +132,7 @@ impl Rollout<'_> {
         let mut canaries = Canaries::new(Changes::new(&own, self.plan, MAX_NOTES), self.names(&all), limit);
         let mut proofs = Proofs::new(self, &own);
         let mut standbys = BTreeSet::new();
+
         // Without the reports no failure is excused.
         let newest = NewestReports::read(&own).unwrap_or_default();
         for (host, report) in all
@@ -140,12 +142,14 @@ impl Rollout<'_> {
             standbys.extend(report.is_standby.then_some(host));
             proofs.note_last_run(host, report);
         }
+
         drop(newest);
         // The revisions have been compared, and the proofs read only the new one.
         own.recent_trees.shrink();
         release_free_heap();
         // A standby cannot try the change of a package's unit.
         rest.sort_by_key(|host| standbys.contains(host));
+
         let mut touched = Vec::new();
         let mut index = 0;
         while !(rest.is_empty() && master.is_none()) {
@@ -162,6 +166,7 @@ impl Rollout<'_> {
             if !self.spares_last {
                 drains.warn_of_last(self.run, &batch);
             }
+
             let (mut bad, paused) = proofs.run_batch(&batch, &mut canaries, &mut |event| {
                 if let Event::Call(Progress::Ended(host, result)) = &event {
                     drains.note(*host, result);
@@ -176,6 +181,7 @@ impl Rollout<'_> {
             if batch.is_empty() {
                 continue;
             }
+
             let batch = &batch;
             touched.extend(batch);
             let is_tested = batch.iter().any(|host| proofs.has_tested(*host));
@@ -184,6 +190,7 @@ impl Rollout<'_> {
                 observe(Event::Pausing(self.batches.wait));
                 std::thread::sleep(self.batches.wait);
             }
+
             if bad.is_empty() {
                 // A batch that has just been confirmed need not be asked again.
                 let fresh = if self.batches.wait.is_zero() { batch.len() } else { 0 };
@@ -201,6 +208,7 @@ impl Rollout<'_> {
                 index += 1;
             }
         }
+
         let touched = BTreeSet::from_iter(touched);
         let skipped: Vec<_> = all
             .into_iter()
@@ -213,6 +221,7 @@ impl Rollout<'_> {
             Vec::new()
         };
         staging.commit(&self.plan.without(&self.names(&withheld)))?;
+
         for (change, hosts) in &untested {
             observe(Event::Unproved {
                 hosts,
@@ -262,6 +271,7 @@ impl Rollout<'_> {
                 Progress::Ended(host, result) => drop(is_old.insert(host, result.lacks_generations)),
                 Progress::Began(_) => {}
             });
+
         let master = self.batches.master.filter(|master| is_old.contains_key(master));
         let clients: Vec<usize> = is_old.keys().copied().filter(|host| Some(*host) != master).collect();
         if is_old.is_empty() || clients.is_empty() && all.len() > 1 {

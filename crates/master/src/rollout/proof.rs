@@ -125,6 +125,7 @@ impl<'a> Proofs<'a> {
         {
             return (false, result);
         }
+
         result.failure = self.stale_policy(host, revision.number, &result);
         result.failure = result.failure.or_else(|| witnesses?.failure());
         result.failure = result.failure.or_else(|| run.confirm(host, revision.number));
@@ -158,6 +159,7 @@ impl<'a> Proofs<'a> {
             .copied()
             .filter(|host| self.good.get(host).is_some_and(is_due))
             .collect();
+
         let verify = |host| {
             rollout
                 .run
@@ -180,6 +182,7 @@ fn has_new_failure(result: &CallResult, before: Option<&RunReport>) -> bool {
     let Some(before) = before.filter(|_| result.report.is_some()) else {
         return report.has_failed();
     };
+
     // A summary changes with line numbers and partial repairs. An agent that can compares each error itself.
     let agent_compares = report
         .generations

@@ -57,6 +57,7 @@ impl Rollout<'_> {
             ..Stopped::default()
         };
         staging.take_back(self.plan, &self.names(touched), &self.names(failed))?;
+
         // The master goes first: with the revision it may not serve the others.
         let (master, clients): (Vec<usize>, _) = touched
             .iter()
@@ -92,6 +93,7 @@ impl Rollout<'_> {
                 let Progress::Ended(host, result) = progress else {
                     return;
                 };
+
                 drains.note(host, &result);
                 // A host that has cut itself off may still count the broken connection, and refuse a second one.
                 if result.failure.is_some() && result.report.is_none() && !is_last {
@@ -110,6 +112,7 @@ impl Rollout<'_> {
             });
             silent.sort_unstable();
             waiting.extend(&silent);
+
             if !silent.is_empty() {
                 if std::mem::take(&mut is_first) {
                     observe(Event::Waiting(&silent, patience.saturating_sub(began.elapsed())));

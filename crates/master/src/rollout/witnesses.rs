@@ -51,6 +51,7 @@ impl<'a> Witnesses<'a> {
         let is_asked = |client: &usize| only.is_none_or(|only| only == clients.hosts[*client].name);
         let mut before = rehearse(clients, &Vec::from_iter((0..clients.hosts.len()).filter(is_asked)));
         before.retain(|_, result| result.failure.is_none());
+
         Witnesses {
             clients,
             master: name,
@@ -69,6 +70,7 @@ impl<'a> Witnesses<'a> {
             let text = format!("no client is responding, so the new cfservd.conf of {master} cannot be tested");
             return Some((FailureKind::Failed, text));
         }
+
         let after = rehearse(self.clients, &Vec::from_iter(self.before.keys().copied()));
         after.into_iter().find_map(|(client, result)| {
             let before = self.before.get(&client)?;

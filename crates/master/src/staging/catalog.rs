@@ -52,6 +52,7 @@ impl Catalog {
         if assignment.revision.id == id {
             return Ok(assignment.clone());
         }
+
         let preview = if is_active(&assignment.snapshot.master) {
             self.snapshot(PREVIEW, &self.preview)?
         } else {
@@ -74,6 +75,7 @@ impl Catalog {
         let Ok(master) = Master::find(&self.paths) else {
             return Ok(None);
         };
+
         let path = master.records().join(file);
         let unreadable = |source| StagingError::Read {
             path: path.clone(),
@@ -90,6 +92,7 @@ impl Catalog {
             }
             Err(error) => return Err(unreadable(error)),
         };
+
         let mut cached = cache.lock().unwrap_or_else(PoisonError::into_inner);
         if cached
             .as_ref()
@@ -97,12 +100,14 @@ impl Catalog {
         {
             return Ok(cached.clone());
         }
+
         // Unless a connection still uses the old version, the two are not in memory together.
         *cached = None;
         release_free_heap();
         let Some(targets) = Store::peek::<Targets>(&path).map_err(unreadable)? else {
             return Ok(None);
         };
+
         // For a master that was upgraded. If this fails, the next push sets the mark.
         let _ = mark::mark(&master);
         let real = |path: &Path| path.canonicalize().map_err(unreadable);
@@ -135,6 +140,7 @@ impl Catalog {
             }
         };
         trees.push_front((*number, id.clone(), Arc::clone(&tree)));
+
         while trees.len() > MAX_TREES
             || trees
                 .iter()

@@ -213,6 +213,7 @@ impl Difference {
             .into_iter()
             .map(|name| format!("the variable {name}"))
             .collect();
+
         let mut by_class = HashMap::<_, ClassChanges>::new();
         let mut public_classes = BTreeSet::new();
         let mut copiers = HashSet::new();
@@ -221,11 +222,13 @@ impl Difference {
             let is_plain_copy = rule.section == Section::Copy && rule.attrs.get("classdirs").is_none();
             Vec::from_iter(is_plain_copy.then_some(&rule.promiser))
         });
+
         let mut variants = BTreeMap::new();
         for (path, _) in trees[0].changes(&trees[1]) {
             if !differs_on_hosts(&path, trees.each_ref().map(|tree| tree.get(&path))) {
                 continue;
             }
+
             // The other files of a role count through its rules.
             let in_role = trees.iter().find_map(|tree| tree.role_path(&path));
             let in_role = in_role.filter(|path| matches!(path.part, RolePart::Defaults | RolePart::Files(_)));
@@ -235,6 +238,7 @@ impl Difference {
                     key = format!("{key}.{variant}");
                     variants.insert(key.clone(), class.into());
                 }
+
                 let changes = by_class.entry(key).or_default();
                 if let Some(place) = place_of(&path) {
                     let triggers = dsau_policy::changed_classes(place);
@@ -242,6 +246,7 @@ impl Difference {
                         .triggers
                         .extend(triggers.filter(|class| new.outline.asks_for(class.as_bstr())));
                     changes.watchers.extend(covering(&watched, place));
+
                     // Any member of a download may have changed.
                     changes.watchers.extend(
                         watched
@@ -257,6 +262,7 @@ impl Difference {
                 public_classes
                     .extend((!targets.registry.private.contains(&class_name(class))).then(|| class.to_owned()));
             }
+
             match path.strip_prefix(b"inputs/").map(ByteSlice::as_bstr) {
                 Some(name) if old.policy_files.contains(name) || new.policy_files.contains(name) => {}
                 None if path == crate::history::MEMBERS => shared.push("the members of groups".into()),
@@ -264,6 +270,7 @@ impl Difference {
                 None => copiers.extend(covering(&copied, served_path(&path).unwrap_or(&path))),
             }
         }
+
         let public_classes = public_classes.into_iter().collect();
         Difference {
             old,
@@ -287,6 +294,7 @@ impl Difference {
             .iter()
             .flat_map(|side| side.groups().possible())
             .map(|(group, is)| (class_name(group), is));
+
         let public = self
             .public_classes
             .iter()
@@ -295,6 +303,7 @@ impl Difference {
             .variants
             .iter()
             .map(|(key, role)| (key.clone(), sides[1].has(role.as_bstr()).min(Membership::Unknown)));
+
         let mut classes = BTreeMap::new();
         for (class, is) in own.chain(groups).chain(public).chain(variants) {
             if is != Membership::No && self.by_class.contains_key(&class) {
@@ -329,6 +338,7 @@ impl Difference {
                 add(path.to_string(), evidence, *applies, place.is_none());
             }
         }
+
         let changed = || classes.keys().map(|class| &self.by_class[class]);
         self.shared
             .iter()
@@ -344,6 +354,7 @@ impl Difference {
                 true,
             );
         }
+
         // A rule that a changed file triggers counts as a new one.
         let triggers: HashSet<&BStr> = changed()
             .flat_map(|class| &class.triggers)
@@ -353,6 +364,7 @@ impl Difference {
         let triggered = self.new.outline.classes_with(host, &other);
         let mut gone = HashMap::<_, _>::from_iter(self.old.rules(&sides[0]).map(|(rule, digest, _)| (digest, rule)));
         let had: HashSet<u64> = gone.keys().copied().collect();
+
         for (rule, digest, applies) in self.new.rules(&triggered) {
             gone.remove(&digest);
             let uses_change = self.copiers.contains(&digest) || changed().any(|class| class.watchers.contains(&digest));
@@ -365,6 +377,7 @@ impl Difference {
                 add(name_of_rule(rule), evidence, applies, false);
             }
         }
+
         for rule in gone.values() {
             let name = format!(
                 "the removal of the rule for {}",
@@ -408,6 +421,7 @@ impl<'a> Changes<'a> {
             .chain(sides[1].by_alias())
             .filter(|class| outlines.iter().any(|outline| outline.asks_for(class)))
             .collect();
+
         let addresses: Vec<_> = host
             .addresses
             .iter()
@@ -420,6 +434,7 @@ impl<'a> Changes<'a> {
         if let Some(kind) = difference.kinds.get(&key) {
             return *kind;
         }
+
         let mut numbers = BTreeSet::new();
         difference.list(
             host,
@@ -440,6 +455,7 @@ impl<'a> Changes<'a> {
                 numbers.insert(intern(change, &mut self.numbers, &mut self.all));
             },
         );
+
         let kind = intern(numbers.into_iter().collect(), &mut self.kind_numbers, &mut self.kinds);
         drop(sides);
         difference.kinds.insert(key, kind);

@@ -53,6 +53,7 @@ impl Decrypted {
             if self.0.contains_key(entry.path) {
                 return false;
             }
+
             let Some((path, content)) = entry
                 .path
                 .strip_suffix(SECRET_SUFFIX.as_bytes())
@@ -61,6 +62,7 @@ impl Decrypted {
             else {
                 return true;
             };
+
             let content = content.as_deref().ok();
             entry.path = path;
             entry.size = content.map_or(0, |content| content.len() as u64);

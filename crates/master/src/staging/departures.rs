@@ -70,6 +70,7 @@ impl Targets {
                 .each_ref()
                 .map(|outline| BTreeSet::from_iter(groups_of(outline, &self.registry, self.registry.known_host(name))))
         };
+
         let moved: BTreeSet<_> = moved.iter().map(|name| normalized_host_name(name)).collect();
         let served = LazyCell::new(|| BTreeSet::from_iter(moved.iter().flat_map(|name| groups(name)).flatten()));
         let mut regrouped = Departures::new();
@@ -121,6 +122,7 @@ impl Targets {
             if others.is_empty() || !is_earlier(origin) {
                 continue;
             }
+
             let old = master
                 .push_log()
                 .map(|log| log.tree_or_empty(revision))
@@ -128,6 +130,7 @@ impl Targets {
             if old.below("inputs").differing_files(&tree.below("inputs")).is_empty() {
                 continue;
             }
+
             let old = old.outline("cfagent.conf", &contents);
             for name in others {
                 let had = groups_of(&old, &self.registry, self.registry.known_host(name));

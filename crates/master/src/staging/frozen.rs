@@ -51,6 +51,7 @@ impl FrozenTree {
         if state.id() != revision.id {
             return Err(StagingError::Withdrawn);
         }
+
         let outline = state.outline("cfagent.conf", &Contents::of(&pushes));
         let mut entries = entries(&state).map_err(unreadable)?;
         let secrets = Decrypted::of(master, &state);
@@ -62,6 +63,7 @@ impl FrozenTree {
             add_identity(&mut entries).map_err(unreadable)?;
         }
         secrets.apply(&mut entries).map_err(unreadable)?;
+
         let downloads = Unpacked::apply(master, &state, &outline, &mut entries).map_err(unreadable)?;
         entries.shrink_to_fit();
         Ok(FrozenTree {
@@ -152,6 +154,7 @@ fn entries(state: &TreeState) -> io::Result<Manifest> {
     }
     links.retain(|_, count| *count > 1);
     links.shrink_to_fit();
+
     let entry = |path: BString, object: &TreeObject| Entry {
         path,
         kind: match object.kind {
@@ -173,6 +176,7 @@ fn entries(state: &TreeState) -> io::Result<Manifest> {
         target: path_of(&object.target),
         digest: blake3::Hash::from_hex(&object.digest).ok().map(|hash| *hash.as_bytes()),
     };
+
     let objects = state.objects.iter().filter(|(key, _)| *key != MEMBERS);
     let mut objects = Vec::from_iter(objects.map(|(key, object)| (path_of(key), object)));
     objects.sort_unstable_by(|one, other| manifest_order(&one.0, &other.0));

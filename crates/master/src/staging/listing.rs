@@ -53,6 +53,7 @@ impl Master {
         let Some(targets) = Targets::read(self)? else {
             return Ok(None);
         };
+
         let mut outlines = Outlines::default();
         let hosts = targets.registry.identities.iter().map(|(name, record)| {
             let revision = targets.target_of(name).revision;
@@ -74,6 +75,7 @@ impl Master {
         let (Some(targets), name) = (Targets::read(self)?, normalized_host_name(name)) else {
             return Ok(Vec::new());
         };
+
         let log = self.push_log()?;
         let target = targets.target_of(&name);
         let host = targets.registry.known_host(&name);
@@ -108,6 +110,7 @@ impl Master {
         let (Some(targets), mut outlines) = (targets, Outlines::default()) else {
             return Vec::new();
         };
+
         let sentence = |(listed, own): (&str, &str)| {
             let listed = normalized_host_name(listed);
             let own = dsau_base::log::clean(own);

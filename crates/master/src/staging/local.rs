@@ -27,10 +27,12 @@ impl LocalRevision {
             if catalog.assign(Client::Unknown)?.is_none() {
                 return Ok(None);
             }
+
             let host = HostFacts::detect();
             let Some(assignment) = catalog.assign(Client::Local(&host))? else {
                 return Ok(None);
             };
+
             let assignment = catalog.pin(
                 &assignment,
                 Client::Local(&host),

@@ -76,6 +76,7 @@ impl Staging<'_> {
         if new.is_empty() || self.targets.default.stack.is_empty() {
             return Ok(Vec::new());
         }
+
         let mut in_doubt = Vec::new();
         for (peers, names) in self.by_peers(&new)? {
             let peers: Vec<_> = peers.iter().map(|name| self.targets.target_of(name)).collect();
@@ -93,6 +94,7 @@ impl Staging<'_> {
                     gets,
                 });
             }
+
             // It may have run the default revision already.
             if let Some(first) = first.filter(|first| first.revision != self.targets.default.revision) {
                 names
@@ -100,6 +102,7 @@ impl Staging<'_> {
                     .for_each(|name| self.targets.target_mut(name).return_to(&first));
             }
         }
+
         // Otherwise each refused push would record another placeholder.
         if !is_dry && !in_doubt.is_empty() {
             self.save()?;
@@ -137,6 +140,7 @@ impl Staging<'_> {
                 .collect();
             Grouping { outline, clients }
         }));
+
         let mut by_groups = BTreeMap::<_, Vec<String>>::new();
         for name in new {
             let groups = groupings
@@ -148,6 +152,7 @@ impl Staging<'_> {
                 .or_default()
                 .push(name.clone());
         }
+
         let mut by_peers = BTreeMap::<_, Vec<String>>::new();
         for (key, names) in by_groups {
             let peers = match key {
@@ -172,12 +177,14 @@ impl Staging<'_> {
         let content = batch.add(&mut EMPTY_POLICY.as_bytes())?;
         batch.commit()?;
         drop(log);
+
         let policy = tree
             .objects
             .get_mut("inputs/cfagent.conf")
             .ok_or(StagingError::NoPolicy)?;
         *policy = policy.with_content(content);
         (policy.kind, policy.target) = (ObjectKind::File, String::new());
+
         let outcome = Outcome::Placeholder(names.join(" "));
         let revision = self.record(&tree, outcome, true, Some(Vec::new()))?;
         self.targets.ids.insert(revision.number, revision.id);

@@ -16,6 +16,7 @@ pub(super) fn anonymize(entries: &mut Manifest, persons: &PersonalIds) {
         if entry.uid == PERSON || !persons.has_user(entry.uid) {
             continue;
         }
+
         let primary = primary_groups
             .entry(entry.uid)
             .or_insert_with(|| Some(User::from_uid(Uid::from_raw(entry.uid)).ok()??.gid.as_raw()));
@@ -25,6 +26,7 @@ pub(super) fn anonymize(entries: &mut Manifest, persons: &PersonalIds) {
             // It comes from the person's umask, and cron ignores files that have it.
             entry.mode &= !0o020;
         }
+
         // The directories of a shared clone pass on their group.
         if entry.kind == Kind::Dir {
             entry.mode &= !0o6000;

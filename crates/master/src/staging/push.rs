@@ -32,6 +32,7 @@ impl Staging<'_> {
                 ),
             );
         }
+
         drop(log);
         let same = self.targets.all().find(|target| is_alike[&target.revision].1);
         let entry = Entry {
@@ -40,6 +41,7 @@ impl Staging<'_> {
         };
         let wanted = &mut plan.wanted;
         wanted.ids.insert(revision.number, revision.id.clone());
+
         for target in wanted.targets_mut(hosts) {
             match is_alike[&target.revision] {
                 (true, _) => {}
@@ -79,6 +81,7 @@ impl Targets {
                 stack.retain(|entry| entry.origin != origin);
                 stack.split_off(stack.len().saturating_sub(KEPT_REVISIONS))
             });
+
             let target = self.target_mut(name);
             let top = target.stack.pop();
             history

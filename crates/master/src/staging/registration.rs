@@ -39,6 +39,7 @@ impl Staging<'_> {
         {
             return Err(StagingError::Conflict(conflict.clone()));
         }
+
         conflicts
             .iter()
             .for_each(|conflict| ::log::warn!("{conflict}; {}", conflict.consequence()));
@@ -58,6 +59,7 @@ impl Staging<'_> {
                 record.is_provisional = true;
             }
         }
+
         let listed = self.targets.registry.listed_hosts(self.master)?;
         let called = if renewed.is_empty() {
             listed.keys().map(String::as_str).collect()

@@ -167,6 +167,7 @@ fn mass_deletion(old: &TreeState, new: &TreeState, gone: &BTreeSet<BString>) -> 
     if gone.is_empty() {
         return None;
     }
+
     let before = golden_files(old);
     let after = golden_files(new);
     // A file that has moved is not lost.
@@ -222,12 +223,14 @@ impl Review {
                 _ => {}
             }
         }
+
         let is_in_download = |path: &BString| {
             path.find_iter("/")
                 .any(|end| new.get(&[&path[..end], DOWNLOAD_SUFFIX.as_bytes()].concat()).is_some())
         };
         let deleted = gone.iter().filter(|path| !is_in_download(path)).cloned().collect();
         review.mass_deletion = mass_deletion(old, new, &deleted);
+
         let is_private = |class: String| {
             targets.registry.private.contains(&class) || targets.registry.private.contains(&network_key(&class))
         };
@@ -238,6 +241,7 @@ impl Review {
         let is_secret =
             |path: &BString| old.is_private(path) || path.ends_with(SECRET_SUFFIX.as_bytes()) || known.has(path);
         written.retain(|(path, _)| !is_restricted(path));
+
         let digests: BTreeSet<_> = written.iter().map(|(_, digest)| *digest).collect();
         let twins = files_of_classes(old, |_, digest| digests.contains(digest));
         let by_digest: HashMap<&str, &BString> = twins
@@ -245,6 +249,7 @@ impl Review {
             .filter(|(path, _)| is_secret(path) && is_restricted(path))
             .map(|(path, digest)| (*digest, path))
             .collect();
+
         // Age never gives the same file twice.
         let by_place: HashMap<&[u8], &BString> = gone
             .iter()
@@ -278,6 +283,7 @@ impl Staging<'_> {
         if secrets.0.is_empty() {
             return Ok(());
         }
+
         let contents = self.master.contents();
         let mut inputs = Inputs::frozen(frozen, &contents);
         let outline = inputs.outline("cfagent.conf");
@@ -298,6 +304,7 @@ impl Staging<'_> {
                 },
                 Ok(_) => None,
             };
+
             if let Some(cause) = privacy.doubt_about_secrets(class).or(cause) {
                 let hosts = privacy
                     .hosts()
@@ -341,6 +348,7 @@ impl Staging<'_> {
         if hosts.is_empty() {
             revisions.insert(targets.revision_of("").number);
         }
+
         let log = self.master.push_log()?;
         let mut review = Review::default();
         let known = PrivateFiles::read(self.master)?;
@@ -362,6 +370,7 @@ impl Staging<'_> {
                 .iter()
                 .map(|host| (normalized_host_name(&host.name), host.ssh_user.as_deref())),
         );
+
         let names: Vec<_> = hosts.iter().map(|host| normalized_host_name(host)).collect();
         for number in revisions {
             // A push is the remedy for a lost revision, so that must not prevent it.
@@ -373,6 +382,7 @@ impl Staging<'_> {
                 &losses::Side::new(&old, Site::new(&old_outline, &old_groups, &targets.registry)),
                 &new,
             ];
+
             let moving: Vec<_> = names
                 .iter()
                 .filter(|name| targets.target_of(name).revision == number)
@@ -391,6 +401,7 @@ impl Staging<'_> {
                 review.lost_role = review.lost_role.or_else(|| losses::lost_role(sides));
                 review.lost_group = review.lost_group.or_else(|| losses::lost_group(sides, &moving));
             }
+
             review.ends_strict |= old_outline.site_rules().is_strict() && !rules.is_strict();
             if !rules.owners_by_name {
                 change
@@ -400,6 +411,7 @@ impl Staging<'_> {
             review.mass_deletion = review.mass_deletion.max(change.mass_deletion);
             review.private_by_rule.extend(change.private_by_rule);
             review.only_ruled.extend(change.only_ruled);
+
             review.warnings.extend(
                 change
                     .warnings
@@ -407,6 +419,7 @@ impl Staging<'_> {
                     .filter(|warning| seen.insert(warning.to_string())),
             );
         }
+
         let privacy = Privacy::new(frozen, Site::new(&outline, &groups, &targets.registry), &inputs);
         for finding in privacy.findings().into_iter().chain(privacy.findings_about_values()) {
             review.warnings.extend(finding.warning);

@@ -109,6 +109,7 @@ impl Staging<'_> {
             None if self.was_refused() && self.site_rules().rollback_undoes_last_attempt => Some(0),
             None => self.targets.rollout.map(|rollout| rollout.revision),
         };
+
         // The default revision counts only if no known host has one to withdraw.
         let newest_of = |hosts: &mut dyn Iterator<Item = &str>| {
             hosts
@@ -125,6 +126,7 @@ impl Staging<'_> {
         let withdrawn = unfinished.or(newest).ok_or(RollbackError::NoEarlier)?;
         let mut plan = self.plan();
         plan.note_rolled_back([withdrawn]);
+
         let wanted = &mut plan.wanted;
         if hosts.is_none() {
             // Hosts that are not known yet get nothing that all others have given up.
@@ -142,6 +144,7 @@ impl Staging<'_> {
                 wanted.default.truncate(wanted.default.stack.len() - 1);
             }
         }
+
         for target in wanted
             .targets_mut(hosts)
             .into_iter()
@@ -152,6 +155,7 @@ impl Staging<'_> {
         wanted.rollback = Some(UnfinishedRollback::Withdraw(withdrawn));
         self.update_settings(&mut plan, is_dry)?;
         plan.mark_rolled_back();
+
         let wanted = &plan.wanted;
         let entry = wanted
             .newest(|entry| !wanted.rolled_back.contains(&entry.origin))
@@ -186,6 +190,7 @@ impl Staging<'_> {
             .iter()
             .find(|push| push.number == to)
             .map_or(to, |push| push.tree);
+
         let next = pushes.iter().map(|push| push.number + 1).max().unwrap_or(to);
         let entry = Entry {
             has_old_settings: true,
@@ -198,6 +203,7 @@ impl Staging<'_> {
         let mut is_beyond_stack = false;
         let is_wanted =
             |old: &Entry| old.push == to || old.origin == revision || self.targets.ids.get(&old.revision) == Some(&id);
+
         for target in plan.wanted.targets_mut(hosts) {
             // A later push of the same tree does not remove what was added in between.
             let found = target
@@ -213,6 +219,7 @@ impl Staging<'_> {
                 is_beyond_stack |= older == 0;
             }
         }
+
         plan.wanted.ids.insert(revision, id.clone());
         plan.note_rolled_back(withdrawn);
         let named = hosts.map(|hosts| hosts.iter().map(ToString::to_string).collect());
@@ -220,6 +227,7 @@ impl Staging<'_> {
         plan.wanted.rolled_back.retain(|number| *number != revision);
         self.update_settings(&mut plan, is_dry)?;
         plan.mark_rolled_back();
+
         let current = self.targets.newest(|entry| !entry.has_old_settings);
         let is_exact = plan
             .wanted
@@ -253,6 +261,7 @@ impl Staging<'_> {
             if key.0 == was.revision {
                 continue;
             }
+
             let number = match amended.get(&key) {
                 Some(number) => *number,
                 None if !key.1 => self.tree_of(key.0).map(|_| key.0)?,

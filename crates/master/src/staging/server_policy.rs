@@ -32,12 +32,14 @@ impl Master {
         let own = targets.registry.own_name(&this_machine(&HostFacts::detect()));
         let own = targets.revision_of(own.unwrap_or_default()).number;
         let pushes = self.history_dir();
+
         // If its own revision is lost, the node still serves the others.
         let mut revisions = [own].into_iter().chain(targets.current().into_iter().rev());
         let load = |number| Store::peek::<TreeState>(&pushes.join(file_of(number))).ok().flatten();
         let Some(tree) = revisions.find_map(load) else {
             return Ok(BTreeMap::new());
         };
+
         let files = files(Inputs::frozen(&tree, &Contents::of(&pushes)));
         let path = format!("inputs/{ENTRY}");
         if files.is_empty()

@@ -33,6 +33,7 @@ pub fn enable(master: &Master) -> Result<u64, StagingError> {
     if let Ok(Some(targets)) = Targets::read(master) {
         return Ok(targets.default.revision);
     }
+
     let path = master.records().join(PRIVATE);
     let private = Store::peek(&path).map_err(|source| StagingError::Read { path, source })?;
     let path = master.records().join(KNOWN_HOSTS);
@@ -49,10 +50,12 @@ pub fn enable(master: &Master) -> Result<u64, StagingError> {
     };
     let mut staging = Staging::with(master, &lock, targets);
     staging.register_listed(&[])?;
+
     let frozen = staging.freeze()?;
     if let Some(refusal) = staging.review(&frozen, &[])?.refusals.into_iter().next() {
         return Err(StagingError::Privacy(refusal));
     }
+
     let revision = staging.record(&frozen, Outcome::Finished("staging enabled".into()), false, None)?;
     staging.targets.default.revision = revision.number;
     staging.targets.default.stack = vec![Entry::new(revision.number, revision.number)];
@@ -90,6 +93,7 @@ pub fn read(master: &Master, host: Option<&str>, path: &str) -> Result<Option<Ve
     let Some(targets) = Targets::read(master)? else {
         return Ok(None);
     };
+
     let number = targets.target_of(host.unwrap_or_default()).revision;
     let log = master.push_log()?;
     let tree = log.tree(number)?.ok_or_else(|| lost("the tree", number))?;
@@ -124,12 +128,14 @@ pub fn amend(master: &Master, what: &str, paths: &[&str], edit: &mut Edit<'_>) -
                         .filter(|host| staging.targets.target_of(host).revision == number)
                         .map(|host| (host.as_str(), number, 0)),
                 );
+
                 let is_partial = number != staging.targets.default.revision;
                 let revision = staging.record(&tree, Outcome::Settings(what.into()), is_partial, Some(moves))?;
                 staging.targets.ids.insert(revision.number, revision.id);
                 amended.insert(number, revision.number);
             }
         }
+
         for target in staging.targets.targets_mut(None) {
             if let Some(revision) = amended.get(&target.revision) {
                 target.stack.iter_mut().for_each(|entry| entry.has_old_settings = true);

@@ -199,6 +199,7 @@ impl Target {
             self.stack
                 .iter_mut()
                 .for_each(|entry| entry.has_old_settings |= is_amended);
+
             self.stack.push(Entry {
                 generation: revision,
                 push,

@@ -66,6 +66,7 @@ fn has_change([old, new, now]: [Option<&TreeObject>; 3], contents: &Contents) ->
     if permissions(new) != permissions(now) || new.kind != ObjectKind::File {
         return false;
     }
+
     // For each line: how often the three versions have it.
     let mut counts = HashMap::<BString, [usize; 3]>::new();
     for (version, object) in [old, Some(new), Some(now)].into_iter().enumerate() {
@@ -94,12 +95,14 @@ impl Stopped {
                 .filter_map(|tree| tree.get(path))
                 .all(|object| object.kind == ObjectKind::Dir)
         };
+
         // What no host gets, and the directories that git does not store, must not make the change seem partial.
         let is_delivered = [&base, &stopped].map(|tree| tree.delivered(&log.contents));
         paths.retain(|path| is_delivered.iter().any(|has| has(path)));
         if !paths.iter().all(is_directory) {
             paths.retain(|path| !is_directory(path));
         }
+
         let changed = paths.len();
         paths.retain(|path| has_change([&base, &stopped, tree].map(|tree| tree.get(path)), &log.contents));
         let is_whole = paths.len() == changed;
@@ -132,6 +135,7 @@ impl Staging<'_> {
         if marks.is_empty() {
             return Ok(None);
         }
+
         let log = self.master.push_log()?;
         let current: BTreeSet<u64> = hosts.iter().map(|host| self.targets.target_of(host).revision).collect();
         let current = LazyCell::new(|| Vec::from_iter(current.iter().map(|number| log.tree(*number).ok().flatten())));

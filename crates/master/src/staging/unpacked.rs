@@ -30,6 +30,7 @@ impl Unpacked {
                 ..entries.at(file).to_entry()
             };
             entries.retain(|entry| entry.path != name.as_bstr());
+
             let index = pinned.map_err(|error| error.to_string()).and_then(|pinned| {
                 let index = store
                     .index(&pinned.key)
@@ -38,6 +39,7 @@ impl Unpacked {
                     .ok_or("the master does not have this download; the next push fetches it")?;
                 Ok((index, pinned.download.take.is_none() && file.mode & 0o100 != 0))
             });
+
             let placeholder = (Index::from([(String::new(), Stored::Directory)]), false);
             let (members, is_program) = index.as_ref().unwrap_or(&placeholder);
             add(entries, &file, members, *is_program)?;
@@ -78,6 +80,7 @@ fn add(entries: &mut Manifest, file: &Entry, members: &Index, is_program: bool) 
             .filter_map(|end| of_site.get(path[..end].as_bstr()))
             .any(|entry| entry.kind != Kind::Dir || entry.download_depth().is_some())
     };
+
     let uid = nix::unistd::geteuid().as_raw();
     let gid = nix::unistd::getegid().as_raw();
     let mut added = Vec::with_capacity(members.len());
@@ -93,6 +96,7 @@ fn add(entries: &mut Manifest, file: &Entry, members: &Index, is_program: bool) 
         if !key.is_empty() {
             entry.path = bstr::join("/", [&file.path, &path_of(key)]).into();
         }
+
         match member {
             Stored::Directory => entry.kind = Kind::Dir,
             Stored::Link(target) => (entry.kind, entry.mode, entry.target) = (Kind::Link, 0o777, path_of(target)),
@@ -110,6 +114,7 @@ fn add(entries: &mut Manifest, file: &Entry, members: &Index, is_program: bool) 
                 };
             }
         }
+
         match of_site.get(&entry.path) {
             // The top keeps the mode that the site gives it, which may keep the site's files private.
             Some(twin) if key.is_empty() && twin.kind == Kind::Dir => {

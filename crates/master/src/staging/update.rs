@@ -170,12 +170,14 @@ impl<'a> Staging<'a> {
         for host in own.cloned().collect::<BTreeSet<String>>() {
             self.targets.target_mut(&host).adopt(wanted.target_of(&host));
         }
+
         let targets = &mut self.targets;
         targets.default.adopt(&wanted.default);
         targets.ids.extend(wanted.ids.clone());
         targets.was_refused = false;
         (targets.rollout, targets.rollback) = (wanted.rollout, wanted.rollback.clone());
         (targets.stopped, targets.rolled_back) = (wanted.stopped.clone(), wanted.rolled_back.clone());
+
         let saved = self.save();
         // The sync of the directory can fail after the file has been replaced.
         let is_in_force =
@@ -247,6 +249,7 @@ impl<'a> Staging<'a> {
             self.targets
                 .mark_stopped(revision, bases.map(|base| base.revision), StopCause::Failure, failed);
         }
+
         // Even if the targets cannot be written, the trials end here.
         let saved = self.save();
         self.active = None;
@@ -277,6 +280,7 @@ impl<'a> Staging<'a> {
         if self.active.is_some() {
             return Ok(());
         }
+
         // What an interrupted rollout or preview has left must be gone before the lock would make it valid again.
         if let Some(mut stored) = Targets::read_stored(self.master)? {
             let stale = stored.clone();
@@ -285,9 +289,11 @@ impl<'a> Staging<'a> {
                 Store::open(self.master.records())?.put(TARGETS, &stored)?;
             }
         }
+
         if !self.is_offering {
             Store::open(self.master.records())?.remove(PREVIEW)?;
         }
+
         let file = Dir::open(self.master.records())?.open_or_create(ACTIVE_LOCK.as_bytes().as_bstr(), 0o600)?;
         lock::exclusive(&file)?;
         self.active = Some(file);

@@ -73,6 +73,7 @@ impl RevisionView {
         } else {
             None
         };
+
         let access = site.access(host);
         let identity = place.map(|place| {
             let text = site.identity(host, &access).to_string();
@@ -195,6 +196,7 @@ impl RevisionView {
             let Some(rest) = self.inside(path.as_bstr()) else {
                 return Ok(Resolved::Outside(path));
             };
+
             let names: Vec<&[u8]> = rest.split(|byte| *byte == b'/').collect();
             let mut here = BString::default();
             for (at, name) in names
@@ -209,6 +211,7 @@ impl RevisionView {
                 if self.is_hidden(here.as_bstr()) {
                     return Err(LookupError::Private);
                 }
+
                 match (entry.kind, &names[at + 1..]) {
                     (Kind::Dir, _) | (_, []) => {}
                     (Kind::Link, after) => {
@@ -252,6 +255,7 @@ impl RevisionView {
         if parts.iter().map(|part| part.len()).sum::<usize>() <= MAX_UNCACHED {
             return None;
         }
+
         let Revision { number, id, .. } = self.revision();
         let ends: Vec<i64> = self.earlier.iter().map(|(_, end)| *end).collect();
         let mut key = format!(
@@ -269,6 +273,7 @@ impl RevisionView {
                 .filter(|(_, name)| self.is_served(name.as_bstr()));
             key += &format!(" {:?}", served.map(|(at, _)| at).collect::<Vec<_>>());
         }
+
         if root.is_empty() || root == ROLES {
             key += &format!(" {:?}", Vec::from_iter(self.access.roles(&self.tree.outline)));
         }
@@ -279,6 +284,7 @@ impl RevisionView {
                 .filter_map(|mut part| Some(self.tree.entries.at(part.next()?).path));
             key += &format!(" {:?}", Vec::from_iter(paths));
         }
+
         if let Some((_, text)) = self
             .identity
             .as_ref()
@@ -286,6 +292,7 @@ impl RevisionView {
         {
             key += text;
         }
+
         let is_reached = |path: &BString| below(root, path.as_bstr()).is_some_and(|path| depth(path) <= select.recurse);
         let secrets = parts.into_iter().flat_map(|part| self.tree.secrets_in(part));
         for (path, content) in secrets.filter(|(path, _)| is_reached(path)) {
@@ -333,10 +340,12 @@ impl RevisionView {
                 is_listed = why.is_none();
                 unread.extend(why.map(|why| (path.into(), why)));
             }
+
             if is_listed && let Some(why) = self.tree.downloads.failure(found.path) {
                 is_listed = false;
                 unread.push((path.into(), why.clone()));
             }
+
             let is_entered = is_listed && found.kind == Kind::Dir && depth(path) < select.recurse;
             if is_listed {
                 let mut entry = Entry {
@@ -350,6 +359,7 @@ impl RevisionView {
                 }
                 entries.push(entry)?;
             }
+
             if is_entered && is_hidden {
                 unread.push((path.into(), LookupError::Private.to_string()));
             }
@@ -377,10 +387,12 @@ impl RevisionView {
         if let Some((entry, text)) = self.identity_at(path.as_bstr()) {
             return Ok((in_memory(text.as_bytes())?, entry.as_ref()));
         }
+
         let entry = self.tree.get(path.as_bstr()).ok_or(LookupError::Missing)?;
         if let Some(file) = self.tree.secrets.open(path.as_bstr()) {
             return Ok((file?, entry));
         }
+
         let digest = blake3::Hash::from_bytes(entry.digest.ok_or(LookupError::Missing)?);
         let master = &self.assignment.snapshot.master;
         let contents = if entry.download_depth().is_some() {
@@ -439,6 +451,7 @@ fn follow(from: &BStr, target: &BStr, after: &[&[u8]]) -> BString {
             name => names.push(name),
         }
     }
+
     if names.len() == 1 || matches!(after.last(), Some(&(b"" | b"."))) {
         names.push(b"");
     }

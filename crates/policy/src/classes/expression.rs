@@ -194,6 +194,7 @@ impl Parser<'_> {
             self.at += 1;
             negated = !negated;
         }
+
         let node = match self.peek() {
             Some(b'(') if depth == MAX_DEPTH => return Err(ClassExprError::TooDeep),
             Some(b'(') => {

@@ -179,6 +179,7 @@ pub(crate) fn shape(name: &BStr) -> Shape {
     if !text.contains('_') {
         return Shape::Free;
     }
+
     let begins = |names: &[&str]| {
         names
             .iter()
@@ -188,6 +189,7 @@ pub(crate) fn shape(name: &BStr) -> Shape {
     if begins(RESERVED) || begins(DISTRIBUTIONS) || measured.iter().any(|part| text.contains(part)) {
         return Shape::Possible;
     }
+
     let parts: Vec<&str> = text.split('_').collect();
     let digits = |part: &&str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     if parts.len() > 1 && parts.iter().all(digits) {
@@ -220,6 +222,7 @@ fn time(text: &str) -> Option<Shape> {
             .then(|| digits.parse().ok());
         plain && value.flatten().is_some_and(|value: u32| (from..=to).contains(&value))
     };
+
     let judged = |fine: bool, how: &'static str| if fine { Shape::Possible } else { Shape::Never(how) };
     let numeric = |rest: &str| rest.starts_with(|c: char| c.is_ascii_digit());
     if let Some(rest) = text.strip_prefix("GMT_Hr").filter(|rest| numeric(rest)) {
@@ -230,6 +233,7 @@ fn time(text: &str) -> Option<Shape> {
         let fine = number(hour, 0, 23, true) && number(quarter, 1, 4, false);
         return Some(judged(fine, "Hr00 to Hr23, or quarter hours Hr00_Q1 to Hr23_Q4"));
     }
+
     if let Some(rest) = text.strip_prefix("Min").filter(|rest| numeric(rest)) {
         let fine = match rest.split_once('_') {
             None => number(rest, 0, 59, true),
@@ -244,6 +248,7 @@ fn time(text: &str) -> Option<Shape> {
             "Min00 to Min59, or five-minute intervals Min00_05 to Min55_00",
         ));
     }
+
     if let Some(rest) = text.strip_prefix("Day").filter(|rest| numeric(rest)) {
         return Some(judged(
             number(rest, 1, 31, false),
@@ -256,6 +261,7 @@ fn time(text: &str) -> Option<Shape> {
             "Yr followed by four digits",
         ));
     }
+
     if let Some(rest) = text.strip_prefix('Q').filter(|rest| numeric(rest) && rest.len() == 1) {
         return Some(judged(number(rest, 1, 4, false), "Q1 to Q4"));
     }
@@ -280,6 +286,7 @@ pub(crate) fn rivals(name: &BStr) -> Option<&'static str> {
     if time(text) != Some(Shape::Possible) {
         return None;
     }
+
     Some(match text.as_bytes() {
         [b'G', ..] => "the hour in UTC",
         [b'H', ..] if text.contains('_') => "the quarter hour",
@@ -332,6 +339,7 @@ mod tests {
         ] {
             assert_eq!(shape(fine.into()), Shape::Possible, "{fine}");
         }
+
         for domain in ["www_example_org", "example_com", "host_uio_no"] {
             assert_eq!(shape(domain.into()), Shape::Domain, "{domain}");
         }

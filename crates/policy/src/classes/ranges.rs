@@ -57,9 +57,11 @@ pub(crate) fn parse(range: &BString) -> Result<Range, String> {
             Err(wrong())
         };
     }
+
     if let Ok(v6) = text.parse::<Ipv6Addr>() {
         return Ok(Range::Prefix(v6.octets().to_vec(), 128));
     }
+
     let six = text.contains(':');
     let (separator, radix, most, highest) = if six { (':', 16, 8, 0xffff) } else { ('.', 10, 4, 255) };
     let parts: Option<Vec<(u32, u32)>> = text

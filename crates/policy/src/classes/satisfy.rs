@@ -17,6 +17,7 @@ pub(crate) fn possible(wanted: &[(&ClassExpr, bool)]) -> bool {
             names.push(name);
         }
     }
+
     // Impossible time classes are always false.
     let never = |name: &BStr| matches!(hard_classes::shape(name), Shape::Never(_));
     let free: Vec<&BStr> = names
@@ -26,6 +27,7 @@ pub(crate) fn possible(wanted: &[(&ClassExpr, bool)]) -> bool {
     if free.len() > MAX_NAMES {
         return true;
     }
+
     let rivals: Vec<Option<&str>> = free.iter().map(|name| hard_classes::rivals(name)).collect();
     (0u32..1 << free.len()).any(|bits| {
         let set = |at: usize| bits & (1 << at) != 0;
@@ -69,6 +71,7 @@ mod tests {
         ] {
             assert!(!possible(&[(&expr(never), true)]), "{never}");
         }
+
         for fine in [
             "a",
             "!a",

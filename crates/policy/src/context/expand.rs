@@ -114,6 +114,7 @@ impl Context {
             return literal(budget, out);
         }
         budget.steps -= 1;
+
         let inner = &written[2..written.len() - 1];
         let mut name = Vec::new();
         if inner.contains(&b'$') {
@@ -125,6 +126,7 @@ impl Context {
             // The outer reference is unknown: `$(arr[$(key)])` stays as written even if `key` is known.
             return literal(budget, out);
         }
+
         let is_char = builtin_variables::character(&name).is_some() && !self.is_set(&name);
         if is_char && mode == Mode::Assign && (name == b"dollar" || name == b"colon") {
             return literal(budget, out);
@@ -161,6 +163,7 @@ impl Context {
                 .flat_map(|a| right.iter().map(move |b| (a.clone(), b.clone())));
             return bounded(pairs);
         }
+
         // For each fragment of the right text, the fragment of the left one it advances with.
         let mut used = vec![false; left.len()];
         let mut tie: Vec<Option<usize>> = right
@@ -178,6 +181,7 @@ impl Context {
                 .zip(product(&right, MAX_PRODUCTS))
                 .collect();
         }
+
         tie.resize(right.len(), None);
         let mut odometer = CartesianProduct::new(&left);
         let mut more = true;
@@ -214,6 +218,7 @@ impl Context {
         if self.split() != b':' {
             return command.into();
         }
+
         let arguments = command.find_byteset(b" \t\n").unwrap_or(command.len());
         let mut escaped = BString::default();
         let mut has_url = false;
@@ -259,6 +264,7 @@ impl Context {
         let mut fragments = Vec::new();
         let mut rest = text;
         let mut from = 0;
+
         while let Some(at) = rest[from..].find_byte(b'$').map(|at| at + from) {
             let len = Cursor::reference_len(&rest[at..]);
             if len == 0 {
@@ -272,6 +278,7 @@ impl Context {
             rest = &rest[at + len..];
             from = 0;
         }
+
         if !rest.is_empty() || fragments.is_empty() {
             fragments.push(literal(rest));
         }
@@ -295,6 +302,7 @@ impl Context {
             self.reference(&reference, Mode::Split(separator), 0, budget, &mut value);
             choices.append(&mut Fragment::split(&value, separator).choices);
         }
+
         Fragment {
             choices,
             key: Some(written.into()),

@@ -297,6 +297,7 @@ impl Context {
                 .into_iter()
                 .collect();
         };
+
         match self.lists.get(own) {
             Some(words) => words
                 .iter()
@@ -374,6 +375,7 @@ impl Context {
             self.define(&full);
             self.own.insert("fqhost", full);
         }
+
         let mut tail = domain.as_bstr();
         while !tail.is_empty() {
             self.define(tail);

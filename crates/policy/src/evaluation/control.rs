@@ -29,6 +29,7 @@ impl Evaluation<'_> {
         if !self.program.context.holds(class) {
             return;
         }
+
         match own {
             Some("checksumdatabase") if self.phase != Phase::Server => self.deprecated(pos),
             Some(own) if builtin_variables::is_list(own) => self.extend_list(own, values),
@@ -124,6 +125,7 @@ impl Evaluation<'_> {
                 Value::Expression(_) => continue,
             };
             let word = self.program.context.expand_value(word.as_ref());
+
             if own == "actionsequence" {
                 self.check_action(word.as_bstr(), &pos);
                 if let Some((_, suffixes)) = word.split_once_str(".") {
@@ -167,6 +169,7 @@ impl Evaluation<'_> {
                 },
                 Value::Expression(_) => continue,
             };
+
             match own {
                 "addclasses" => {
                     for name in crate::context::class_list(&word) {
@@ -239,6 +242,7 @@ impl Evaluation<'_> {
         if !self.defined(text, pos) {
             return None;
         }
+
         let itself = ["$(", "${"].iter().any(|open| {
             let close = if *open == "$(" { b')' } else { b'}' };
             let mut reference = BString::from(*open);

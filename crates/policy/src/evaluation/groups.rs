@@ -43,6 +43,7 @@ impl Evaluation<'_> {
         if !self.program.context.holds(class) {
             return;
         }
+
         let mut result = false;
         for (at, value) in values.iter().enumerate() {
             let effects = match value {
@@ -64,6 +65,7 @@ impl Evaluation<'_> {
                     if self.is_torn(&word, values.get(at + 1), pos) {
                         return;
                     }
+
                     // People write lists with commas; no class or host has one in its name.
                     let members: Vec<&[u8]> = if word.starts_with(b"/") {
                         vec![&word]
@@ -77,6 +79,7 @@ impl Evaluation<'_> {
                         .collect()
                 }
             };
+
             for effect in effects {
                 match effect {
                     Effect::Defines => result = true,
@@ -88,6 +91,7 @@ impl Evaluation<'_> {
                 }
             }
         }
+
         if result {
             self.program.context.define(name);
         }
@@ -102,6 +106,7 @@ impl Evaluation<'_> {
             self.error(pos.clone(), message, None);
             return true;
         }
+
         // `a | b` means the same as the two members `a` and `b`.
         let begins = matches!(word.first(), Some(b'.' | b'&'));
         // A name in full may end in a dot.
@@ -167,6 +172,7 @@ impl Evaluation<'_> {
                     _ => false,
                 })
         };
+
         let is_told = |name: &str| {
             word.to_str()
                 .is_ok_and(|word| same_host(name, word) || same_host(HostName::new(name).short(), word))
@@ -175,6 +181,7 @@ impl Evaluation<'_> {
         if is_host("host") || is_host("fqhost") || facts.identity.iter().flat_map(Identity::names).any(is_told) {
             return true;
         }
+
         // Each host has its name as a class, where '_' stands for '-'.
         match ClassExpr::parse(word.replace("-", "_")) {
             Ok(class) => context.holds(&class),

@@ -88,11 +88,13 @@ fn read_files(
     });
     program.context.clear_list("actionsequence");
     program.text = options.keep_text.then(Box::default);
+
     let mut errors = Vec::new();
     let mut cache = ClassCache::new();
     let mut seen: HashSet<PathBuf> = HashSet::new();
     let mut sum = 0usize;
     let mut unlikely = 0;
+
     // Files that may use unset variables. Kept because that error shows its source line.
     let mut suspects: Vec<Source> = Vec::new();
     let mut queue: VecDeque<Import> = VecDeque::new();
@@ -113,6 +115,7 @@ fn read_files(
                     ));
                     break;
                 }
+
                 if seen.insert(path.clone()) {
                     let file: Arc<str> = Arc::from(path.to_string_lossy().as_ref());
                     let (source, odd) = match look_alikes::source(&file, bytes) {
@@ -124,6 +127,7 @@ fn read_files(
                     };
                     errors.extend(odd);
                     program.files.push(path);
+
                     let mut parsed = parse(&source, &mut cache);
                     if let Some(role) = next.as_ref().and_then(|import| import.role.as_ref()) {
                         role_scope::confine(&mut parsed, &source, role, &program.context.role_directory(role));
@@ -136,6 +140,7 @@ fn read_files(
                         let guard = others.fold(import.class.clone(), |guard, other| guard.or(&other.class));
                         restrict(&mut parsed.stmts, &guard);
                     }
+
                     errors.extend(parsed.errors);
                     learn_env(&source.bytes, &mut program.context, world);
                     let mut evaluation = Evaluation::new(&source, phase, options, &mut program, world);
@@ -143,6 +148,7 @@ fn read_files(
                     errors.append(&mut evaluation.errors);
                     unlikely += evaluation.unlikely;
                     queue.extend(evaluation.imports);
+
                     let suspect = validate::undefined(&program.context, &source.bytes).is_some();
                     match &mut program.text {
                         Some(text) => {
@@ -164,12 +170,14 @@ fn read_files(
                 }),
             },
         }
+
         if errors.len() >= MAX_ERRORS || program.files.len() >= MAX_FILES {
             if program.files.len() >= MAX_FILES {
                 errors.push(file_error(&name, "the policy imports more than 10,000 files"));
             }
             break;
         }
+
         // The predicate of an import is evaluated after the importing file is read.
         next = loop {
             match queue.pop_front() {
@@ -185,6 +193,7 @@ fn read_files(
             break;
         }
     }
+
     look_alikes::name_in(&mut errors);
     if phase == Phase::Main && (errors.is_empty() || program.is_survey) {
         if program.context.site_rules().runs_in_stages {
@@ -197,6 +206,7 @@ fn read_files(
                 .flatten(),
         );
     }
+
     errors.extend(validate::undefined_in_rules(&program).into_iter().map(|error| {
         let source = suspects.iter().find(|source| source.holds(&error.pos));
         match source {
@@ -204,6 +214,7 @@ fn read_files(
             None => program.error_at(&error.pos, error.message).with_hint(error.hint),
         }
     }));
+
     // A variable that is used is a user variable, not a misspelled control variable.
     for (own, name, warning) in std::mem::take(&mut program.near_misses) {
         if !program.context.is_asked_for(&name) && !program.context.is_set(own) {

@@ -24,6 +24,7 @@ pub(super) fn apply_values(
     let Some(dir) = program.files.first().and_then(|file| values_beside(file)) else {
         return Ok(());
     };
+
     let values = Values::merge(
         read_layers(&dir, roles, &program.context, world)?,
         Precedence::of(&program.context),
@@ -32,6 +33,7 @@ pub(super) fn apply_values(
         return Ok(());
     }
     program.context.set_values(values);
+
     let rules = std::mem::take(&mut program.rules);
     let mut made = instantiate(program, rules, &program.context);
     made.errors.extend(
@@ -69,11 +71,13 @@ fn read_layers(
     let names = world.files_below(dir).map_err(|cause| vec![unreadable(dir, cause)])?;
     let mut layers = Vec::new();
     let mut errors = Vec::new();
+
     for name in &names {
         let Some(file) = ValueFile::of(name) else { continue };
         let Some(rank) = Rank::of(file.class().into(), |class| context.has(class), &world.host_facts()) else {
             continue;
         };
+
         let path = dir.join(name.to_path_lossy());
         let shown = path.to_string_lossy();
         let bytes = path.as_os_str().as_encoded_bytes().as_bstr();
@@ -95,6 +99,7 @@ fn read_layers(
             Err(error) => errors.push(error),
         }
     }
+
     for Defaults { role, name, path } in roles.defaults_of(context.roles()) {
         let Some(rank) = Rank::of(name.as_str().into(), |class| context.has(class), &world.host_facts()) else {
             continue;

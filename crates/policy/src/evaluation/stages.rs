@@ -72,6 +72,7 @@ fn add_unnamed(program: &mut Program) {
     sections.sort_unstable();
     sections.dedup();
     sections.retain(|section| !actions_of(*section).is_empty() && !actions_of(*section).iter().any(is_named));
+
     let order = [&MACHINE_ACTIONS[..], &FILE_ACTIONS, &OTHER_ACTIONS].concat();
     for (rank, word) in order.iter().enumerate() {
         let mut entries: Vec<SequenceEntry> = Vec::new();
@@ -86,6 +87,7 @@ fn add_unnamed(program: &mut Program) {
                 entries.push(SequenceEntry::new(class, (*word).into(), rule.pos.clone()));
             }
         }
+
         let next = program
             .sequence
             .iter()

@@ -78,6 +78,7 @@ impl<'a> Evaluation<'a> {
         if self.refuses_command(&assignment) {
             return;
         }
+
         let Assignment {
             groups,
             class,
@@ -88,6 +89,7 @@ impl<'a> Evaluation<'a> {
         if self.program.context.holds(&class) {
             self.note_uses(groups, &name, &values, &pos);
         }
+
         if groups {
             self.group(&class, &name, &values, pos)
         } else {
@@ -106,6 +108,7 @@ impl<'a> Evaluation<'a> {
                 }
             });
         }
+
         for unknown in &found {
             let hint = "a function sees only the variables above it, and no values; $(dollar) is a literal '$'";
             let error = validate::error(self.source, unknown.pos.clone(), unknown.message(), Some(hint));
@@ -191,10 +194,12 @@ impl<'a> Evaluation<'a> {
         if self.program.is_survey && name.contains(&b'$') && !self.program.context.holds(&class) {
             return;
         }
+
         let name = self.program.context.expand(name.as_ref());
         if let Some(text) = &mut self.program.text {
             text.imports.push((class.clone(), pos.clone()));
         }
+
         let from = self.source.error_at(pos, "");
         self.imports.push(Import {
             class,
@@ -218,6 +223,7 @@ impl<'a> Evaluation<'a> {
                 .warnings
                 .push(self.source.error_at(pos.clone(), message).with_kind(kind));
         }
+
         match result {
             Ok(value) => Some(value),
             Err(message) => {
@@ -236,15 +242,18 @@ impl<'a> Evaluation<'a> {
                 errors.push(error);
             }
         }
+
         if !errors.is_empty() {
             return self.refuse(&rule.class, errors);
         }
+
         let warnings = &mut self.program.warnings;
         validate::warn_about_rule(&rule, &self.program.context, &mut |pos, message, hint| {
             if warnings.len() < MAX_WARNINGS {
                 warnings.push(validate::error(source, pos, message.into(), hint));
             }
         });
+
         let context = &self.program.context;
         if validate::iterates(rule.section) && context.splits_itself(validate::list_text(&rule, context).as_ref()) {
             let separator = char::from(self.program.context.split());
@@ -255,6 +264,7 @@ impl<'a> Evaluation<'a> {
             ));
             self.program.warnings.push(warning);
         }
+
         if !self.program.context.could_hold(&rule.class) {
             self.unlikely += 1;
         }
@@ -339,6 +349,7 @@ impl<'a> Evaluation<'a> {
                         });
                         continue;
                     }
+
                     match &mut current {
                         Some(Rule {
                             body: Body::Members(members),
@@ -354,6 +365,7 @@ impl<'a> Evaluation<'a> {
                 }
             }
         }
+
         if let Some(rule) = current {
             self.rule(rule, Vec::new());
         }

@@ -75,6 +75,7 @@ pub fn explain(program: &Program, word: &BStr) -> Explained {
     if word.starts_with(b"/") {
         return paths::explain(program, word);
     }
+
     let inner = word
         .strip_prefix(b"$(")
         .and_then(|rest| rest.strip_suffix(b")"))
@@ -82,6 +83,7 @@ pub fn explain(program: &Program, word: &BStr) -> Explained {
     if let Some(name) = inner {
         return words::variable(program, name.into());
     }
+
     let class = words::class(program, word);
     if class.known {
         return class;

@@ -46,6 +46,7 @@ pub(super) fn explain(program: &Program, path: &BStr) -> Explained {
         let Some(effect) = effect(program, rule, path) else {
             continue;
         };
+
         let mention = Mention {
             relation: effect.relation,
             pos: rule.pos.clone(),
@@ -58,6 +59,7 @@ pub(super) fn explain(program: &Program, path: &BStr) -> Explained {
         };
         found.push((number, rule, mention));
     }
+
     // Run order: by entry of the action sequence, `+>` links before `->`, then text order.
     let single = |rule: &Rule| u8::from(matches!(rule.body, Body::Link { children: false, .. }));
     found.sort_by_key(|(number, rule, mention)| (mention.turn.unwrap_or(usize::MAX), single(rule), *number));
@@ -67,6 +69,7 @@ pub(super) fn explain(program: &Program, path: &BStr) -> Explained {
     if let Some(text) = access(program, path) {
         facts.push(text);
     }
+
     Explained {
         about: About::Path,
         word: path.into(),
@@ -93,6 +96,7 @@ fn last_words(mentions: &mut [Mention]) -> Vec<String> {
                 mentions[*at].decides.retain(|known| *known != aspect);
             }
         }
+
         if let [.., before, last] = live.as_slice() {
             let before = &mentions[*before];
             let last = &mentions[*last];
@@ -168,6 +172,7 @@ fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
             if !action.starts_with(b"fix") && action != b"touch" && action != b"create" {
                 decides.clear();
             }
+
             touches(
                 format!("checks it{}:{}", reached.description, attributes(program, rule, &[])),
                 decides,
@@ -299,10 +304,12 @@ fn copy(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
         .filter(|server| server != "localhost")
         .map(|server| format!("{server}:"))
         .unwrap_or_default();
+
     // Whether it has the file depends on the source: [`super::class_dirs`].
     if rule.attrs.get("classdirs").is_some() {
         return None;
     }
+
     let levels = depth(program, rule);
     let pairs = program.context.iterate_tied(rule.promiser.as_bstr(), dest);
     pairs.into_iter().take(MAX_OBJECTS).find_map(|(source, dest)| {
@@ -318,6 +325,7 @@ fn copy(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
                 decides,
             );
         }
+
         let local = from
             .is_empty()
             .then(|| swept(program, rule, &source, path, levels))
@@ -330,6 +338,7 @@ fn link(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
     let Body::Link { to, children, .. } = &rule.body else {
         return None;
     };
+
     let from = program.context.expand(rule.promiser.as_bstr());
     let rest = attributes(program, rule, &[]);
     for to in program.context.iterate(to.as_bstr()).into_iter().take(MAX_OBJECTS) {
@@ -345,6 +354,7 @@ fn link(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
             }
             _ => {}
         }
+
         if reach(&to, path) == Some(Reach::Named) {
             return reads(format!("makes {from} a link to it:{rest}"));
         }
@@ -356,6 +366,7 @@ fn edit(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
     let Body::Edit(commands) = &rule.body else {
         return None;
     };
+
     let object = program.context.expand(rule.promiser.as_bstr());
     let value = |name: &str| {
         commands
@@ -370,6 +381,7 @@ fn edit(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
             text.to_str().ok().and_then(|t| t.parse().ok()).unwrap_or(1)
         }
     });
+
     let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
     let chosen = |what: &str| {
         commands
@@ -384,6 +396,7 @@ fn edit(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
         Reach::Below(_) if value("Include").is_none() && value("Recurse").is_none() => return None,
         _ => {}
     }
+
     let does = |command: &&EditCommand| {
         format!("{} {}", command.name, uses::shown(&command.arg))
             .trim_end()
@@ -393,6 +406,7 @@ fn edit(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
     if commands.len() > 3 {
         shown.push(format!("and {} more", commands.len() - 3));
     }
+
     let mut decides = vec!["content"];
     if value("AutoCreate").is_some() {
         decides.push("existence");

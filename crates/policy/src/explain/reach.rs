@@ -50,6 +50,7 @@ pub(super) fn reach(object: &BString, path: &BStr) -> Option<Reach> {
             _ => None,
         };
     }
+
     if object == path.as_bytes() {
         return Some(Reach::Named);
     }
@@ -62,6 +63,7 @@ pub(super) fn reach(object: &BString, path: &BStr) -> Option<Reach> {
     if matches(object, path) {
         return Some(Reach::Matched);
     }
+
     // A wildcard in the directory part, and the path is below a match.
     let levels = object.split(|byte| *byte == b'/').count();
     let parts: Vec<&[u8]> = path.split(|byte| *byte == b'/').collect();
@@ -92,6 +94,7 @@ pub(super) fn left_out(program: &Program, rule: &Rule, path: &BStr, levels: usiz
             .take(1000)
             .collect()
     };
+
     let fits = |patterns: &[BString]| patterns.iter().find(|pattern| matches(pattern, name)).cloned();
     let chosen: Vec<BString> = match rule.section {
         Section::Tidy => values("pattern").into_iter().chain(values("include")).collect(),
@@ -103,6 +106,7 @@ pub(super) fn left_out(program: &Program, rule: &Rule, path: &BStr, levels: usiz
     if let Some(pattern) = fits(&values("exclude")) {
         return Some(format!("exclude={pattern} excludes it"));
     }
+
     let parts: Vec<&[u8]> = path.rsplit(|byte| *byte == b'/').take(levels).collect();
     let ignored = |pattern: &BString| {
         if pattern.starts_with(b"/") {
@@ -114,6 +118,7 @@ pub(super) fn left_out(program: &Program, rule: &Rule, path: &BStr, levels: usiz
     if let Some(pattern) = values("ignore").iter().find(|pattern| ignored(pattern)) {
         return Some(format!("ignore={pattern} skips it"));
     }
+
     let section = program
         .section(Section::Ignore)
         .filter(|ignore| program.context.holds(&ignore.class));

@@ -45,6 +45,7 @@ fn rules_for_a_file_are_listed_in_run_order() {
             "12 touches any+ -: removes it in the recursive scan of /etc: pattern=m* age=9 []",
         ]
     );
+
     let explained = explain(&read(policy), "/etc/motd".into());
     assert_eq!(
         explained.facts,
@@ -107,6 +108,7 @@ fn class_shows_definers_and_guarded_rules() {
             "10 asks fixed.!web- 2: guards /a []",
         ]
     );
+
     let program = read(policy);
     assert_eq!(explain(&program, "web".into()).facts, ["class web is set now"]);
     assert_eq!(

@@ -28,6 +28,7 @@ fn placed<'a>(program: &'a Program, pos: &Pos) -> Option<Placed<'a>> {
             class: &rule.class,
         });
     }
+
     let at = |value: &Value| value.pos() == pos || value.calls().iter().any(|call| call.pos == *pos);
     let of_assignment = |one: &&Assignment| one.pos == *pos || one.values.iter().any(at);
     let mut assignments = program.text.iter().flat_map(|text| &text.assignments);
@@ -38,6 +39,7 @@ fn placed<'a>(program: &'a Program, pos: &Pos) -> Option<Placed<'a>> {
             class: &one.class,
         });
     }
+
     let entry = program.sequence.iter().find(|entry| entry.pos == *pos)?;
     Some(Placed {
         section: Section::Control,
@@ -71,6 +73,7 @@ pub(super) fn class(program: &Program, word: &BStr) -> Explained {
         Some(expr) => expr.names().into_iter().map(BString::from).collect(),
         None => vec![word.into()],
     };
+
     if let Some(expr) = expr.as_ref()
         && (names.len() > 1 || names.first().is_none_or(|name| name != word))
     {
@@ -81,6 +84,7 @@ pub(super) fn class(program: &Program, word: &BStr) -> Explained {
         };
         facts.push(format!("{word} {holds}"));
     }
+
     for name in &names {
         known |= one_class(program, name, &definers, &mut facts, &mut mentions);
     }
@@ -110,6 +114,7 @@ fn one_class(
         false if negated => "is false: -N overrides every definition",
         false => "is not set now",
     };
+
     let reading = own.iter().any(|definer| definer.when() == When::Reading);
     let why = match (
         program.context.has(name),
@@ -133,6 +138,7 @@ fn one_class(
     for (_, pos) in definers.announced.iter().filter(|(known, _)| known == name) {
         mentions.push(mention(program, "announces", pos, "AddInstallable".into()));
     }
+
     // Rules under the predicate, then assignments and imports.
     for assignment in program.text.iter().flat_map(|text| &text.assignments) {
         if assignment.class.names().contains(&name.as_bstr()) {
@@ -143,6 +149,7 @@ fn one_class(
                 format!("sets {}", assignment.name),
             ));
         }
+
         for value in assignment.values.iter().filter(|_| assignment.groups) {
             if uses::member(value).is_some_and(|class| class.names().contains(&name.as_bstr())) {
                 mentions.push(mention(
@@ -154,6 +161,7 @@ fn one_class(
             }
         }
     }
+
     for (class, pos) in program.text.iter().flat_map(|text| &text.imports) {
         if class.names().contains(&name.as_bstr()) {
             let mut mention = mention(program, "asks", pos, "an import".into());
@@ -163,6 +171,7 @@ fn one_class(
             mentions.push(mention);
         }
     }
+
     for rule in program
         .rules
         .iter()
@@ -175,6 +184,7 @@ fn one_class(
             format!("guards {}", uses::shown(&rule.promiser)),
         ));
     }
+
     uses::predicates(program, &mut |class, pos, section| {
         if section == Some(Section::EditFiles)
             && class.names().contains(&name.as_bstr())
@@ -217,6 +227,7 @@ pub(super) fn variable(program: &Program, name: &BStr) -> Explained {
     } else {
         facts.push(format!("$({name}) is not currently set and is left unexpanded"));
     }
+
     for assignment in program.text.iter().flat_map(|text| &text.assignments) {
         let same = assignment.name.as_bstr() == bare
             || (crate::keywords::builtin_variables::own(bare).is_some() && assignment.name.eq_ignore_ascii_case(bare));
@@ -229,6 +240,7 @@ pub(super) fn variable(program: &Program, name: &BStr) -> Explained {
             mentions.push(mention(program, "uses", used.pos, uses::shown(&used.text.into())));
         }
     });
+
     Explained {
         about: About::Variable,
         word: name.into(),

@@ -19,6 +19,7 @@ pub fn classes(root: &Path) -> Vec<String> {
             add_versions(&mut out, "debian", Some(version));
         }
     }
+
     if root.join("etc/lsb-release").exists() || root.join("usr/bin/lsb_release").exists() {
         out.push("lsb_compliant".into());
     }
@@ -32,6 +33,7 @@ fn from_os_release(get: impl Fn(&str) -> Option<String>) -> Vec<String> {
     let Some(id) = get("ID") else {
         return Vec::new();
     };
+
     let version = get("VERSION_ID");
     let mut out = Vec::new();
     for name in names(&id) {
@@ -52,6 +54,7 @@ fn from_os_release(get: impl Fn(&str) -> Option<String>) -> Vec<String> {
             add_versions(&mut out, name, redhat_version(version.as_deref(), platform_major));
         }
     }
+
     out.extend(relatives.into_iter().map(|name| canonify(name).to_string()));
     for (name, key) in [("debian", "DEBIAN_CODENAME"), ("ubuntu", "UBUNTU_CODENAME")] {
         out.extend(get(key).map(|codename| canonify(format!("{name}_{codename}")).to_string()));

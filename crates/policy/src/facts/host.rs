@@ -145,6 +145,7 @@ impl HostFacts {
             ]
             .map(String::from),
         );
+
         let mut language = String::from("cfengine");
         for part in LANGUAGE_VERSION.split('.') {
             language = format!("{language}_{part}");
@@ -161,6 +162,7 @@ impl HostFacts {
         out.push(format!("{hard}_{machine}_{release}"));
         out.push(self.arch());
         out.extend(self.distribution.iter().cloned());
+
         let [short, full] = self.policy_names();
         out.extend(HostName::new(short).classes());
         out.extend(HostName::new(full).classes());
@@ -174,6 +176,7 @@ impl HostFacts {
         for interface in &self.interfaces {
             out.push(format!("net_iface_{}", canonify(&interface.name)));
         }
+
         for address in self.addresses() {
             if let IpAddr::V4(v4) = address {
                 let [a, b, c, d] = v4.octets();
@@ -200,22 +203,26 @@ impl HostFacts {
             ("domain".into(), self.domain().to_ascii_lowercase()),
             ("version".into(), LANGUAGE_VERSION.into()),
         ];
+
         let mut seen: Vec<&str> = Vec::new();
         for interface in &self.interfaces {
             let IpAddr::V4(v4) = interface.address else {
                 continue;
             };
+
             if seen.is_empty() {
                 out.push(("ipaddress".into(), v4.to_string()));
                 if let Some(mask) = interface.netmask {
                     out.push(("netmask".into(), mask.to_string()));
                 }
             }
+
             // Variables have the first address of each interface.
             if seen.contains(&interface.name.as_str()) {
                 continue;
             }
             seen.push(&interface.name);
+
             let [a, b, c, _] = v4.octets();
             out.push((format!("ipv4[{}]", interface.name), v4.to_string()));
             out.push((format!("ipv4_1[{}]", interface.name), a.to_string()));
@@ -274,6 +281,7 @@ fn interfaces() -> Vec<Interface> {
     let Ok(all) = getifaddrs() else {
         return Vec::new();
     };
+
     all.filter(|entry| {
         entry.flags.contains(InterfaceFlags::IFF_UP) && !entry.flags.contains(InterfaceFlags::IFF_LOOPBACK)
     })
@@ -347,6 +355,7 @@ mod tests {
         ] {
             assert!(classes.iter().any(|c| c == class), "{class} is missing in {classes:?}");
         }
+
         for class in [
             "cfengine_2",
             "cfengine_2_2_10",

@@ -76,6 +76,7 @@ impl Identity {
         let Some(chosen) = listed.or_else(like_own).or_else(|| names().next()) else {
             return own;
         };
+
         let in_domain =
             || names().find(|name| name.contains('.') && HostName::new(name).short() == HostName::new(chosen).short());
         let full = if chosen.contains('.') {

@@ -115,6 +115,7 @@ impl Machine {
         if before == self.host {
             return;
         }
+
         let old = before.classes();
         let new = self.host.classes();
         old.iter()
@@ -123,6 +124,7 @@ impl Machine {
         new.iter()
             .filter(|class| !old.contains(class))
             .for_each(|class| context.define(class));
+
         let now = self.host.variables();
         for (name, old) in before.variables() {
             let global = format!("global.{name}");
@@ -153,14 +155,17 @@ impl World for Machine {
         if let Some(content) = self.policy_overrides.get(name) {
             return Ok((name.to_path_buf(), content.clone()));
         }
+
         let path = Machine::policy_path(&self.inputs, name);
         if let Some(content) = self.policy_overrides.get(&path) {
             return Ok((path, content.clone()));
         }
+
         let file = fs::File::open(&path)?;
         if file.metadata()?.is_dir() {
             return Err(io::Error::new(io::ErrorKind::IsADirectory, "is a directory"));
         }
+
         let mut text = Vec::new();
         file.take(POLICY_LIMIT + 1).read_to_end(&mut text)?;
         if text.len() as u64 > POLICY_LIMIT {
@@ -315,6 +320,7 @@ fn trusted(program: &Path) -> io::Result<()> {
     let (Some(parent), Some(name)) = (program.parent(), program.file_name()) else {
         return Err(io::ErrorKind::InvalidInput.into());
     };
+
     let own = nix::unistd::geteuid().as_raw();
     let dir = Dir::open(parent)?;
     let file = dir.object(name.as_encoded_bytes().as_bstr())?.meta()?;
@@ -425,6 +431,7 @@ mod tests {
                 .text,
             "+hello you\n"
         );
+
         let mut refused = |why: &str| {
             let error = machine.run_module("hello".into(), "".into(), "".into()).unwrap();
             let error = error.unwrap_err().to_string();
@@ -437,6 +444,7 @@ mod tests {
         mode(dir.path(), 0o777);
         refused("its directory is owned by another user or writable by others");
         mode(dir.path(), 0o755);
+
         if testkit::has(&["root"]) {
             // Write access for a group other than 0 is refused.
             let group = |gid| std::os::unix::fs::chown(&module, None, Some(gid)).unwrap();

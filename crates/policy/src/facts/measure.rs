@@ -60,12 +60,14 @@ pub fn measure() -> [f64; MEASURES.len()] {
         else {
             continue;
         };
+
         users.insert(uid);
         match uid {
             0 => of_root += 1,
             _ => of_others += 1,
         }
     }
+
     let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
     let load = load.split(' ').next().and_then(|load| load.parse().ok());
     let users = u32::try_from(users.len()).unwrap_or(u32::MAX);

@@ -17,10 +17,12 @@ impl Rank {
         if let Some(RolePath { role, variant, .. }) = RolePath::of(name) {
             return (has(role.into()) && variant.is_none_or(|class| has(class.into()))).then_some(Rank::Role);
         }
+
         let class = canonify(name);
         if !has(class.as_bstr()) {
             return None;
         }
+
         let is_name = |name: &str| class.eq_ignore_ascii_case(&canonify(name));
         let is_alias = |alias: &String| is_name(alias) || is_name(HostName::new(alias).short());
         let identity = host.identity.as_ref();

@@ -205,6 +205,7 @@ pub(crate) fn check(commands: &[EditCommand]) -> Vec<(Pos, String)> {
                 "ReplaceAll/With mismatch: With without ReplaceAll or ReplaceFirst",
             );
         }
+
         match command.name {
             "ReplaceAll" | "ReplaceFirst" => wants_with = Some(command),
             "EndGroup" if groups.pop().is_none() => say(&command.pos, "EndGroup without Begin"),
@@ -228,6 +229,7 @@ pub(crate) fn check(commands: &[EditCommand]) -> Vec<(Pos, String)> {
             _ => {}
         }
     }
+
     if let Some(replace) = wants_with {
         say(
             &replace.pos,
@@ -240,6 +242,7 @@ pub(crate) fn check(commands: &[EditCommand]) -> Vec<(Pos, String)> {
             "Editfiles Begin/End mismatch before or at line: EndGroup is missing",
         );
     }
+
     for pos in loops {
         say(
             pos,

@@ -53,6 +53,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             found.push(("shadowed-admit", admit, message, "put the longer path first"));
             continue;
         }
+
         let denied = denies.iter().find(|deny| {
             let hosts =
                 deny.for_all() || (!admit.hosts.is_empty() && admit.hosts.iter().all(|host| deny.hosts.contains(host)));
@@ -73,6 +74,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             ));
             continue;
         }
+
         let private = PRIVATE.iter().find(|(path, _)| admit.path == *path);
         let keys = admit.path.ends_with(b"/ppkeys") || admit.path.ends_with(b"localhost.priv");
         let why = private.map(|(_, why)| *why).or(keys.then_some("the server's keys"));
@@ -88,6 +90,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             ));
         }
     }
+
     for deny in &denies {
         for host in deny.hosts.iter().filter(|host| host.starts_with(b".") && *host != ".*") {
             let message =
@@ -95,6 +98,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             found.push(("leading-dot", deny, message, "put '*' before the dot"));
         }
     }
+
     let found: Vec<_> = found
         .into_iter()
         .map(|(check, entry, message, hint)| (check, entry.rule.pos.clone(), message, hint))
@@ -121,6 +125,7 @@ fn access_paths<'a>(lint: &Lint<'a>, section: Section) -> Vec<AccessPath<'a>> {
                     hosts.extend(context.iterate(word.as_bstr()).into_iter().take(1000).flat_map(split));
                 }
             }
+
             context
                 .iterate(rule.promiser.as_bstr())
                 .into_iter()

@@ -22,6 +22,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             }
         }
     }
+
     let mut by_uid = BTreeMap::new();
     for (name, rules) in &accounts {
         let present = rules
@@ -40,6 +41,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
                 "give each account an ID of its own",
             );
         }
+
         for (at, second) in rules.iter().enumerate().take(MAX_RULES) {
             for first in &rules[..at] {
                 compare(lint, name, first, second);
@@ -58,6 +60,7 @@ fn compare(lint: &mut Lint<'_>, name: &BString, first: &AccountRule<'_>, second:
     let Some(why) = why.filter(|_| satisfy::together(a, b)) else {
         return;
     };
+
     // Otherwise the two predicates may never be true together.
     let severity = if satisfy::implies(a, b) || satisfy::implies(b, a) {
         Severity::Warning

@@ -43,6 +43,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             if value.contains(&b'$') {
                 continue;
             }
+
             let words = WORDS
                 .iter()
                 .find(|(section, name, _)| *section == rule.section && *name == attr.name);
@@ -57,6 +58,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             }
         }
     }
+
     wrong_patterns(lint, &mut found);
     for (pos, message, hint) in found {
         lint.warn("unknown-value", &pos, message, &hint);
@@ -74,6 +76,7 @@ fn wrong_patterns(lint: &Lint<'_>, found: &mut Vec<(Pos, String, String)>) {
             found.push((pos.clone(), error.to_string(), hint.to_string()));
         }
     };
+
     for rule in &lint.program.rules {
         match &rule.body {
             Body::Edit(commands) => {

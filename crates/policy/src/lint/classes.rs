@@ -50,6 +50,7 @@ fn never_runs(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
         if satisfy::possible(&[(class, true)]) {
             continue;
         }
+
         let text = class.text();
         let names = class.names();
         let never = names.iter().find_map(|name| match hard_classes::shape(name) {
@@ -115,6 +116,7 @@ fn unknown(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
             places.entry(name).or_insert((pos, 0)).1 += 1;
         }
     }
+
     let hosts = hosts(lint);
     let mut found = Vec::new();
     let mut places: Vec<_> = places.into_iter().collect();
@@ -123,6 +125,7 @@ fn unknown(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
         if is_known(lint, name) {
             continue;
         }
+
         let near = match hard_classes::shape(name) {
             Shape::Free => near(lint, name),
             // Perhaps a host that is not managed from here.
@@ -132,6 +135,7 @@ fn unknown(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
             },
             _ => continue,
         };
+
         let whole = lint.whole && !lint.definers.open;
         let severity = match (&near, is_own_word(name)) {
             (Some(_), _) => Severity::Warning,
@@ -140,6 +144,7 @@ fn unknown(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
             (None, true) => Severity::Warning,
             (None, false) => Severity::Note,
         };
+
         let times = if count > 1 {
             format!(" ({count} predicates use it)")
         } else {
@@ -154,6 +159,7 @@ fn unknown(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
         };
         found.push((severity, pos, message, hint));
     }
+
     // A policy that defines no classes gets them from the command line; one note is enough.
     let guided = !lint.is_closed && lint.definers.by_name.is_empty();
     let mut told = false;
@@ -192,9 +198,11 @@ fn too_late(lint: &mut Lint<'_>) {
             }
         }
     }
+
     for (class, pos) in &text.imports {
         asked.push((usize::MAX, class.clone(), pos));
     }
+
     let mut said: BTreeSet<(BString, BString)> = BTreeSet::new();
     let mut found = Vec::new();
     for (at, class, pos) in asked {
@@ -207,6 +215,7 @@ fn too_late(lint: &mut Lint<'_>) {
             else {
                 continue;
             };
+
             let early = definers.iter().any(|definer| {
                 definer.when() == When::Reading && order.get(&definer.pos).is_none_or(|defined| *defined < at)
             });
@@ -217,6 +226,7 @@ fn too_late(lint: &mut Lint<'_>) {
             if early || own || lint.definers.open || !said.insert((class.text().into(), name.into())) {
                 continue;
             }
+
             let first = &definers[0];
             let message = match first.when() {
                 When::Reading => format!(
@@ -231,6 +241,7 @@ fn too_late(lint: &mut Lint<'_>) {
             found.push((pos.clone(), message));
         }
     }
+
     let hint = "control:, groups: and import: are evaluated once, from top to bottom, before any rule runs";
     for (pos, message) in found {
         lint.warn("class-too-late", &pos, message, hint);
@@ -261,6 +272,7 @@ fn members_too_late(lint: &mut Lint<'_>) {
             outdated.insert((one.name.clone(), *group), (&one.pos, *pos));
         }
     }
+
     for ((name, group), (pos, used_at)) in outdated {
         let message =
             format!("this further line for '{name}' does not count for '{group}', which is defined at {used_at}");
@@ -272,11 +284,13 @@ fn unused(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
     if !lint.whole || lint.definers.open || uses::looks_at_all(lint.program) {
         return;
     }
+
     let mut used: BTreeSet<BString> = BTreeSet::new();
     for (class, _) in asked {
         used.extend(class.names().into_iter().map(BString::from));
     }
     used.extend(uses::named_elsewhere(lint.program));
+
     // The wizard announces the classes of its examples for rules that are yet to be written.
     used.extend(
         lint.definers
@@ -285,6 +299,7 @@ fn unused(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
             .filter(|_| lint.program.is_survey)
             .map(|(name, _)| name.clone()),
     );
+
     let mut found = Vec::new();
     for (name, definers) in &lint.definers.by_name {
         if used.contains(name)
@@ -293,6 +308,7 @@ fn unused(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
         {
             continue;
         }
+
         // Classes in the action sequence and persistent classes count as used.
         let first = &definers[0];
         let elsewhere = definers.iter().any(|definer| {
@@ -301,6 +317,7 @@ fn unused(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
                 DefinerKind::Sequence | DefinerKind::SetState | DefinerKind::Method
             )
         });
+
         let is_group = first.kind == DefinerKind::Group;
         // With `classdirs=true` a group may be the name of a directory.
         if !(elsewhere || first.kind == DefinerKind::AutoDefine || is_group && lint.definers.changed_files) {
@@ -319,6 +336,7 @@ fn unused(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
             ));
         }
     }
+
     for (pos, message, hint) in found {
         let severity = if hint.is_some() {
             Severity::Warning

@@ -57,10 +57,12 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             Section::Tidy => tidy(lint, rule),
             _ => {}
         }
+
         if rule.section == Section::Copy && is(rule, "purge", &["true", "on", "yes"]) {
             purge(lint, rule);
         }
     }
+
     let functions = ["execresult", "execshellresult", "returnszero", "returnszeroshell"];
     for assignment in lint.program.text.iter().flat_map(|text| &text.assignments) {
         for value in &assignment.values {
@@ -72,6 +74,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             for call in value.calls().iter().filter(runs) {
                 command(lint, call.whole.as_bstr(), &call.pos);
             }
+
             if let Value::Word(text, pos) | Value::Text(text, pos) = value
                 && assignment.groups
                 && text.starts_with(b"/")
@@ -99,6 +102,7 @@ fn writable(lint: &mut Lint<'_>, rule: &Rule) {
     if !open_to_all(&mode) || object.contains_str("/dev/") || object.ends_with(b"/dev") {
         return;
     }
+
     let message = format!("mode={mode} makes {object} world-writable");
     let hint = match rule.section {
         Section::Directories => "1777 prevents users from removing each other's files",
@@ -178,6 +182,7 @@ fn one_mode(lint: &mut Lint<'_>, rule: &Rule) {
     if !is_whole || !fixes || !is_deep(rule) || is_narrowed(rule, &["filter", "exclude", "include"]) {
         return;
     }
+
     let dirs = lint.program.context.iterate(rule.promiser.as_bstr());
     for dir in dirs.into_iter().take(100).filter(is_system) {
         let message = format!("everything below {dir} gets mode {}", mode.value);
@@ -196,6 +201,7 @@ fn tidy(lint: &mut Lint<'_>, rule: &Rule) {
     if !everything || !is_deep(rule) || narrowed || !is(rule, "age", &["0"]) {
         return;
     }
+
     for dir in lint
         .program
         .context
@@ -214,6 +220,7 @@ fn purge(lint: &mut Lint<'_>, rule: &Rule) {
     let Some(dest) = rule.attrs.get("destination") else {
         return;
     };
+
     for dir in lint.program.context.iterate(dest.value.as_bstr()).into_iter().take(100) {
         if is_system(&dir) {
             let message = format!("purge=true removes everything in {dir} that is not in the source");

@@ -21,6 +21,7 @@ pub(super) fn near(lint: &Lint<'_>, name: &BStr) -> Option<String> {
     if name.len() < 4 && !lint.program.is_survey {
         return None;
     }
+
     let letters = |text: &[u8]| -> Vec<u8> { text.iter().filter(|byte| !byte.is_ascii_digit()).copied().collect() };
     let known: Vec<&str> = lint
         .definers

@@ -51,6 +51,7 @@ pub(super) fn check(lint: &mut Lint<'_>, hosts: &[String]) {
     if hosts.is_empty() {
         return;
     }
+
     let without_domain: BTreeSet<_> = hosts
         .iter()
         .filter(|host| !host.contains('.'))
@@ -68,6 +69,7 @@ pub(super) fn check(lint: &mut Lint<'_>, hosts: &[String]) {
     };
     let (known, unknown): (Vec<_>, Vec<_>) = plain(lint.program).partition(exists);
     let populated: BTreeSet<_> = known.iter().map(|member| member.group).collect();
+
     // Very short names are all alike, so they count only for a host that no group has.
     let named: BTreeSet<_> = known
         .iter()
@@ -80,12 +82,14 @@ pub(super) fn check(lint: &mut Lint<'_>, hosts: &[String]) {
         })?;
         Some(format!("list it in cfrun.hosts, or remove it; did you mean '{host}'?"))
     };
+
     let mut asked = BTreeSet::new();
     if lint.is_closed && !unknown.is_empty() {
         uses::predicates(lint.program, &mut |class, _, _| {
             asked.extend(class.names().into_iter().map(BString::from))
         });
     }
+
     for Member { group, name, pos } in unknown.into_iter().take(super::MAX_FINDINGS) {
         let has_content = (lint.is_closed || !lint.program.is_survey) && lint.site.needs_members(&group.to_string())
             || lint.is_closed && lint.site.has_golden_files(&group.to_string());

@@ -16,6 +16,7 @@ fn finding(rule: &Rule) -> Option<(String, &'static str)> {
     if has_any(&["action", "define", "elsedefine", "checksum"]) {
         return None;
     }
+
     let object = &rule.promiser;
     let tidies_links = rule
         .attrs

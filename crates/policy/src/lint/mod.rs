@@ -149,6 +149,7 @@ pub fn lint_in_site(program: &Program, hosts: &[String], site: &dyn SiteNames) -
     variables::check(&mut lint);
     overrides::check(&mut lint);
     accounts::check(&mut lint);
+
     // `contradictions` knows which classes meet on a host.
     lint.findings
         .retain(|one| !(program.is_survey && one.check == "contradiction" && one.severity == Severity::Note));
@@ -159,6 +160,7 @@ pub fn lint_in_site(program: &Program, hosts: &[String], site: &dyn SiteNames) -
     attributes::check(&mut lint);
     tokens::check(&mut lint);
     surprises::check(&mut lint, hosts);
+
     // Last, so that `MAX_FINDINGS` drops these first.
     missing_action::check(&mut lint);
     let order: HashMap<&str, usize> = program
@@ -167,6 +169,7 @@ pub fn lint_in_site(program: &Program, hosts: &[String], site: &dyn SiteNames) -
         .flat_map(|text| text.sources.iter().enumerate())
         .map(|(at, source)| (&*source.name, at))
         .collect();
+
     let mut findings = lint.findings;
     let place = |pos: &Pos| (order.get(&*pos.file).copied(), pos.line, pos.col);
     findings.sort_by_key(|finding| place(&finding.what.pos));

@@ -38,6 +38,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             }
         }
     }
+
     let mut objects: Vec<(&BString, &Vec<DesiredState<'_>>)> =
         states.iter().filter(|(_, states)| states.len() > 1).collect();
     objects.sort_by_key(|(object, _)| *object);
@@ -85,6 +86,7 @@ fn compare(lint: &mut Lint<'_>, object: &BString, first: &DesiredState<'_>, seco
                 );
             }
         };
+
         let octal = |state: &Option<(u32, &'_ Pos)>| state.map(|(bits, _)| format!("{bits:o}"));
         let mode = |state: &'_ DesiredState<'_>| octal(&state.mode);
         differ(
@@ -92,6 +94,7 @@ fn compare(lint: &mut Lint<'_>, object: &BString, first: &DesiredState<'_>, seco
             mode(second).zip(second.mode.map(|(_, pos)| pos)),
             mode(first).zip(first.mode.map(|(_, pos)| pos)),
         );
+
         let text = |value: &Option<(BString, &'_ Pos)>| value.as_ref().map(|(text, _)| text.to_string());
         differ(
             "owner",
@@ -104,6 +107,7 @@ fn compare(lint: &mut Lint<'_>, object: &BString, first: &DesiredState<'_>, seco
             text(&first.group).zip(first.group.as_ref().map(|(_, pos)| *pos)),
         );
     }
+
     for (one, other, how) in [
         (&second.copied, &first.copied, "is copied from"),
         (&second.linked, &first.linked, "is a link to"),
@@ -137,6 +141,7 @@ fn meets(lint: &mut Lint<'_>, object: &BString, one: &DesiredState<'_>, other: &
         let hint = "each run copies it and edits it again; copy to another name, or edit the original";
         lint.say("edited-copy", severity, &b.pos, message, Some(hint.into()));
     }
+
     let makes = match a.section {
         Section::Files => a.attrs.get("action").is_some_and(|attr| {
             attr.value.eq_ignore_ascii_case(b"touch") || attr.value.eq_ignore_ascii_case(b"create")
@@ -147,11 +152,13 @@ fn meets(lint: &mut Lint<'_>, object: &BString, one: &DesiredState<'_>, other: &
         }
         _ => false,
     };
+
     let warns = b
         .attrs
         .get("action")
         .is_some_and(|attr| attr.value.eq_ignore_ascii_case(b"warn"));
     let removes = b.section == Section::Disable && b.attrs.get("rotate").is_none() && !warns;
+
     // `type=file` ignores links, `type=link` ignores files.
     let other_kind = b
         .attrs
@@ -202,6 +209,7 @@ fn desired_states<'a>(lint: &Lint<'_>, rule: &'a Rule) -> Vec<(BString, DesiredS
         linked: None,
         reach: reach(rule, lint.program.is_survey),
     };
+
     let plain = |object: BString| {
         let object = object.strip_suffix(b"/.").map_or(object.clone(), BString::from);
         let trimmed = if object.len() > 1 {
@@ -211,6 +219,7 @@ fn desired_states<'a>(lint: &Lint<'_>, rule: &'a Rule) -> Vec<(BString, DesiredS
         };
         BString::from(trimmed)
     };
+
     let promiser = rule.promiser.as_bstr();
     let mut found: Vec<(BString, DesiredState<'a>)> = Vec::new();
     match rule.section {
@@ -281,6 +290,7 @@ fn reach(rule: &Rule, is_survey: bool) -> BString {
             _ => {}
         }
     }
+
     // A single object is compared across sections, a tree only with the same kind of sweep.
     match recurse {
         false if rule.section == Section::Copy => BString::default(),

@@ -14,6 +14,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
     if !lint.program.is_survey {
         return;
     }
+
     let is_name =
         |name: &str| lint.site.has_value(name) || lint.site.sets_variable(name) || ["host", "fqhost"].contains(&name);
     let mut found = Vec::new();
@@ -25,6 +26,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
         }) {
             found.push((used.pos, format!("{{{{{name}}}}}"), name));
         }
+
         for at in used.text.find_iter("$").filter(|_| used.reader != Reader::Other) {
             let name = leading_name(&used.text[at + 1..], b"_");
             let before = &used.text[..at];
@@ -35,6 +37,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
         }
     });
     lint.findings.extend(special);
+
     for (pos, written, name) in found {
         lint.warn(
             "unexpanded-reference",
@@ -84,6 +87,7 @@ pub fn stray_text(file: &str, text: &[u8], site: &dyn SiteNames) -> Option<Findi
             None,
         ));
     }
+
     let names_value = |at: &usize| {
         let mut rest = &text[at + 2..];
         loop {
@@ -102,6 +106,7 @@ pub fn stray_text(file: &str, text: &[u8], site: &dyn SiteNames) -> Option<Findi
         .find_iter("{{")
         .find(names_value)
         .filter(|_| !file.as_bytes().ends_with(TEMPLATE_SUFFIX))?;
+
     let message = "this tag is not expanded, because the file is not a template".into();
     Some(Finding::warning(
         "unexpanded-reference",

@@ -10,6 +10,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
     if sequence.is_empty() || sequence.iter().any(|entry| entry.text.contains(&b'$')) {
         return;
     }
+
     let has = |word: &str| {
         sequence
             .iter()
@@ -22,6 +23,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             idle.entry(rule.section).or_insert((&rule.pos, 0)).1 += 1;
         }
     }
+
     for (section, (pos, count)) in idle {
         let rules = if count == 1 {
             "this rule".to_string()

@@ -77,6 +77,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
         let Some((_, values)) = SETTINGS.iter().find(|(name, _)| own == Some(*name)) else {
             continue;
         };
+
         for value in &assignment.values {
             let (Value::Word(written, pos) | Value::Text(written, pos)) = value else {
                 continue;
@@ -91,6 +92,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             }
         }
     }
+
     for (pos, message, hint) in found {
         lint.warn("unknown-value", &pos, message, &hint);
     }

@@ -30,6 +30,7 @@ fn groups_named_as_hosts(lint: &mut Lint<'_>, hosts: &[String]) {
             found.push((&group.pos, message));
         }
     }
+
     for (pos, message) in found {
         lint.warn("group-is-host", pos, message, "rename the group");
     }

@@ -62,6 +62,7 @@ fn impossible_predicate_is_found() {
         assert_eq!(findings[0].what.hint.as_deref(), Some(hint));
         assert!(findings[0].what.excerpt.is_some());
     }
+
     assert_eq!(
         in_sequence("files:\n linux|hpux::\n /x mode=600 action=warnall\n !linux::\n /y mode=600 action=warnall\n"),
         NOTHING
@@ -196,6 +197,7 @@ fn unset_variable_is_found() {
     ] {
         assert_eq!(in_sequence(fine), NOTHING, "{fine}");
     }
+
     for wrong in [
         "shellcommands:\n \"/bin/echo $(nothing)\"\n",
         "shellcommands:\n \"/bin/echo ${nothing}\"\n",
@@ -246,6 +248,7 @@ fn contradicting_promises_are_found() {
     ] {
         assert_eq!(in_sequence(rules), [wanted], "{rules}");
     }
+
     for fine in [
         "files:\n linux::\n /x mode=644 action=warnall\n !linux::\n /x mode=600 action=warnall\n",
         "files:\n /x mode=755 action=warnall\n /x mode=644 recurse=inf action=warnall\n",
@@ -258,6 +261,7 @@ fn contradicting_promises_are_found() {
     ] {
         assert_eq!(in_sequence(fine), NOTHING, "{fine}");
     }
+
     // Two classes of which nobody knows whether they hold together: a note.
     assert_eq!(
         in_sequence(
@@ -301,6 +305,7 @@ fn world_writable_and_destructive_rules_are_found() {
     ] {
         assert_eq!(in_sequence(rules), [wanted], "{rules}");
     }
+
     for fine in [
         "directories:\n /x mode=1777\n",
         "files:\n /dev/null mode=666 action=warnall\n /x mode=o-w action=warnall\n /y mode=775 action=warnall\n /z mode=a+rwxt action=warnall\n",
@@ -337,6 +342,7 @@ fn names_of_managed_hosts_are_classes() {
     for (class, meant) in [("wbe_1_example_org", "web_1_example_org"), ("fronted", "frontend")] {
         assert_eq!(messages(class), [format!("Warning did you mean '{meant}'?")]);
     }
+
     let group = |member: &str| {
         let policy = format!("groups: shops = ( {member} )\nfiles:\n shops::\n /x mode=600 action=warnall\n");
         judge_with_hosts(&policy, Phase::Main, &hosts)
@@ -345,6 +351,7 @@ fn names_of_managed_hosts_are_classes() {
             .and_then(|finding| finding.what.hint)
     };
     assert_eq!(group("fronted").as_deref(), Some("did you mean 'frontend'?"));
+
     for fine in [
         "frontend",
         "web-1.example.org",
@@ -426,6 +433,7 @@ fn value_that_an_attribute_does_not_have_is_found() {
     ] {
         assert_eq!(hint(rules).as_deref(), Some(meant), "{rules}");
     }
+
     for fine in [
         "processes:\n \"x\" signal=SIGTERM filter=big\n \"y\" signal=none\n \"z\" signal=$(later)",
         "copy:\n /x dest=/y backup=FALSE timestamps=preserve",
@@ -457,6 +465,7 @@ fn value_that_a_setting_does_not_have_is_found() {
     ] {
         assert_eq!(hint(setting).as_deref(), Some(meant), "{setting}");
     }
+
     for fine in [
         "Inform = ( \"On\" )",
         "SplayTime = ( 10 )",

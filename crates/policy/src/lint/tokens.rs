@@ -15,6 +15,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             found.push((used.pos.clone(), token.to_string()));
         }
     });
+
     for (pos, token) in found {
         let message = format!("{token} is a template token that was never replaced");
         lint.warn(

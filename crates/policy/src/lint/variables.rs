@@ -63,6 +63,7 @@ fn unset(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
             || program.is_survey && unknown::may_be_in_environment(&name.to_str_lossy(), &program.context)
             || (methods && reference.scope.is_some())
     };
+
     let whole = lint.whole && !modules;
     let mut found: BTreeMap<BString, (Pos, Severity, BString, Option<String>, usize)> = BTreeMap::new();
     uses::texts(program, &mut |used| {
@@ -74,10 +75,12 @@ fn unset(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
                 *count += 1;
                 continue;
             }
+
             let near = near(set, reference.name);
             if near.is_none() && (!whole || !meant(&reference, used.text, used.reader, program.context.site_rules())) {
                 continue;
             }
+
             let pos = used.pos.clone();
             found.insert(
                 reference.name.into(),
@@ -85,6 +88,7 @@ fn unset(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
             );
         }
     });
+
     for (name, (pos, severity, written, near, count)) in found {
         let times = if count > 1 {
             format!(", {count} times")
@@ -130,6 +134,7 @@ fn too_late(lint: &mut Lint<'_>) {
     for assignment in text.assignments.iter().rev().filter(|assignment| !assignment.groups) {
         later.insert(&assignment.name, &assignment.pos);
     }
+
     let mut found = Vec::new();
     for assignment in &text.assignments {
         for call in assignment.values.iter().flat_map(Value::calls) {
@@ -146,10 +151,12 @@ fn too_late(lint: &mut Lint<'_>) {
                 }
             }
         }
+
         if !assignment.groups {
             later.remove(&assignment.name);
         }
     }
+
     let hint = "functions are evaluated in order while the policy is parsed";
     for (pos, message) in found {
         lint.warn("variable-too-late", &pos, message, hint);
@@ -161,6 +168,7 @@ fn unused(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
     if !lint.whole || lint.program.context.scope() == Scope::Update {
         return;
     }
+
     let Some(text) = &lint.program.text else { return };
     let mut used: BTreeSet<BString> = uses::asked_by_name(lint.program).into_iter().collect();
     // The master reads these.
@@ -174,6 +182,7 @@ fn unused(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
         ]
         .map(BString::from),
     );
+
     for source in &text.sources {
         for name in mentioned(&source.bytes) {
             used.extend(crate::role_paths::local_name_in(&source.name, &name.to_str_lossy()).map(BString::from));
@@ -188,6 +197,7 @@ fn unused(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
             used.extend(args.iter().cloned());
         }
     }
+
     let own: Vec<(&BString, &Pos)> = set
         .iter()
         .filter(|(name, _)| {

@@ -149,6 +149,7 @@ impl<'a> HostClasses<'a> {
                 self.groups.values[group.number].get_or_insert(Membership::No);
                 continue;
             }
+
             let values = &group.assignment.values;
             let mut members: Vec<usize> = if is_indexed {
                 named
@@ -166,6 +167,7 @@ impl<'a> HostClasses<'a> {
             };
             members.sort_unstable();
             members.dedup();
+
             let applies = group
                 .guards
                 .iter()
@@ -184,6 +186,7 @@ impl<'a> HostClasses<'a> {
                     now = if removes { now.min(holds.not()) } else { now.max(holds) };
                 }
             }
+
             if applies == Some(Membership::Unknown) && now != before {
                 now = Membership::Unknown;
             }
@@ -271,6 +274,7 @@ impl<'a> HostClasses<'a> {
                 matches => Membership::of(matches),
             }
         };
+
         let names = || self.names().filter(|name| name.parse::<IpAddr>().is_err());
         names()
             .filter(|name| name.contains('.'))
@@ -307,6 +311,7 @@ impl<'a> HostClasses<'a> {
         if matches!(word.first(), Some(b'+' | b'@' | b'/')) || word.contains(&b'$') {
             return Membership::Unknown;
         }
+
         let is_name = |name: &str| !name.is_empty() && same_host(name, &word.to_str_lossy());
         if self
             .names()

@@ -148,6 +148,7 @@ impl Outline {
                 Section::Resolve => may_be_within(b"/etc/resolv.conf", path),
                 _ => false,
             };
+
             let commands = match &rule.body {
                 Body::Edit(commands) => commands.as_slice(),
                 _ => &[],
@@ -176,6 +177,7 @@ impl Outline {
             let name = name.rsplit_str(".").next().unwrap_or_default().to_str_lossy();
             by_name.entry(name.into()).or_default().push((assignment, guards));
         }
+
         let mut pending: Vec<_> = names.iter().cloned().collect();
         let mut found = Vec::new();
         while let Some(name) = pending.pop() {

@@ -100,6 +100,7 @@ impl Outline {
             importers: Vec::new(),
             role: None,
         }]);
+
         let mut names = None;
         // Files that every host reads. A host reads no file twice.
         let mut common = HashSet::from([BString::from(entry)]);
@@ -108,6 +109,7 @@ impl Outline {
         if entry == "cfagent.conf" {
             outline.roles = files.roles();
         }
+
         // They come last, when the groups are known.
         let mut roles = outline.roles.clone().into_iter();
         while let Some(import) = queue
@@ -123,6 +125,7 @@ impl Outline {
                 if matching.is_empty() {
                     outline.add_unread(&import);
                 }
+
                 // Files that match each other's imports would otherwise be read in every order.
                 let is_nested = import.guards.iter().any(Guard::is_variable_import);
                 for file in matching.into_iter().rev() {
@@ -133,6 +136,7 @@ impl Outline {
                 }
                 continue;
             }
+
             count += 1;
             let bytes = (count <= MAX_FILES)
                 .then(|| files.read(import.name.as_bstr()))
@@ -143,6 +147,7 @@ impl Outline {
                 outline.add_unread(&import);
                 continue;
             };
+
             let importers = [import.importers.as_slice(), std::slice::from_ref(&import.name)].concat();
             let under = |class: &ClassExpr| {
                 let own = (!class.is_any()).then(|| Guard::Class(class.clone()));
@@ -153,6 +158,7 @@ impl Outline {
                 role_scope::confine(&mut parsed, &source, role, &outline.constants.role_directory(role));
                 outline.asked.insert(role.as_str().into());
             }
+
             outline.asked.extend(
                 parsed
                     .predicates

@@ -65,6 +65,7 @@ impl Outline {
                 .flat_map(split)
                 .collect();
         }
+
         self.index.groups = Arc::new(names);
         for (line, group) in self.groups.iter_mut().enumerate() {
             let mut removes_last = None;
@@ -85,6 +86,7 @@ impl Outline {
                 } else {
                     group.others.push(at);
                 }
+
                 if is_name && removes_last != Some(removes) {
                     group.samples.push(at);
                 }
@@ -105,12 +107,14 @@ impl Outline {
         if !parsed.errors.is_empty() {
             return text;
         }
+
         let mixed: HashSet<&BString> = self
             .groups
             .iter()
             .filter(|group| group.is_mixed)
             .map(|group| &group.assignment.name)
             .collect();
+
         // A final dot may be an error.
         let is_plain = |member: &[u8]| self.index.is_host_name(member) && !member.ends_with(b".");
         let is_name = |value: &Value| matches!(value, Value::Word(word, _) if members_of(word).all(is_plain));
@@ -132,6 +136,7 @@ impl Outline {
                 }
             }
         }
+
         source
             .bytes
             .lines_with_terminator()

@@ -31,6 +31,7 @@ impl Membership {
         if unknown.len() > MAX_UNKNOWN {
             return Membership::Unknown;
         }
+
         let with = |bits: u32| {
             class.eval(&|name| match unknown.iter().position(|other| *other == name) {
                 Some(at) => bits >> at & 1 == 1,

@@ -81,6 +81,7 @@ impl Outline {
                 *word = self.constants.expand(word.as_bstr());
             }
         }
+
         let is_module = |value: &Value| match value {
             Value::Word(word, _) | Value::Text(word, _) => word.starts_with(b"module:"),
             _ => value
@@ -89,6 +90,7 @@ impl Outline {
                 .any(|call| call.name.eq_ignore_ascii_case(b"PrepModule")),
         };
         self.may_set_any_variable |= assignment.values.iter().any(is_module);
+
         if !assignment.groups {
             let name = assignment.name.split_str("[").next().unwrap_or_default();
             let name = name.rsplit_str(".").next().unwrap_or_default();
@@ -102,11 +104,13 @@ impl Outline {
                 .entry(name.into())
                 .or_default()
                 .extend(assignment.values.iter().map(text));
+
             let is_constant = guards.is_empty() && matches!(assignment.values[..], [Value::Word(..) | Value::Text(..)]);
             if name.eq_ignore_ascii_case(STRICT_SITE.as_bytes()) && !is_constant {
                 self.undecided_strict = Some(assignment.pos.clone());
             }
         }
+
         match assignment.values.as_slice() {
             _ if assignment.groups => self.groups.push(Group {
                 guards,
@@ -136,6 +140,7 @@ impl Outline {
         if rule.section != Section::Copy {
             return;
         }
+
         let has = |name: &str| rule.attrs.get(name).is_some();
         if has("classdirs") {
             let destination = rule.attrs.get("destination").map(|attr| attr.value.clone());
@@ -346,6 +351,7 @@ mod tests {
             ("", &[]),
         ];
         let hosts = hosts.map(|(name, addresses)| outline.classes_of(name, addresses));
+
         for (group, expected) in [
             ("web", [Yes, Yes, No, No]),
             ("most", [Yes, No, Yes, No]),

@@ -112,6 +112,7 @@ impl Outline {
         let Some(depth) = depth.checked_sub(1) else {
             return false;
         };
+
         let is_stable = |text: &BStr| self.is_stable_within(depth, text, host, is_fixed);
         variables_in(text).into_iter().all(|reference| {
             let inner = reference.get(2..reference.len() - 1).unwrap_or_default().as_bstr();

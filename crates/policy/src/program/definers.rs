@@ -76,6 +76,7 @@ impl Definers {
         for rule in &program.rules {
             all.rule(program, rule);
         }
+
         for entry in &program.sequence {
             all.open |= entry.text.starts_with(b"module:") || entry.text.contains(&b'$');
             if !entry.text.starts_with(b"module:") {
@@ -127,6 +128,7 @@ impl Definers {
             let how = super::uses::written(assignment);
             return self.add(&assignment.name, how, DefinerKind::Group, &assignment.pos);
         }
+
         match builtin_variables::own(&assignment.name) {
             Some("autodefine") => {
                 for name in assignment.class.names() {
@@ -163,6 +165,7 @@ impl Definers {
                 self.list(program, &attr.value, &how, DefinerKind::Outcome, &attr.pos);
             }
         }
+
         match &rule.body {
             Body::Edit(commands) => {
                 for command in commands {

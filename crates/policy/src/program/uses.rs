@@ -38,6 +38,7 @@ pub(crate) fn texts<'a>(program: &'a Program, look: &mut dyn FnMut(Used<'a>)) {
             reader,
         });
     }
+
     for rule in &program.rules {
         rule_texts(rule, look);
     }
@@ -57,6 +58,7 @@ pub(crate) fn assignment_texts<'a>(assignment: &'a Assignment, look: &mut dyn Fn
                 text.starts_with_str(if assignment.groups { "/" } else { "exec /" }),
             );
         }
+
         for call in value.calls() {
             let name = call.name.to_ascii_lowercase();
             say(
@@ -84,6 +86,7 @@ pub(crate) fn rule_texts<'a>(rule: &'a Rule, look: &mut dyn FnMut(Used<'a>)) {
         let is_command = matches!(attr.name, "unless" | "validate" | "health" | "drain" | "undrain");
         say(&attr.value, &attr.pos, if is_command { Reader::Shell } else { agent });
     }
+
     match &rule.body {
         Body::Link { to, .. } => say(to, &rule.pos, agent),
         Body::Restart(command) => say(command, &rule.pos, Reader::Shell),
@@ -137,6 +140,7 @@ pub(crate) fn references(text: &[u8]) -> Vec<Reference<'_>> {
         if len < 4 {
             continue;
         }
+
         let written = &text[next..next + len];
         let inner = &written[2..len - 1];
         let end = inner
@@ -147,6 +151,7 @@ pub(crate) fn references(text: &[u8]) -> Vec<Reference<'_>> {
         if end == 0 || !matches!(inner.get(end), None | Some(b'[')) {
             continue;
         }
+
         let (scope, name) = match inner[..end].split_once_str(".") {
             Some((scope, name)) => (Some(scope.as_bstr()), name),
             None => (None, &inner[..end]),
@@ -181,6 +186,7 @@ pub(crate) fn predicates(program: &Program, look: &mut dyn FnMut(&ClassExpr, &Po
             }
         }
     }
+
     for rule in &program.rules {
         let Body::Edit(commands) = &rule.body else { continue };
         for command in commands {
@@ -231,6 +237,7 @@ pub(crate) fn named_elsewhere(program: &Program) -> Vec<BString> {
             }
         }
     }
+
     for rule in &program.rules {
         for attr in rule.attrs.all("sendclasses") {
             found.extend(crate::class_list(&attr.value));

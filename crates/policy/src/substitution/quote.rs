@@ -110,6 +110,7 @@ fn open_quote(line: &[u8]) -> Result<(Option<char>, usize), &'static str> {
         }
         at += 1;
     }
+
     if substitutions > 0 || in_backquotes {
         Err(UNSAFE)
     } else {
@@ -162,6 +163,7 @@ fn word(value: &str, before: &[u8], after: &[u8]) -> Result<String, &'static str
     if words.iter().enumerate().any(is_code) {
         return Err(CODE);
     }
+
     let wanted: Vec<BString> = words.iter().map(|word| word.replace("\0", value).into()).collect();
     ["", "\"", "'"]
         .into_iter()

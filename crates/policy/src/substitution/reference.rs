@@ -117,6 +117,7 @@ impl<'v> Resolver<'v, '_> {
         let Some(mut node) = self.context.values().root.get(&name) else {
             return Ok(None);
         };
+
         let mut path = name.clone();
         for segment in segments(&reference[2..reference.len() - 1]).iter().skip(1) {
             let key = self.name(segment.text)?;
@@ -136,6 +137,7 @@ impl<'v> Resolver<'v, '_> {
                 let hint = format!("write {path}[{key}] for the element, or {path}[$({path})].{key} for the field");
                 return Err(Stop::Error(message, Some(hint)));
             }
+
             if let Kind::Table(table) = &node.kind
                 && self.context.roles().contains(&path)
                 && !(table.is_empty() || table.contains_key(&key) || table.values().any(has_field))
@@ -147,6 +149,7 @@ impl<'v> Resolver<'v, '_> {
                     similar.or(Some(required_value(&name))),
                 ));
             }
+
             let is_field = match &node.kind {
                 Kind::List(_) => !segment.is_index,
                 Kind::Table(table) => !segment.is_index && !table.contains_key(&key) && has_fields(table),
@@ -161,6 +164,7 @@ impl<'v> Resolver<'v, '_> {
             path = format!("{path}.{key}");
             name = if segment.is_index { name } else { key };
         }
+
         loop {
             match &node.kind {
                 Kind::Single(Value::String(text)) | Kind::Decimal(text) => return Ok(Some(Found::Text(text.clone()))),
@@ -168,6 +172,7 @@ impl<'v> Resolver<'v, '_> {
                 Kind::Secret(text) => return Ok(Some(Found::Secret(path, text.as_ref()))),
                 Kind::Table(_) | Kind::List(_) => {}
             }
+
             let choice = self.chosen(node, &name)?;
             match (choice.key, &choice.element.kind) {
                 (Some(key), _) => return Ok(Some(Found::Text(key.into()))),
@@ -203,6 +208,7 @@ impl<'v> Resolver<'v, '_> {
         if let Some(choice) = self.choices.iter().find(|choice| std::ptr::eq(choice.of, of)) {
             return Ok(choice.clone());
         }
+
         let choice = |key, element| Choice {
             name: name.into(),
             of,

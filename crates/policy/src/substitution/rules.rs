@@ -37,6 +37,7 @@ pub fn instantiate(program: &Program, rules: Vec<Rule>, context: &Context) -> In
             all.rules.push(rule);
             continue;
         }
+
         let (made, is_set) = repeater::repeat(&rule, context);
         match made.and_then(|made| checked(made, context)) {
             Ok(made) => {
@@ -139,6 +140,7 @@ pub(super) fn inline_variables<'v>(text: &[u8], resolver: &Resolver<'v, '_>) -> 
                 None => return Err(format!("{name} is not set").into()),
             }
         }
+
         if out == text {
             return Ok(text);
         }
@@ -147,6 +149,7 @@ pub(super) fn inline_variables<'v>(text: &[u8], resolver: &Resolver<'v, '_>) -> 
             break;
         }
     }
+
     Err("the variables in this text refer to each other without end"
         .to_string()
         .into())

@@ -140,6 +140,7 @@ mod tests {
             ("{{#each t.rows as |row|}}USE{{/each}}", "row.f"),
             ("{{#*inline 'p'}}USE{{/inline}}{{> p given=t.v}}", "given"),
         ];
+
         let uses = [
             "{{default X 1}}",
             "{{#if X}}{{missing}}{{/if}}",
@@ -151,6 +152,7 @@ mod tests {
             "{{version_gt X '1'}}",
             "{{len X}}",
         ];
+
         let mut failures = 0;
         for ((frame, name), usage) in ways.iter().flat_map(|way| uses.map(|usage| (way, usage))) {
             let text = frame.replace("USE", &usage.replace('X', name));

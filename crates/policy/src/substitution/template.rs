@@ -175,9 +175,11 @@ impl TemplateInput<'_> {
             Stop::Error(message, _) => format!("{name}: {message}"),
             Stop::Choose(_) => format!("the variable {name} refers to a list; use the list itself"),
         };
+
         if !names_value(text, self.context, 0) {
             return Ok(self.context.expand(text).to_string());
         }
+
         let mut out = String::new();
         for (piece, is_reference) in pieces(&inline_variables(text, &resolver).map_err(failed)?) {
             match is_reference

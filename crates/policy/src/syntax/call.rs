@@ -20,6 +20,7 @@ pub(crate) fn read(cursor: &mut Cursor) -> Option<Result<Call, String>> {
     let Some(inside) = inside_len(cursor) else {
         return Some(Err(format!("missing ')' after {}(", name.as_bstr())));
     };
+
     let text = &cursor.bytes()[start..start + inside];
     cursor.at = start + inside + 1;
     let args = split(text);
@@ -53,6 +54,7 @@ fn inside_len(cursor: &Cursor) -> Option<usize> {
                 continue;
             }
         }
+
         let reference = Cursor::reference_len(&text[at..]);
         if reference > 0 {
             at += reference;
@@ -71,6 +73,7 @@ fn inside_len(cursor: &Cursor) -> Option<usize> {
             }
             _ => {}
         }
+
         // The brackets do not balance on the line: the first closing one ends the call, as in cfengine 2.
         if at >= line_end && first.is_some() && depth > 0 {
             return first;
@@ -135,6 +138,7 @@ fn split(text: &[u8]) -> Vec<BString> {
                 continue;
             }
         }
+
         match byte {
             b'(' => depth += 1,
             b')' => depth = depth.saturating_sub(1),
@@ -147,6 +151,7 @@ fn split(text: &[u8]) -> Vec<BString> {
         }
         at += 1;
     }
+
     if !args.is_empty() || !text[start..].trim_with(|c| c.is_ascii_whitespace()).is_empty() {
         args.push(argument(&text[start..]));
     }

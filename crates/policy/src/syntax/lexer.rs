@@ -107,11 +107,13 @@ impl<'a> Cursor<'a> {
         let Some(len) = run.find(b"::") else {
             return Predicate::None;
         };
+
         let after = run.get(len + 2);
         let closed = after.is_none_or(|byte| is_quote(*byte) || matches!(byte, b'{' | b'#'));
         if !closed || len == 0 || is_quote(run[0]) || run[0] == b'/' || self.option_name().is_some() {
             return Predicate::None;
         }
+
         let start = self.at;
         match run[..len].iter().position(|byte| !is_class_byte(*byte)) {
             None => {

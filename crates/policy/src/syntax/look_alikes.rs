@@ -26,6 +26,7 @@ pub(crate) fn source(file: &Arc<str>, bytes: Vec<u8>) -> Result<(Source, Vec<Pol
     if text.is_ascii() {
         return Ok((Source::new(Arc::clone(file), text.into_owned()), Vec::new()));
     }
+
     let mut cleaner = Cleaner::default();
     cleaner.clean(&text);
     let source = Source::new(Arc::clone(file), cleaner.out);
@@ -101,6 +102,7 @@ impl Cleaner {
         let Some(found) = look_alike(rest) else {
             return self.copy(rest, bstr::decode_utf8(rest).1.max(1));
         };
+
         match found.kind {
             Kind::Blank => {
                 self.pad();
@@ -124,6 +126,7 @@ impl Cleaner {
         ));
         self.out.resize(self.out.len() + len - 1, b' ');
         self.out.push(b'"');
+
         let line = &rest[..rest.find_byte(b'\n').unwrap_or(rest.len())];
         let mut at = len;
         while at < line.len() {

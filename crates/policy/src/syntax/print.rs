@@ -21,6 +21,7 @@ pub fn print<'a>(rules: impl IntoIterator<Item = &'a Rule>) -> Option<Vec<u8>> {
             class = ClassExpr::any();
             put(&mut out, &[rule.section.name().as_bytes(), b":\n"]);
         }
+
         // The predicate separates the rules: otherwise the next mount would be read as the mount point of this one.
         if class != rule.class || rule.section == Section::MiscMounts {
             class = rule.class.clone();
@@ -29,6 +30,7 @@ pub fn print<'a>(rules: impl IntoIterator<Item = &'a Rule>) -> Option<Vec<u8>> {
             }
             put(&mut out, &[b" ", class.text(), b"::\n"]);
         }
+
         if rule.section.braces() {
             braces(rule, &mut out)?
         } else {
@@ -74,6 +76,7 @@ fn entry(rule: &Rule, out: &mut Vec<u8>) -> Option<()> {
         (section, Body::None) if section != Section::Links && !members => put(out, &[b"  ", &object, b"\n"]),
         _ => return None,
     }
+
     for Attr { name, value, .. } in &rule.attrs.0 {
         attr::allowed(rule.section)?;
         put(out, &[b"    ", name.as_bytes(), b"=", &attribute(value)?, b"\n"]);
@@ -112,6 +115,7 @@ fn braces(rule: &Rule, out: &mut Vec<u8>) -> Option<()> {
         }
         _ => return None,
     }
+
     // A bare name that ends in `}` is read correctly only if the closing brace of an empty group follows.
     if !rule.quoted && sticks(&name) {
         if out.len() > body + 1 {

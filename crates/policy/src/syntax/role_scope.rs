@@ -63,6 +63,7 @@ pub(crate) fn confine(parsed: &mut Parsed, source: &Source, role: &str, director
     for stmt in &mut parsed.stmts {
         scope.declare(stmt);
     }
+
     parsed.stmts.retain(|stmt| match scope.refusal(stmt, source) {
         Some(error) => {
             parsed.errors.push(error);
@@ -77,6 +78,7 @@ pub(crate) fn confine(parsed: &mut Parsed, source: &Source, role: &str, director
             _ => {}
         }
     }
+
     for predicate in &mut parsed.predicates {
         scope.rename_in_predicate(&mut predicate.class);
     }
@@ -288,6 +290,7 @@ impl RoleScope<'_> {
             self.rename_references(&mut assignment.name);
             assignment.name = self.local(&assignment.name).into();
         }
+
         for value in &mut assignment.values {
             match value {
                 Value::Word(word, _) if has_classes && !word.starts_with(b"/") => {
@@ -318,6 +321,7 @@ impl RoleScope<'_> {
         if names_filter(rule) {
             self.rename_words(&mut rule.promiser, &self.filters);
         }
+
         for (keyword, text) in parts_of(rule) {
             self.rename_references(text);
             if is_among(keyword, &DEFINING) || is_among(keyword, &TESTING) {

@@ -30,6 +30,7 @@ impl Source {
                 marks.extend(mark(text, &name).map(|(number, file)| (line as u32 + 1, number, file)));
             }
         }
+
         Source {
             name,
             bytes,

@@ -39,6 +39,7 @@ fn corpus_policies_load_as_in_cfengine_2() {
             }
         }
     }
+
     assert!(
         refused.is_empty(),
         "{accepted} accepted, not these:\n{}",
@@ -60,6 +61,7 @@ fn class_predicates_match_recordings() {
         for class in case["defined"].as_array().unwrap() {
             context.define(class.as_str().unwrap());
         }
+
         let wanted = case.get("wanted").unwrap_or(&case["true"]).as_bool().unwrap();
         match ClassExpr::parse(expression) {
             Ok(class) => assert_eq!(context.holds(&class), wanted, "{expression}"),

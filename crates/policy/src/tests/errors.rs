@@ -122,6 +122,7 @@ fn edit_commands_are_checked() {
     let Body::Edit(commands) = &program.rules[0].body else {
         panic!()
     };
+
     let names: Vec<&str> = commands.iter().map(|command| command.name).collect();
     assert_eq!(
         names,
@@ -136,6 +137,7 @@ fn edit_commands_are_checked() {
     );
     assert_eq!(commands[2].arg, "b \"c\" \\d");
     assert_eq!(commands[3].arg, "x\\");
+
     let wrong = |body: &str| errors(&format!("editfiles:\n{{ /f\n{body}\n}}\n"));
     assert_eq!(
         wrong("Append \"x\""),
@@ -185,6 +187,7 @@ fn illegal_predicate_characters_are_refused() {
             "6:2: Bracket mismatch, in [class=(a.b]"
         ]
     );
+
     let program = loaded(
         "files:\n linux::\n  /a pattern=any::\ncontrol:\n  a = ( b )\n"
             .replace("pattern", "include")
@@ -221,6 +224,7 @@ fn missing_quote_hint_names_the_opening_line() {
         hints("shellcommands:\n  \"/bin/a\n  \"/bin/b\"\n  \"/bin/c\"\n"),
         [(2, "the next quote is in the middle of a later line".to_string())]
     );
+
     assert_eq!(
         hints("shellcommands:\n  \"/bin/a\n\n  \" \"/bin/b\n"),
         [(

@@ -56,6 +56,7 @@ fn groups_are_evaluated_in_text_order() {
         errors("classes:\n  linux = ( any )\n  x = ( \"date\" )\n"),
         ["2:3: Reserved class (linux)", "3:9: Quoted scripts must begin with /"]
     );
+
     assert_eq!(
         errors("classes:\n  x = ( ExecResult(/bin/date) )\n  y = ( Nosuch(1) )\n"),
         [
@@ -92,6 +93,7 @@ fn members_join_calls_and_classes() {
         .filter(|class| program.context.has(class.to_string()))
         .collect();
     assert_eq!(holding, "adefh");
+
     // None for `c`.
     assert_eq!(world.ran.len(), 10);
     let policy = format!("classes:\n a = ( {no}{yes} )\n b = ( $(unset) )\n c = ( linux.{no}{yes} )\n");
@@ -115,6 +117,7 @@ fn class_expression_has_no_blanks() {
         let found = errors(&format!("classes:\n x = ( {member} )\n"));
         assert!(found.len() == 1 && found[0].contains(wanted), "{member}: {found:?}");
     }
+
     for section in ["processes", "files", "shellcommands", "disable"] {
         let found = errors(&format!("{section}:\n hpux . any::\n"));
         assert!(
@@ -144,6 +147,7 @@ fn class_functions_ask_the_machine() {
         "module:probe".into(),
         ("+from_module\n=mv=hello there\nstray\n".into(), 0),
     );
+
     let true_ones = [
         "IsNewerThan(/old,/new)",
         "!IsNewerThan(/new,/old)",
@@ -170,10 +174,12 @@ fn class_functions_ask_the_machine() {
         "PrepModule(probe,\"a b\")",
         "!PrepModule(gone,\"\")",
     ];
+
     let mut policy = String::from("control:\n  v = ( x )\nclasses:\n");
     for (number, function) in true_ones.iter().enumerate() {
         policy.push_str(&format!("  c{number} = ( {function} )\n"));
     }
+
     let program = try_load(&policy, &mut world).unwrap();
     for (number, function) in true_ones.iter().enumerate() {
         assert!(program.context.has(format!("c{number}")), "{function}");
@@ -199,6 +205,7 @@ fn value_functions_give_texts_and_arrays() {
     world.contents.insert("/pairs".into(), b"k1=v 1\nk2=v=2\n".to_vec());
     world.contents.insert("/hosts".into(), b"orc\nelf\n".to_vec());
     world.outputs.insert("/bin/ls -a".into(), ("a\nb\n\n".into(), 3));
+
     let policy = "control:\n  l = ( ReadList(/list,lines,\"#\",500) )\n  t = ( ReadTable(/table,textkey,\",\",\"#\",500) )\n  \
                   u = ( ReadTable(/table,autokey,\",\",\"#\",500) )\n  p = ( ReadArray(/pairs,textkey,\"=\",\"#\",500) )\n  \
                   a = ( ReadArray(/table,autokey,\",\",\"#\",500) )\n  f = ( ReadFile(/list,7) )\n  g = ( ReadFile(/gone,7) )\n  \
@@ -230,6 +237,7 @@ fn value_functions_give_texts_and_arrays() {
             .message
             .starts_with("Could not open ReadFile(/gone)")
     );
+
     assert_eq!(
         errors("control:\n  r = ( RandomInt(5,5) )\n  x = ( ExecResult(ls) )\n  y = ( SysLog(LOG_ERR,x) )\n"),
         [
@@ -281,6 +289,7 @@ fn control_lists_accumulate() {
         errors("control:\n AddClasses = ( linux )\n"),
         ["2:17: You cannot add a reserved class! (linux)"]
     );
+
     assert_eq!(
         errors("control:\n x = ( \"$(x) y\" )\n tz = ( $(timezone) )\n Split = ( ab )\n"),
         [
@@ -309,6 +318,7 @@ fn a_strategy_draws_one_class_by_weight() {
         assert_eq!(program.context.has("seen"), class == "a");
         assert!(!program.context.has("c"));
     }
+
     assert_eq!(
         errors("strategies:\n  { pick\n    sa: \"-1\"\n    sb: \"100\"\n  }\n"),
         ["3:5: strategy distribution weight must be an integer"]
@@ -326,6 +336,7 @@ fn contexts_separate_the_phases() {
         "cfagent.conf".into(),
         b"control:\n  w = ( \"$(v) $(update.v) $(domain)\" )\n  actionsequence = ( files )\n".to_vec(),
     );
+
     let update = load(
         "update.conf".into(),
         Phase::Update,

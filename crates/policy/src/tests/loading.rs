@@ -42,6 +42,7 @@ fn server_sections_in_agent_files_are_refused() {
         "s".into(),
         b"control:\n a = ( b )\nfiles:\n /x mode=bad\nadmit:\n /x *.org\n".to_vec(),
     );
+
     let options = Options::default();
     let errors = load("s".into(), Phase::Server, &options, host(), &mut world).unwrap_err();
     assert_eq!(errors.len(), 1);
@@ -50,6 +51,7 @@ fn server_sections_in_agent_files_are_refused() {
         any_section: true,
         ..Options::default()
     };
+
     world
         .files
         .insert("s".into(), b"files:\n /x\nadmit:\n /x *.org\n".to_vec());
@@ -79,6 +81,7 @@ fn access_rules_have_path_hosts_and_options() {
     .unwrap();
     let rules = &program.rules;
     assert_eq!(rules.len(), 4);
+
     let members = |rule: &Rule| match &rule.body {
         Body::Members(words) => words.iter().map(|(word, _)| word.to_string()).collect::<Vec<_>>(),
         other => panic!("{other:?}"),
@@ -98,6 +101,7 @@ fn access_rules_have_path_hosts_and_options() {
     );
     assert_eq!(rules[3].section, Section::Deny);
     world.files.insert("cfservd.conf".into(), b"admit:\n  *.org\n".to_vec());
+
     let errors = load(
         "cfservd.conf".into(),
         Phase::Server,
@@ -150,6 +154,7 @@ fn irregular_sections_are_parsed() {
             force: true
         }
     );
+
     assert_eq!(
         body("/c"),
         Body::Link {
@@ -163,6 +168,7 @@ fn irregular_sections_are_parsed() {
     assert_eq!(body("x"), Body::Restart("/usr/lib/x".into()));
     assert_eq!(body("PrintFile"), Body::Call(vec!["/etc/motd".into(), "3".into()]));
     assert_eq!(body("Simple"), Body::Call(vec!["null".into(), "a b".into()]));
+
     let members = |name: &str| match body(name) {
         Body::Members(words) => words.len(),
         other => panic!("{other:?}"),

@@ -67,6 +67,7 @@ impl AccountRule<'_> {
                 return Some(format!("{name}= differs"));
             }
         }
+
         [(self, other), (other, self)].into_iter().find_map(|(a, b)| {
             if a.value("password").is_some() && b.value("passwordfile").is_some() {
                 return Some("both set the password".into());

@@ -260,6 +260,7 @@ fn mode(value: &BStr) -> Result<(), String> {
             }
             continue;
         }
+
         symbolic = true;
         let at = part.find_byteset(b"+-=").ok_or_else(wrong)?;
         let who = &part[..at];
@@ -269,6 +270,7 @@ fn mode(value: &BStr) -> Result<(), String> {
             return Err(wrong());
         }
     }
+
     if numeric && symbolic {
         return Err(format!("{}: numbers and symbols are mixed", wrong()));
     }

@@ -15,6 +15,7 @@ pub(super) fn check(rule: &Rule, report: &mut dyn FnMut(Pos, String, Option<&str
             );
         }
     }
+
     if !pairs.iter().any(|(name, _, _)| name.eq_ignore_ascii_case(b"Result")) {
         let hint = "Result: combines the criteria, for example \"Owner.Size\"";
         report(

@@ -31,6 +31,7 @@ pub(crate) fn rule(rule: &Rule, context: &Context) -> Vec<PolicyError> {
             );
         }
     }
+
     whole_rule(rule, context, &mut |pos, message, hint| {
         errors.push(error(pos, message, hint))
     });
@@ -46,6 +47,7 @@ fn whole_rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String
         report(rule.pos.clone(), text, None);
     }
     cut_in_two(rule, context, report);
+
     let missing = |name: &str| rule.attrs.get(name).is_none();
     match rule.section {
         Section::Tidy if missing("age") => {
@@ -82,6 +84,7 @@ fn whole_rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String
                     None,
                 );
             }
+
             let relative = known(context, rule.promiser.as_ref()).is_some_and(|text| !text.starts_with(b"/"));
             let allowed = rule.attrs.get("noabspath").is_some_and(|attr| is_true(&attr.value));
             // As cfengine 2: a relative command is an error only if its class can become true here.
@@ -163,6 +166,7 @@ fn cut_in_two(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String
     if !acts_on_paths || !context.splits_itself(list_text(rule, context).as_ref()) {
         return;
     }
+
     let is_path = |part: &BString| part.starts_with(b"/") || part.starts_with(b"home") || part.starts_with(b"$");
     if let Some(part) = context
         .iterate(rule.promiser.as_ref())
@@ -194,6 +198,7 @@ pub(crate) fn warn_about_rule(rule: &Rule, context: &Context, report: &mut dyn F
             Some(hint),
         );
     }
+
     for again in rule.attrs.all("links").skip(1) {
         report(
             again.pos.clone(),
@@ -201,6 +206,7 @@ pub(crate) fn warn_about_rule(rule: &Rule, context: &Context, report: &mut dyn F
             Some("the last one wins"),
         );
     }
+
     let copies = rule.attrs.get("rotate").filter(|_| rule.section == Section::Disable);
     if let Some(attr) = copies
         && let Some(value) = known(context, attr.value.as_ref())
@@ -301,6 +307,7 @@ fn unclosed(rule: &Rule, report: &mut dyn FnMut(Pos, String, Option<&str>)) {
     if let Body::Link { to, .. } = &rule.body {
         look(to, &rule.pos);
     }
+
     for attr in &rule.attrs.0 {
         look(&attr.value, &attr.pos);
     }
@@ -314,9 +321,11 @@ fn lists_in_groups(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, S
         if command.name == "EditSplit" {
             separator = command.arg.first().copied();
         }
+
         let Some(separator) = separator.filter(|_| command.arg.contains(&b'$')) else {
             continue;
         };
+
         let what = match command.name {
             name if name.starts_with("BeginGroup") => "BeginGroup*",
             "ReplaceAll" | "ReplaceFirst" | "With" => "ReplaceAll/With",

@@ -37,6 +37,7 @@ pub(crate) fn undefined_in_rules(program: &Program) -> Vec<PolicyError> {
     if MUST_BE_SET.iter().all(|name| context.is_set(name)) {
         return Vec::new();
     }
+
     let mut errors = Vec::new();
     for rule in program.rules.iter().filter(|rule| context.could_hold(&rule.class)) {
         let mut look = |text: &[u8], pos: &Pos| {
@@ -59,6 +60,7 @@ pub(crate) fn undefined_in_rules(program: &Program) -> Vec<PolicyError> {
             Body::Edit(commands) => commands.iter().for_each(|command| look(&command.arg, &command.pos)),
             _ => {}
         }
+
         if errors.len() > 100 {
             break;
         }

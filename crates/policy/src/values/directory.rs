@@ -34,13 +34,16 @@ impl<'a> ValueFile<'a> {
         if path == MEMBERS_FILE {
             return Some(ValueFile::Members);
         }
+
         let is_work_file = |name: &str| name.starts_with(['.', '#']) || name.ends_with('~');
         if path.split('/').any(is_work_file) {
             return None;
         }
+
         let Some((class, name)) = path.split_once('/') else {
             return path.strip_suffix(".toml").map(|class| ValueFile::Toml { class });
         };
+
         let plain = name.strip_suffix(".age");
         Some(ValueFile::Secret {
             class,

@@ -118,6 +118,7 @@ fn decode(pos: &Pos, bytes: &[u8]) -> Result<String, PolicyError> {
             format!("the file exceeds {} MiB", MAX_VALUE_FILE >> 20),
         ));
     }
+
     let text = text::read(bytes).map_err(|error| at_line(error.line(), error.to_string()))?;
     let line_of = |at: usize| text[..at].find_iter("\n").count() + 1;
     let decoded = text
@@ -177,6 +178,7 @@ impl Layer {
                 PolicyError::new(&node.pos, format!("these keys would be below {role}.{role}")).with_hint(Some(hint)),
             );
         }
+
         let mut layer = Layer::default();
         // A rule would take an empty table for a list without elements, and be skipped instead of asking for its value.
         if !table.is_empty() {
@@ -198,6 +200,7 @@ impl Layer {
         if name.len() > MAX_DEPTH {
             return Err(too_deep(&pos));
         }
+
         let mut table = Table::new();
         let mut kind = Kind::Secret(text.map(Secret));
         for key in name.iter().rev() {
@@ -205,6 +208,7 @@ impl Layer {
             table = Table::from([(key.to_string(), Node { kind, pos })]);
             kind = Kind::Table(Arc::new(table.clone()));
         }
+
         Ok(Layer {
             table,
             ..Layer::default()

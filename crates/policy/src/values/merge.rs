@@ -122,6 +122,7 @@ impl Values {
             }
             return;
         }
+
         let replaced: String = self
             .layers
             .iter()
@@ -198,6 +199,7 @@ fn merge_nodes(
         };
         errors.push(PolicyError::new(&winner.node.pos, message).with_hint(Some(hint)));
     }
+
     let mut tables: Vec<_> = candidates
         .iter()
         .rev()

@@ -88,6 +88,7 @@ impl<'a> Precedence<'a> {
         if !self.site_rules.subgroups_win || one.0 != other.0 {
             return one.0 > other.0;
         }
+
         let names = [one.1, other.1];
         let [class, other] = names.map(canonify);
         match one.0 {
@@ -172,6 +173,7 @@ mod tests {
         ] {
             subgroups.add(group.into(), member.as_bytes(), |_| true);
         }
+
         let site_rules = SiteRules {
             subgroups_win,
             ..SiteRules::default()

@@ -72,6 +72,7 @@ mod tests {
             let layer = Layer::parse(class, text.as_bytes()).map_err(|error| error.message)?;
             layers.push((rank, class.to_string(), Arc::new(layer)));
         }
+
         let values = Values::merge(layers, Precedence::new(SiteRules::STRICT, &subgroups))
             .map_err(|errors| errors[0].message.clone())?;
         Ok(values.root.get("admins").map(|node| node.shown()).unwrap_or_default())

@@ -39,6 +39,7 @@ impl Connection<'_> {
             let log = format!("cfrunCommand {}", refusal.log);
             return self.refuse(id, Refusal::request(Code::Refused, exec::REFUSED, log));
         }
+
         let state = Paths::from_env().state();
         let mut started = SystemTime::now();
         let is_earlier = matches!(run, RunName::Earlier(_));
@@ -63,9 +64,11 @@ impl Connection<'_> {
             Ok(events) => events,
             Err(error) => return self.refuse_start(id, program.as_ref(), &error),
         };
+
         if let Some(line) = announce {
             self.send_line(id, &line)?;
         }
+
         let mut report = Vec::new();
         let mut unsent_since: Option<Instant> = None;
         loop {

@@ -35,6 +35,7 @@ impl Connection<'_> {
         for chunks in list.chunks.chunks(wire::MAX_CHUNKS) {
             self.reply(id, &Reply::Chunks(chunks.to_vec()))?;
         }
+
         let count = list.chunks.len();
         ::log::debug!(
             "{}: sent {count} chunks of {} in {root}",
@@ -58,6 +59,7 @@ impl Connection<'_> {
         };
         let size = ranges.iter().map(|range| range.len).sum();
         self.reply(id, &Reply::File { size })?;
+
         let mut buffer = vec![0; wire::MAX_DATA];
         let sent = copy_ranges(&file, &want, ranges, &mut buffer, &mut |piece| {
             wire::put_data(self.channel.buffer(), id, piece);

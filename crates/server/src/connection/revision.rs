@@ -82,6 +82,7 @@ impl Connection<'_> {
         let Some(host) = assignment.host().filter(|_| !self.has_own_key()) else {
             return;
         };
+
         match machine.claim(&Paths::from_env(), host, &self.key) {
             Ok(true) => {}
             Ok(false) => {
@@ -115,6 +116,7 @@ impl Connection<'_> {
         if matches!(self.served, Served::WorkingTree) {
             self.assign_revision();
         }
+
         let has_own_key = self.has_own_key();
         match &mut self.served {
             Served::WorkingTree => Ok(None),
@@ -130,6 +132,7 @@ impl Connection<'_> {
                 if view.site_rules().serves_only_listed && assignment.host().is_none() && !has_own_key {
                     return Err(Refusal::request(Code::Refused, UNLISTED, UNLISTED));
                 }
+
                 // It would remove the files that have moved from the site into its roles.
                 if !self.session.roles() && view.needs_roles() {
                     return Err(Refusal::request(Code::Refused, TOO_OLD, TOO_OLD));
@@ -138,6 +141,7 @@ impl Connection<'_> {
                     let why = "this host gets two downloads for one path, and its dsau is too old for that";
                     return Err(Refusal::request(Code::Refused, why, why));
                 }
+
                 let view = if self.session.strict() {
                     view
                 } else {
@@ -164,6 +168,7 @@ impl Connection<'_> {
         let Served::Revision(assignment, _) = &self.served else {
             return None;
         };
+
         let context = self.context;
         assignment.earlier().take(MAX_BASES).find_map(|earlier| {
             let revision = context.catalog.view(&earlier, false).ok()?;

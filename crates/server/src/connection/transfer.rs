@@ -39,9 +39,11 @@ impl Connection<'_> {
             let mut tick = || keep_alive.tick(self, id);
             view.manifest(&opened, root, select, (&context.trees, &context.digests), &mut tick)
         });
+
         if let Some(kind) = keep_alive.failed {
             return Err(kind.into());
         }
+
         let manifest = match manifest {
             Ok(manifest) => manifest,
             Err(refusal) => return self.refuse(id, refusal),
@@ -56,6 +58,7 @@ impl Connection<'_> {
         if known == Some(digest) {
             return self.reply(id, &Reply::Unchanged);
         }
+
         let known = known.filter(|_| self.session.revisions() && manifest.is_staged() && manifest.unread().is_empty());
         match known.and_then(|known| self.earlier_manifest(config, root, select, known)) {
             Some(base) if self.send_delta(id, base.entries(), manifest.entries())? => {}
@@ -64,6 +67,7 @@ impl Connection<'_> {
         for (path, why) in manifest.unread() {
             self.reply(id, &unread_reply(path, why))?;
         }
+
         let count = manifest.entries().len() as u64;
         ::log::debug!("{}: sent the manifest of {root}, {count} entries", self.client);
         self.reply(id, &Reply::ManifestEnd { count, digest })
@@ -105,6 +109,7 @@ impl Connection<'_> {
                 }
             }
         }
+
         if let Some(mut tree) = self.fetched_tree.take() {
             self.context.digests.invalidate_if_clock_stepped_back();
             let mut buffer = vec![0; wire::MAX_DATA];
@@ -127,6 +132,7 @@ impl Connection<'_> {
             }
             self.fetched_tree = Some(tree);
         }
+
         if last {
             self.fetched_tree = None;
             self.reply(id, &Reply::FetchEnd)?;

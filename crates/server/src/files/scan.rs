@@ -39,6 +39,7 @@ impl OpenedPath {
         if name.is_none() {
             key.push(b'/');
         }
+
         // The wait for another client's scan and our own scan both need it.
         let tick = RefCell::new(tick);
         trees.current(
@@ -102,6 +103,7 @@ impl OpenedPath {
                 None => {}
             }
         }
+
         let dir_of = |number: &usize| entries.get(*number).map(|entry| split(entry.path).0);
         let groups: Vec<&[usize]> = unknown
             .chunk_by(|one, next| dir_of(one) == dir_of(next))
@@ -118,6 +120,7 @@ impl OpenedPath {
         if corrections.is_empty() {
             return Ok(settled);
         }
+
         let listed = std::mem::take(entries);
         for (number, entry) in listed.iter().enumerate() {
             match corrections.remove(&number) {
@@ -150,6 +153,7 @@ impl OpenedPath {
             let Some(listed) = entries().get(number).map(EntryRef::to_entry) else {
                 continue;
             };
+
             let name = match &self.name {
                 Some(name) if listed.path.is_empty() => name.as_bstr(),
                 _ => split(listed.path.as_bstr()).1,
@@ -159,6 +163,7 @@ impl OpenedPath {
                 let meta = dir.meta(name)?;
                 Ok((meta, digests.of(dir, name, &meta, tick)?))
             });
+
             match read {
                 Ok((meta, found)) if (meta.inode(), Stamp::of(&meta)) == (listed.inode, Stamp::of_entry(&listed)) => {
                     entries().replace_digest(number, &found.digest);
@@ -228,6 +233,7 @@ mod tests {
                 std::fs::write(tree.join(dir).join(format!("f{number}")), format!("{dir} {number}")).unwrap();
             }
         }
+
         for (dir, name, count) in [
             (&*tree, None, 600),
             (top.path(), Some("tree"), 600),
@@ -255,6 +261,7 @@ mod tests {
         for name in ["changed", "gone", "kept"] {
             std::fs::write(top.path().join(name), name).unwrap();
         }
+
         let root = root(top.path(), None);
         let mut entries = scanned(&root).entries;
         let secret = top.path().join("new");
@@ -262,6 +269,7 @@ mod tests {
         std::fs::set_permissions(&secret, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
         std::fs::rename(&secret, top.path().join("changed")).unwrap();
         std::fs::remove_file(top.path().join("gone")).unwrap();
+
         let mut trouble = |path: &BStr, error: io::Error| panic!("{path}: {error}");
         let stable = root.add_digests(&mut entries, &Digests::default(), &mut || Ok(()), &mut trouble);
         assert!(!stable.unwrap(), "the entries are not cached");

@@ -38,6 +38,7 @@ pub fn copy_checked(
         piece(bytes)?;
         left -= read as u64;
     }
+
     let digest = known.unwrap_or_else(|| hasher.finish());
     let same = left == 0 && unchanged(file, want, &before, known.is_some())?;
     if !same || want.digest.is_some_and(|wanted| wanted != digest) {

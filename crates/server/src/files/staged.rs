@@ -29,6 +29,7 @@ impl AccessView<'_> {
         if decision != Decision::NotAdmitted {
             self.granted(asked, asked)?;
         }
+
         let resolve = |path: &BStr| {
             revision.resolve(path).map_err(|error| match decision {
                 // What exists is not disclosed.
@@ -87,6 +88,7 @@ impl AccessView<'_> {
         {
             return Err(changed(whole));
         }
+
         // With the digest, a stored content that is damaged is never accepted.
         let stored = FileRequest {
             mtime: dsau_base::sys::at::file_meta(&file)

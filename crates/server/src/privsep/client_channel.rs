@@ -254,6 +254,7 @@ impl ProxiedClient {
         let message = MessageKind::SendFile.message(&body);
         let sent = fd_passing::send(self.from.get_ref().as_fd(), &message, &[file.as_fd()], true)?;
         self.send(message.get(sent..).unwrap_or_default())?;
+
         // The network process enforces the client's timeout for each piece. Here only silence ends the transfer, so a
         // large file may take any time as long as it advances.
         self.set_socket_timeout(self.progress_timeout)?;
@@ -262,6 +263,7 @@ impl ProxiedClient {
             MessageKind::FileProgress,
             MessageKind::ClientFailed,
         ];
+
         let mut progress = 0;
         let answer = loop {
             match self.read(&answers)? {
@@ -275,6 +277,7 @@ impl ProxiedClient {
                 answer => break answer,
             }
         };
+
         self.set_socket_timeout(self.timeout + self.margin)?;
         match answer {
             Some(MessageKind::FileSent) => {

@@ -244,6 +244,7 @@ pub fn read_message(
             Err(e) => return Err(e),
         }
     }
+
     let mut header = [0; HEADER];
     from.read_exact(&mut header)?;
     let [byte, a, b, c, d] = header;
@@ -253,6 +254,7 @@ pub fn read_message(
         let text = "unexpected message from the other process";
         return Err(io::Error::new(ErrorKind::Unsupported, text));
     };
+
     // Not cleared first: every byte is overwritten, and zeroing 4 MB for each message is slow.
     body.resize(len, 0);
     from.read_exact(body)?;

@@ -140,6 +140,7 @@ impl NetworkProcess {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()?;
+
         let parameters = StartParameters {
             uid: self.user.uid,
             gid: self.user.gid,
@@ -161,6 +162,7 @@ impl NetworkProcess {
                 });
             }
         };
+
         match ControlMessage::parse(answer) {
             Some((ControlMessage::Ready, text)) => {
                 self.epoll.add(&control, EpollEvent::new(EpollFlags::EPOLLIN, 0))?;
@@ -205,10 +207,12 @@ impl NetworkProcess {
                 }
             }
         }
+
         for _ in 0..MAX_MESSAGES {
             let Some(running) = &state.running else {
                 break;
             };
+
             let mut buffer = [0; MAX_CONTROL];
             let error = match fd_passing::receive(running.control.as_fd(), &mut buffer, false) {
                 Ok((0, _)) => None,
@@ -230,6 +234,7 @@ impl NetworkProcess {
         let Some(mut running) = state.running.take() else {
             return Duration::ZERO;
         };
+
         let _ = self.epoll.delete(&running.control);
         // The process ends when its control socket is closed. kill(2) only makes it faster, and may be forbidden.
         drop(running.control);
@@ -240,12 +245,14 @@ impl NetworkProcess {
             (None, Ok(Some(status))) => status.to_string(),
             (None, _) => "it closed the connection".to_string(),
         };
+
         if matches!(status, Ok(None)) {
             state.ending = Some(running.child);
         }
         if running.since.elapsed() >= STABLE_AFTER {
             state.restart_delay = MIN_RESTART_DELAY;
         }
+
         let delay = state.schedule_restart();
         ::log::error!("the network process exited ({how}); restarting it in {delay:?}");
         delay

@@ -78,6 +78,7 @@ fn start(
     let acceptor = Acceptor::new(listener)?;
     // These signals are meant for the monitor, and this process ends with it.
     confine::ignore(&[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGPIPE])?;
+
     let missing = confine::confine(parameters.uid, parameters.gid)?;
     LogForwarder::init(control.try_clone()?, parameters.log_level);
     let context = NetworkContext {
@@ -228,6 +229,7 @@ impl ClientProxy<'_> {
         let Ok(nonce) = nonce else {
             return;
         };
+
         let monitor = Rc::new(RefCell::new(monitor));
         let signer = monitor.clone();
         let sign: SignFn = Box::new(move |message| {
@@ -238,6 +240,7 @@ impl ClientProxy<'_> {
                 None => Err(ErrorKind::UnexpectedEof.into()),
             }
         });
+
         let deadline = Deadline::after(context.timeouts.handshake);
         let (stream, proof) = match context.tls.accept(tcp, deadline, nonce, sign) {
             Ok(accepted) => accepted,
@@ -248,6 +251,7 @@ impl ClientProxy<'_> {
         if proof.signature.len() != 64 || monitor.send(MessageKind::ClientProof, &body).is_err() {
             return;
         }
+
         let client = ClientProxy {
             timeouts: &context.timeouts,
             slot,
@@ -267,6 +271,7 @@ impl ClientProxy<'_> {
             MessageKind::Close,
             MessageKind::CloseAndLinger,
         ];
+
         loop {
             let done = match monitor.read(EXPECTED) {
                 Ok(Some(MessageKind::SendBytes)) => self.send_bytes(&monitor.body),
@@ -308,9 +313,11 @@ impl ClientProxy<'_> {
             .first_chunk()
             .map_or(0, |millis| u64::from_be_bytes(*millis));
         self.set_timeout(Duration::from_millis(timeout));
+
         let Some(header) = wire::read_header(&mut self.stream, wire::MAX_REQUEST)? else {
             return monitor.send(MessageKind::ClientClosed, &[]);
         };
+
         let mut frame = header.bytes().to_vec();
         frame.resize(wire::HEADER + header.len, 0);
         let payload = frame.get_mut(wire::HEADER..).unwrap_or_default();
@@ -325,10 +332,12 @@ impl ClientProxy<'_> {
         let [a, b, c, d, size @ .., with_digest] = monitor.body.as_slice() else {
             return Err(malformed());
         };
+
         let id = u32::from_be_bytes([*a, *b, *c, *d]);
         let with_digest = *with_digest != 0;
         let size = size.try_into().map(u64::from_be_bytes).map_err(|_| malformed())?;
         let mut file = File::from(monitor.fds.borrow_mut().pop_front().ok_or_else(malformed)?);
+
         // One frame, read in place. With its header it fills whole TLS records.
         let mut frame = vec![0; wire::MAX_DATA];
         let mut hasher = Blake3::new();
@@ -338,6 +347,7 @@ impl ClientProxy<'_> {
             let Some((header, piece)) = frame.split_first_chunk_mut::<{ wire::HEADER }>() else {
                 break;
             };
+
             let len = usize::try_from(size - sent).unwrap_or(usize::MAX).min(piece.len());
             let piece = piece.get_mut(..len).unwrap_or_default();
             let read = match file.read(piece) {

@@ -40,6 +40,7 @@ impl Monitor {
         std::fs::write(dir.path().join("srv/one"), "one").unwrap();
         std::fs::write(dir.path().join("srv/large"), vec![7; LARGE]).unwrap();
         std::fs::write(dir.path().join("secret"), "secret").unwrap();
+
         let mut config = Config {
             bind: Some([127, 0, 0, 1].into()),
             multiple: vec![HostPattern::Any],
@@ -51,6 +52,7 @@ impl Monitor {
             root: Vec::new(),
             place: "test".to_string(),
         });
+
         let timeouts = Timeouts {
             handshake: Duration::from_millis(500),
             write: Duration::from_millis(150),
@@ -103,6 +105,7 @@ impl Monitor {
             monitor.read_exact(&mut signature)?;
             Ok(signature[HEADER..].to_vec())
         });
+
         let keyless = KeylessServer::new(self.key.public()).unwrap();
         let (stream, proof) = keyless
             .accept(listener.accept().unwrap().0, wait(), nonce, sign)
@@ -185,6 +188,7 @@ fn proved_client_gets_granted_paths_only() {
         replies(&received)[..],
         [Reply::Welcome { .. }, Reply::Revision(None)]
     ));
+
     for (path, granted) in [("srv", true), ("secret", false), ("keys", false), ("", false)] {
         let root = monitor.dir.path().join(path).to_str().unwrap().into();
         let request = Request::Manifest {
@@ -209,6 +213,7 @@ fn invalid_proof_is_not_served() {
     let (mut ours, _) = monitor.connect();
     ours.write_all(&frame(1, &hello())).unwrap();
     assert!(read_messages(&mut ours).is_empty());
+
     // A proof without a handshake.
     let (mut ours, _) = monitor.connect();
     ours.write_all(&proof_message(&ClientProof {
@@ -217,23 +222,27 @@ fn invalid_proof_is_not_served() {
     }))
     .unwrap();
     assert!(read_messages(&mut ours).is_empty());
+
     // The proof of an earlier handshake of the same client.
     let (ours, nonce) = monitor.connect();
     let old = monitor.handshake(&ours, nonce, &monitor.client);
     let (mut ours, _) = monitor.connect();
     ours.write_all(&proof_message(&old)).unwrap();
     assert!(read_messages(&mut ours).is_empty());
+
     // The same after the monitor has signed for another handshake.
     let (mut ours, nonce) = monitor.connect();
     monitor.handshake(&ours, nonce, &PrivateKey::generate().unwrap());
     ours.write_all(&proof_message(&old)).unwrap();
     assert!(read_messages(&mut ours).is_empty());
+
     // A valid proof of an unknown key: HELLO is refused.
     let (mut ours, nonce) = monitor.connect();
     let proof = monitor.handshake(&ours, nonce, &PrivateKey::generate().unwrap());
     ours.write_all(&proof_message(&proof)).unwrap();
     read_messages(&mut ours);
     ours.write_all(&frame(1, &hello())).unwrap();
+
     let received = read_messages(&mut ours);
     assert!(matches!(
         replies(&received)[..],
@@ -255,6 +264,7 @@ fn monitor_signs_one_server_handshake_only() {
         ours.write_all(&MessageKind::Sign.message(&message)).unwrap();
         assert!(read_messages(&mut ours).is_empty());
     }
+
     let (mut ours, _) = monitor.connect();
     let message = [&blanks[..], b"TLS 1.3, server CertificateVerify\0", &[7; 32]].concat();
     ours.write_all(&MessageKind::Sign.message(&message)).unwrap();
@@ -285,6 +295,7 @@ fn unexpected_or_oversized_messages_end_session() {
         long(MessageKind::ClientFailed),
         long(MessageKind::ClientClosed),
     ];
+
     for message in bad {
         let mut ours = monitor.session();
         read_messages(&mut ours);
@@ -329,6 +340,7 @@ fn invalid_descriptors_are_dropped() {
     monitor
         .server
         .accept_proxied(&monitor.limiter, [127, 0, 0, 1].into(), line);
+
     let (sender, receiver) = channel::<()>();
     let limiter = monitor.limiter.clone();
     thread::spawn(move || {
@@ -339,6 +351,7 @@ fn invalid_descriptors_are_dropped() {
     });
     assert!(receiver.recv_timeout(Duration::from_secs(10)).is_err());
     assert_eq!(monitor.limiter.connected(), 0);
+
     // The descriptors of a malformed message are closed.
     let (ours, theirs) = fd_passing::messages().unwrap();
     let (probe, other) = UnixStream::pair().unwrap();
@@ -364,6 +377,7 @@ fn start_large_file(monitor: &Monitor) -> UnixStream {
     };
     ours.write_all(&frame(2, &fetch)).unwrap();
     read_messages(&mut ours);
+
     let want = FileRequest {
         path: "large".into(),
         size: meta.len(),
@@ -392,6 +406,7 @@ fn large_file_needs_progress_messages() {
         thread::sleep(Duration::from_millis(500));
         ours.write_all(&progress(pieces)).unwrap();
     }
+
     let all = [&(LARGE as u64).to_be_bytes()[..], &[1; 32]].concat();
     ours.write_all(&MessageKind::FileSent.message(&all)).unwrap();
     let replies = replies(&read_messages(&mut ours));
@@ -400,6 +415,7 @@ fn large_file_needs_progress_messages() {
         "{replies:?}"
     );
     drop(ours);
+
     // No message, no progress, past the end, no number.
     for received in [
         vec![],
@@ -425,6 +441,7 @@ fn network_process_enforces_write_timeout() {
     let file = tempfile::tempfile().unwrap();
     let size = 64 << 20;
     file.set_len(size).unwrap();
+
     let body = [&2u32.to_be_bytes()[..], &size.to_be_bytes(), &[0]].concat();
     fd_passing::send(
         ours.as_fd(),
@@ -433,12 +450,14 @@ fn network_process_enforces_write_timeout() {
         true,
     )
     .unwrap();
+
     let timeouts = Timeouts {
         write: Duration::from_millis(300),
         ..Timeouts::default()
     };
     let slot = Arc::<ConnectionLimiter>::default().request_rejecting_slot().unwrap();
     super::network::run_proxy(&timeouts, slot, stream, theirs);
+
     let received = read_messages(&mut ours);
     assert_eq!(received.len(), 1);
     assert_eq!(received[0].0, MessageKind::ClientFailed);

@@ -93,6 +93,7 @@ fn rules_for_one_path_add_up() {
     assert!(granted(&access, "/srv/x", &peer("192.0.2.1", &[])));
     assert!(granted(&access, "/srv/x", &peer("198.51.100.9", &[])));
     assert!(!granted(&access, "/srv/a", &peer("203.0.113.1", &[])));
+
     // The fourth rule names the same directory by a link.
     let resolved = ResolvedPaths {
         admit: resolved_to(&["/srv", "/srv/a", "/srv", "/srv"]),
@@ -116,6 +117,7 @@ fn tree_is_decided_at_once_only_without_inner_rules() {
     assert_eq!(whole(&plain, "/"), None);
     assert_eq!(whole(&plain, "/other"), None);
     assert_eq!(whole(&access(&[("/srv", "10.0.0.2")], &[]), "/srv"), None);
+
     // An earlier rule inside the tree decides there.
     let inner = access(&[("/srv/a", "10.0.0.2"), ("/srv", "10.0.0.1")], &[]);
     assert_eq!(whole(&inner, "/srv"), None);
@@ -135,6 +137,7 @@ fn tree_is_decided_at_once_only_without_inner_rules() {
             "{deny}"
         );
     }
+
     // The path inside the tree is known only after its link was resolved.
     let resolved = ResolvedPaths {
         admit: resolved_to(&["/srv"]),
@@ -230,6 +233,7 @@ fn rule_for_link_covers_its_target() {
         let decision = access.decide(&resolved, at(path).as_str().into(), &peer);
         assert_eq!(matches!(decision, Decision::Granted { .. }), yes, "{path}");
     }
+
     // A deny rule below a link covers the target, also before that exists.
     let access = AccessRules {
         deny: vec![rule(&at("current/not/yet"), "*")],

@@ -47,6 +47,7 @@ fn requests_before_hello_are_refused() {
         let action = handle(&mut Session::default(), &config, 1, request);
         assert!(matches!(action, SessionAction::Refuse(Refusal { close: true, .. })));
     }
+
     let mut session = Session::default();
     let action = session.handle(&config, 0, 1, hello(0), &mut |_| Err(Refusal::identity("why")));
     let SessionAction::Refuse(refusal) = action else {
@@ -81,6 +82,7 @@ fn relative_and_parent_paths_are_refused() {
         };
         assert_eq!((refusal.code, refusal.close), (Code::Refused, false));
     }
+
     for (given, cleaned) in [
         ("/", "/"),
         ("//a/./b//c", "/a/b/c"),
@@ -121,6 +123,7 @@ fn agent_is_started_for_allowed_users_only() {
     let action = handle(&mut ready(&config), &config, 2, exec(&[], &[]));
     assert!(matches!(&action, SessionAction::Refuse(r) if r.text == exec::REFUSED && r.log.contains("AllowUsers")));
     config.users = vec!["root".into()];
+
     let action = handle(
         &mut ready(&config),
         &config,
@@ -130,6 +133,7 @@ fn agent_is_started_for_allowed_users_only() {
     let SessionAction::Exec { argv, announce, .. } = action else {
         panic!()
     };
+
     assert_eq!(
         bstr::join(" ", &argv),
         b"/opt/dsau/sbin/cfagent --no-splay --inform -D x"
@@ -138,6 +142,7 @@ fn agent_is_started_for_allowed_users_only() {
         announce.unwrap(),
         "cfservd Executing /opt/dsau/sbin/cfagent --no-splay --inform -D x"
     );
+
     let action = handle(&mut ready(&config), &config, 2, exec(&[], &["nosuch"]));
     assert_eq!(action, SessionAction::Irrelevant);
     config.classes.insert("linux".into());
@@ -158,6 +163,7 @@ fn chunk_requests_need_the_feature() {
         root: root.into(),
         file: file(),
     };
+
     let ranges = || Request::Ranges {
         root: "/srv//a".into(),
         file: file(),
@@ -167,6 +173,7 @@ fn chunk_requests_need_the_feature() {
         let action = handle(&mut ready(&config), &config, 2, request);
         assert!(matches!(action, SessionAction::Refuse(Refusal { close: true, .. })));
     }
+
     let mut session = Session::default();
     let hello = Request::Hello(Hello {
         versions: (1, 1),
@@ -205,12 +212,14 @@ fn policy_message_needs_the_feature() {
     };
     let action = handle(&mut ready(&config), &config, 2, policy());
     assert!(matches!(action, SessionAction::Refuse(Refusal { close: true, .. })));
+
     let mut session = Session::default();
     let Request::Hello(mut hello) = hello(0) else { panic!() };
     hello.features = FLEET;
     assert!(!session.fleet());
     handle(&mut session, &config, 1, Request::Hello(hello));
     assert!(session.fleet());
+
     let action = handle(&mut session, &config, 2, policy());
     assert!(matches!(action, SessionAction::Policy(policy) if policy.id == "abc"));
     // POLICY leaves the session ready for a request.

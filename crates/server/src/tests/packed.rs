@@ -33,6 +33,7 @@ fn pieces(running: &Running, paths: &[&str]) -> Vec<Vec<u8>> {
     Request::Fetch { root: running.root() }
         .encode(2, stream.buffer())
         .unwrap();
+
     let files = paths.iter().map(|path| running.want(path)).collect();
     Request::Want { last: true, files }.encode(2, stream.buffer()).unwrap();
     let mut pieces = Vec::new();
@@ -62,12 +63,14 @@ fn private_file_has_its_own_packed_block() {
     for name in ["a", "b", "secret", "y", "z"] {
         std::fs::write(root.join(name), name.repeat(1000)).unwrap();
     }
+
     let file = [0x85, 0x86, 0x87];
     let all = ["a", "b", "secret", "y", "z"];
     let together = [&[&file[..]; 5].concat()[..], &[0x89]].concat();
     assert_eq!(pieces(&running, &all), [together]);
     // Readable for its owner only, who is the client's user.
     std::fs::set_permissions(root.join("secret"), std::fs::Permissions::from_mode(0o600)).unwrap();
+
     let two = [&file[..]; 2].concat();
     assert_eq!(
         pieces(&running, &all),

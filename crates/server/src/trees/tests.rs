@@ -73,6 +73,7 @@ fn any_change_invalidates_snapshot() {
         },
         |top| fs::hard_link(top.join("e"), top.join("../other")).unwrap(),
     ];
+
     for (number, change) in changes.iter().enumerate() {
         let outer = make();
         let top = outer.path().join("a").parent().unwrap().join("t");
@@ -131,6 +132,7 @@ fn request_shares_only_later_scans() {
     };
     let first = ask();
     sleep(Duration::from_millis(100));
+
     // All arrive during the first scan, so they share the second.
     let others: Vec<_> = (0..8).map(|_| ask()).collect();
     let count = first.join().unwrap();

@@ -60,6 +60,7 @@ pub(super) fn fan_out(calls: &[SshCall<'_>], on_done: &dyn Fn(usize)) -> Vec<Res
         ..fan::Options::default()
     };
     let reports = jobs(calls).and_then(|jobs| fan::run(&jobs, &options, None, &mut collector));
+
     match reports {
         Ok(reports) => reports
             .into_iter()
@@ -157,6 +158,7 @@ impl Sink for OutputCollector<'_> {
             self.started[job] = true;
             return;
         }
+
         let output = &mut self.outputs[job];
         output.first_output.get_or_insert_with(SystemTime::now);
         let text = match stream {

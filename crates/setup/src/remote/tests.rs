@@ -13,6 +13,7 @@ fn arguments_survive_the_login_shell() {
     });
     let mut shell = Command::new("/bin/sh");
     shell.env("DSAU_ROOT", "/nonexistent").arg("-c").args(&command);
+
     let out = run_with_input(&mut shell, b"").unwrap();
     assert_eq!(
         String::from_utf8(out.stdout).unwrap(),
@@ -27,6 +28,7 @@ fn stand_in(dir: &Path, body: &str) -> SshRemote {
         "#!/bin/sh\n[ \"$1\" != -E ] || {{ log=$2; shift 2; }}\nwhile [ \"$1\" != -- ]; do shift; done\nhost=$2\nshift 2\n\
          export DSAU_ROOT=/nonexistent\n{body}\n"
     );
+
     // Written by another process: a fork of a parallel test could hold the file open and make exec fail (ETXTBSY).
     let mut command = Command::new("/bin/sh");
     command
@@ -60,6 +62,7 @@ fn each_host_has_its_own_result() {
         .collect();
     let results = ssh.run_all(&scripts);
     assert_eq!(results.len(), scripts.len());
+
     for (n, result) in results.into_iter().enumerate() {
         match result {
             Ok(output) => {
@@ -106,6 +109,7 @@ fn short_name_is_tried_first_if_its_key_is_pinned() {
         script: "echo well",
         ..ScriptCall::default()
     };
+
     for (pinned, wanted) in [
         ("", "h.example.com\nh\nh\n"),
         ("h", "h\nh\n"),
@@ -118,6 +122,7 @@ fn short_name_is_tried_first_if_its_key_is_pinned() {
             .map(|name| format!("{name} ssh-ed25519 x\n"))
             .collect();
         std::fs::write(home.path().join(".ssh/known_hosts"), lines).unwrap();
+
         let ssh = stand_in(dir.path(), &body);
         ssh.pinned.set(Pinned::look(home.path())).unwrap();
         for _ in 0..2 {

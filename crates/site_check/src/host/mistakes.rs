@@ -35,6 +35,7 @@ impl Host<'_> {
                     .push(Finding::new("unset-variable", Severity::Warning, error.clone()));
             }
         }
+
         let certain = prepared
             .valid_rules()
             .filter(|rule| self.holds(&rule.class) == Membership::Yes);
@@ -50,6 +51,7 @@ impl Host<'_> {
                     self.missing_source(rule, prepared),
                 );
             }
+
             // An action may be limited to some hosts on purpose, so one host that runs the rule is enough.
             if let Some(runs) = self.has_turn(rule, program) {
                 let message = || {
@@ -92,6 +94,7 @@ impl Host<'_> {
             .triggers
             .get(class)
             .filter(|_| self.classes.group(class).is_none());
+
         let by_time = is_time_class(class).then_some(Membership::Yes);
         by_time
             .or_else(|| triggers?.iter().map(fires).max())
@@ -155,6 +158,7 @@ impl Host<'_> {
         {
             return None;
         }
+
         let mut paths = prepared
             .context
             .iterate(promiser)
@@ -175,11 +179,13 @@ impl Host<'_> {
         let (Ok(values), Ok(program)) = (self.values(Assumed::All), &*self.policy()) else {
             return Vec::new();
         };
+
         let outline = &self.site.outline;
         // The hosts are taken to run the system of this machine.
         let mut likely = self.possible_classes();
         likely
             .retain(|class| program.context.has(canonify(class)) || !Outline::is_hard_class(canonify(class).as_bstr()));
+
         let likely: Vec<_> = likely
             .iter()
             .map(|class| Assumed::One(class.as_bstr()))
@@ -199,6 +205,7 @@ impl Host<'_> {
             if !applies || is_kept {
                 return None;
             }
+
             let is_own = |class: &str| {
                 self.rank(class.as_bytes())
                     .is_some_and(|rank| rank != Rank::Possible || !self.site.has_value(name))

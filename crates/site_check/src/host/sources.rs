@@ -79,6 +79,7 @@ impl Host<'_> {
                     all.push(source(path, membership, None));
                     continue;
                 }
+
                 let names = self.class_names(&path);
                 let mut dirs: Vec<_> = self.candidates(&names).collect();
                 if path == GOLDEN {
@@ -90,6 +91,7 @@ impl Host<'_> {
                             .filter_map(|dir| Some((self.rank(dir)?, dir))),
                     );
                 }
+
                 self.precedence().sort(&mut dirs, |(rank, name)| (*rank, name));
                 for (rank, name) in dirs {
                     let class = canonify(name);

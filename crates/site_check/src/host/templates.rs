@@ -77,10 +77,12 @@ impl<'s> Host<'s> {
             if results.fitting.contains(&shape) {
                 return Ok(None);
             }
+
             let exact = input.summary(template, Likeness::Exact, &mut results.digests)?;
             if let Some(error) = results.others.get(&exact) {
                 return Ok(error.clone());
             }
+
             let data = input.data(template)?;
             let rendered = template.render(&data);
             if rendered
@@ -90,6 +92,7 @@ impl<'s> Host<'s> {
                 results.fitting.insert(shape);
                 return Ok(None);
             }
+
             let error = rendered
                 .err()
                 .and_then(|error| self.certain_error((path, template), source, &data, error));
@@ -122,6 +125,7 @@ impl<'s> Host<'s> {
         if template.arguments().any(|name| data.is_unknown(name)) && !name.is_some_and(is_nowhere) {
             return None;
         }
+
         let of_element = || Some(format!("it is rendered for {}", source.origin()?.element()?));
         let hint = name.and_then(|name| self.hint_for(name).or_else(of_element));
         Some(self.site.tree.template_error(path, error).with_hint(hint))

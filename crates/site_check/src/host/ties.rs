@@ -57,6 +57,7 @@ impl Host<'_> {
                 candidates.push(Candidate { rank, class, entry });
             }
         }
+
         // A directory joins a download of the same path.
         for candidates in by_path.values_mut() {
             if candidates.iter().any(Candidate::is_download) {
@@ -84,6 +85,7 @@ impl Host<'_> {
                 else {
                     continue;
                 };
+
                 let one = rival.class.as_bstr();
                 let other = winner.class.as_bstr();
                 errors.push(PolicyError {
@@ -111,6 +113,7 @@ impl Host<'_> {
         if tree.roles.is_empty() {
             return;
         }
+
         let mut sources = self.sources(prepared);
         sources.retain(|source| source.membership == Membership::Yes);
         let is_checked = |one: &&Candidate<'_>| {
@@ -138,6 +141,7 @@ impl Host<'_> {
         if self.site.tree.roles.is_empty() {
             return Vec::new();
         }
+
         let sources = self.sources(prepared);
         let golden = LazyCell::new(|| self.candidates_by_path(&sources, prepared));
         let is_in_role = |source: &&Source<'_>| self.site.tree.role_path(source.rule.pos.file.as_bytes()).is_some();
@@ -178,6 +182,7 @@ impl Host<'_> {
             if !sources[0].is_class_directory && to.starts_with(top) {
                 lines.push((to.display().to_string(), sources[0].path.to_string(), rule.clone()));
             }
+
             for (path, mut candidates) in self.candidates_by_path(sources, &prepared) {
                 let possible = Vec::from_iter(candidates.extract_if(.., |one| one.rank == Rank::Possible));
                 let is_meant =
@@ -188,6 +193,7 @@ impl Host<'_> {
                 else {
                     continue;
                 };
+
                 let replaced = candidates.iter().rev().map(|one| format!(", over {}", one.entry.path));
                 let may_win = |one: &&Candidate<'_>| match self.site.tree.role_path(&one.entry.path) {
                     Some(_) => winner.rank == Rank::Role,

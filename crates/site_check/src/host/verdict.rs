@@ -72,6 +72,7 @@ impl Host<'_> {
             }
         };
         let mut examined = self.examine(&prepared);
+
         // The agent of a strict site refuses a tie.
         let tie = |what| {
             if self.site.outline.site_rules().subgroups_win {
@@ -85,6 +86,7 @@ impl Host<'_> {
         self.find_hidden_role_files(&prepared, &mut verdict);
         verdict.findings.extend(prepared.errors.iter().cloned().map(site_error));
         verdict.findings.extend(prepared.context.values().ignored_tables());
+
         // An error is none if the values of one class that the host may have remove it.
         for class in self.possible_classes() {
             if examined.iter().any(|(.., error)| error.is_some())
@@ -97,6 +99,7 @@ impl Host<'_> {
                 }
             }
         }
+
         for (subject, membership, error) in examined {
             verdict.add((subject, "site-error"), membership, error.map(site_error));
         }
@@ -126,6 +129,7 @@ impl Host<'_> {
                 kind: None,
             });
         }
+
         let unknown = dsau_policy::unknown_references(rule, &prepared.context)
             .into_iter()
             .find(|unknown| {
@@ -155,6 +159,7 @@ impl Host<'_> {
                 return Some(format!("did you mean $({meant})?"));
             }
         }
+
         let whole = written.trim_matches(['$', '(', ')', '{', '}']);
         self.hint_for(if self.site.outline.uses_role(&unknown.name) {
             whole
@@ -171,6 +176,7 @@ impl Host<'_> {
         {
             return Some(required_value(dotted));
         }
+
         let mut layers = self.site.tree.layers.values().flatten().flatten();
         if layers.any(|layer| layer.has_secret(name)) {
             return Some(format!(

@@ -25,6 +25,7 @@ impl Tree {
                 }
             }
         }
+
         for role in &self.roles_with_groups {
             let layers = self.layers.values().flatten().flatten();
             for group in layers.flat_map(|layer| layer.texts_below(role)) {

@@ -129,11 +129,13 @@ mod servers {
         let mut names = Names::default();
         let reverse = resolver.reverse_lookup(Name::from(address)).await;
         names.is_complete = reverse.as_ref().err().is_none_or(|error| error.is_no_records_found());
+
         let Ok(reverse) = reverse else { return Some(names) };
         for record in reverse.answers().iter().take(MAX_NAMES) {
             let RData::PTR(name) = &record.data else {
                 continue;
             };
+
             let text = name.0.to_ascii();
             // Without the final dot the search list of resolv.conf would be tried.
             let mut full = name.0.clone();
@@ -229,6 +231,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("hosts"), "192.0.2.9 web9.example.com\n").unwrap();
         std::fs::write(dir.path().join("resolv.conf"), "").unwrap();
+
         let ask = || {
             nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS).unwrap();
             let none = None::<&str>;

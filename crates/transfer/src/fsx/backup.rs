@@ -119,6 +119,7 @@ fn fitted(name: BString) -> BString {
     if name.len() <= NAME_MAX {
         return name;
     }
+
     let start = name
         .char_indices()
         .map(|(start, ..)| start)
@@ -153,6 +154,7 @@ pub fn save_unsynced(dir: &Dir, name: &BStr, keep: &Backup) -> io::Result<Saved>
     if moved.is_none() {
         return save_at(dir, name, keep, beside, None);
     }
+
     // A full repository must neither stop the change nor lose the old content, which stays as private as it would be there.
     let hidden = keep.hidden_path();
     let is_new = !keep.made.0.borrow().contains(&hidden);
@@ -164,6 +166,7 @@ pub fn save_unsynced(dir: &Dir, name: &BStr, keep: &Backup) -> io::Result<Saved>
         copy_privately(dir, name, hidden.file_name().unwrap_or_default().as_bytes().as_bstr())?;
         keep.made.0.borrow_mut().insert(hidden.clone());
     }
+
     Ok(Saved {
         beside,
         moved: Some(hidden),
@@ -196,6 +199,7 @@ fn save_at(dir: &Dir, name: &BStr, keep: &Backup, beside: PathBuf, moved: Option
             is_extra: false,
         });
     }
+
     match &moved {
         None => link_or_copy(
             dir,
@@ -208,6 +212,7 @@ fn save_at(dir: &Dir, name: &BStr, keep: &Backup, beside: PathBuf, moved: Option
             link_or_copy(dir, name, &target.dir, target.name())?;
         }
     }
+
     keep.made.0.borrow_mut().insert(place.clone());
     Ok(Saved {
         beside,
@@ -226,6 +231,7 @@ fn link_or_copy(from: &Dir, name: &BStr, to: &Dir, second: &BStr) -> io::Result<
     if from.hard_link(name, to, second).is_ok() {
         return Ok(());
     }
+
     let temp = temp_files::temp_name();
     match from.hard_link(name, to, temp.as_ref()) {
         Ok(()) => {
@@ -246,6 +252,7 @@ fn copy(from: &Dir, name: &BStr, to: &Dir, second: &BStr) -> io::Result<()> {
         super::create::stage_symlink(to, temp.as_ref(), second, from.read_link(name)?.as_ref())?;
         return to.rename(temp.as_ref(), to, second);
     }
+
     let mut fresh = StagedFile::new(to)?;
     fresh.fill(&mut from.read(name)?)?;
     fresh.flush()?;

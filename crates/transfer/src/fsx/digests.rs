@@ -178,6 +178,7 @@ impl UnsavedDigests<'_> {
         for spilled in spilled {
             records = Box::new(file::merge(records, spilled.all(false)));
         }
+
         let is_settled = |record: &Record| read_record(record).is_some_and(|(stamp, _)| stamp.ctime < self.tick);
         records = Box::new(records.filter(is_settled).take(MAX_DIGESTS));
         let mut room = MAX_DIGESTS.saturating_sub(known.all().len() + self.cache.count_spilled());
@@ -243,6 +244,7 @@ impl Digests {
         if memory.known.all().is_empty() && memory.spilled.is_empty() || !now.follows(&memory.clock) {
             return None;
         }
+
         let known = memory.known.all();
         // A change after this process has ended must give another stamp, also where somebody sets mtime back.
         let tick = clock::last_tick();
@@ -256,11 +258,13 @@ impl Digests {
         if size >= WORTH_A_TICK {
             clock::wait_for_tick_after(newest);
         }
+
         let tick = clock::last_tick();
         let fresh = known.iter().filter(|known| known.stamp().ctime < tick).count() + memory.count_spilled();
         if fresh == 0 {
             return None;
         }
+
         let (recent, all) = match &memory.kept[..] {
             [recent, old] => (recent.count(), old.count()),
             [old] => (0, old.count()),
@@ -300,6 +304,7 @@ impl Digests {
         if let Some(digest) = self.lock().find(meta.inode(), &stamp) {
             return Ok(Digested { digest, settled: true });
         }
+
         let began = clock::now();
         let file = dir.read(name)?;
         // Checking whether a file has changed must not change its access time.
@@ -312,6 +317,7 @@ impl Digests {
             // Small, or shorter than its size says.
             _ => super::scan::digest_sized(Ticking { file: &file, tick }, meta.size())?,
         };
+
         // An equal stamp before it was opened and after it was read: the content did not change meanwhile.
         let after = dsau_base::sys::at::file_meta(&file)?;
         let same = after.inode() == meta.inode() && Stamp::of(&after) == stamp;

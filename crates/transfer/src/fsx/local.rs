@@ -177,6 +177,7 @@ mod tests {
         for name in ["a", "d/b", "c"] {
             fs::write(top.path().join(name), name).unwrap();
         }
+
         let all = Select {
             recurse: u32::MAX,
             ..Select::default()
@@ -184,6 +185,7 @@ mod tests {
         let mut local = Local::default();
         let entries = local.manifest(top.path(), &all).unwrap();
         fs::remove_file(top.path().join("c")).unwrap();
+
         let wanted: Vec<&Entry> = entries.iter().filter(|e| e.kind == crate::fsx::Kind::File).collect();
         let mut got = Vec::new();
         local
@@ -197,6 +199,7 @@ mod tests {
                 Ok(())
             })
             .unwrap();
+
         let pair = |a: &str, b: &str| (a.to_string(), b.to_string());
         assert_eq!(
             got,
@@ -215,6 +218,7 @@ mod tests {
         fs::write(top.path().join("t/d/f"), "mine").unwrap();
         fs::create_dir(top.path().join("secret")).unwrap();
         fs::write(top.path().join("secret/f"), "secret").unwrap();
+
         let root = top.path().join("t");
         let mut local = Local::default();
         let all = Select {
@@ -224,6 +228,7 @@ mod tests {
         let entries = local.manifest(&root, &all).unwrap();
         fs::rename(root.join("d"), root.join("old")).unwrap();
         std::os::unix::fs::symlink("../secret", root.join("d")).unwrap();
+
         let wanted: Vec<&Entry> = entries.iter().filter(|e| e.path == "d/f").collect();
         let mut refused = false;
         local
@@ -258,6 +263,7 @@ mod tests {
             local.manifest(top.path(), &select).unwrap()
         };
         assert_eq!(look(), Local::new(false).manifest(top.path(), &select).unwrap());
+
         let meta = Dir::open(top.path()).unwrap().meta("f".into()).unwrap();
         assert_eq!(digests.known(&meta), None, "it was written just now");
         std::thread::sleep(std::time::Duration::from_millis(150));

@@ -140,6 +140,7 @@ impl Manifest {
         let mut end = offset(old_end + added.bytes.len())? as usize;
         self.bytes.resize(end, 0);
         self.starts.resize(old + added.len(), 0);
+
         // From the end, so that each entry moves once, and overwrites none that has yet to move.
         for number in (0..added.len()).rev() {
             let new = added.encoded(number);
@@ -200,6 +201,7 @@ pub(crate) fn encode(entry: &EntryRef<'_>, out: &mut Vec<u8>) {
         out.extend_from_slice(text);
     };
     text(entry.path, out);
+
     let (kind, device) = match entry.kind {
         Kind::File => (0, None),
         Kind::Dir => (1, None),
@@ -217,6 +219,7 @@ pub(crate) fn encode(entry: &EntryRef<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(&entry.size.to_be_bytes());
     encode_time(entry.mtime, out);
     encode_time(entry.ctime, out);
+
     let numbers = [entry.inode.0, entry.inode.1, entry.nlink];
     out.extend_from_slice(numbers.map(u64::to_be_bytes).as_flattened());
     text(entry.target, out);

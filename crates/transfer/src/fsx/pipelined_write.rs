@@ -27,6 +27,7 @@ pub(super) fn write_all_from(
         // Cannot fail: the receiver is held here.
         let _ = empty.send((vec![0; PIECE], 0));
     }
+
     thread::scope(|scope| {
         let writer = scope.spawn(move || write(file, &to_write, &empty));
         let full = match hasher {
@@ -39,6 +40,7 @@ pub(super) fn write_all_from(
         };
         let read = read(&full, &to_fill, next);
         drop(full);
+
         let (written, wrote) = writer
             .join()
             .unwrap_or_else(|_| (0, Err(io::Error::other("the writer thread exited"))));
@@ -69,6 +71,7 @@ fn read(
                 }
             }
         }
+
         if full.send((buffer, count)).is_err() || over {
             break;
         }
@@ -121,6 +124,7 @@ mod tests {
             at += count;
             Ok(count)
         });
+
         let mut found = Vec::new();
         file.rewind().unwrap();
         file.read_to_end(&mut found).unwrap();

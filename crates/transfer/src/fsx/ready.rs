@@ -92,6 +92,7 @@ pub fn make_ready<T: Sync>(
             // What a killed process has left is only litter.
             let _ = sweep(&dir);
         }
+
         let mut ready = Vec::new();
         for (path, file) in *group {
             let (staged, wanted) = write(file, &dir)?;

@@ -26,6 +26,7 @@ fn inner(dir: &Dir, name: &BStr, path: &BString, removed: Hears<'_>, depth: usiz
     if depth >= MAX_DEPTH {
         return Err(io::Error::other(format!("more than {MAX_DEPTH} levels of directories")));
     }
+
     // A file system that is mounted there does not belong to the tree.
     let below = match dir.dir_of_same_mount(name) {
         Err(error) if error.raw_os_error() == Some(nix::libc::EXDEV) => {

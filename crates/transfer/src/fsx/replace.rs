@@ -133,15 +133,18 @@ impl<'a> StagedFile<'a> {
         {
             return result;
         }
+
         let (total, more) = self.fill_first(content)?;
         if !more {
             return Ok(total);
         }
+
         let handed = content.take_hasher();
         let verifies = handed.is_some();
         let digests = self.hasher.is_some();
         // Both have the same bytes.
         self.hasher = self.hasher.take().or(handed);
+
         let more = self.fill_pipelined(content)?;
         if let (true, Some(digest)) = (verifies, self.digest()) {
             content.verify(&digest)?;
@@ -177,6 +180,7 @@ impl<'a> StagedFile<'a> {
                 read => total += self.write_piece(&little[..read])?,
             }
         }
+
         let mut large = vec![0; 128 * 1024];
         while total < super::LARGE {
             match self.next(reader, &mut large)? {
@@ -257,11 +261,13 @@ impl<'a> StagedFile<'a> {
         if wanted.uid.is_some() || wanted.gid.is_some() {
             at::file_chown(&self.file, wanted.uid, wanted.gid)?;
         }
+
         let has_old_label = wanted.carry && old.is_some_and(|old| old.is_file()) && self.carry_over(name, wanted);
         // A label that the caller has set stays.
         if !has_old_label && !name.is_empty() && Label::of_file(&self.file) == self.inherited_label {
             selinux::label_file(&self.file, self.dir, name)?;
         }
+
         // After the owner, which clears set-id bits, and after an ACL, whose mask is the group part of the mode.
         at::file_chmod(&self.file, wanted.mode)?;
         if let Some((name, value)) = &wanted.attribute {
@@ -295,10 +301,12 @@ impl<'a> StagedFile<'a> {
         let Ok(owner) = at::file_meta(&old).map(|meta| meta.uid()) else {
             return false;
         };
+
         let ours = nix::unistd::geteuid().as_raw();
         if owner != 0 && owner != ours && wanted.uid != Some(owner) {
             return false;
         }
+
         let Ok(list) = old.list_xattr() else { return false };
         let mut has_label = false;
         for attribute in list {
@@ -337,6 +345,7 @@ fn overwrite(dir: &Dir, temp: &BStr, name: &BStr) -> io::Result<()> {
         at::file_chown(&file, Some(meta.uid()), Some(meta.gid()))?;
     }
     at::file_chmod(&file, meta.mode())?;
+
     let len = io::copy(&mut new, &mut file)?;
     file.set_len(len)?;
     at::file_times(&file, meta.atime(), meta.mtime())?;
@@ -411,6 +420,7 @@ pub fn sync_staged<'f>(files: impl IntoIterator<Item = (&'f Dir, &'f BStr)>) -> 
     if files.len() <= FEW {
         return files.iter().try_for_each(|(dir, name)| dir.read(name)?.sync_all());
     }
+
     let mut devices = Vec::new();
     let mut last: Option<&Dir> = None;
     for (dir, _) in files {

@@ -82,6 +82,7 @@ pub fn scan_in(
         digest,
         trouble,
     };
+
     match name {
         None => {
             let meta = dir.self_meta()?;
@@ -95,6 +96,7 @@ pub fn scan_in(
             walk.add(dir, name, "".into(), &meta, 0)?;
         }
     }
+
     match walk.over {
         Some(error) => Err(error),
         None => Ok(walk.entries),
@@ -156,6 +158,7 @@ impl Walk<'_, '_, '_> {
             self.over = Some(io::Error::other(text));
             return Ok(());
         }
+
         let mut found = Entry::of(path, meta);
         let target;
         match found.kind {
@@ -174,6 +177,7 @@ impl Walk<'_, '_, '_> {
             }
             _ => {}
         }
+
         let enter = found.kind == Kind::Dir && !(self.select.xdev && meta.inode().0 != self.device);
         self.entries.push(found)?;
         if enter && u32::try_from(depth).is_ok_and(|depth| depth < self.select.recurse) {
@@ -194,6 +198,7 @@ impl Walk<'_, '_, '_> {
             let error = io::Error::other(format!("more than {MAX_DEPTH} levels of directories"));
             return (self.trouble)(path, error);
         }
+
         let names = match dir.names() {
             Ok(names) => names,
             Err(error) => return (self.trouble)(path, error),
@@ -202,6 +207,7 @@ impl Walk<'_, '_, '_> {
         if !below.is_empty() {
             below.push(b'/');
         }
+
         let prefix = below.len();
         for name in names {
             if self.over.is_some() {
@@ -213,10 +219,12 @@ impl Walk<'_, '_, '_> {
             }
             below.truncate(prefix);
             below.extend_from_slice(&name);
+
             let below = below.as_bstr();
             if any_matches(&self.select.ignore, below) || super::is_temporary(name.as_ref()) {
                 continue;
             }
+
             let result = dir.look(name.as_ref()).and_then(|meta| match meta {
                 Some(meta) if self.wanted(below, &meta) => self.add(dir, name.as_ref(), below, &meta, depth + 1),
                 _ => Ok(()),
@@ -264,6 +272,7 @@ mod tests {
         fs::write(top.path().join("d").join("x"), "x").unwrap();
         fs::write(top.path().join(odd), "y").unwrap();
         std::os::unix::fs::symlink("d", top.path().join("a")).unwrap();
+
         let all = Select {
             recurse: u32::MAX,
             ..Select::default()
@@ -278,6 +287,7 @@ mod tests {
         assert_eq!(names(top.path(), &all), wanted);
         assert_eq!(names(&top.path().join("a"), &all), [BString::default()]);
         assert_eq!(names(&top.path().join("a/."), &all).len(), 2);
+
         let flat = Select {
             recurse: 1,
             ..Select::default()
@@ -294,6 +304,7 @@ mod tests {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, "").unwrap();
         }
+
         let select = Select {
             recurse: u32::MAX,
             include: vec!["*.c".into()],
@@ -327,6 +338,7 @@ mod tests {
             recurse: u32::MAX,
             ..Select::default()
         };
+
         let mut unread = 0;
         let bounds = Bounds {
             limit: 9,

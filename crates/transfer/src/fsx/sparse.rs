@@ -70,6 +70,7 @@ mod tests {
             write_sparse_at(&pieces, piece, (number * 33 * BLOCK) as u64).unwrap();
         }
         pieces.set_len(bytes.len() as u64).unwrap();
+
         for file in [&mut file, &mut pieces] {
             let mut found = Vec::new();
             file.rewind().unwrap();

@@ -118,10 +118,12 @@ pub fn sweep(dir: &Dir) -> io::Result<usize> {
         if !is_free(dir, &name, &meta) {
             continue;
         }
+
         let Some(mark) = part.filter(|_| meta.is_file() && meta.size() >= LARGE && !older(meta.mtime(), KEEP)) else {
             gone(&name);
             continue;
         };
+
         match kept.iter_mut().find(|(of, ..)| of == mark) {
             Some((_, most, _)) if *most >= progress(&meta) => gone(&name),
             Some((_, most, other)) => {
@@ -222,6 +224,7 @@ mod tests {
         // Linux has no process number above 2^22.
         let dead = format!("{PREFIX}4194305-0123456789abcdef");
         fs::write(top.path().join(&dead), "half").unwrap();
+
         // It is complete and closed, and has the time of its source.
         let (alive, file) = create(&dir).unwrap();
         file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
@@ -245,6 +248,7 @@ mod tests {
             file.set_len(16 * LARGE).unwrap();
             file.write_all_at(&vec![1; data * LARGE as usize], 8 * LARGE).unwrap();
         }
+
         let data = |file: &File| at::file_meta(file).unwrap().allocated() / LARGE;
         assert_eq!(parts(&dir, "f".into()).iter().map(data).collect::<Vec<_>>(), [6, 4]);
         assert_eq!(sweep(&dir).unwrap(), 2);
@@ -283,6 +287,7 @@ mod tests {
         make("f", 3, 4 * LARGE);
         make("g", 4, LARGE);
         make("small", 5, LARGE - 1);
+
         let (_, old) = make("old", 6, LARGE);
         let yesterday = SystemTime::now() - KEEP - Duration::from_secs(60);
         old.set_modified(yesterday).unwrap();
@@ -290,12 +295,14 @@ mod tests {
         let (mine, _held) = create_part(&dir, "f".into()).unwrap();
         assert_eq!(sweep(&dir).unwrap(), 4);
         assert_eq!(dir.names().unwrap().len(), 3);
+
         let found = parts(&dir, "f".into());
         assert_eq!(found.len(), 1, "what has just begun is no use");
         assert_eq!(found[0].metadata().unwrap().len(), 5 * LARGE);
         assert!(dir.names().unwrap().iter().all(|name| is_temporary(name.as_ref())));
         keep_best_part(&dir, mine.as_ref());
         assert_eq!(parts(&dir, "f".into()).len(), 1);
+
         let (mine, held) = create_part(&dir, "f".into()).unwrap();
         held.set_len(6 * LARGE).unwrap();
         keep_best_part(&dir, mine.as_ref());

@@ -74,6 +74,7 @@ impl Location {
         if previous.is_some_and(|previous| previous == address || is_own(previous) && is_own(address)) {
             return None;
         }
+
         // A host with IPv4 and IPv6 may use either at any time.
         let is_back = |old: &Location| {
             old.previous == address && old.address.is_ipv4() == address.is_ipv4() && now - old.since < WINDOW

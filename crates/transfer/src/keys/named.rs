@@ -104,6 +104,7 @@ mod tests {
             key,
             addresses: vec![address],
         };
+
         let file = store.trust("root", address, &key).unwrap();
         store.store_named(&named).unwrap();
         assert_eq!(store.named("WEB-10.0.0.2."), Some(named));

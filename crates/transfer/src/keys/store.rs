@@ -98,6 +98,7 @@ impl KeyStore {
         if let Ok(meta) = fs::metadata(&dir) {
             check_owner_and_mode(&dir, &meta, 0o700, 0o022, &mut faults);
         }
+
         let secret = match load_private(&private) {
             Ok(key) => Some(key.public()),
             Err(fault) => {
@@ -113,6 +114,7 @@ impl KeyStore {
             }),
             _ => {}
         }
+
         if let Ok(meta) = fs::metadata(&public) {
             check_owner_and_mode(&public, &meta, 0o644, 0o022, &mut faults);
         }
@@ -188,6 +190,7 @@ impl KeyStore {
                 Err(KeyError::Exists(other))
             };
         }
+
         // Creating the file needs room on the disk even if it exists.
         if load_public(&file).is_ok_and(|stored| stored == *key) {
             return Ok(file);
@@ -236,6 +239,7 @@ pub(super) fn read(file: &Path) -> Result<(Vec<u8>, fs::Metadata), KeyError> {
         .open(file)
         .map_err(at)?;
     let meta = handle.metadata().map_err(at)?;
+
     // Without room for all of it, the reads would begin with 32 bytes.
     let mut text = Vec::with_capacity(512);
     if meta.is_file() {
@@ -275,6 +279,7 @@ fn check_owner_and_mode(file: &Path, meta: &fs::Metadata, wanted: u32, forbidden
             wanted,
         });
     }
+
     if meta.uid() != 0 && meta.uid() != nix::unistd::geteuid().as_raw() {
         faults.push(KeyError::Owner {
             file: file.to_path_buf(),
@@ -296,6 +301,7 @@ fn create_whole(file: &Path, content: &[u8], mode: u32) -> Result<(), KeyError> 
         Some(dir) if !dir.as_os_str().is_empty() => dir,
         _ => Path::new("."),
     };
+
     let mut salt = [0; 8];
     ring::rand::SecureRandom::fill(&ring::rand::SystemRandom::new(), &mut salt).map_err(|_| KeyError::Random)?;
     let temp = dir.join(format!(".key.{}", dsau_base::digest::hex(&salt)));

@@ -102,6 +102,7 @@ mod tests {
             }
         );
         assert_eq!(AgentLock::holder(top.path()).unwrap(), Some(holder));
+
         // As in a child between fork and exec.
         let _inherited = first._file.0.try_clone().unwrap();
         drop(first);

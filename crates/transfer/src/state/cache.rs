@@ -92,6 +92,7 @@ fn evict(folder: &Path) -> io::Result<()> {
         files.push((meta.modified()?, meta.len(), entry.path()));
     }
     files.sort_unstable();
+
     let mut bytes: u64 = files.iter().map(|(_, size, _)| size).sum();
     let mut count = files.len();
     for (_, size, path) in files {
@@ -117,6 +118,7 @@ mod tests {
         store.cache("c", b"\0bytes\n").unwrap();
         let whole = (b"\0bytes\n".to_vec(), *blake3::hash(b"\0bytes\n").as_bytes());
         assert_eq!(store.cached("c"), Some(whole.clone()));
+
         let good = fs::read(top.path().join("c")).unwrap();
         let mut flipped = good.clone();
         *flipped.last_mut().unwrap() ^= 1;
@@ -153,6 +155,7 @@ mod tests {
             let then = std::time::UNIX_EPOCH + std::time::Duration::from_secs(number as u64);
             file.set_modified(then).unwrap();
         }
+
         let left = fs::read_dir(top.path().join("d")).unwrap().count();
         assert_eq!(left, MAX_FILES);
         assert_eq!(store.cached("d/000"), None);

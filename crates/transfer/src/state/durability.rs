@@ -195,6 +195,7 @@ mod tests {
         set(&store, "a", 1, Synced);
         set(&store, "a", 2, Unsynced);
         assert_eq!(get(&store, "a"), 2);
+
         let whole = fs::read(&path).unwrap();
         for length in 0..whole.len() {
             let zeroed = [&whole[..length], &vec![0; whole.len() - length]].concat();
@@ -246,6 +247,7 @@ mod tests {
             store.checkpoint(hour).unwrap();
             names.map(|name| unsynced_path(&top.path().join(name)).exists())
         };
+
         names.iter().for_each(|name| set(&store, name, 1, Unsynced));
         assert_eq!(checkpoint(), [false; 3]);
         names.iter().for_each(|name| set(&store, name, 2, Unsynced));

@@ -84,6 +84,7 @@ impl Hosts {
         if !known && seen.at == 0 {
             return;
         }
+
         let contact = self.seen.entry(key).or_default();
         let interval = seen.at - contact.at;
         if known && interval >= SAME_CONTACT {
@@ -96,6 +97,7 @@ impl Hosts {
         if seen.refused.is_some() {
             contact.refused.clone_from(&seen.refused);
         }
+
         if !seen.name.is_empty() {
             contact.name.clone_from(&seen.name);
         } else if contact.name.is_empty() {
@@ -150,6 +152,7 @@ mod tests {
         hosts.add(&first);
         hosts.add(&seen(Direction::In, "c", 2));
         assert_eq!(hosts.seen["-10.0.0.1"].policy, Some(told));
+
         // Files of version 0.1.0 have no policy.
         let old = r#"{"seen":{"-10.0.0.1":{"name":"c","at":1,"interval":{"count":0,"average":0.0,"variance":0.0}}}}"#;
         let old: Hosts = serde_json::from_str(old).unwrap();
@@ -163,6 +166,7 @@ mod tests {
             hosts.add(&seen(Direction::Out, "srv", at));
         }
         hosts.add(&seen(Direction::In, "", 5));
+
         let out = &hosts.seen["+10.0.0.1"];
         assert_eq!((out.name.as_str(), out.at, out.interval.count), ("srv", 10_800, 2));
         assert!((out.interval.average - (3590.0 + 7190.0) / 2.0).abs() < 1e-6, "{out:?}");

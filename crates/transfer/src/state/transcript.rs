@@ -55,6 +55,7 @@ impl Transcript {
                 let _ = fs::remove_file(entry.path());
             }
         }
+
         let mut options = OpenOptions::new();
         let file = options
             .append(true)
@@ -133,6 +134,7 @@ mod tests {
                 let status = read.replay(&mut |line| lines.push(line.to_vec())).unwrap();
                 (lines, status)
             });
+
             written.add(b"one\ntwo\n");
             if let Some(status) = status {
                 written.end(status);

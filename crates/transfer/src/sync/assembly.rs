@@ -113,6 +113,7 @@ impl<'a, O: Old, A: RangeSource> Assembly<'a, O, A> {
             self.made.clear();
             return Err(RefetchWhole::error());
         };
+
         let len = chunk.len as usize;
         match *old {
             Some((which, at)) => {
@@ -159,6 +160,7 @@ impl<'a, O: Old, A: RangeSource> Assembly<'a, O, A> {
         }
         self.came = self.afar.next()?;
         self.taken = 0;
+
         let count = self.came.len() as u64;
         if count == 0 || count > self.due {
             self.came.clear();
@@ -229,11 +231,13 @@ impl<O: Old, A: RangeSource> Read for Assembly<'_, O, A> {
             }
             self.advance()?;
         }
+
         let rest = self.made.get(self.used..).unwrap_or_default();
         let count = rest.len().min(buffer.len());
         let (Some(to), Some(from)) = (buffer.get_mut(..count), rest.get(..count)) else {
             return Ok(0);
         };
+
         to.copy_from_slice(from);
         if let Some(hasher) = &mut self.hasher {
             hasher.update(to);

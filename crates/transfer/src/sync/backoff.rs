@@ -44,6 +44,7 @@ mod tests {
                 assert!(most > least && most <= MAX_REQUESTED + LONGEST);
             }
         }
+
         let chances: Vec<f64> = (0..100).map(|_| jitter()).collect();
         assert!(chances.iter().all(|jitter| (0.0..=1.0).contains(jitter)));
         assert!(chances.iter().any(|jitter| *jitter < 0.5) && chances.iter().any(|jitter| *jitter > 0.5));

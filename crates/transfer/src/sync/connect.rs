@@ -26,6 +26,7 @@ pub fn resolve(server: &str, port: u16) -> Result<Vec<SocketAddr>, SourceError> 
             found.push(address);
         }
     }
+
     if found.is_empty() {
         Err(unknown("the name does not resolve; try its fully qualified name"))
     } else {
@@ -39,6 +40,7 @@ pub fn addresses_of_server(server: &str, port: u16, paths: &Paths) -> Result<Vec
     let Some(recorded) = MasterAddress::of(paths, server).map(|address| SocketAddr::new(address, port)) else {
         return resolved;
     };
+
     let store = KeyStore::at(paths.ppkeys());
     let mut found = resolved.unwrap_or_default();
     let key_at = |address: &SocketAddr| store.trusted("root", address.ip()).ok().flatten();
@@ -108,6 +110,7 @@ fn connect_once(server: &str, options: &Options) -> Result<Remote, SourceError> 
         .filter(|_| named.is_some())
         .map(|address| SocketAddr::new(*address, options.port))
         .collect();
+
     let mut unresolved = None;
     let resolved = std::iter::once_with(|| {
         let found = match &named {
@@ -119,10 +122,12 @@ fn connect_once(server: &str, options: &Options) -> Result<Remote, SourceError> 
     let others = resolved.flatten().filter(|address| !known.contains(address));
     let mut last = None;
     let mut stranger = None;
+
     for address in known.iter().copied().chain(others) {
         if options.ipv4_only && !address.is_ipv4() {
             continue;
         }
+
         let credentials = options.credentials.load(&options.paths)?;
         match tcp::open(address, options, false) {
             Ok(tcp) => {

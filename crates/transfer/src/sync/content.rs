@@ -124,6 +124,7 @@ impl<'a> Content<'a> {
             self.here = header.len;
             return Ok(());
         }
+
         match self.stream.reply(header)? {
             Reply::FileEnd { .. } if self.left > 0 => return broken("less content than was announced"),
             Reply::FileEnd { digest } if self.wanted.is_some_and(|wanted| wanted != digest) => {
@@ -178,6 +179,7 @@ impl Read for Content<'_> {
                 self.frame()?;
                 continue;
             }
+
             let count = self.content(buffer)?;
             // The last bytes are in the buffer, but are not given before the digest is checked.
             self.vouch_if_empty()?;
@@ -228,6 +230,7 @@ mod tests {
         };
         let top = tempfile::tempdir().unwrap();
         let dir = Dir::open(top.path()).unwrap();
+
         for (digest, by_writer) in [(right, true), (right, false), ([1; 32], true), ([1; 32], false)] {
             let mut stream = stream(content.clone(), digest);
             let mut received = Content::new(&mut stream, &deadline, 7, &entry);
@@ -237,6 +240,7 @@ mod tests {
             } else {
                 staged.fill(&mut received)
             };
+
             let ended = received.finish();
             if digest == right {
                 assert_eq!(filled.unwrap(), SIZE as u64);

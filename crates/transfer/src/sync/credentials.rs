@@ -29,6 +29,7 @@ impl CredentialsCache {
         if let Some(credentials) = self.0.get() {
             return Ok(credentials);
         }
+
         let key = KeyStore::at(paths.ppkeys()).load_local().map_err(|fault| match fault {
             KeyError::Missing(_) => SourceError::Authentication(NO_KEYS.to_string()),
             other => SourceError::Authentication(other.to_string()),

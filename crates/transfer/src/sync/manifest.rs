@@ -107,6 +107,7 @@ impl ManifestReceiver {
                 if self.unread.len() >= MAX_ENTRIES || self.is_too_long() {
                     return Err(ManifestError::TooLong);
                 }
+
                 let mut scratch = Vec::new();
                 let why = dsau_base::log::clean(&text.to_string());
                 let reply = Reply::Unread {

@@ -121,6 +121,7 @@ mod tests {
             assert_eq!(compress.wants(away(2001)), far, "{word}");
             assert_eq!(compress.wants(None), unknown, "{word}");
         }
+
         for word in ["", "yes", "true", "auto on", "1"] {
             assert_eq!(Compress::named(word.as_bytes()), None, "{word}");
         }

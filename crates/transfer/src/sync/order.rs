@@ -27,6 +27,7 @@ impl EntryOrder {
                 !self.dirs.is_empty() && manifest_order(last, path).is_lt()
             }
         };
+
         if entry.kind == Kind::Dir {
             self.dirs.push(path.len());
         }

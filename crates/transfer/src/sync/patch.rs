@@ -35,6 +35,7 @@ impl Remote {
                 .unwrap_or((wanted.len(), Vec::new()));
             self.fetch_whole(root, wanted.slice(begin..end), deliver)?;
             begin = end;
+
             if let Some(entry) = wanted.get(end) {
                 if !self.patch(root, &entry.to_entry(), &files, deliver)? {
                     self.fetch_whole(root, wanted.slice(end..end + 1), deliver)?;
@@ -59,17 +60,20 @@ impl Remote {
         if !self.supports_chunks() {
             return Ok(false);
         }
+
         let root = BString::from(root.as_os_str().as_bytes());
         // Without a basis file it is an ordinary fetch.
         if olds.is_empty() {
             return Ok(false);
         }
+
         let Some((chunks, digest)) = self.chunks(&root, entry)? else {
             return Ok(false);
         };
         let Some(plan) = Plan::new(entry.size, chunks) else {
             return Err(self.broken("chunks that do not add up to the file"));
         };
+
         let want = want_of(entry.as_ref());
         let parts = Parts {
             remote: self,

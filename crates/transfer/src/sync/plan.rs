@@ -87,6 +87,7 @@ fn find_in(
         places.push((*chunk, at));
         at = at.saturating_add(u64::from(chunk.len));
     }
+
     let groups: Vec<&[(Chunk, u64)]> = places.chunks(GROUP).collect();
     let in_place = |number: usize, _: &mut Tick<'_>| {
         let mut buffer = Vec::new();
@@ -108,6 +109,7 @@ fn find_in(
     };
     let hits = for_each(groups.len(), &in_place, &mut || Ok(()))?.concat();
     let mut found = Chunks::new();
+
     // The parts of the basis file that are in no chunk so far.
     let mut gaps: Vec<Range<u64>> = Vec::new();
     let mut last = 0;
@@ -118,6 +120,7 @@ fn find_in(
     }
     gaps.push(last..end);
     gaps.retain(|gap| gap.start < gap.end);
+
     let read_at = |buffer: &mut [u8], at| old.read_at(buffer, at);
     let chunker = Chunker::new(size);
     if gaps.iter().map(|gap| gap.end - gap.start).sum::<u64>() >= parallel::MIN_PARALLEL * 4 {
@@ -128,6 +131,7 @@ fn find_in(
         }
         return Ok((found, hits));
     }
+
     for gap in gaps {
         let mut at = gap.start;
         let _ = parallel::cut_from(gap, end, &chunker, &read_at, &mut || Ok(()), &mut |chunk| {
@@ -146,6 +150,7 @@ impl Plan {
         if sum != size || chunks.len() > MAX_FILE_CHUNKS || chunks.iter().any(|chunk| chunk.len == 0) {
             return None;
         }
+
         let far = |chunk| Piece {
             chunk,
             old: None,
@@ -172,6 +177,7 @@ impl Plan {
         let mut wanted: HashMap<Chunk, Option<(usize, u64)>> =
             chunks.iter().map(|chunk| (*chunk, in_first(chunk))).collect();
         let mut missing = wanted.values().filter(|place| place.is_none()).count();
+
         for (which, file) in olds.iter().enumerate().skip(1) {
             if missing == 0 {
                 break;
@@ -185,6 +191,7 @@ impl Plan {
                 missing > 0
             });
         }
+
         for (number, piece) in self.pieces.iter_mut().enumerate() {
             piece.old = wanted.get(&piece.chunk).copied().flatten();
             piece.written = write_at.is_some() && hits.get(number) == Some(&true);
@@ -215,6 +222,7 @@ fn look_through(file: &impl Old, size: u64, found: &mut dyn FnMut(Chunk, u64) ->
             at += u64::from(chunk.len);
         });
     }
+
     if let Some(chunk) = chunker.end() {
         found(chunk, at);
     }

@@ -49,6 +49,7 @@ impl Remote {
             None => session.revision.clone(),
         };
         pin(&params, &mut session, revision.as_ref())?;
+
         Ok(Remote {
             revision,
             params,
@@ -130,6 +131,7 @@ impl Remote {
             if matches!(reply, Reply::Entries(_)) {
                 *cached = None;
             }
+
             match manifest.take(reply) {
                 Ok(None) => {}
                 Ok(Some(listing)) => {
@@ -262,6 +264,7 @@ impl Remote {
         if self.stream.as_ref().is_some_and(FrameStream::stale) {
             self.stream = None;
         }
+
         let mut stream = match self.stream.take() {
             Some(stream) => stream,
             None => {
@@ -296,6 +299,7 @@ impl Remote {
         let Some(stream) = &mut self.stream else {
             return Err(self.params.lost(ErrorKind::UnexpectedEof.into()));
         };
+
         stream.arm(deadline);
         match stream.next() {
             Ok((got, reply)) if got == id => Ok(reply),
@@ -327,6 +331,7 @@ impl Remote {
         if wanted.is_empty() {
             return Ok(());
         }
+
         let id = self.send(Request::Fetch {
             root: root.as_os_str().as_bytes().into(),
         })?;
@@ -343,6 +348,7 @@ impl Remote {
                 lists.pop_front();
             }
         }
+
         match self.reply(id)? {
             Reply::FetchEnd => Ok(()),
             Reply::Error { code, text } => Err(self.params.server_error(code, &text)),
@@ -362,6 +368,7 @@ impl Remote {
             }
             files.push(want);
         }
+
         let count = files.len();
         let request = Request::Want {
             last: count == wanted.len(),
@@ -370,6 +377,7 @@ impl Remote {
         let Some(stream) = &mut self.stream else {
             return Err(self.params.lost(ErrorKind::UnexpectedEof.into()));
         };
+
         request
             .encode(id, stream.buffer())
             .map_err(|e| SourceError::Protocol(e.to_string()))?;
@@ -393,14 +401,17 @@ impl Remote {
         if size != entry.size {
             return Err(self.broken("a file of the wrong size"));
         }
+
         let Some(mut stream) = self.stream.take() else {
             return Err(self.params.lost(ErrorKind::UnexpectedEof.into()));
         };
+
         let deadline = || -> Deadline { self.params.deadline() };
         let mut content = Content::new(&mut stream, &deadline, id, entry);
         if let Err(error) = content.vouch_if_empty() {
             return Err(self.params.lost(error));
         }
+
         let given = match content.refused() {
             Some((code, text)) => deliver(entry, Err(self.params.server_error(code, text))),
             None => deliver(entry, Ok(&mut content)),
@@ -479,11 +490,13 @@ impl Source for Remote {
             .and_then(|manifest_cache| manifest_cache.find(&name));
         let id = self.request_manifest(root, select, kept.as_ref().map(|(_, digest)| *digest))?;
         let known = kept.is_some();
+
         // Checked while the server compares: most trees are unchanged.
         let mut cached = kept.and_then(|(body, _)| wire::take_manifest(body).ok());
         if let Some(entries) = &cached {
             meanwhile(entries);
         }
+
         let received = match (self.receive_manifest(id, known, &mut cached)?, cached) {
             (Some(Listing::Unchanged), Some(entries)) => return Ok(entries),
             // The cached manifest is damaged.
@@ -530,6 +543,7 @@ impl Source for Remote {
         if self.features & wire::OWNERS == 0 {
             return Ok(OwnerNames::default());
         }
+
         let some = |ids: &[u32]| ids.iter().copied().take(wire::MAX_OWNERS).collect::<Vec<u32>>();
         let users = some(users);
         let groups = some(groups);
@@ -542,6 +556,7 @@ impl Source for Remote {
             self.stream = None;
             self.params.lost(error)
         })?;
+
         let with_names = |ids: Vec<u32>, names: Vec<BString>| {
             ids.into_iter()
                 .zip(names)

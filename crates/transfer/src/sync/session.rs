@@ -66,6 +66,7 @@ impl ConnectParams {
                 self.server
             )));
         }
+
         let (stream, key) = self
             .credentials
             .identity
@@ -80,6 +81,7 @@ impl ConnectParams {
                 self.address.ip()
             ));
         }
+
         let features = self.hello(&mut stream)?;
         let revision = self.offered_revision(&mut stream, features)?;
         self.is_near
@@ -87,6 +89,7 @@ impl ConnectParams {
         if known.is_none() {
             self.trust(&key)?;
         }
+
         Ok(Session {
             stream,
             notes,
@@ -129,6 +132,7 @@ impl ConnectParams {
         };
         let mut program = self.options.program.clone().into_bytes();
         program.truncate(wire::MAX_NAME);
+
         let hello = Request::Hello(Hello {
             versions: wire::VERSIONS,
             features: offered,
@@ -139,6 +143,7 @@ impl ConnectParams {
         hello
             .encode(0, stream.buffer())
             .map_err(|e| SourceError::Protocol(e.to_string()))?;
+
         match stream.next().map_err(|e| self.lost(e))? {
             (_, Reply::Welcome { version, features, .. })
                 if (wire::VERSIONS.0..=wire::VERSIONS.1).contains(&version) =>
@@ -152,6 +157,7 @@ impl ConnectParams {
                     let told = Request::Policy(policy.clone()).encode(0, stream.buffer());
                     told.map_err(|e| SourceError::Protocol(e.to_string()))?;
                 }
+
                 if let Some(machine) = self.credentials.machine
                     && features & wire::MACHINES != 0
                 {

@@ -61,12 +61,14 @@ fn attempt(address: SocketAddr, from: Option<IpAddr>, timeout: Duration) -> io::
     let Some(from) = from else {
         return TcpStream::connect_timeout(&address, timeout);
     };
+
     let family = match address {
         SocketAddr::V4(_) => AddressFamily::Inet,
         SocketAddr::V6(_) => AddressFamily::Inet6,
     };
     let fd = socket(family, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
     bind(fd.as_raw_fd(), &SockaddrStorage::from(SocketAddr::new(from, 0)))?;
+
     // On Linux the send timeout also limits connect(2).
     let seconds = i64::try_from(timeout.as_secs()).unwrap_or(i64::MAX);
     let limit = TimeVal::new(seconds, i64::from(timeout.subsec_micros()));

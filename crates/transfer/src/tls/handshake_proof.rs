@@ -79,9 +79,11 @@ impl HandshakeVerifier {
         let Some(hash) = hash.filter(|hash| matches!(hash.len(), 32 | 48)) else {
             return Err(refused("not a server's CertificateVerify"));
         };
+
         if self.signed.is_some() {
             return Err(refused("already signed in this handshake"));
         }
+
         let signer = self.identity.key.key.choose_scheme(&[SignatureScheme::ED25519]);
         let signature = match signer {
             Some(signer) => signer.sign(message).map_err(protocol)?,
@@ -106,10 +108,12 @@ impl HandshakeVerifier {
             messages.take(HandshakeType::ServerHello)?;
         }
         messages.take(HandshakeType::ClientHello)?;
+
         let server_hello = messages.take(HandshakeType::ServerHello)?;
         if server_hello.get(SERVER_RANDOM) != Some(&self.nonce[..]) {
             return Err("it belongs to a different handshake");
         }
+
         let algorithm = hash_algorithm(server_hello).ok_or("unknown cipher suite")?;
         messages.take(HandshakeType::EncryptedExtensions)?;
         messages.take(HandshakeType::CertificateRequest)?;
@@ -117,22 +121,26 @@ impl HandshakeVerifier {
         if key_in_certificate(messages.take(HandshakeType::Certificate)?)? != &our_key[..] {
             return Err("the client received a key other than ours");
         }
+
         // Our signature is over everything up to here.
         let signed_len = transcript.len() - messages.0.len();
         let signed = transcript.get(..signed_len).unwrap_or_default();
         if digest(algorithm, signed).as_ref() != &signed_hash[..] {
             return Err("it does not match the signed data");
         }
+
         let certificate_verify = messages.take(HandshakeType::CertificateVerify)?;
         if certificate_verify.strip_prefix(&ED25519_SIGNATURE) != Some(&signature[..]) {
             return Err("it does not contain our signature");
         }
         messages.take(HandshakeType::Finished)?;
+
         let client_key = key_in_certificate(messages.take(HandshakeType::Certificate)?)?;
         let client_key = PublicKey::from_spki(client_key).ok_or("the client presented no Ed25519 key")?;
         if !messages.0.is_empty() {
             return Err("trailing data");
         }
+
         let signed = [
             &SIGNED_PADDING[..],
             CLIENT_CONTEXT,

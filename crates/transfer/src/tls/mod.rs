@@ -111,6 +111,7 @@ impl Identity {
             .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(self.key.clone())));
         config.resumption = rustls::client::Resumption::disabled();
         config.enable_sni = false;
+
         let tls = ClientConnection::new(Arc::new(config), name).map_err(protocol)?;
         let mut stream = TlsStream::new(tls, tcp, deadline)?;
         stream.probe_often()?;
@@ -121,6 +122,7 @@ impl Identity {
                 _ => error,
             });
         }
+
         let key = stream
             .peer()
             .ok_or_else(|| TlsError::Protocol("the server presented no key".to_string()))?;

@@ -129,6 +129,7 @@ impl Read for TimedTcp {
             self.read_buffer = read_buffer;
             self.unread = 0..read?;
         }
+
         let count = self
             .read_buffer
             .get(self.unread.clone())

@@ -29,6 +29,7 @@ fn both_sides_learn_the_peer_key() {
         stream.flush().unwrap();
         key
     });
+
     let known = Some(server_key.public());
     let (mut stream, key) = Identity::new(&client_key)
         .unwrap()
@@ -36,6 +37,7 @@ fn both_sides_learn_the_peer_key() {
         .unwrap();
     assert_eq!(key, server_key.public());
     stream.write_all(b"hello").unwrap();
+
     let mut said = [0; 5];
     stream.read_exact(&mut said).unwrap();
     assert_eq!(&said, b"hello");
@@ -113,6 +115,7 @@ fn handshake_with_remote_key(shown: fn(&mut ClientProof)) -> (PublicKey, Result<
                 .map(|_| ())
         })
     };
+
     let keyless = KeylessServer::new(server_key.public()).unwrap();
     let verifier = HandshakeVerifier::new(Identity::new(&server_key).unwrap()).unwrap();
     let nonce = verifier.nonce();
@@ -122,6 +125,7 @@ fn handshake_with_remote_key(shown: fn(&mut ClientProof)) -> (PublicKey, Result<
     let (_stream, mut proof) = keyless.accept(server, wait(), nonce, sign).unwrap();
     at_client.join().unwrap().unwrap();
     shown(&mut proof);
+
     let verifier = Arc::into_inner(shared).unwrap().into_inner().unwrap();
     (
         client_key.public(),
@@ -143,17 +147,20 @@ fn altered_proof_is_rejected() {
     assert!(verified.is_err());
     let (_, verified) = handshake_with_remote_key(|proof| proof.transcript.push(0));
     assert_eq!(verified, Err("trailing data"));
+
     let (_, verified) = handshake_with_remote_key(|proof| {
         let end = proof.transcript.len();
         // The last byte of the client's key, before the two of its extensions.
         proof.transcript[end - 3] ^= 1;
     });
     assert_eq!(verified, Err("the client has not signed it"));
+
     // One altered byte in each sixteenth of the transcript.
     fn damage<const N: usize>(proof: &mut ClientProof) {
         let at = proof.transcript.len() * N / 16;
         proof.transcript[at] ^= 1;
     }
+
     let all: [fn(&mut ClientProof); 16] = [
         damage::<0>,
         damage::<1>,
@@ -202,6 +209,7 @@ fn only_one_server_signature_per_handshake() {
     ] {
         assert!(begin().sign(&wrong).is_err());
     }
+
     let mut verifier = begin();
     let right = message(server, 32);
     let signature = verifier.sign(&right).unwrap();

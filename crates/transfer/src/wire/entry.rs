@@ -38,6 +38,7 @@ pub(super) fn take_entry<'a>(take: &mut PayloadReader<'a>) -> Result<EntryRef<'a
     if !relative(path) {
         return Err(WireError::Value("a path"));
     }
+
     let kind = match take.u8()? {
         0 => Kind::File,
         1 => Kind::Dir,
@@ -48,6 +49,7 @@ pub(super) fn take_entry<'a>(take: &mut PayloadReader<'a>) -> Result<EntryRef<'a
         6 => Kind::Block(take.u64()?),
         _ => return Err(WireError::Value("a kind of file")),
     };
+
     let mode = take.u32()?;
     if mode & !0o7777 != 0 {
         return Err(WireError::Value("a mode"));

@@ -66,6 +66,7 @@ impl Packer {
             self.skip -= 1;
             return None;
         }
+
         let size = self.pack(piece).filter(|size| *size <= piece.len() - piece.len() / 8);
         if size.is_some() {
             self.failed = 0;
@@ -115,11 +116,13 @@ pub fn unpack(header: Header, payload: &[u8], frames: &mut Vec<u8>) -> Result<()
     if header.id != 0 {
         return Err(WireError::Value("the ID of a packed frame"));
     }
+
     let mut take = PayloadReader::new(payload);
     let size = take.u32()? as usize;
     check("a packed piece", size, MAX_UNPACKED)?;
     let block = payload.get(SIZE_LEN..).unwrap_or_default();
     frames.resize(size, 0);
+
     let whole = decompress_into(block, frames).is_ok_and(|count| count == size && size > 0)
         && whole(frames, MAX_UNPACKED) == size;
     if !whole {

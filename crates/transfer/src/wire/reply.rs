@@ -273,6 +273,7 @@ impl Reply {
             super::codec::check("a piece of content", payload.len(), MAX_DATA)?;
             return Ok(Reply::Data(payload));
         }
+
         let mut take = PayloadReader::new(&payload);
         let reply = match header.kind {
             WELCOME => Reply::Welcome {

@@ -239,12 +239,14 @@ fn invalid_ranges_are_refused() {
                     .map(|(at, len)| ByteRange { at: *at, len: *len })
                     .collect(),
             };
+
             let mut bytes = Vec::new();
             request.encode(1, &mut bytes).unwrap();
             let (header, payload) = read_frame(&mut &bytes[..], MAX_REQUEST).unwrap().unwrap();
             assert_eq!(Request::decode(header, &payload).is_ok(), sound, "{ranges:?}");
         }
     }
+
     let empty = Reply::Chunks(vec![Chunk { len: 0, id: [1; 16] }]);
     let mut bytes = Vec::new();
     empty.encode(1, &mut bytes).unwrap();

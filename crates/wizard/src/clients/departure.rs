@@ -59,6 +59,7 @@ pub(crate) fn own_clients(
         .ok()
         .map(|key| key.public().pem())
         .unwrap_or_default();
+
     let leaving: Vec<String> = fleet.members.iter().map(|member| member.host.name.clone()).collect();
     let stays = |name: &&str| !leaving.iter().any(|one| one == name) && site.clients.iter().any(|one| one == name);
     let mut own = BTreeMap::new();
@@ -83,6 +84,7 @@ pub(crate) fn own_clients(
             }
         },
     );
+
     // A client of another master stops trusting this one.
     let distrust = |member: &Member| Some(client::distrust(&member.host.name, gone.get(&member.host.name)?));
     fleet.some(|member| Ok(distrust(member)), |_, ()| {});
@@ -118,6 +120,7 @@ pub(crate) fn report_removed(
             dialog.line(&line)?;
         }
     }
+
     let file = uncleaned_file(env.paths);
     let logins = uncleaned.iter().map(|name| format!("{}\n", env.remote.login(name)));
     if uncleaned.is_empty() {

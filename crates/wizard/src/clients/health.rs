@@ -94,6 +94,7 @@ pub(crate) fn check_connections(env: Environment<'_>, all: Vec<&mut ClientHealth
             owners.entry(key.clone()).or_default().push(health.client.clone());
         }
     }
+
     let now = jiff::Timestamp::now().as_second();
     for health in all {
         let push = pushes.remove(&health.client);
@@ -171,6 +172,7 @@ pub(crate) fn evaluate(name: &str, output: &ScriptOutput, here: &MasterState, kn
     let mut key = None;
     let mut trusts = Vec::new();
     let mut policy = BTreeMap::new();
+
     for line in output.stdout.lines() {
         let line = line.to_str_lossy();
         let (word, rest) = line.split_once(' ').unwrap_or((&line, ""));
@@ -201,6 +203,7 @@ pub(crate) fn evaluate(name: &str, output: &ScriptOutput, here: &MasterState, kn
             _ => {}
         }
     }
+
     let mut trouble = Vec::new();
     let own = key.is_some() && key.as_deref() == known;
     let master = here.key.as_ref().is_some_and(|key| trusts.contains(key));
@@ -213,6 +216,7 @@ pub(crate) fn evaluate(name: &str, output: &ScriptOutput, here: &MasterState, kn
     if !master {
         trouble.push("it does not have the master's key".to_string());
     }
+
     for (file, (digest, age)) in &here.policy {
         if policy.get(file) != Some(digest) {
             health.policy_differs.push(file.clone());

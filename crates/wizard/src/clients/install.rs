@@ -42,6 +42,7 @@ pub(crate) fn probe_clients(
             "The client {name} has moved to {address}. To give its name to another system, remove it first."
         ));
     }
+
     if options.install {
         let systems = inspect(env.remote, fleet);
         let installed = if options.packages.is_empty() {
@@ -54,6 +55,7 @@ pub(crate) fn probe_clients(
             dialog.detail(&format!("Installed dsau on {}.", hosts::fold(&installed)))?;
         }
     }
+
     fleet.all(|member| client::probe(&member.host.name));
     if let Some(file) = staging::file_that_old_clients_open(env.paths)? {
         fleet.all(|member| client::supports_values(&member.host.name, &file));
@@ -71,6 +73,7 @@ fn inspect(remote: &dyn ScriptRunner, fleet: &mut Fleet<'_>) -> HashMap<String, 
         );
     };
     inspect(fleet);
+
     let locked = fleet.without_login();
     if !locked.is_empty() && remote.can_set_up_logins() {
         fleet.set_up_logins(&locked);
@@ -94,6 +97,7 @@ fn install_programs(
     if !fleet.succeeded().any(|member| outdated(member).is_some()) {
         return Ok(Vec::new());
     }
+
     let own = client::inspect("").run(&ThisNode::new(host, paths)).unwrap_or_default();
     let read = |name: &str| {
         let path = paths.opt().join(name);
@@ -102,6 +106,7 @@ fn install_programs(
     let mut programs = read("bin/dsau")?;
     let first = programs.len();
     programs.extend(read("sbin/cfservd")?);
+
     let programs: Arc<[u8]> = programs.into();
     let mut installed = Vec::new();
     fleet.some(
@@ -139,6 +144,7 @@ fn install_packages(fleet: &mut Fleet<'_>, systems: &HashMap<String, System>, pa
         );
         results.extend(new);
     }
+
     let mut installed = Vec::new();
     for member in fleet.members.iter_mut().filter(|member| member.fault.is_none()) {
         let system = systems.get(&member.host.name).cloned().unwrap_or_default();

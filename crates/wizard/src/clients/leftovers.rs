@@ -26,12 +26,14 @@ pub(super) fn report(paths: &Paths, site: &CurrentConfig, name: &str, reached: b
         lines.push("  its policy, cfservd and scheduled runs: if it returns, it will keep applying that policy".into());
     }
     lines.push("  the dsau package, its key pair, and the master's line in /etc/hosts".into());
+
     let mut files = Vec::new();
     for dir in [&golden.join("all")].into_iter().chain(&own_dirs) {
         collect_files(dir, Path::new("/"), &mut files);
     }
     files.sort();
     files.dedup();
+
     let such_as = if files.is_empty() { "" } else { ", such as" };
     lines.push(format!(
         "  all files, cron jobs, accounts and packages that the policy installed{such_as}"
@@ -45,12 +47,14 @@ pub(super) fn report(paths: &Paths, site: &CurrentConfig, name: &str, reached: b
     if files.len() > MAX_LISTED {
         lines.push(format!("    and {} more", files.len() - MAX_LISTED));
     }
+
     // What has the short name is still needed while another host has that name too.
     let is_shared = site.hosts().any(|other| same_host(HostName::new(other).short(), short));
     let mut own_names = BTreeSet::from([short, name]);
     if is_shared {
         own_names.remove(short);
     }
+
     let values = own_names
         .iter()
         .flat_map(|class| [format!("values/{class}.toml"), format!("values/{class}")]);
@@ -77,6 +81,7 @@ pub(crate) fn known_secrets(paths: &Paths, names: &[String]) -> Vec<String> {
     let Some(master) = staging::staged_master(paths) else {
         return lines;
     };
+
     for name in names {
         match master.secrets_of(name) {
             Ok(files) if files.is_empty() => {}
@@ -118,6 +123,7 @@ fn mentions(inputs: &Path, name: &str) -> Vec<String> {
         .map(|entry| entry.path())
         .collect();
     files.sort();
+
     let class = name.replace(['-', '.'], "_");
     let mut found = Vec::new();
     for file in files {
@@ -162,6 +168,7 @@ mod tests {
             "web::\na = ( web.dc1 )\nb = ( web.dc2 )\n",
         )
         .unwrap();
+
         let left_beside = |other: &str| {
             let site = CurrentConfig {
                 clients: vec![other.into()],

@@ -48,6 +48,7 @@ pub(crate) fn enable(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Ex
     }
     logins::load_logins(paths, env.names, env.remote);
     leave_package(env, dialog)?;
+
     let shared = package_log_dir(paths);
     let store = match log_store(paths) {
         Some(store) => store,
@@ -133,6 +134,7 @@ fn leave_package(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<(), Wi
     let Some(package) = clog::former_log_package(env.paths) else {
         return Ok(());
     };
+
     let dir = clog::log_dir_of(&package);
 
     // A wizard may have been killed while it copied the logs.
@@ -145,6 +147,7 @@ fn leave_package(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<(), Wi
         }
         Err(error) => Some(error.to_string()),
     };
+
     if let Some(obstacle) = obstacle {
         dialog.line(&package_text::logs_remain(
             &package.device,
@@ -234,6 +237,7 @@ fn follow_with(
             dialog.line(&line)?;
         }
     }
+
     let is_named = |name: &String| coverage.missing.iter().any(|host| host.name == *name);
     for error in &errors {
         match error {
@@ -241,6 +245,7 @@ fn follow_with(
             _ => dialog.report_error(error)?,
         }
     }
+
     // Status 4 says that nothing else has failed.
     Ok(errors
         .iter()
@@ -260,9 +265,11 @@ pub(crate) fn update(
     if !clog::is_clog_enabled(paths) {
         return Vec::new();
     }
+
     let Some(store) = log_store(paths) else {
         return vec![WizardError::CollectorElsewhere];
     };
+
     let mut collector = collector(paths, remote, dialog);
     let result = hosts().and_then(|hosts| {
         // Only as a repair: behind NAT, the address from which a client connects does not lead to it.
@@ -288,6 +295,7 @@ pub(crate) fn problems(paths: &Paths) -> Result<BTreeMap<String, String>, Wizard
     if !clog::is_clog_enabled(paths) {
         return Ok(BTreeMap::new());
     }
+
     let site = log_site(paths)?;
     let Some(store) = log_store(paths) else {
         return Ok(site
@@ -297,6 +305,7 @@ pub(crate) fn problems(paths: &Paths) -> Result<BTreeMap<String, String>, Wizard
             .map(|name| (name, WizardError::CollectorElsewhere.to_string()))
             .collect());
     };
+
     let roster = store.roster().map_err(SetupError::from)?;
     let (listed, mut missing) = roster.coverage(&site);
     missing.retain(|host| !host.is_excluded);

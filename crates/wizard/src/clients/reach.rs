@@ -41,6 +41,7 @@ pub(crate) fn push_problems(env: Environment<'_>, names: &[String]) -> BTreeMap<
         },
         |member, command| drop(commands.insert(member.host.name.clone(), command)),
     );
+
     let problem = |(name, failure): (String, PushFailure)| {
         let advice = failure
             .closed_port

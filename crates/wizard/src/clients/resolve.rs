@@ -71,6 +71,7 @@ pub(super) fn resolve_client(env: Environment<'_>, name: &str) -> Result<Resolve
         let addresses = vec![address];
         return Ok(ResolvedHost { name, addresses });
     }
+
     let found = names::find(env.names, name, false);
     if matches!(found, Err(NameError::Unknown(_)))
         && trust::is_roaming(env.paths)
@@ -92,6 +93,7 @@ pub(crate) fn listed_name(env: Environment<'_>, clients: &[String], name: &str) 
     if let Some(client) = clients.iter().find(|client| client.parse() == Ok(address)) {
         return Ok(client.clone());
     }
+
     let mut found = Vec::new();
     let mut is_certain = true;
     for client in clients {
@@ -103,6 +105,7 @@ pub(crate) fn listed_name(env: Environment<'_>, clients: &[String], name: &str) 
             found.push(client.clone());
         }
     }
+
     match &found[..] {
         [] => Ok(name.to_string()),
         [client] if is_certain => {
@@ -137,6 +140,7 @@ fn host_to_add(
             return Err(NameError::MaybeClient { address, clients }.into());
         }
     }
+
     let is_there = |client: &&String| {
         client.parse().is_ok_and(|address| host.addresses.contains(&address))
             && logins::moved_to(env.paths, client).is_none()
@@ -172,6 +176,7 @@ pub(crate) fn client_host(
     if name != host.name {
         env.remote.set_alias(&host.name, name);
     }
+
     // The members of the master's cluster have its key, and are configured with it.
     if host.name == master.name {
         return Err(WizardError::MasterItself(host.name));
@@ -179,6 +184,7 @@ pub(crate) fn client_host(
     if package_of(env.paths, master).is_some() && lookup::is_node(env.paths, env.names, &host.name) {
         return Err(WizardError::Member(host.name));
     }
+
     // One that is listed already must still get new keys.
     if host.is_mistakable_for(master) && !CurrentConfig::read(env.paths)?.clients.contains(&host.name) {
         let client = host.name;

@@ -116,6 +116,7 @@ fn store_retries(
         options.entry(name).or_insert(given).no_run |= no_run;
     }
     options.extend(failed.clone());
+
     let stored = stored_retries(paths)?;
     // Root is named too: it may replace the user in cfrun.hosts.
     let login = |name: &String| {
@@ -130,6 +131,7 @@ fn store_retries(
             _ => new.to_string(),
         }
     };
+
     let mut files = retry_files(paths);
     if !clients.is_empty()
         && let Some(file) = files.pop()
@@ -158,6 +160,7 @@ pub(crate) fn take_over_retries(env: Environment<'_>, tree: &Path) -> Result<(),
     if !file.exists() {
         return Ok(());
     }
+
     let clients = read_list(&file)?;
     let names: Vec<String> = clients
         .iter()
@@ -180,6 +183,7 @@ fn spellings(env: Environment<'_>, listed: &[String], names: &[String], is_certa
     if listed.is_empty() || names.is_empty() {
         return Vec::new();
     }
+
     let resolve = |name: &String| (name.to_ascii_lowercase(), resolve_client(env, name).ok());
     let names: Vec<_> = names.iter().map(resolve).collect();
     let is_named = |entry: &&String| {
@@ -217,6 +221,7 @@ pub(crate) fn record_failed(
         .map(|(member, _)| member.host.name.clone())
         .chain(lost.iter().cloned())
         .collect();
+
     let mut clients = load_retries(env.paths)?;
     // A client has one entry, with the name and the options of its last attempt.
     let mut outdated = spellings(env, &clients, &[&done[..], &failed].concat(), true);
@@ -227,6 +232,7 @@ pub(crate) fn record_failed(
             clients.push(name.clone());
         }
     }
+
     let current = RetryOptions {
         install: options.install,
         packages: options.packages.iter().map(|package| package.path.clone()).collect(),
@@ -256,6 +262,7 @@ pub(crate) fn drop_retries(
     if dropped {
         store_retries(env.paths, env.remote, &clients, &BTreeMap::new(), BTreeMap::new())?;
     }
+
     // The removed machine under another name, or its successor.
     for name in spellings(env, &clients, names, true) {
         add_retries(env.paths, env.remote, std::slice::from_ref(&name), true)?;

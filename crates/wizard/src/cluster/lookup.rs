@@ -75,6 +75,7 @@ pub(crate) fn package_host(
         Some(name.trim_end_matches('.').to_ascii_lowercase())
             .filter(|name| HostName::new(name).domain().is_some() && names::is_name(name))
     };
+
     let known = wanted.map(String::from).or_else(|| names.name_of(address));
     let name = match known.and_then(full) {
         Some(name) => name,
@@ -90,6 +91,7 @@ pub(crate) fn package_host(
     {
         return Err(ClusterError::OtherAddress { name, there, address }.into());
     }
+
     let mut addresses = vec![address];
     if let Some(cluster) = own_cluster(paths, names)? {
         addresses.extend(cluster.addresses());

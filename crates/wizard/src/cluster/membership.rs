@@ -49,6 +49,7 @@ impl Cluster {
         let Some(applied) = applied else {
             return Ok(None);
         };
+
         let Configuration { cluster, packages } = Configuration::read(&applied).map_err(|problems| {
             wrong(
                 problems
@@ -58,6 +59,7 @@ impl Cluster {
                     .unwrap_or_default(),
             )
         })?;
+
         let own = names.own().unwrap_or_default();
         Ok(Some(Cluster {
             here: HostName::new(&own).short().to_string(),
@@ -128,6 +130,7 @@ impl Cluster {
         if is_here {
             addresses.extend(names.interfaces());
         }
+
         let machine = ThisMachine {
             name: full,
             addresses,

@@ -27,6 +27,7 @@ pub(crate) fn check_storage(
     let mut nodes = node_step::nodes(env.remote, cluster.others());
     nodes.all(|node| node_step::check(&node.host.name, what, storage));
     node_step::all_done(&mut nodes)?;
+
     // The wizard mounts the disk before cmapplyconf sees it.
     if ["group", "device", "all"].contains(&what) {
         let conflicts = env.host.disk_conflicts(env.paths, storage.names())?;

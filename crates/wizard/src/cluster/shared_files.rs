@@ -28,6 +28,7 @@ pub(crate) fn renew_member_keys(env: Environment<'_>, dialog: &mut dyn Dialog) -
     let Some(cluster) = own_cluster(env.paths, env.names)? else {
         return Ok(());
     };
+
     let mut nodes = node_step::nodes(env.remote, cluster.others());
     let archive = member_files(env.paths)?;
     nodes.each(

@@ -30,6 +30,7 @@ impl<'a> Mounted<'a> {
             ended: false,
         };
         place.activate(true)?;
+
         let point = paths.at(&package.mount_point);
         std::fs::create_dir_all(&point).map_err(WizardError::io(format!("cannot create {}", point.display())))?;
         let mut args = vec!["-t", package.fs_type.as_str()];
@@ -72,6 +73,7 @@ impl<'a> Mounted<'a> {
         let Some(group) = &self.package.volume_group else {
             return Ok(());
         };
+
         match group.strip_prefix(DRBD) {
             Some(name) => self.run("drbdadm", &[if active { "primary" } else { "secondary" }, name]),
             None => {

@@ -26,6 +26,7 @@ pub(super) fn ask_clients(
         if answer.is_empty() {
             return Ok(Vec::new());
         }
+
         let names = match hosts::expand(&answer) {
             Ok(set) if answer.contains('[') => set.iter().map(ToString::to_string).collect(),
             _ => vec![answer],
@@ -42,6 +43,7 @@ pub(super) fn ask_clients(
                 Err(why) => dialog.say(&format!("{name} cannot be a client: {why}."))?,
             }
         }
+
         let found = reachable(env.names, env.remote, dialog, named)?;
         if !found.is_empty() {
             return Ok(found);
@@ -69,6 +71,7 @@ fn reachable(
             fleet.all(|member| client::probe(&member.host.name));
         }
     }
+
     let mut found = Vec::new();
     for (name, member) in names.iter().zip(fleet.members) {
         match member.fault {

@@ -25,6 +25,7 @@ pub(super) fn ask_package(
     let Some(cluster) = Cluster::find(env.paths, env.names)? else {
         return Ok(None);
     };
+
     refuse_over_subnets(env, &cluster)?;
     dialog.say(&format!("\n{}", package_text::MEMBER))?;
     let unfenced = cluster.unfenced();
@@ -36,6 +37,7 @@ pub(super) fn ask_package(
         return Ok(None);
     }
     dialog.say(package_text::PACKAGE)?;
+
     // Checked before the questions, because the answers would be useless if the cluster is not ready.
     let package = match cluster.ready(env.host)? {
         PackageState::Here => PackageSettings::installed(env.paths),
@@ -49,6 +51,7 @@ pub(super) fn ask_package(
         let host = lookup::package_host(env.paths, env.names, package.address, None)?;
         return Ok(Some((package, host)));
     }
+
     requirements::check_storage(env, &cluster, "nothing", &Storage::default())?;
     let mut storage = Storage::default();
     storage.group = ask_storage(
@@ -59,6 +62,7 @@ pub(super) fn ask_package(
         &storage,
         &package_question::VOLUME_GROUP,
     )?;
+
     storage.device = ask_storage(
         env,
         dialog,
@@ -68,12 +72,14 @@ pub(super) fn ask_package(
         &package_question::LOGICAL_VOLUME,
     )?;
     storage.mount_point = ask_storage(env, dialog, &cluster, "mount", &storage, &package_question::FILE_SYSTEM)?;
+
     let mount_options = ask_field(
         dialog,
         &package_question::MOUNT_OPTIONS,
         &package_settings::MOUNT_OPTIONS,
     )?;
     storage.fs_type = ask_storage(env, dialog, &cluster, "type", &storage, &package_question::FS_TYPE)?;
+
     let (address, host) = ask_address(env, dialog, &cluster)?;
     let subnet = ask_subnet(env.host, dialog, &cluster, address)?;
     let package = PackageSettings {
@@ -117,6 +123,7 @@ fn ask_storage(
         };
         let value = ask_field(dialog, question, field)?;
         place.clone_from(&value);
+
         match requirements::check_storage(env, cluster, what, &storage) {
             Ok(()) => return Ok(value),
             Err(ClusterError::Node {
@@ -149,6 +156,7 @@ fn ask_address(
             dialog.say(&format!("'{answer}' is neither an IP address nor a resolvable name."))?;
             continue;
         };
+
         let named = cluster
             .subnet_of(env.host, address)
             .and_then(|_| cluster.check_free(env.host, address))
@@ -181,6 +189,7 @@ fn ask_subnet(
         if answer == subnet.to_string() || answer == subnet.network().to_string() {
             return Ok(subnet.to_string());
         }
+
         dialog.say(&format!(
             "{}.",
             ClusterError::OtherSubnet {

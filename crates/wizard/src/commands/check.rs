@@ -35,6 +35,7 @@ impl Wizard<'_> {
         let this = ThisNode::new(self.host, self.paths);
         let mut results = Vec::new();
         let own_fleet = Fleet::new(&this, fleet::named(self.remote, std::slice::from_ref(&own)).members);
+
         for mut fleet in [own_fleet, fleet::named(self.remote, &others)] {
             let mut outputs = BTreeMap::new();
             fleet.each(
@@ -45,6 +46,7 @@ impl Wizard<'_> {
                 results.push((outputs.remove(&member.host.name), member));
             }
         }
+
         here.now = SystemTime::now();
         // In a cluster the package has a cfservd of its own.
         let is_down = site.running.is_none() && !is_package;
@@ -56,6 +58,7 @@ impl Wizard<'_> {
             .map(String::len)
             .max()
             .unwrap_or(0);
+
         for (output, member) in &results {
             let name = &member.host.name;
             let mut health = match (&member.fault, output) {
@@ -77,6 +80,7 @@ impl Wizard<'_> {
             if *name == own && !is_package && health.failed.unwrap_or(0) == 0 {
                 continue;
             }
+
             if is_down {
                 health.ok = false;
                 health
@@ -85,6 +89,7 @@ impl Wizard<'_> {
             }
             all.push((health, member));
         }
+
         let checked = all.iter_mut().map(|(health, _)| health).collect();
         health::check_connections(self.env(), checked, &here, is_down);
         let mut exit = Exit::Done;
@@ -94,6 +99,7 @@ impl Wizard<'_> {
                 health.ok = false;
                 health.trouble.push(format!("its logs are not collected: {problem}"));
             }
+
             let status = match (&health.ok, &member.fault) {
                 (true, _) => Exit::Done,
                 (false, Some(ClientError::Unreachable(_))) => Exit::Unreachable,

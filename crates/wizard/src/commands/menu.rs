@@ -48,6 +48,7 @@ fn run_menu(wizard: &mut Wizard<'_>, worst: &mut Exit) -> Result<(), WizardError
         wizard.dialog.report_error(&error)?;
     }
     wizard.dialog.pause()?;
+
     loop {
         wizard.dialog.say(text::MENU)?;
         let choice = wizard.dialog.ask(&question::CHOICE)?;
@@ -66,6 +67,7 @@ fn run_menu(wizard: &mut Wizard<'_>, worst: &mut Exit) -> Result<(), WizardError
                 continue;
             }
         };
+
         match done {
             Ok(exit) => *worst = worst_exit(*worst, exit),
             Err(WizardError::DialogError(stop)) => return Err(stop.into()),
@@ -110,15 +112,18 @@ fn ask_master(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Option<An
         let own = own_name(env.names)?;
         dialog.say(&format!("\n{}\n", text::configured_on(&own)))?;
     }
+
     let (package, master) = match package {
         Some((package, master)) => (Some(package), master),
         None => (None, role::own_master(env.paths, env.names, None)?),
     };
     local::check_writable(env.paths)?;
+
     let site = CurrentConfig::read(env.paths)?;
     if local::daemon_pid(env.paths, "cfexecd").is_some() {
         dialog.say(&text::scheduler(&env.paths.init_d()))?;
     }
+
     // The package starts cfservd again by itself.
     if package.is_none() && site.running.is_some() && !dialog.ask_yes(&question::STOP)? {
         let stop = env.paths.init_d().join("cfservd");
@@ -128,6 +133,7 @@ fn ask_master(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Option<An
         ))?;
         return Ok(None);
     }
+
     dialog.say(text::CLIENTS)?;
     let mut clients = Vec::new();
     let mut named = Vec::new();
@@ -141,6 +147,7 @@ fn ask_master(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Option<An
             named.extend(hosts);
         }
     }
+
     Ok(Some(Answers {
         action: Action::Master,
         policy_host: Some(master.name),
@@ -172,6 +179,7 @@ fn ask_remove(wizard: &mut Wizard<'_>) -> Result<Exit, WizardError> {
             wizard.dialog.say(&format!("{error}."))?;
             continue;
         }
+
         match managed_name(&site, &resolve::listed_name(wizard.env(), &site.clients, &answer)?) {
             Some(name) => return remove::remove(wizard, &[name], IfUnreachable::Ask),
             None if retry_list::drop_retries(wizard.env(), wizard.dialog, std::slice::from_ref(&answer))? => {

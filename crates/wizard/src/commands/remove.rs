@@ -39,6 +39,7 @@ impl Wizard<'_> {
         for name in &names {
             refuse_ambiguous(name, site.hosts().chain(&uncleaned).chain(&waiting))?;
         }
+
         let (managed, others): (Vec<_>, Vec<_>) =
             names.into_iter().partition(|name| managed_name(&site, name).is_some());
         let removed: Vec<_> = others.iter().filter_map(|name| find_name(&uncleaned, name)).collect();
@@ -48,6 +49,7 @@ impl Wizard<'_> {
             .filter(|name| find_name(&uncleaned, name).is_none())
             .map(find_waiting)
             .collect::<Result<Vec<_>, _>>()?;
+
         let mut exit = before;
         if !managed.is_empty() {
             exit = worst_exit(remove::remove(self, &managed, IfUnreachable::Remove)?, before);
@@ -62,6 +64,7 @@ impl Wizard<'_> {
                 logs::follow(self.env(), self.dialog, Visit::Named(&fleet.succeeded_names()))?,
             );
         }
+
         if retry_list::drop_retries(self.env(), self.dialog, &never_added)? {
             for name in &never_added {
                 self.dialog.say(&text::not_retried(name))?;

@@ -27,6 +27,7 @@ impl Wizard<'_> {
         let (site, master) = role::managed(self.env())?;
         let mut trust = Trust::read(self.paths);
         refuse_ambiguous(old, site.hosts())?;
+
         // After an interrupted run, an address that was a name still has its key.
         let listed = if trust.has_name(old) {
             managed_name(&site, old)
@@ -43,6 +44,7 @@ impl Wizard<'_> {
                 WizardError::MasterItself(_) | WizardError::Member(_) => Err(error),
                 _ => Ok(()),
             })?;
+
         let resolved = resolve::client_host(self.env(), new, &master);
         let is_unresolved = resolved.is_err();
         let new = match resolved {
@@ -55,6 +57,7 @@ impl Wizard<'_> {
             _ if is_name(new) => new.to_ascii_lowercase(),
             _ => return Err(NameError::Form(new.into()).into()),
         };
+
         let others: Vec<_> = site.clients.iter().filter(|client| **client != old).cloned().collect();
         let meant = resolve::listed_name(self.env(), &others, &new)?;
         let taken = site.clients.iter().find(|client| **client == meant);
@@ -64,6 +67,7 @@ impl Wizard<'_> {
             _ => {}
         }
         trust.copy_name(&old, &new)?;
+
         if listed.is_some() {
             let file = self.paths.master().join("inputs/cfrun.hosts");
             let bytes = fs::read(&file).map_err(WizardError::io(format!("cannot read {}", file.display())))?;
@@ -74,6 +78,7 @@ impl Wizard<'_> {
             }
             write_policy_file(self.paths, "cfrun.hosts", &hosts.to_bytes())?;
         }
+
         trust.unname(&old)?;
         policy::update_domains(self.paths, &master)?;
         staging::renew_hosts(self.paths, std::slice::from_ref(&new))?;
@@ -87,6 +92,7 @@ impl Wizard<'_> {
                 "The name {new} does not resolve. It is listed as typed, and ssh cannot reach the client by it."
             ));
         }
+
         Ok(worst_exit(
             before,
             logs::follow_rename(self.env(), self.dialog, &old, &new)?,

@@ -27,6 +27,7 @@ impl Wizard<'_> {
         if clients.is_empty() {
             self.dialog.say("All requested clients are configured.")?;
         }
+
         let mut stored = retry_list::retry_options(self.paths);
         let mut groups = BTreeMap::<_, Vec<String>>::new();
         for name in clients {
@@ -35,6 +36,7 @@ impl Wizard<'_> {
                 .or_default()
                 .push(name);
         }
+
         let given = self.options.clone();
         let mut exit = before;
         for (stored, clients) in groups {
@@ -52,6 +54,7 @@ impl Wizard<'_> {
             }
             exit = worst_exit(add(self, &clients)?, exit);
         }
+
         if clog::is_wanted(self.paths) {
             exit = worst_exit(exit, logs::follow(self.env(), self.dialog, Visit::Unfinished)?);
         }

@@ -25,6 +25,7 @@ impl Wizard<'_> {
         all.push((secrets::NAME, secrets::ABOUT, secrets::is_enabled(self.paths)));
         all.push((roaming::NAME, roaming::ABOUT, trust::is_roaming(self.paths)));
         all.push((clog::NAME, clog::ABOUT, clog::is_wanted(self.paths)));
+
         let width = all.iter().map(|(name, ..)| name.len()).max().unwrap_or(0);
         for (name, about, is_on) in all {
             let state = if is_on { "on " } else { "off" };
@@ -45,6 +46,7 @@ impl Wizard<'_> {
         if !on && !secrets.is_empty() {
             return Err(WizardError::SecretsStay);
         }
+
         let switches_strict = examples.iter().any(|name| name == strict::NAME);
         if on && switches_strict {
             if staging.is_empty() && !staging::is_wanted(self.paths) {
@@ -58,6 +60,7 @@ impl Wizard<'_> {
                 return Err(WizardError::StrictStays(path.to_string()));
             }
         }
+
         if !on && !staging.is_empty() && !switches_strict && strict::is_enabled(self.paths) {
             return Err(WizardError::StrictNeedsStaging);
         }
@@ -83,9 +86,11 @@ impl Wizard<'_> {
                     .line("Existing clients start their schedule with the next push: run cfrun.")?;
             }
         }
+
         if !roaming.is_empty() {
             roaming::switch_roaming(self.paths, self.names, self.dialog, on)?;
         }
+
         // Last, so that the first revision has the examples.
         if !staging.is_empty() {
             if on
@@ -96,6 +101,7 @@ impl Wizard<'_> {
             }
             staging::switch_staging(self.paths, self.dialog, on)?;
         }
+
         if !secrets.is_empty() {
             enable_secrets(self.env(), self.dialog)?;
         }
@@ -113,10 +119,12 @@ fn enable_secrets(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<(), W
     if !staging::is_wanted(env.paths) {
         return Err(WizardError::SecretsNeedStaging);
     }
+
     let master = secrets::master(env.paths);
     if master.is_package() {
         require_of_members(env, client::supports_secrets)?;
     }
+
     let recipients = dsau_master::secrets::enable(&master).map_err(WizardError::io("cannot enable secrets"))?;
     let recipients = recipients.display();
     let identity = dsau_master::secrets::identity_file(&master);

@@ -66,6 +66,7 @@ impl Wizard<'_> {
         if version.is_some_and(|name| !is_version(name)) || !known.contains(&wanted) {
             return Err(WizardError::NoBackup(wanted));
         }
+
         let saved = backups
             .read(version)
             .map_err(WizardError::io("the backup cannot be used"))?;
@@ -77,18 +78,21 @@ impl Wizard<'_> {
         let left = without(&site.clients, &then);
         let back = without(&then, &site.clients);
         refuse_other_master(self.paths, self.names, &saved)?;
+
         let made = backups
             .created(version)
             .map_err(WizardError::io("the backup cannot be used"))?;
         for line in consequences(&local_time(made), &saved, &left, &back) {
             self.dialog.say(&line)?;
         }
+
         // Without a terminal there is nobody to ask, and the option itself is the confirmation.
         if self.dialog.is_answered() && !self.dialog.ask_yes(&question::UNDO)? {
             self.dialog.say("Nothing was changed.")?;
             return Ok(before);
         }
         logins::follow_moves(self.paths, self.remote, &left);
+
         // The question for sudo's password must come while Control-C still works.
         let mut with_sudo = left.clone();
         with_sudo.retain(|name| self.remote.login(name).user.is_some());
@@ -100,6 +104,7 @@ impl Wizard<'_> {
                 .say(&format!("{name} cannot be configured: {fault}. Nothing was changed."))?;
             return Ok(Exit::Failed);
         }
+
         let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
         let journal = Journal::new(None, left.clone(), site.running.is_some());
         let mut keys: Vec<_> = saved
@@ -111,6 +116,7 @@ impl Wizard<'_> {
             member.host.addresses = self.names.addresses(&member.host.name);
         }
         keys.extend(addresses(&fleet));
+
         let env = self.env();
         let done = transact(env, self.dialog, &self.options, &journal, &keys, true, |dialog| {
             put_back(env, dialog, &saved, &site, &mut fleet)
@@ -122,6 +128,7 @@ impl Wizard<'_> {
             }
             return Err(error);
         }
+
         retry_list::drop_retries(self.env(), self.dialog, &left)?;
         // They may never have had the policy.
         retry_list::add_retries(self.paths, self.remote, &back, true)?;
@@ -151,6 +158,7 @@ fn refuse_other_master(paths: &Paths, names: &dyn NameService, saved: &[SavedFil
     let Some(policy) = value(text, "policyhost") else {
         return Ok(());
     };
+
     match role::own_master(paths, names, Some(&policy)) {
         Ok(_) => Ok(()),
         Err(_) => Err(WizardError::Renamed {
@@ -174,6 +182,7 @@ fn put_back(
         let master = role::own_master(env.paths, env.names, Some(policy_host))?;
         departure::unconfigure(env.paths, env.names, dialog, &master, fleet)?;
     }
+
     let (mut trust, was_roaming) = (Trust::read(env.paths), trust::is_roaming(env.paths));
     let own = env.names.interfaces();
     for member in &fleet.members {
@@ -182,6 +191,7 @@ fn put_back(
             trust.remove(&member.host)?;
         }
     }
+
     let needed = trust.needed_files(&site.clients);
     for saved in saved {
         // Keys may have been renewed since the backup: current ones stay, and only unknown ones are removed.
@@ -191,6 +201,7 @@ fn put_back(
         }
         saved.put_back().map_err(WizardError::io("cannot restore a file"))?;
     }
+
     staging::follow_restore(env.paths)?;
     if site.policy_host.is_some() && env.paths.master().join("inputs/cfrun.hosts").exists() {
         roaming::set_roaming(env.paths, was_roaming)?;
@@ -201,10 +212,12 @@ fn put_back(
             dialog.note(&format!("On this system, {error}."));
         }
     }
+
     // Without policy files this is no master: the directory would make cfservd take it for one.
     if std::fs::remove_dir(env.paths.master().join("inputs")).is_ok() {
         dialog.note("This system is no longer a master.");
     }
+
     let verb = if CurrentConfig::read(env.paths)?.at_boot {
         "restart"
     } else {
@@ -265,6 +278,7 @@ fn report(fleet: &Fleet<'_>, back: &[String]) -> Vec<String> {
     for name in fleet.succeeded_names() {
         lines.push(format!("The client {name} is no longer managed."));
     }
+
     for (member, fault) in fleet.failed() {
         let name = &member.host.name;
         lines.push(format!(

@@ -59,6 +59,7 @@ fn collect(paths: &Paths, store: &Store, halts_within: &dyn Fn(Duration) -> bool
             )));
         }
     }
+
     if let Ok(pid) = i32::try_from(clogd.id()) {
         let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
     }

@@ -43,6 +43,7 @@ fn look(paths: &Paths, members: &mut BTreeMap<String, Member>) {
     let Ok(state) = Engine::new(&LocalRunner).state() else {
         return;
     };
+
     let own = kernel_host_name();
     let own = HostName::new(&own).short();
     let up = state.nodes.iter().filter(|node| node.online && node.name != own);
@@ -84,6 +85,7 @@ fn complete(paths: &Paths, node: &str) -> bool {
     let Ok(own) = KeyStore::at(paths.ppkeys()).load_local() else {
         return false;
     };
+
     let wanted = hex(&sha256(own.public().pem().as_bytes()));
     match client::member_key(node).run(&SshRemote::new(None, None)) {
         Ok(Some(key)) if key == wanted => return true,
@@ -93,6 +95,7 @@ fn complete(paths: &Paths, node: &str) -> bool {
             return false;
         }
     }
+
     let program = paths.opt().join("bin/csync_dispatcher");
     // It writes its errors to the system log.
     let status = Command::new(program).args(["MEMBER_ADDED:", node]).status();

@@ -72,6 +72,7 @@ pub fn needs(paths: &Paths) -> Vec<Need> {
     let Some(master) = Master::find(paths).ok().filter(Master::is_package) else {
         return Vec::new();
     };
+
     let pushes = master.recorded_pushes();
     let viewers = Group::from_name(VIEWERS)
         .ok()
@@ -96,6 +97,7 @@ pub fn needs(paths: &Paths) -> Vec<Need> {
         .iter()
         .filter(|(is_used, _)| *is_used)
         .flat_map(|(_, names)| names.iter().map(ToString::to_string));
+
     let mut items = BTreeSet::from([
         Item::Key,
         Item::Script,
@@ -109,6 +111,7 @@ pub fn needs(paths: &Paths) -> Vec<Need> {
     items.extend(programs.chain(alert_programs(paths)).map(Item::Program));
     items.extend(users.into_iter().map(Item::Account));
     items.extend(viewers.into_iter().map(Item::Viewer));
+
     let need = |item: Item| {
         Some(Need {
             value: item.value(paths).or_else(|| item.is_essential().then(String::new))?,
@@ -141,6 +144,7 @@ pub fn shortfalls(paths: &Paths, node: &str, needs: &[Need]) -> Vec<Shortfall> {
             hint: format!("make room on {node}; a takeover writes keys, access rules and reports there"),
             is_fatal: false,
         });
+
     let of_package = room::package_shortage(paths).map(|what| Shortfall {
         what,
         hint: "make room there; pushes, reports and collected logs need it on any node".into(),
@@ -324,6 +328,7 @@ mod tests {
             "# FleetAlertMail = ( a )\nFleetAlertCommand = ( \"notify -x\" )",
         );
         std::os::unix::fs::symlink(paths.at("/csync/dsau/cfengine_master"), paths.master()).unwrap();
+
         // Each file, and whether its loss is fatal.
         let files = [
             (SCRIPT, "FS[0]=\"/csync\"", Some(false)),
@@ -337,6 +342,7 @@ mod tests {
             ("/usr/sbin/sendmail", "", None),
         ];
         files.iter().for_each(|(file, text, _)| write(file, text));
+
         let needs = needs(&paths);
         for (file, text, expected) in files {
             fs::remove_file(paths.at(file)).unwrap();
@@ -347,6 +353,7 @@ mod tests {
             );
             write(file, text);
         }
+
         fs::remove_dir_all(paths.ppkeys()).unwrap();
         local::ensure_own_key(&KeyStore::at(paths.ppkeys()), &[]).unwrap();
         write("/etc/systemd/system/cfservd.service", "");

@@ -45,6 +45,7 @@ fn mirror(from: &Path, to: &Path) -> io::Result<()> {
             sys::replace(&to.join(&name), &bytes, 0o600)?;
         }
     }
+
     for entry in fs::read_dir(to)? {
         let entry = entry?;
         if !from.join(entry.file_name()).exists() {

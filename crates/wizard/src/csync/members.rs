@@ -81,6 +81,7 @@ impl Members<'_> {
         if strict::is_enabled(self.paths) {
             client::supports_strict(host).run(self.remote).map_err(at_host)?;
         }
+
         let store = KeyStore::at(self.paths.ppkeys());
         let key = store.load_local().map_err(WizardError::from)?.public();
         local::trust(&store, &member.addresses, &key)?;
@@ -90,6 +91,7 @@ impl Members<'_> {
             let prepared = client::prepare(host, "member", &master, &key).run(self.remote);
             prepared.map_err(at_host)?;
         }
+
         let files = shared_files::member_files(self.paths)?;
         let rc = client::receive(host, files).run(self.remote).map_err(at_host)?;
         // The policy that is handed over must be that of the last change.
@@ -98,6 +100,7 @@ impl Members<'_> {
         let update = read("update.conf")?;
         let server = read("cfservd.conf")?;
         self.list(host, true)?;
+
         let (_, warning) = client::set_up(host, &self.listed_name(host), [&update, &server], &rc, false)
             .and_then(|step| step.run(self.remote))
             .map_err(at_host)?;
@@ -157,6 +160,7 @@ impl Members<'_> {
             .map(MemberError::from)
             .into_iter()
             .chain(self.list(host, false).err());
+
         let there = self.others.iter().filter(|other| *other != host).filter_map(|other| {
             let done = client::distrust(other, &member).run(self.remote);
             done.err().map(|source| MemberError::Member {
@@ -196,6 +200,7 @@ impl Members<'_> {
             used.extend(addresses);
             used.extend(self.names.addresses(node));
         }
+
         let mut found: Vec<IpAddr> = self
             .names
             .addresses(host)
@@ -223,6 +228,7 @@ impl Members<'_> {
             .collect();
         addresses.sort();
         addresses.dedup();
+
         if addresses.is_empty() {
             Err(MemberError::NoAddress(host.to_string()))
         } else {

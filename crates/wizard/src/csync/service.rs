@@ -115,6 +115,7 @@ impl<'a> MasterService<'a> {
         if !inputs.is_dir() {
             return Err(ServiceError::NoPolicy(inputs));
         }
+
         let io = |what: &'static str| WizardError::io(what);
         let store = KeyStore::at(self.paths.ppkeys());
         let key = store.load_local()?.public();
@@ -134,6 +135,7 @@ impl<'a> MasterService<'a> {
         if let Err(error) = locations::take_over(self.paths, &self.mount) {
             ::log::warn!("cannot import the addresses of clients: {error}");
         }
+
         // Before the link, through which cfservd serves the master's files.
         self.install_server_policy()?;
         self.link()?;
@@ -155,6 +157,7 @@ impl<'a> MasterService<'a> {
                 fs::read(&shared).map_err(WizardError::io(format!("cannot read {}", shared.display())))?
             }
         };
+
         let imports = policy
             .into_iter()
             .map(|(name, text)| (self.paths.inputs().join(name.to_path_lossy()), text));
@@ -246,6 +249,7 @@ impl<'a> MasterService<'a> {
                 ::log::warn!("cannot import this node's history: {error}");
             }
         });
+
         'watching: loop {
             self.publish_reports(&master);
             if self.check(stop)?.is_break() {

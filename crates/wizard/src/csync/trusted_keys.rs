@@ -63,6 +63,7 @@ impl TrustedKeys {
         for (name, key) in shared.iter().filter(|(name, key)| local.get(*name) != Some(key)) {
             sys::replace(&self.local.join(name), key, 0o600)?;
         }
+
         let origin = self.get(ORIGIN)?;
         let is_first = origin.is_some() && origin != read(&self.seen_origin)?;
         for name in local.keys().filter(|name| !shared.contains_key(*name)) {
@@ -71,6 +72,7 @@ impl TrustedKeys {
                 fs::remove_file(self.local.join(name))?;
             }
         }
+
         origin
             .filter(|_| is_first)
             .map_or(Ok(()), |origin| sys::replace(&self.seen_origin, &origin, 0o600))
@@ -91,6 +93,7 @@ impl TrustedKeys {
             return Ok(());
         }
         private_dir(&self.shared)?;
+
         let local = keys(&self.local)?;
         let shared = keys(&self.shared)?;
         for (name, own) in &local {
@@ -99,6 +102,7 @@ impl TrustedKeys {
             }
             remove(&self.shared.join(format!("{name}{REMOVED}")))?;
         }
+
         for (name, copy) in shared.iter().filter(|(name, _)| !local.contains_key(*name)) {
             sys::replace(&self.shared.join(format!("{name}{REMOVED}")), copy, 0o600)?;
             remove(&self.shared.join(name))?;
@@ -175,6 +179,7 @@ mod tests {
             fs::write(dir.join("root-10.0.0.1.pub"), "one").unwrap();
             fs::write(dir.join("localhost.pub"), "own").unwrap();
         }
+
         let mut keys = TrustedKeys::new(first.clone(), shared.clone());
         keys.take_over().unwrap();
         keys.publish().unwrap();
@@ -186,6 +191,7 @@ mod tests {
         fs::remove_file(first.join("root-10.0.0.1.pub")).unwrap();
         keys.published = None;
         keys.publish().unwrap();
+
         // The next master has a key of its own that was never published.
         fs::write(next.join("root-10.0.0.3.pub"), "three").unwrap();
         let mut keys = TrustedKeys::new(next.clone(), shared.clone());
@@ -218,6 +224,7 @@ mod tests {
             fs::write(dir.join(name), "").unwrap();
         }
         TrustedKeys::new(first, shared.clone()).originate().unwrap();
+
         let keys = TrustedKeys::new(next.clone(), shared);
         keys.take_over().unwrap();
         assert_eq!(names(&next), ["root-10.0.0.1.pub"]);

@@ -40,6 +40,7 @@ pub(crate) fn add(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exit, Wiz
     for line in fleet.report() {
         wizard.dialog.say(&line)?;
     }
+
     let targets = staging::targets(wizard.paths);
     for name in fleet.succeeded_names() {
         if wizard.dialog.is_brief() {
@@ -54,6 +55,7 @@ pub(crate) fn add(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exit, Wiz
             wizard.dialog.say(&note)?;
         }
     }
+
     retry_list::record_failed(wizard.env(), wizard.dialog, &wizard.options, &run.master, fleet, &lost)?;
     summary::report_first_runs(wizard, &run)?;
     let collected = logs::follow(wizard.env(), wizard.dialog, Visit::Named(&fleet.succeeded_names()))?;
@@ -73,6 +75,7 @@ pub(crate) fn add_again(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exi
     let mut own = departure::own_clients(wizard.paths, wizard.names, wizard.dialog, &master, &mut fleet)?;
     // The addition reports them, and records them for a retry.
     own.extend(fleet.failed().map(|(member, _)| (member.host.name.clone(), false)));
+
     let no_run = wizard.options.no_run;
     let mut exit = Ok(Exit::Done);
     for was_scheduled in [true, false] {

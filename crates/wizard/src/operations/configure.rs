@@ -32,6 +32,7 @@ pub(super) fn configure_clients<'w>(
         made: Vec::new(),
         agent: None,
     };
+
     if run.clients.succeeded().next().is_some() {
         let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
         wizard.dialog.detail("")?;

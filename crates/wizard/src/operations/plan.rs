@@ -52,6 +52,7 @@ pub(super) fn plan_package<'w>(
     } else if PackageSettings::installed(wizard.paths).as_ref() != Some(package) {
         return Err(ClusterError::OtherSettings.into());
     }
+
     let master = lookup::package_host(
         wizard.paths,
         wizard.names,
@@ -59,6 +60,7 @@ pub(super) fn plan_package<'w>(
         answers.policy_host.as_deref(),
     )?;
     local::check_writable(wizard.paths)?;
+
     let site = CurrentConfig::read(wizard.paths)?;
     // If a standalone master becomes a package, it keeps its clients.
     let mut wanted: Vec<String> = answers.clients.clone();
@@ -69,18 +71,21 @@ pub(super) fn plan_package<'w>(
             .cloned(),
     );
     wanted.retain(|name| !cluster.has(wizard.names, name));
+
     let (clients, lost) = resolve::resolve_all(wizard.env(), wizard.dialog, &wanted, &master, &site.clients)?;
     let mut clients = Fleet::new(wizard.remote, clients);
     install::probe_clients(wizard.env(), wizard.dialog, &wizard.options, &mut clients)?;
     if new {
         requirements::check_storage(wizard.env(), &cluster, "all", &Storage::of(package))?;
     }
+
     let mut nodes = node_step::nodes(wizard.remote, cluster.others());
     nodes.all(|node| client::probe(&node.host.name));
     node_step::all_done(&mut nodes)?;
     if staging::is_wanted(wizard.paths) {
         require_staging_support(wizard.env())?;
     }
+
     let members = lookup::member_names(wizard.paths, wizard.names)?;
     let asked = Answers {
         action: Action::Master,
@@ -91,6 +96,7 @@ pub(super) fn plan_package<'w>(
     let mut journal = Journal::new(Some(asked), clients.succeeded_names(), site.running.is_some());
     journal.new_package = new;
     journal_copy::name_members(wizard.paths, wizard.names, &mut journal)?;
+
     let run = Run {
         journal,
         master,
@@ -110,12 +116,14 @@ fn take_over_package(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<()
     let Some(package) = lookup::ended_package(env.paths, env.names)? else {
         return Ok(());
     };
+
     let paths = env.paths;
     let master = paths.master();
     dialog.note(&package_text::taking_over(&package.device));
     if fs::symlink_metadata(&master).is_ok_and(|found| found.is_symlink()) {
         fs::remove_file(&master).map_err(WizardError::io(format!("cannot remove {}", master.display())))?;
     }
+
     match Mounted::new(env.host, paths, &package) {
         Ok(mounted) => {
             copy_records(&on_package(paths, &package), &Master::single(paths))?;
@@ -163,11 +171,13 @@ pub(super) fn plan_single<'w>(
         refuse_over_subnets(wizard.env(), &cluster)?;
     }
     role::refuse_on_client(wizard.env())?;
+
     let master = role::own_master(wizard.paths, wizard.names, answers.policy_host.as_deref())?;
     local::check_writable(wizard.paths)?;
     take_over_package(wizard.env(), wizard.dialog)?;
     let site = CurrentConfig::read(wizard.paths)?;
     let mut wanted = answers.clients.clone();
+
     // If the master has a new name or address, or gets a new key, all its clients must be configured again.
     let has_key = wizard.paths.ppkeys().join("localhost.priv").exists();
     if site
@@ -182,6 +192,7 @@ pub(super) fn plan_single<'w>(
                 .cloned(),
         );
     }
+
     let (members, lost) = resolve::resolve_all(wizard.env(), wizard.dialog, &wanted, &master, &site.clients)?;
     let mut clients = Fleet::new(wizard.remote, members);
     install::probe_clients(wizard.env(), wizard.dialog, &wizard.options, &mut clients)?;

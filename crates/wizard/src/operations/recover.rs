@@ -23,6 +23,7 @@ pub(crate) fn recover(wizard: &mut Wizard<'_>) -> Result<Exit, WizardError> {
     let Some(run) = interrupted(wizard.env(), wizard.dialog)? else {
         return Ok(Exit::Done);
     };
+
     let journal = &run.journal;
     for client in &journal.logins {
         logins::take_login(wizard.names, wizard.remote, client);
@@ -35,6 +36,7 @@ pub(crate) fn recover(wizard: &mut Wizard<'_>) -> Result<Exit, WizardError> {
         wizard.dialog.say(text::FILES_TAKEN_BACK)?;
         return Ok(Exit::Done);
     }
+
     if journal
         .answers
         .as_ref()
@@ -46,6 +48,7 @@ pub(crate) fn recover(wizard: &mut Wizard<'_>) -> Result<Exit, WizardError> {
         journal.doing(),
         run.is_copy.then_some(journal.origin.as_deref()).flatten(),
     ));
+
     let finish = match journal.answers {
         Some(_) => wizard.dialog.ask_yes(&question::FINISH),
         None => Ok(false),
@@ -53,6 +56,7 @@ pub(crate) fn recover(wizard: &mut Wizard<'_>) -> Result<Exit, WizardError> {
     if matches!(finish, Ok(true)) {
         journal_copy::can_finish(wizard.env(), journal)?;
     }
+
     let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
     roll_back(wizard.env(), wizard.dialog, &run)?;
     let mut exit = Exit::Done;
@@ -104,6 +108,7 @@ fn interrupted(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Option<I
         journal_copy::end_run(env, &run)?;
         return Ok(None);
     }
+
     // New keys that no system uses yet concern no other member.
     if (has_files || run.journal.switching) && journal_copy::was_recovered(env.remote, &run.journal) {
         if has_files {
@@ -125,6 +130,7 @@ fn recover_keys(env: Environment<'_>, dialog: &mut dyn Dialog, run: &Interrupted
         return rekey::finish_keys(env, dialog, run);
     }
     dialog.note(&text::interrupted(journal.doing(), None));
+
     let finish = dialog.ask_yes(&question::FINISH);
     rekey::drop_next_keys(env.paths, env.remote, &journal.touched)?;
     match finish {

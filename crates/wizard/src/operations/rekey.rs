@@ -44,6 +44,7 @@ pub(crate) fn new_keys(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<
         // All members share the master's key, so all of them must be up.
         require_members(env)?;
     }
+
     let (members, lost) = resolve::resolve_all(env, dialog, &site.clients, &master, &site.clients)?;
     let mut fleet = Fleet::new(env.remote, members);
     logins::follow_moves(env.paths, env.remote, &site.clients);
@@ -62,6 +63,7 @@ pub(crate) fn new_keys(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<
     journal_copy::name_members(env.paths, env.names, &mut journal)?;
     journal.store(env.paths)?;
     fleet.all(|member| client::stage_key(&member.host.name));
+
     let store = KeyStore::at(env.paths.ppkeys());
     let own = discard_next_key(env.paths).and_then(|()| Ok(KeyStore::create(&store.dir().join("next"))?));
     journal.switching = true;
@@ -76,6 +78,7 @@ pub(crate) fn new_keys(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<
     }
     log_change(&journal);
     dialog.note(text::KEYS_SENT);
+
     let run = Interrupted {
         journal,
         backups: Backups::at(env.paths.backups()),
@@ -100,6 +103,7 @@ pub(super) fn finish_keys(
     if run.is_copy {
         journal_copy::take_next_keys(env.paths)?;
     }
+
     let exit = switch(env, dialog, run, &master, &mut fleet);
     hold.release();
     match exit {
@@ -148,10 +152,12 @@ fn switch(
             "The client {name} became unreachable while its key was being changed: {fault}."
         ));
     }
+
     if !lost.is_empty() {
         retry_list::add_retries(env.paths, env.remote, &lost, false)?;
         dialog.say(text::KEYS_RETRY)?;
     }
+
     let done = fleet.succeeded().count();
     dialog.say(&format!(
         "New keys are in use on the master server and on {}.",
@@ -172,6 +178,7 @@ fn use_next_keys(
         |member| Ok(client::switch_key(&member.host.name, master, &key)),
         |member, key| member.key = Some(key),
     );
+
     let next = store.dir().join("next.priv");
     match fs::rename(&next, store.dir().join("localhost.priv")) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => {
@@ -181,6 +188,7 @@ fn use_next_keys(
     }
     discard_next_key(env.paths)?;
     local::ensure_own_key(&store, &master.addresses)?;
+
     let mut trust = Trust::read(env.paths);
     for member in &fleet.members {
         if let Some(key) = &member.key {

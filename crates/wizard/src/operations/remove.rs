@@ -48,6 +48,7 @@ pub(crate) fn remove(
     let mut fleet = Fleet::new(wizard.remote, members);
     logins::follow_moves(wizard.paths, wizard.remote, &site.clients);
     fleet.all(|member| client::probe(&member.host.name));
+
     let mut staying = Fleet::new(wizard.remote, Vec::new());
     for member in std::mem::take(&mut fleet.members) {
         let is_removed = may_remove(wizard.paths, wizard.remote, wizard.dialog, &member, unreachable)?;
@@ -56,6 +57,7 @@ pub(crate) fn remove(
     if fleet.members.is_empty() {
         return Ok(staying.exit());
     }
+
     let faulty = Vec::from_iter(fleet.failed().map(|(member, _)| member.host.name.clone()));
     let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
     let going: Vec<_> = fleet.members.iter().map(|member| member.host.name.clone()).collect();
@@ -68,6 +70,7 @@ pub(crate) fn remove(
     };
     let mut journal = Journal::new(Some(asked), going.clone(), site.running.is_some());
     journal_copy::name_members(wizard.paths, wizard.names, &mut journal)?;
+
     let env = wizard.env();
     let keys = addresses(&fleet);
     let done = transact(env, wizard.dialog, &wizard.options, &journal, &keys, false, |dialog| {
@@ -84,6 +87,7 @@ pub(crate) fn remove(
     known_secrets.iter().try_for_each(|line| wizard.dialog.line(line))?;
     retry_list::drop_retries(wizard.env(), wizard.dialog, &going)?;
     reports::retire_reports(wizard.paths, &going)?;
+
     let collected = logs::follow_removal(wizard.env(), wizard.dialog, &going)?;
     // A client that was gone from the start is no error.
     let has_failed = fleet.failed().any(|(member, fault)| {
@@ -113,6 +117,7 @@ fn leaving(
         if package_of(paths, master).is_some() && lookup::is_node(paths, resolver, &name) {
             return Err(WizardError::Member(name));
         }
+
         let mut addresses = resolver.addresses(&name);
         if addresses.is_empty() {
             addresses = reports::reported_addresses(paths, resolver, &name, site, master);
@@ -143,6 +148,7 @@ fn may_remove(
     let (name, Some(fault)) = (&member.host.name, &member.fault) else {
         return Ok(true);
     };
+
     dialog.say(&format!("{name} cannot be configured: {fault}."))?;
     let (is_removed, advice) = match unreachable {
         IfUnreachable::Keep => (false, ""),
@@ -177,6 +183,7 @@ fn revoke(
         }
         trust.remove(host)?;
     }
+
     policy::remove_from_policy(
         env.paths,
         master,

@@ -36,6 +36,7 @@ pub(crate) fn set_up(wizard: &mut Wizard<'_>, answers: &Answers) -> Result<Exit,
         retired.map_err(WizardError::io("cannot rename the records of the standalone master"))?;
     }
     hold.release();
+
     let inherited = configure_inherited(wizard, &mut run, &mut lost)?;
 
     let fleet = &run.clients;
@@ -51,6 +52,7 @@ pub(crate) fn set_up(wizard: &mut Wizard<'_>, answers: &Answers) -> Result<Exit,
             .say(&format!("\nThe first run of cfagent on this system failed: {error}."))?;
         exit = worst_exit(exit, Exit::Failed);
     }
+
     if wizard.dialog.is_brief() {
         wizard.dialog.line(&text::host_ready(&run.master.name, "the master"))?;
         for name in fleet.succeeded_names() {
@@ -59,6 +61,7 @@ pub(crate) fn set_up(wizard: &mut Wizard<'_>, answers: &Answers) -> Result<Exit,
     } else {
         summary::show_screens(wizard.paths, wizard.dialog, &run)?;
     }
+
     summary::report_first_runs(wizard, &run)?;
     exit = worst_exit(
         exit,

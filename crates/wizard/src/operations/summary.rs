@@ -22,6 +22,7 @@ pub(super) fn report_first_runs(wizard: &mut Wizard<'_>, run: &Run<'_>) -> Resul
         lines.extend(own.report("this system", None));
         has_replaced |= own.has_replaced();
     }
+
     let members = || run.nodes.succeeded().chain(run.clients.succeeded());
     for member in members() {
         let name = &member.host.name;
@@ -31,12 +32,14 @@ pub(super) fn report_first_runs(wizard: &mut Wizard<'_>, run: &Run<'_>) -> Resul
     if has_replaced {
         lines.push("The next run changes them again, unless the policy has changed by then.".to_string());
     }
+
     if wizard.options.no_run && members().next().is_some() {
         lines.push("The policy was not applied: 'cfrun --preview' shows what the next run will change.".to_string());
         lines.push(
             "If cfexecd or cron already runs cfagent there, it continues; a new schedule starts with a push.".into(),
         );
     }
+
     let names: Vec<String> = members().map(|member| member.host.name.clone()).collect();
     let fetch = |member: &Member| {
         Some((
@@ -50,6 +53,7 @@ pub(super) fn report_first_runs(wizard: &mut Wizard<'_>, run: &Run<'_>) -> Resul
     {
         lines.push(format!("The client {name} is configured, but {problem}"));
     }
+
     if !lines.is_empty() {
         wizard.dialog.line(&format!("\n{}", lines.join("\n")))?;
     }

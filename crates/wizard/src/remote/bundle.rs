@@ -25,12 +25,14 @@ fn add(out: &mut Vec<u8>, top: &Path, name: &Path, is_excluded: &dyn Fn(&[u8]) -
     if bytes.contains(&b'\n') {
         return Err(io::Error::other(format!("{name:?} has a newline in its name")));
     }
+
     let (kind, content) = match meta.file_type() {
         kind if kind.is_dir() => ('d', Vec::new()),
         kind if kind.is_file() => ('f', fs::read(&path)?),
         _ => return Ok(()),
     };
     out.extend(format!("{kind} {:o} {} {} ", meta.mode() & 0o777, meta.mtime(), content.len()).bytes());
+
     // The slash keeps the shell from dropping blanks at the end.
     out.extend([bytes, b"/\n", &content].concat());
     if meta.is_dir() {
@@ -57,6 +59,7 @@ mod tests {
         for (name, content) in files.iter().chain([&("a/.hidden", &b""[..])]) {
             fs::write(from.path().join(name), content).unwrap();
         }
+
         let packed = pack(&[(from.path(), "a")], &|name| name.starts_with(b".")).unwrap();
         let mut shell = std::process::Command::new("/bin/sh");
         let script = concat!(include_str!("scripts/unpack.sh"), "set -e; unpack \"$1\" \"$2\"");

@@ -79,6 +79,7 @@ impl FirstRun {
         if self.replaced.is_empty() {
             return lines;
         }
+
         let command = |option: &str| match login {
             Some(host) if host.user.is_some() => format!("cexec --sudo -w {host} cfagent {option} {}", self.number),
             Some(host) => format!("cexec -w {host} cfagent {option} {}", self.number),

@@ -95,9 +95,11 @@ impl<'a> Fleet<'a> {
                 Err(fault) => member.fault = Some(fault),
             }
         }
+
         if calls.is_empty() {
             return;
         }
+
         let results = self.remote.run_all(&calls);
         for ((n, step), result) in at.into_iter().zip(steps).zip(results) {
             let member = &mut self.members[n];

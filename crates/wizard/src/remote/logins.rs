@@ -43,6 +43,7 @@ fn parse_line(line: &[u8]) -> Option<(&str, Login)> {
             _ => (line, None),
         }
     }
+
     let (rest, port) = split(line.to_str().ok()?.trim_end(), PORT_COMMENT);
     let (rest, user) = split(rest, USER_COMMENT);
     let (rest, alias) = split(rest, HOST_COMMENT);

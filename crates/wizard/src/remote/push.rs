@@ -39,6 +39,7 @@ pub(crate) fn try_push(paths: &Paths, names: &[String]) -> BTreeMap<String, Push
         on_old_host: &|_, _| {},
         note: &|_, _| {},
     };
+
     let mut failures = BTreeMap::new();
     let all = Vec::from_iter(0..hosts.len());
     run.each(&all, &|number| run.call(number, None).failure, &mut |progress| {

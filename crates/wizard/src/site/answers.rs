@@ -105,6 +105,7 @@ impl Answers {
                 let plain = value.trim_end_matches('.');
                 is_name(plain).then(|| plain.to_string()).ok_or_else(|| invalid(value))
             };
+
             match setting.key {
                 "ACTION" if action.is_some() => return Err(bad("ACTION is set more than once".to_string())),
                 "ACTION" => {
@@ -149,6 +150,7 @@ impl Answers {
                 other => return Err(bad(format!("there is no setting named {other}"))),
             }
         }
+
         answers.action = action.unwrap_or_default();
         answers.package = match available {
             Some((true, line)) => {
@@ -160,6 +162,7 @@ impl Answers {
         if let (None, Some(key)) = (&answers.package, package.keys().next()) {
             return Err(file.error(1, format!("{key} needs HA=y")));
         }
+
         match wanted {
             Some((false, line)) if !answers.clients.is_empty() => {
                 Err(file.error(line, "MANAGE_CLIENTS=n, but there are CLIENT lines"))
@@ -184,6 +187,7 @@ impl Answers {
             let yes = if self.clients.is_empty() { "n" } else { "y" };
             text.push_str(&format!("MANAGE_CLIENTS={yes}\n"));
         }
+
         // The file must stay readable.
         for client in self.clients.iter().filter(|client| logins::parse(client).is_some()) {
             text.push_str(&format!("CLIENT={client}\n"));

@@ -89,6 +89,7 @@ pub fn log_site(paths: &Paths) -> Result<Site, WizardError> {
             aliases: host.aliases,
         })
         .collect();
+
     let own = own_host();
     let is_followed = is_clog_enabled(paths);
     if is_followed
@@ -98,6 +99,7 @@ pub fn log_site(paths: &Paths) -> Result<Site, WizardError> {
     {
         hosts.push(own);
     }
+
     Ok(Site {
         is_followed,
         hosts,
@@ -137,6 +139,7 @@ pub fn log_coverage(paths: &Paths) -> LogCoverage {
             _ => store.site(),
         })
         .unwrap_or_default();
+
     let roster = store.as_ref().and_then(|store| store.roster().ok());
     let (listed, missing) = roster.map(|roster| roster.coverage(&site)).unwrap_or_default();
     LogCoverage {

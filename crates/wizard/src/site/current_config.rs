@@ -44,6 +44,7 @@ impl CurrentConfig {
                 Err(e) => Err(WizardError::io(format!("cannot read {}", path.display()))(e)),
             }
         };
+
         let clients = listed_clients(&inputs)?;
         let at_boot = RcFile::load(&paths.rc_cfservd(), UnknownLines::Keep)
             .is_ok_and(|rc| rc.get(CONFIGURED).is_some_and(|value| value == "1"));
@@ -70,6 +71,7 @@ impl CurrentConfig {
         let Some(policy_host) = &self.policy_host else {
             return "This system is not configured as a cfengine master server.".to_string();
         };
+
         let store = KeyStore::at(paths.ppkeys());
         let own = match store.load_local() {
             Ok(key) => key.public().fingerprint(),
@@ -91,6 +93,7 @@ impl CurrentConfig {
             let key = found.map_or("no key on this system".to_string(), |key| key.fingerprint());
             text.push_str(&format!("    {client:width$}  {key}\n"));
         }
+
         let service = match self.running {
             Some(pid) => format!("running as process {pid}"),
             None => "not running".to_string(),

@@ -61,6 +61,7 @@ pub fn switch(text: &[u8], name: &str, on: bool) -> Option<Vec<u8>> {
     if example.is_on == on {
         return Some(text.to_vec());
     }
+
     let mut out = text[..example.start].to_vec();
     for line in text[example.start..example.end].lines_with_terminator() {
         match (on, line) {
@@ -118,6 +119,7 @@ pub(crate) fn edit_examples(
             None => return Err(WizardError::NoExample(name.clone())),
         };
     }
+
     let mut missing = Vec::new();
     for example in parse(&text) {
         if on && names.iter().any(|name| name == example.name) {
@@ -125,6 +127,7 @@ pub(crate) fn edit_examples(
             missing.extend(missing_golden_files(paths, &rules));
         }
     }
+
     let failed = || WizardError::io(format!("cannot write {}", file.display()));
     fs::create_dir_all(file.parent().unwrap_or(Path::new("/"))).map_err(failed())?;
     sys::replace(&file, &text, MODE).map_err(failed())?;
@@ -138,6 +141,7 @@ pub(crate) fn edit_examples(
             path.display()
         ))?;
     }
+
     if on && names.iter().any(|name| name == FILES) {
         let dir = paths.master().join("master_files/all");
         fs::create_dir_all(&dir).map_err(WizardError::io(format!("cannot create {}", dir.display())))?;
@@ -146,6 +150,7 @@ pub(crate) fn edit_examples(
             dir.display()
         ))?;
     }
+
     let is_scheduled = is_scheduled(paths) || local::daemon_pid(paths, "cfexecd").is_some();
     if on && names.iter().any(|name| name == "alerts") && !is_scheduled {
         dialog.line("Alerts are sent after scheduled runs: enable those with 'csync_wizard --enable schedule'.")?;

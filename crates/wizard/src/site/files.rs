@@ -95,6 +95,7 @@ fn render(templates: &Path, name: &str, content: &PolicyValues) -> Result<Vec<u8
             .set(token, value.as_str())
             .map_err(|e| FilesError::ResolvedHost(e.to_string()))?;
     }
+
     let text = template::render(Language::Tokens, &shown, &text, &values)?;
     // A master may have no domain.
     let lines = text.lines_with_terminator().filter(|line| line.trim() != b"domain =");
@@ -215,6 +216,7 @@ mod tests {
         .unwrap();
         fs::write(dir.path().join("cfrun.hosts"), "# mine\nc1 -v\ndomain=example.com\n").unwrap();
         fs::write(dir.path().join("cfagent.conf"), "mine\n").unwrap();
+
         let made = make(&templates(), dir.path(), &content()).unwrap();
         assert_eq!(text(&made, "cf.main"), mine.replace("\"old\"", "\"m.example.com\""));
         assert_eq!(

@@ -46,6 +46,7 @@ pub(crate) fn capture(paths: &Paths, program: &Path, args: &[&str]) -> io::Resul
         .create_new(true)
         .mode(0o600)
         .open(&name)?;
+
     fs::remove_file(&name)?;
     let mut command = Command::new(program);
     command
@@ -53,10 +54,12 @@ pub(crate) fn capture(paths: &Paths, program: &Path, args: &[&str]) -> io::Resul
         .stdin(Stdio::null())
         .stdout(said.try_clone()?)
         .stderr(said.try_clone()?);
+
     let root = paths.at("/");
     if root != Path::new("/") {
         command.env("DSAU_ROOT", root);
     }
+
     let status = child::code(child::wait_or_kill(&mut sys::spawn_group(&mut command)?, STEP_TIMEOUT)?);
     said.rewind()?;
     let mut stdout = Vec::new();
@@ -97,6 +100,7 @@ pub(crate) fn replace_tree(paths: &Paths, from: &Path, to: &Path) -> Result<(), 
         fs::remove_dir_all(&new).map_err(failed(&new))?;
     }
     fs::create_dir_all(&new).map_err(failed(&new))?;
+
     let from = from.join(".");
     let copy = ["-a", &from.to_string_lossy(), &new.to_string_lossy()];
     run(paths, Path::new("cp"), &copy)?;
@@ -110,6 +114,7 @@ pub fn keep_older(path: &Path) -> Result<(), WizardError> {
     if fs::symlink_metadata(path).is_err() {
         return Ok(());
     }
+
     let stamp = jiff::Zoned::now().strftime(".v_%Y%m%d%H%M%S").to_string();
     let named = |n: u32| {
         let mut name = path.as_os_str().to_os_string();
@@ -166,6 +171,7 @@ pub(crate) fn lock(paths: &Paths) -> Result<lock::LockGuard, WizardError> {
     if !lock::try_exclusive(&file).map_err(WizardError::io("cannot lock"))? {
         return Err(WizardError::Busy(holder(file)));
     }
+
     // Only for the message above.
     let _ = file.set_len(0).and_then(|()| writeln!(&file, "{}", std::process::id()));
     Ok(lock::LockGuard(file))
@@ -263,6 +269,7 @@ pub(crate) fn ensure_own_key(store: &KeyStore, addresses: &[IpAddr]) -> Result<P
         Err(KeyError::Missing(_)) => KeyStore::create(&store.local())?,
         Err(other) => return Err(other.into()),
     };
+
     // After a crash between the two files the public one can be missing or old.
     let half = store.local().with_extension("pub");
     let pem = private.public().pem();

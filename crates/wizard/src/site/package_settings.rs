@@ -212,6 +212,7 @@ impl PackageSettings {
                 .set(token, value.as_str())
                 .map_err(|e| FilesError::ResolvedHost(e.to_string()))?;
         }
+
         let render = |name: &str| -> Result<Vec<u8>, WizardError> {
             let path = paths.at("/opt/dsau/share/serviceguard/templates").join(name);
             let shown = path.display().to_string();
@@ -249,6 +250,7 @@ fn mount_options(value: &str) -> Result<String, String> {
             "'{value}' is not a list of mount options such as -o rw,noatime"
         ));
     }
+
     let options: Vec<&str> = options.into_iter().filter(|option| *option != "largefiles").collect();
     Ok(if options.is_empty() {
         String::new()
@@ -304,6 +306,7 @@ mod tests {
             let from = concat!(env!("CARGO_MANIFEST_DIR"), "/../../share/templates/serviceguard");
             fs::copy(std::path::Path::new(from).join(name), templates.join(name)).unwrap();
         }
+
         let device = PackageSettings {
             volume_group: None,
             device: "/dev/sdb".into(),

@@ -39,6 +39,7 @@ pub(crate) fn write_master_policy(
             ));
         }
     }
+
     let made = write_policy_files(paths, made)?;
     staging::renew_hosts(paths, reached)?;
     staging::enable_requested(paths)?;

@@ -55,6 +55,7 @@ pub(crate) fn switch_roaming(
         return if on { Ok(()) } else { Err(WizardError::NotMaster) };
     }
     set_roaming(paths, on)?;
+
     let mut trust = Trust::read(paths);
     let mut problems = Vec::new();
     if on {
@@ -70,6 +71,7 @@ pub(crate) fn switch_roaming(
             trust.unname(&named.name)?;
         }
     }
+
     dialog.line(if on {
         "Roaming is enabled: clients are recognized by their keys, at any address."
     } else {
@@ -94,6 +96,7 @@ fn name_keys(names: &dyn NameService, trust: &mut Trust<'_>, clients: &[String])
             None => problems.push(format!("No key is stored for the address of {name}: add it again.")),
         }
     }
+
     for (host, key) in &found {
         let twin = found.iter().find(|(other, its)| its == key && other.name != host.name);
         match twin

@@ -78,6 +78,7 @@ pub(crate) fn publish_settings(paths: &Paths) -> Result<(), WizardError> {
     let Some(master) = staged_master(paths) else {
         return Ok(());
     };
+
     let files = files::NAMES.map(|name| format!("inputs/{name}"));
     let mut edit = |path: &str, old: &[u8]| {
         let setting = own_setting(path.strip_prefix("inputs/")?)?;

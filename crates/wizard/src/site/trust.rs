@@ -62,10 +62,12 @@ impl<'a> Trust<'a> {
                 self.store.store_named(other)?;
             }
         }
+
         let earlier = self.take(&host.name).map(|named| named.addresses).unwrap_or_default();
         if logins::moved_to(self.paths, &host.name).is_none() {
             Location::forget(self.paths, &host.name);
         }
+
         let failed = WizardError::io(format!("cannot reset the recorded machine of {}", host.name));
         Machine::forget(self.paths, &host.name).map_err(failed)?;
         local::trust(&self.store, &host.addresses, key)?;
@@ -75,6 +77,7 @@ impl<'a> Trust<'a> {
         } else {
             self.unname(&host.name)?;
         }
+
         let left: Vec<IpAddr> = earlier
             .into_iter()
             .filter(|old| !host.addresses.contains(old))
@@ -140,11 +143,13 @@ impl<'a> Trust<'a> {
             // The next connection records them again.
             let _ = fs::copy(directory.join(old), directory.join(new));
         }
+
         let Some(NamedKey { key, addresses, .. }) =
             self.named.iter().find(|named| same_host(&named.name, old)).cloned()
         else {
             return Ok(());
         };
+
         self.name(
             &ResolvedHost {
                 name: new.into(),
@@ -188,6 +193,7 @@ impl<'a> Trust<'a> {
                 all_names.push(named.name.clone());
             }
         }
+
         let named = |name: &String| Some((format!("{KEY_PREFIX}@{name}"), self.store.named_file(name)?));
         let mut files: Vec<_> = all_names.iter().filter_map(named).collect();
         for address in all_addresses {

@@ -55,6 +55,7 @@ pub(crate) fn transact<R>(
         .collect();
     journal.no_run = options.no_run;
     journal.store(env.paths)?;
+
     let run = Interrupted {
         journal: journal.clone(),
         backups: Backups::at(env.paths.backups()),
@@ -71,6 +72,7 @@ pub(crate) fn transact<R>(
     if stop {
         dialog.progress(&text::saved_at(&run.backups.dir().display().to_string()));
     }
+
     let stopped = if stop && journal.running {
         local::service(env.paths, "stop")
     } else {

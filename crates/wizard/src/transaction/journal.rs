@@ -102,6 +102,7 @@ impl Journal {
                 key => text.push_str(&format!("{key}=\"{value}\"\n")),
             }
         }
+
         if !text.is_empty() {
             let answers = RcFile::parse("csync_wizard.journal", text.as_bytes(), UnknownLines::Refuse)?;
             journal.answers = Some(Answers::parse(&answers)?);
@@ -214,6 +215,7 @@ mod tests {
             clients: vec!["c1.example.com".to_string(), "c2.example.com".to_string()],
             package: None,
         };
+
         for answers in [Some(answers), None] {
             let mut journal = Journal::new(answers, vec!["c1.example.com".to_string()], true);
             journal.switching = journal.answers.is_none();

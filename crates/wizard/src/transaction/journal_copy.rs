@@ -50,6 +50,7 @@ pub(super) fn copy_journal(paths: &Paths, remote: &dyn ScriptRunner, run: &Inter
     if journal.members.is_empty() {
         return Ok(());
     }
+
     let tmp = local::tmpdir(paths).map_err(WizardError::io("cannot read the journal"))?;
     let parts = [(run.backups.dir(), "."), (&tmp, journal::FILE)];
     let archive = bundle::pack(&parts, &|name| name.starts_with(b"v_"))?;
@@ -106,6 +107,7 @@ pub(crate) fn end_run(env: Environment<'_>, run: &Interrupted) -> Result<(), Wiz
         .collect();
     // A member that cannot be reached now will ask the others before it uses its copy.
     fleet::named(env.remote, &others).all(|node| client::end_run(&node.host.name, &journal.run));
+
     // This is done last: after an interruption, the next wizard here needs the journal to complete this step.
     if run.is_copy {
         drop_copy(env.paths)
@@ -175,6 +177,7 @@ pub(crate) fn interrupted_elsewhere(env: Environment<'_>) -> Result<Option<Inter
     let Some(journal) = Journal::load_file(&dir.join(journal::FILE))? else {
         return Ok(None);
     };
+
     let origin = journal.origin.clone().unwrap_or_default();
     match client::run_state(&origin, &journal.run).run(env.remote) {
         Ok(RunState::Open) => {}
@@ -192,6 +195,7 @@ pub(crate) fn interrupted_elsewhere(env: Environment<'_>) -> Result<Option<Inter
             }
         }
     }
+
     Ok(Some(Interrupted {
         journal,
         backups: Backups::at(dir),

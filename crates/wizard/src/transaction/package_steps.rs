@@ -50,6 +50,7 @@ pub(super) fn prepare_members(
     let Some(package) = new_package(&run.journal) else {
         return Ok(());
     };
+
     dialog.note(package_text::CONFIGURING);
     let key = local::ensure_own_key(&KeyStore::at(env.paths.ppkeys()), &[])?;
     let files = package.files(env.paths)?;
@@ -79,6 +80,7 @@ pub(super) fn restore_members(
     let Some(package) = new_package(&run.journal) else {
         return Ok(());
     };
+
     let wanted = run
         .journal
         .answers
@@ -92,9 +94,11 @@ pub(super) fn restore_members(
         .run(&this)
         .and_then(|()| client::undo(&here, id, &master).run(&this))
         .map_err(|source| ClusterError::node(&here, source))?;
+
     let Some(cluster) = own_cluster(env.paths, env.names)? else {
         return Ok(());
     };
+
     let mut nodes = node_step::nodes(env.remote, cluster.others());
     nodes.all(|node| node_step::restore(&node.host.name, id, package));
     nodes.all(|node| client::undo(&node.host.name, id, &master));
@@ -108,6 +112,7 @@ pub(super) fn restore_members(
             _ => failed.push(format!("The member {} could not be restored: {fault}.", node.host.name)),
         }
     }
+
     for line in failed {
         dialog.note(&line);
     }
@@ -120,6 +125,7 @@ pub(super) fn fill_file_system(paths: &Paths, host: &dyn ClusterHost, run: &mut 
     let Some(package) = new_package(&run.journal) else {
         return Ok(());
     };
+
     let mounted = Mounted::new(host, paths, package)?;
     let place = master_place(paths, package);
     if run.site.policy_host.is_some() {
@@ -129,11 +135,13 @@ pub(super) fn fill_file_system(paths: &Paths, host: &dyn ClusterHost, run: &mut 
         let keys = TrustedKeys::on_package(paths, &paths.at(&package.mount_point)).originate();
         keys.map_err(WizardError::io("cannot copy the trusted keys"))?;
     }
+
     let inputs = place.join("inputs");
     let inherited = listed_clients(&inputs)?;
     for dir in [&inputs, &place.join("master_files")] {
         fs::create_dir_all(dir).map_err(WizardError::io(format!("cannot create {}", dir.display())))?;
     }
+
     let values = policy_values(&run.master, &run.members);
     // With staging, the working tree may hold a draft, which this node must not run.
     let own = match staging::staged_master(paths) {
@@ -163,17 +171,20 @@ pub(super) fn bring_edits_back(
     let Some(package) = new_package(&run.journal) else {
         return Ok(());
     };
+
     let paths = env.paths;
     let master = paths.master();
     let aside = paths.master().with_extension("standalone");
     if fs::symlink_metadata(&master).is_ok_and(|found| found.is_symlink()) {
         fs::remove_file(&master).map_err(WizardError::io(format!("cannot remove {}", master.display())))?;
     }
+
     // The run may have been killed while it had the file system mounted.
     Mounted::end_leftover(env.host, paths, package);
     if run.is_copy {
         return Ok(());
     }
+
     let old = run
         .backups
         .read(None)
@@ -184,12 +195,14 @@ pub(super) fn bring_edits_back(
     if !was_master {
         return Ok(());
     }
+
     // The package's service has moved the files there.
     let has_served = aside.exists();
     if fs::symlink_metadata(&master).is_err() && has_served {
         let moved = fs::rename(&aside, &master);
         moved.map_err(WizardError::io(format!("cannot move {} back", aside.display())))?;
     }
+
     let mounted = match Mounted::new(env.host, paths, package) {
         Ok(mounted) => mounted,
         Err(error) => {
@@ -199,6 +212,7 @@ pub(super) fn bring_edits_back(
             return Ok(());
         }
     };
+
     let place = master_place(paths, package);
     if fs::read(place.join(FILLED_BY)).is_ok_and(|id| id == run.journal.run.as_bytes()) {
         for name in files::NAMES {
@@ -210,6 +224,7 @@ pub(super) fn bring_edits_back(
                 written: None,
                 now: now.as_deref(),
             };
+
             let mut hosts = run.journal.touched.clone();
             hosts.extend(lookup::member_names(env.paths, env.names)?);
             if let Revert::Merge(text) = revert(name, versions, &hosts, &paths.templates()) {
@@ -217,6 +232,7 @@ pub(super) fn bring_edits_back(
                 local::write(&master.join("inputs").join(name), &text, files::MODE)?;
             }
         }
+
         for name in ["master_files", "roles", "values"] {
             let edited = place.join(name);
             let own = master.join(name);
@@ -253,12 +269,14 @@ pub(super) fn start_package(
         }
         cluster_command(paths, "cmapplyconf", &args)?;
         dialog.note(package_text::STARTING);
+
         let here = own_short_name(names)?;
         cluster_command(paths, "cmrunpkg", &["-n", &here, PACKAGE])?;
         cluster_command(paths, "cmmodpkg", &["-e", PACKAGE])?;
         wait_until_served(paths)?;
         dialog.note(&package_text::started(&here));
     }
+
     dialog.note(&format!("\n{}\n", text::STARTING));
     let backups = paths.backups().display().to_string();
     dialog.note(&text::saved_at(&backups));

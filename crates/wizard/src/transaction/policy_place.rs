@@ -104,6 +104,7 @@ pub(super) fn remove_keys_on_members(remote: &dyn ScriptRunner, run: &Interrupte
     if run.journal.members.is_empty() {
         return;
     }
+
     let saved = run.backups.read(None).unwrap_or_default();
     let is_removed =
         |saved: &&SavedFile| saved.name.starts_with(KEY_PREFIX) && saved.content.is_some() && !saved.path.exists();

@@ -30,6 +30,7 @@ pub(super) fn answers_of_run(env: Environment<'_>, run: &Run<'_>) -> Answers {
     if answers.package.is_some() {
         return answers.clone();
     }
+
     let mut clients: Vec<String> = run.site.clients.clone();
     for name in &answers.clients {
         let name = resolve::listed_name(env, &run.site.clients, name).unwrap_or_else(|_| name.clone());
@@ -38,6 +39,7 @@ pub(super) fn answers_of_run(env: Environment<'_>, run: &Run<'_>) -> Answers {
             clients.push(full);
         }
     }
+
     clients.retain(|client| *client != master.name);
     Answers {
         action: Action::Master,

@@ -48,6 +48,7 @@ pub(super) fn revert(name: &str, file: Versions<'_>, clients: &[String], templat
     if file.written == Some(now) {
         return Revert::Restore;
     }
+
     let Some(old) = file.old else {
         let unedited = file.written.is_none() && is_from_template(name, now, templates);
         return match name {
@@ -57,6 +58,7 @@ pub(super) fn revert(name: &str, file: Versions<'_>, clients: &[String], templat
             _ => Revert::Keep,
         };
     };
+
     let edited = match own_setting(name) {
         Some(line) => value(old, line).and_then(|value| {
             let old = set_line(old, line, &value)?;
@@ -92,6 +94,7 @@ fn is_from_template(name: &str, text: &[u8], templates: &Path) -> bool {
     let Ok(template) = fs::read(templates.join(format!("{name}.template"))) else {
         return false;
     };
+
     let plain = |text: &[u8]| match own_setting(name) {
         Some(line) => set_line(text, line, "").unwrap_or_else(|| text.to_vec()),
         None if name == "cfrun.hosts" => text

@@ -83,6 +83,7 @@ fn exchange_keys(
     let key = local::ensure_own_key(&store, &run.master.addresses)?;
     let master = &run.master;
     let id = &run.journal.run;
+
     // A package is reached at its own address, which is the first.
     let is_package = run.answers().package.is_some() || package_of(paths, master).is_some();
     let seen_from = |client: &ResolvedHost| {
@@ -100,6 +101,7 @@ fn exchange_keys(
         },
     );
     dialog.progress(text::KEYS_SENT);
+
     let mut trust = Trust::read(paths);
     let mut listed = run.site.clients.clone();
     for member in run.clients.members.iter_mut().filter(|member| member.fault.is_none()) {
@@ -126,6 +128,7 @@ fn restore_clients(env: Environment<'_>, dialog: &mut dyn Dialog, run: &Interrup
     if journal.touched.is_empty() {
         return Ok(());
     }
+
     let wanted = answers.policy_host.as_deref();
     let master = match &answers.package {
         Some(package) => lookup::package_host(env.paths, env.names, package.address, wanted),
@@ -144,6 +147,7 @@ fn restore_clients(env: Environment<'_>, dialog: &mut dyn Dialog, run: &Interrup
             return Ok(());
         }
     };
+
     let mut fleet = fleet::named(env.remote, &journal.touched);
     fleet.all(|member| client::undo(&member.host.name, &journal.run, &master));
     for (member, fault) in fleet.failed() {
@@ -180,9 +184,11 @@ fn start_service(paths: &Paths, dialog: &mut dyn Dialog, run: &mut Run<'_>) -> R
             Ok(())
         };
     }
+
     if answers.package.is_some() {
         shared_files::share_with_nodes(paths, &mut run.nodes)?;
     }
+
     // `exchange_keys` has done this already; a separate step would double the connections.
     dialog.progress(text::HOSTS);
     dialog.progress(text::RUNNING);

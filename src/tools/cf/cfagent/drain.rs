@@ -39,6 +39,7 @@ fn execute(paths: &Paths, drains: bool) -> Result<Exit, Fail> {
     if std::env::var_os(PUSHED).is_some() {
         return Err(Fail::new(Exit::Failed, "cfrun cannot drain or undrain a host"));
     }
+
     let _lock = lock(paths)?;
     let (results, verb, done) = if drains {
         (drain::hold(paths), "drain", "Drained")
@@ -53,6 +54,7 @@ fn execute(paths: &Paths, drains: bool) -> Result<Exit, Fail> {
             Err(error) => failures.push(format!("cannot {verb} service {service}: {error}")),
         }
     }
+
     if lines.is_empty() && failures.is_empty() {
         lines.push(format!("No service to {verb}"));
     }

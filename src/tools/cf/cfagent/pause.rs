@@ -52,6 +52,7 @@ pub fn answer(options: &PauseOptions) -> Option<Result<Exit, Fail>> {
     if options.pause.is_none() && !options.resume {
         return None;
     }
+
     let paths = Paths::from_env();
     // Other users have a state directory of their own, where a pause would protect nothing.
     if paths.work() != paths.at("/var/opt/dsau/cfengine") {
@@ -60,6 +61,7 @@ pub fn answer(options: &PauseOptions) -> Option<Result<Exit, Fail>> {
     if std::env::var_os(PUSHED).is_some() {
         return Some(Err(Fail::new(Exit::Failed, "cfrun cannot pause or resume a host")));
     }
+
     Some(match &options.pause {
         Some(reason) => pause(&paths, reason, options.duration),
         None => resume(&paths),
@@ -84,6 +86,7 @@ fn pause(paths: &Paths, reason: &str, seconds: Option<i64>) -> Result<Exit, Fail
         until: seconds.map(|seconds| now + seconds),
         ..Pause::default()
     };
+
     let mut earlier = None;
     let replace = |pauses: &mut Vec<Pause>| {
         earlier = pauses
@@ -97,6 +100,7 @@ fn pause(paths: &Paths, reason: &str, seconds: Option<i64>) -> Result<Exit, Fail
             "warning: cannot record the reason, so this pause lasts until --resume: {error}"
         ));
     }
+
     earlier.inspect(|earlier| say(format_args!("replacing the earlier pause: it was {earlier}")));
     dsau_base::log::notice(c"cfagent", &format!("this host is {pause}"));
     let holder = || AgentLock::holder(&state).ok().flatten();
@@ -113,6 +117,7 @@ fn pause(paths: &Paths, reason: &str, seconds: Option<i64>) -> Result<Exit, Fail
             return Err(Fail::new(Exit::Failed, what).hint("repeat the command to wait again, or kill that process"));
         }
     }
+
     let pause = Pause::read(&state, now).unwrap_or(pause);
     say(format_args!("this host is {pause}"));
     if trial::is_pending(&state) {
@@ -129,6 +134,7 @@ fn resume(paths: &Paths) -> Result<Exit, Fail> {
         say("this host is not paused");
         return Ok(Exit::Done);
     };
+
     let user = accounts::caller();
     // Somebody who has no pause here ends those of the others, who may be away.
     let has_own = record.all().iter().any(|pause| pause.user == user);
@@ -154,6 +160,7 @@ fn resume(paths: &Paths) -> Result<Exit, Fail> {
     let record = written
         .map_err(|error| cannot_write(paths, error).hint("this host is still paused"))?
         .unwrap_or(over);
+
     if record.is_over {
         dsau_base::log::notice(c"cfagent", &format!("{user} has resumed this host, which was {ended}"));
         say(format_args!("resumed this host, which was {ended}"));

@@ -52,6 +52,7 @@ impl Recorder {
             began: jiff::Timestamp::now().as_second(),
             ..RunReport::default()
         };
+
         Recorder {
             paths: paths.clone(),
             notes,
@@ -114,6 +115,7 @@ impl Recorder {
         report.dry = options.dry_run;
         report.unapplied &= !report.dry;
         report.is_standby = dsau_agent::cluster::is_standby(&self.paths);
+
         let states = drain::states(&self.paths.state()).into_iter();
         let (retired, drains): (Vec<_>, Vec<_>) = states.partition(|(_, state)| *state == DrainState::Retired);
         report.set_retired_drains(retired.into_iter().map(|(service, _)| service));
@@ -136,6 +138,7 @@ impl Recorder {
             || !options.avoid.is_empty();
         (report.kept, report.repaired, report.failed) = (counts.kept, counts.repaired, counts.failed);
         report.repaired = report.repaired.saturating_sub(self.notes.policy_updates);
+
         let did_nothing = counts.kept + counts.repaired + counts.failed + counts.skipped == 0;
         let is_paused = ending.pause.is_some() && !report.dry;
         report.pause.clone_from(&ending.pause);
@@ -154,10 +157,12 @@ impl Recorder {
             };
             report.add_failure(PromiseNote::new("", "", why));
         }
+
         let store = Store::reading(&self.paths.state());
         if let Ok(Some(policy)) = Store::peek::<CurrentPolicy>(&store.dir().join(CurrentPolicy::FILE)) {
             self.notes.report.policy = policy.id;
         }
+
         let encoded = self.notes.report.encode();
         print_for_cfservd(&encoded);
         let is_dry = self.notes.report.dry;
@@ -202,6 +207,7 @@ impl Recorder {
         let Ok(store) = Store::open(&self.paths.state()) else {
             return false;
         };
+
         let is_master = Master::find(&self.paths).is_ok();
         if is_master && let Ok(key) = KeyStore::at(self.paths.ppkeys()).load_local() {
             let now = jiff::Timestamp::now().as_second();
@@ -215,6 +221,7 @@ impl Recorder {
                 now,
             );
         }
+
         let known = store.cached(MASTERS).map(|(names, _)| names).unwrap_or_default();
         let names: Vec<String> = known.lines().map(|name| name.to_str_lossy().into_owned()).collect();
         let took = servers.report(encoded, &names);
@@ -233,6 +240,7 @@ fn print_for_cfservd(encoded: &[u8]) {
     if mark == "1" {
         return;
     }
+
     let mut lines = Vec::with_capacity(encoded.len() + 512);
     for piece in encoded.chunks(PIECE) {
         lines.extend_from_slice(mark.as_bytes());

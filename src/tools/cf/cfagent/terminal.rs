@@ -160,6 +160,7 @@ impl Sink for Terminal {
         let (true, What::Change(change)) = (self.json, &finding.what) else {
             return;
         };
+
         let private = change.private;
         // A JSON value has its keys in alphabetical order, as in earlier versions.
         let print = |event: AgentEvent| self.json(&serde_json::json!(event));
@@ -172,6 +173,7 @@ impl Sink for Terminal {
             may_follow: change.may_follow,
             private,
         }));
+
         let text = bstr::join("\n", &change.diff);
         let mut rest = &*text.to_str_lossy();
         while !rest.is_empty() {
@@ -207,6 +209,7 @@ pub(super) fn watch_signals(mut terminal: Terminal, prefix: String) -> Result<()
                 terminal.debugging.store(signal, Ordering::Relaxed);
                 continue;
             }
+
             let name = match signal {
                 SIGINT => "SIGINT",
                 SIGHUP => "SIGHUP",
@@ -221,6 +224,7 @@ pub(super) fn watch_signals(mut terminal: Terminal, prefix: String) -> Result<()
             ] {
                 terminal.out(line.as_bytes());
             }
+
             if terminal.json {
                 terminal.json(&serde_json::json!({ "event": "signal", "signal": name, "doing": what }));
             }

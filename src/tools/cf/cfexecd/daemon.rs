@@ -33,6 +33,7 @@ pub(super) fn run(scheduler: &Scheduler, pid_file: &PidFile, foreground: bool) -
         signal_hook::flag::register(signal, Arc::clone(flag))
             .map_err(|e| Fail::new(Exit::Internal, "cannot handle signals").because(e))?;
     }
+
     pid_file.note();
     let mut policy = Policy::default();
     let mut manager = ServiceManager::new();
@@ -43,6 +44,7 @@ pub(super) fn run(scheduler: &Scheduler, pid_file: &PidFile, foreground: bool) -
         if reread.swap(false, Ordering::Relaxed) {
             policy.forget();
         }
+
         let now = Zoned::now();
         // Once per minute, so that none is missed or used twice.
         let minute_by = |settings: &Settings| settings.clock(&scheduler.host, &now).timestamp().as_second() / 60;
@@ -56,6 +58,7 @@ pub(super) fn run(scheduler: &Scheduler, pid_file: &PidFile, foreground: bool) -
                 }
             }
         }
+
         let before = runs.len();
         runs.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
         if runs.len() < before {
@@ -65,6 +68,7 @@ pub(super) fn run(scheduler: &Scheduler, pid_file: &PidFile, foreground: bool) -
         manager.report(!runs.is_empty(), &now);
         pause(manager.sleep_time());
     }
+
     // A current run continues: it stores its output itself.
     let _ = sd_notify::notify(&[NotifyState::Stopping]);
     info!("ends");
@@ -90,6 +94,7 @@ fn start(scheduler: &Scheduler, foreground: bool) -> std::io::Result<Child> {
     if let Some(path) = &scheduler.library_path {
         command.arg("-L").arg(path);
     }
+
     // Only the daemon talks to the service manager.
     for name in ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"] {
         command.env_remove(name);
@@ -134,6 +139,7 @@ impl ServiceManager {
             let _ = sd_notify::notify(&[NotifyState::Status(&status)]);
             self.said = Some(status);
         }
+
         if let Some(interval) = self.watchdog
             && self.pinged.is_none_or(|at| at.elapsed() * 3 >= interval)
         {
@@ -178,6 +184,7 @@ impl Policy {
                     files.extend(errors.iter().map(|error| PathBuf::from(error.pos.file.as_ref())));
                 }
             }
+
             files.extend(self.settings.files.iter().cloned());
             self.seen = files
                 .into_iter()
@@ -222,6 +229,7 @@ mod tests {
         fs::create_dir_all(&inputs).unwrap();
         fs::write(inputs.join("cfagent.conf"), "import:\n cf.main\n").unwrap();
         fs::write(inputs.join("cf.main"), "control:\n schedule = ( Min30\n").unwrap();
+
         let mut policy = Policy::default();
         let now = Zoned::now();
         let mut schedule = || -> Vec<String> {

@@ -43,6 +43,7 @@ impl Audit {
                 .or_default()
                 .push(host);
         }
+
         let part = |(revision, hosts): (Option<u64>, Vec<&str>)| match (revision, push.and_then(Prepared::number)) {
             (Some(number), _) => format!("revision {number} to {}", folded(&hosts)),
             (None, Some(number)) => format!("push {number} to {}", folded(&hosts)),

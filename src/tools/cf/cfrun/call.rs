@@ -59,6 +59,7 @@ impl<'a> Call<'a> {
         if given.file.is_none() {
             own_host::add(&mut list, paths);
         }
+
         let output_dir = output_dir(given.output_dir.as_ref(), &list)?;
         let staging = self.master.map(|(master, lock)| Staging::open(master, lock));
         let staging = staging
@@ -71,6 +72,7 @@ impl<'a> Call<'a> {
             let fail = Fail::usage("--batch needs a master with staging, and cannot be a dry run");
             return Err(fail.hint("'csync_wizard --enable staging' on the master enables it"));
         }
+
         let is_for_all = given.hosts.is_empty() && classes.is_empty() && given.file.is_none() && !given.retry;
         let tree = source.as_ref().map(|source| source.dir().to_path_buf());
         let inputs = tree
@@ -80,6 +82,7 @@ impl<'a> Call<'a> {
         let Some(selection) = self.select(&list, &file, inputs.as_deref())? else {
             return Ok(Exit::Done);
         };
+
         let Selection {
             mut hosts,
             missing,
@@ -90,12 +93,14 @@ impl<'a> Call<'a> {
         if is_staged && !classes.is_empty() {
             select::keep_members(&mut hosts, &std::mem::take(&mut classes), paths, inputs.as_deref())?;
         }
+
         let mut push = self.prepare(staging, source.as_mut(), &list, &hosts, is_for_all)?;
         let tree = tree.filter(|_| self.master.is_some());
         if is_dry && matches!(self.action, Action::Rollback { is_staged: false, .. }) {
             stderr_line("cfrun: without staging, hosts can preview only the working tree; no host was called");
             return Ok(Exit::Done);
         }
+
         // Scripts and logs get the output of the agents as it is.
         let is_readable =
             is_staged && io::stdout().is_terminal() && options.is_empty() && !(given.verbose || given.debug);
@@ -119,6 +124,7 @@ impl<'a> Call<'a> {
                 hosts.push((host.name.clone(), lacks));
             }
         };
+
         let connector = push.as_ref().map(|push| push.connector(&host_names(&hosts)));
         let run = Run {
             connector: &connector.unwrap_or_else(|| Connector::new([])),
@@ -138,6 +144,7 @@ impl<'a> Call<'a> {
             paths: paths.clone(),
             note: &|host, note| stderr_line(&format!("cfrun:{}: {note}", host.name)),
         };
+
         let records = if is_dry { None } else { Some(self.records.as_path()) };
         let printer = Printer::new(form, &hosts).show_private(given.show_private);
         let number = push.as_ref().and_then(Prepared::number).unwrap_or_default();
@@ -148,6 +155,7 @@ impl<'a> Call<'a> {
             self.master.map(|(master, _)| master)
         };
         results.archive = master.map(Archive::of_master);
+
         if is_staged && let Some((master, push)) = master.zip(push.as_ref()) {
             let revisions = Revisions::new(master, &hosts, push, matches!(self.action, Action::Rollback { .. }));
             // A rollout asks the hosts themselves.
@@ -157,11 +165,13 @@ impl<'a> Call<'a> {
             results.revisions = Some(revisions);
             results.has_closing_line = is_readable || self.pace == Pace::Batches;
         }
+
         self.audit.start(&host_names(&hosts), push.as_ref());
         if !is_dry {
             let staged = master.filter(|_| results.revisions.is_some());
             interrupt::watch(staged, &hosts, results.finished(), self.audit.clone());
         }
+
         let exit = self.call(&run, results, push.as_mut());
         let old_hosts = old_hosts.into_inner().unwrap_or_default();
         if let Some(tree) = tree.as_ref()
@@ -184,6 +194,7 @@ impl<'a> Call<'a> {
             None if is_readable => Form::Changes,
             None => Form::Text,
         };
+
         options.extend(given.preview.then(|| "--dry-run".into()));
         options.extend((given.preview || form == Form::Changes).then(|| "--diff".into()));
         let needs_events = given.json || matches!(form, Form::Preview | Form::Changes);
@@ -215,6 +226,7 @@ impl<'a> Call<'a> {
                 return Ok(None);
             }
         }
+
         if !self.given.trust && self.given.file.is_none() {
             refuse_on_client(&selection.hosts, &self.paths)?;
         }
@@ -257,6 +269,7 @@ impl<'a> Call<'a> {
             }
             return operator::check_policy(&self.paths, None, given, &names, Purpose::Check).map(|_| None);
         };
+
         let usual = (given.file.is_some() && staging.is_some())
             .then(|| self.usual_hosts(&names))
             .transpose()?;
@@ -284,6 +297,7 @@ impl<'a> Call<'a> {
         {
             clients.remove(own);
         }
+
         let clients = run.of_others(&clients);
         let batches = given.batch.clone().map(|sizes| Batches {
             sizes,
@@ -303,6 +317,7 @@ impl<'a> Call<'a> {
                 Ok(None)
             }
         };
+
         results.flush();
         let is_stopped = !matches!(ended, Ok(None));
         let prefix = if is_stopped { "rollout stopped after " } else { "" };
@@ -311,6 +326,7 @@ impl<'a> Call<'a> {
             results.summary(),
             results.failed_hosts()
         ));
+
         let has_failures = results.has_failures();
         if let Some(push) = push {
             let mut concluded = push.conclude(&format!("{prefix}{}", results.summary()), is_stopped, has_failures);
@@ -323,12 +339,14 @@ impl<'a> Call<'a> {
             }
             results.is_repeatable = push.is_repeatable();
         }
+
         results.has_closing_line &= ended.is_ok();
         results.has_skipped &= ended.is_ok();
         let mut exit = results.conclude(given, ended.as_ref().ok().and_then(Option::as_ref));
         if given.exit_status && self.is_unrecorded.get() && self.pace != Pace::Preview {
             exit = Exit::Failed;
         }
+
         ended.map(|_| exit).map_err(|error| {
             let fail = Fail::new(Exit::Failed, "rollout stopped").because(&error);
             match error {

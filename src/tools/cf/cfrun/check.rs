@@ -29,6 +29,7 @@ pub(super) fn run(dir: &Path, options: &super::Options) -> Result<Exit, Fail> {
         let fail = Fail::new(Exit::Failed, format!("{} has no inputs/cfagent.conf", dir.display()));
         return Err(fail.hint("name the directory that has inputs and master_files"));
     }
+
     let listed = site::listed_hosts(dir)?;
     let hosts = if named.is_empty() {
         listed.clone()
@@ -42,11 +43,13 @@ pub(super) fn run(dir: &Path, options: &super::Options) -> Result<Exit, Fail> {
         );
         return Err(fail.hint("a site is checked for the hosts in that file"));
     }
+
     let count = listed.len();
     let site = site::read(dir, listed)?;
     if let Some(name) = &options.site.explain {
         return explain(&site, name, &hosts);
     }
+
     let mut problems = site.findings(Purpose::Check);
     problems.retain(|one| options.verbose || options.debug || one.finding.severity != Severity::Note);
     if options.json {
@@ -109,12 +112,14 @@ fn explain(site: &Site, name: &str, hosts: &[String]) -> Result<Exit, Fail> {
             is_found = true;
         }
     }
+
     if is_found {
         return Ok(Exit::Done);
     }
     if name.starts_with('/') {
         return Err(Fail::new(Exit::Failed, format!("no golden file for {name}")));
     }
+
     let fail = Fail::new(Exit::Failed, format!("no value named {name}"));
     Err(fail
         .hint("'cfagent --explain' on a host knows its variables, and the values of classes that only it can evaluate"))

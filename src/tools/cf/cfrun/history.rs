@@ -94,6 +94,7 @@ fn show(subject: Option<&OsStr>, json: bool, show_private: bool, paths: &Paths) 
                 .collect()
         }
     };
+
     let mut out = Out::stdout();
     for line in lines {
         out.line(diff_line(&line)).map_err(cannot("cannot write"))?;
@@ -161,10 +162,12 @@ fn as_text(push: &Push, is_certain: Option<bool>) -> String {
     } else if !push.commit.is_empty() {
         what += &format!(" [{}]", push.commit);
     }
+
     let mut hosts = BTreeMap::<u64, Vec<&str>>::new();
     for step in push.moves.iter().flatten() {
         hosts.entry(step.to).or_default().push(&step.hosts);
     }
+
     // The moves are recorded before any host is called.
     let relation = if push.stopped { "meant for" } else { "on" };
     let hosts: String = hosts

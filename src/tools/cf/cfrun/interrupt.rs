@@ -22,6 +22,7 @@ pub fn watch(master: Option<&Master>, hosts: &[&CfrunHost], finished: Arc<[Atomi
     let Ok(mut signals) = signal_hook::iterator::Signals::new(signals) else {
         return;
     };
+
     let master = master.cloned();
     let names: Vec<String> = hosts.iter().map(|host| host.name.clone()).collect();
     std::thread::spawn(move || {
@@ -59,6 +60,7 @@ fn describe(targets: &Targets, names: &[String], finished: &[AtomicBool]) {
         };
         states.entry(state).or_default().push(name);
     }
+
     for (state, hosts) in states {
         stderr_line(&format!("  {}: {state}", folded(&hosts)));
     }

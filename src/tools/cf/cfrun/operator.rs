@@ -200,6 +200,7 @@ impl<'a> Terminal<'a> {
         if moves.is_empty() {
             stderr_line("cfrun: no host has a revision to withdraw; only the working tree is restored");
         }
+
         for Move { hosts, from, to } in moves {
             stderr_line(&format!(
                 "cfrun: {verb} {}: from revision {from} to {to}",
@@ -278,6 +279,7 @@ impl Operator for Terminal<'_> {
             let version = reports.as_ref().and_then(|reports| Some(reports.of(host)?.version));
             !version.is_some_and(|version| version.starts_with("0.2.") || version.starts_with("0.3."))
         };
+
         let site = self.checked.as_ref().map(|checked| &checked.site).or(read.as_ref());
         site.into_iter()
             .flat_map(|site| site.readable(&|path| wanted.contains(path), &knows_values))

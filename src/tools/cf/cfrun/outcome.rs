@@ -56,6 +56,7 @@ impl Outcome {
             let policy = dsau_base::log::clean(&ran.policy.to_string());
             self.policies.entry(policy).or_default().push(number);
         }
+
         let notes = [&report.failures[..], &report.owed].concat();
         if failed > 0 || !notes.is_empty() {
             add(&mut self.unkept, (failed, notes), number);
@@ -67,6 +68,7 @@ impl Outcome {
             self.failed.push(number);
             return false;
         }
+
         if failed > 0 {
             *self.kinds.entry(FailureKind::Failed).or_default() += 1;
             self.failed.push(number);
@@ -262,6 +264,7 @@ mod tests {
             report: Some(broken.clone()),
             ..CallResult::default()
         };
+
         assert!(outcome.add(0, all[0], &CallResult::default()));
         assert!(!outcome.add(3, all[3], &unkept()));
         assert!(!outcome.add(
@@ -274,6 +277,7 @@ mod tests {
         assert_eq!(outcome.failed, [1, 2, 3]);
         assert_eq!(outcome.summary(0), "4 hosts: 1 done, 2 failed, 1 unreachable");
         assert_eq!(outcome.summary(2), "6 hosts: 1 done, 4 failed, 1 unreachable");
+
         assert_eq!(
             outcome.failures(&all),
             [

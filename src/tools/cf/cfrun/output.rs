@@ -109,6 +109,7 @@ impl<'a> Printer<'a> {
                 |line: &[u8]| matches!(AgentEvent::parse(line), Some(AgentEvent::Diff { private: true, .. }));
             result.lines.retain(|line| !is_private(line));
         }
+
         match &self.form {
             Form::Preview | Form::Changes => {
                 result.lines.retain(|line| !line.starts_with(ANNOUNCEMENT));
@@ -132,6 +133,7 @@ impl<'a> Printer<'a> {
                         });
                     }
                 }
+
                 if self.hosts.len() == 1 || self.size > MAX_HELD {
                     return self.finish();
                 }
@@ -212,6 +214,7 @@ fn objects(host: &CfrunHost, result: &CallResult) -> Vec<Value> {
         object.extend(event);
         all.push(Value::Object(object));
     }
+
     let report = result.run();
     let outcome = match &result.failure {
         Some((FailureKind::Unreachable, _)) => "unreachable",

@@ -23,12 +23,14 @@ fn unlisted_master(list: &CfrunHosts, paths: &Paths) -> Option<CfrunHost> {
     if list.hosts.is_empty() || !by_wizard || !policy_check::is_master(paths) {
         return None;
     }
+
     let names = SystemNameService;
     let mut own = names::find(&names, &names.own()?, true).ok()?;
     if HostName::new(&own.name).domain().is_none() {
         // The agent remembers its name while DNS is down.
         own.name = HostFacts::detect().full.to_ascii_lowercase();
     }
+
     let machine = ThisMachine {
         name: own.name.clone(),
         addresses: names.interfaces(),
@@ -42,6 +44,7 @@ fn unlisted_master(list: &CfrunHosts, paths: &Paths) -> Option<CfrunHost> {
     {
         return None;
     }
+
     Some(CfrunHost {
         own_address: Some(trusted_address(&own, paths)?),
         written: own.name.clone(),

@@ -34,11 +34,13 @@ pub(super) fn run(paths: &[PathBuf]) -> Result<Exit, Fail> {
             )));
         }
     }
+
     if files.is_empty() {
         stderr_line(
             "cfrun: no download lacks its sha256 or commit\n  hint: after a change of url or ref, name the file itself",
         );
     }
+
     let mut exit = Exit::Done;
     for fail in files.iter().filter_map(|file| pin(file).err()) {
         fail.report("cfrun");
@@ -105,6 +107,7 @@ fn pin(path: &Path) -> Result<(), Fail> {
         let file = std::path::absolute(path).unwrap_or_else(|_| path.into());
         dsau_base::log::notice(c"cfrun", &format!("pin by {}: {} has {line}", caller(), file.display()));
     }
+
     let was = old.map(|old| {
         if old == fetched.pin {
             ", unchanged".into()
@@ -136,6 +139,7 @@ fn advice(path: &Path, download: &Download, fetched: &Fetched) -> Option<String>
             path.display()
         ));
     }
+
     let has_extension = |name: &str| {
         [".tar", ".tgz", ".zip"]
             .iter()
@@ -148,6 +152,7 @@ fn advice(path: &Path, download: &Download, fetched: &Fetched) -> Option<String>
     {
         return Some("hosts get the archive as one file; take = \".\" unpacks it".into());
     }
+
     let at_top: Vec<_> = fetched
         .members
         .iter()

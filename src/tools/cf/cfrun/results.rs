@@ -112,6 +112,7 @@ impl<'a> Results<'a> {
             revisions.add(number, result);
         }
         self.finished[number].store(result.failure.is_none(), Ordering::Relaxed);
+
         let mut attempt = result.attempt(self.push);
         if let Some(archive) = &self.archive {
             attempt.sequence = archive.next_sequence();
@@ -263,6 +264,7 @@ impl<'a> Results<'a> {
                 stderr_line(&format!("cfrun: {policies}"));
             }
         }
+
         let pauses = self.outcome.pauses(self.hosts, self.records.is_none());
         let failures = self.outcome.failures(self.hosts);
         pauses.iter().chain(&failures).for_each(|line| stderr_line(line));
@@ -273,6 +275,7 @@ impl<'a> Results<'a> {
             .map(|number| self.hosts[*number].name.as_str())
             .chain(self.missing.iter().map(String::as_str))
             .collect();
+
         if let Some((revisions, stopped)) = self.revisions.as_ref().zip(stopped) {
             revisions.print_stop(stopped, options.from.is_some() || options.revision.is_some());
             return Exit::Failed;
@@ -287,6 +290,7 @@ impl<'a> Results<'a> {
                 folded(&failed)
             ));
         }
+
         let (unproved, is_withheld) = &self.unproved;
         unproved.iter().for_each(|line| stderr_line(line));
         if *is_withheld {
@@ -301,6 +305,7 @@ impl<'a> Results<'a> {
                 "  hint: 'cfrun --retry' completes this rollback; another one goes further back"
             });
         }
+
         if let Some(revisions) = self.revisions.as_ref()
             && self.has_closing_line
         {

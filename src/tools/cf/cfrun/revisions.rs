@@ -96,6 +96,7 @@ impl<'a> Revisions<'a> {
                     .insert(number);
             }
         }
+
         let generations = result.report.iter().flat_map(|report| &report.generations);
         for withdrawn in generations.flat_map(|generations| &generations.withdrawn) {
             if withdrawn.is_new || [before.generation, after.generation].contains(&withdrawn.generation) {
@@ -175,6 +176,7 @@ impl<'a> Revisions<'a> {
         self.remains(true)
             .iter()
             .for_each(|line| stderr_line(&format!("  {line}")));
+
         stderr_line(match self.moves.iter().any(|(before, after)| before.id != after.id) {
             _ if self.is_rollback => "  hint: to roll back anyway, repeat the command without --batch",
             true if has_other_source => "  hint: fix or revert the change, and push again",

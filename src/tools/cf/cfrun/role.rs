@@ -71,6 +71,7 @@ pub fn lock(
     };
     let lock = PushLock::acquire(master, purpose, &mut wait);
     prepared?;
+
     match lock {
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
             Err(Fail::new(Exit::Failed, "another push is running").because(error))

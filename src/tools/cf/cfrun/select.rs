@@ -45,6 +45,7 @@ pub fn select<'a>(
     if all.is_empty() {
         return Err(Fail::new(Exit::Policy, format!("{} lists no hosts", file.display())));
     }
+
     let mut selection = Selection {
         hosts: all,
         missing: Vec::new(),
@@ -57,6 +58,7 @@ pub fn select<'a>(
         let fail = Fail::usage("empty host name");
         return Err(fail.hint("if no name is given, all hosts are called"));
     }
+
     let mut source = SystemSources {
         inputs: inputs.map(Into::into),
         ..SystemSources::default()
@@ -71,6 +73,7 @@ pub fn select<'a>(
             _ => lists.push(word.as_str()),
         }
     }
+
     if !lists.is_empty() {
         // Each word was expanded once already.
         source.notes.clear();
@@ -145,6 +148,7 @@ fn keep_named(selection: &mut Selection<'_>, named: &HostSet, file: &Path) {
             typed.is_same_host(&host.name)
         }
     };
+
     let all = std::mem::take(&mut selection.hosts);
     let mut wanted = vec![false; all.len()];
     for named in named.iter() {
@@ -168,6 +172,7 @@ fn keep_named(selection: &mut Selection<'_>, named: &HostSet, file: &Path) {
         }
         found.into_iter().for_each(|at| wanted[at] = true);
     }
+
     selection.hosts = all
         .into_iter()
         .zip(wanted)
@@ -193,6 +198,7 @@ pub fn keep_members(
             Fail::usage(error.to_string()).hint("with staging, name the hosts or a group of host names")
         })?);
     }
+
     hosts.retain(|host| members.contains(&host.name));
     if hosts.is_empty() {
         return Err(Fail::usage(format!(

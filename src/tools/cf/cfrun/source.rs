@@ -27,9 +27,11 @@ pub fn take_turn(master: Option<&Master>, options: &Options, kind: Kind, pace: P
         let fail = Fail::usage("--from and --revision need a master with staging");
         return Err(fail.hint("'csync_wizard --enable staging' on the master enables it"));
     }
+
     let Some(master) = master else {
         return Ok(Turn::default());
     };
+
     let mut source = match &options.from {
         Some(dir) => Source::checkout(master, dir).map_err(failed)?,
         None => Source::working_tree(master),
@@ -47,6 +49,7 @@ pub fn take_turn(master: Option<&Master>, options: &Options, kind: Kind, pace: P
         if pace == Pace::Preview { "preview" } else { "push" },
         &mut before_waiting,
     )?;
+
     if let Some(number) = options.revision {
         source = Source::revision(master, number).map_err(failed)?;
     }

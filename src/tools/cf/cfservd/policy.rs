@@ -85,6 +85,7 @@ impl Policy {
         let context = initial_context(&host, &now);
         let mut world = Machine::new(&self.paths, host);
         let mut reader = Reader::recording(&mut world, now.timestamp().as_second(), false);
+
         // Taken first, so that a change during the reading is noticed.
         self.update_stamps();
         let (mut config, program) = load(self.entry.as_ref(), &self.options, context, &mut reader)?;
@@ -97,6 +98,7 @@ impl Policy {
         {
             warn!("cannot keep this policy as the last good one: {error}");
         }
+
         config.env.clone_from(&self.env);
         config.launcher.clone_from(&self.launcher);
         let known: Vec<PathBuf> = self.seen.iter().map(|(path, _)| path.clone()).collect();
@@ -118,6 +120,7 @@ impl Policy {
             .filter(|kept| !kept.is_empty())?;
         let since = jiff::Timestamp::from_second(kept.since).unwrap_or_default();
         self.since = since.to_zoned(jiff::tz::TimeZone::system());
+
         let host = HostFacts::detect();
         let context = initial_context(&host, &Zoned::now());
         let mut world = Machine::new(&self.paths, host);

@@ -22,6 +22,7 @@ pub fn show(regex: Option<&Regex>, as_json: bool) -> Result<Exit, Fail> {
             (directory.hosts, directory.refusal) = (None, None);
         }
     }
+
     let lines = if as_json {
         directories.iter().map(json).collect()
     } else {
@@ -32,6 +33,7 @@ pub fn show(regex: Option<&Regex>, as_json: bool) -> Result<Exit, Fail> {
         let written = out.line(harmless(line.as_bytes()));
         written.map_err(|error| Fail::new(Exit::Failed, "cannot write").because(error))?;
     }
+
     let mut exit = Exit::Done;
     for refusal in directories.iter().filter_map(|directory| directory.refusal.as_ref()) {
         for line in [format!("cfshow: {refusal}"), format!("  hint: {}", refusal.hint())] {
@@ -66,6 +68,7 @@ fn table(directories: &[Directory]) -> Vec<String> {
             Owner::Removed => "removed",
             Owner::Unknown => "unknown",
         };
+
         let mut hosts = match directory.hosts.as_deref() {
             None => "all hosts".to_string(),
             Some([]) => "nobody".to_string(),
@@ -74,6 +77,7 @@ fn table(directories: &[Directory]) -> Vec<String> {
         if directory.refusal.is_some() {
             hosts += " (push refused)";
         }
+
         [
             directory.name.to_string(),
             owner.into(),
@@ -81,6 +85,7 @@ fn table(directories: &[Directory]) -> Vec<String> {
             hosts,
         ]
     };
+
     // The second column is always as wide as the longest kind of owner.
     let heading = ["DIRECTORY", "OWNER     ", "PRIVATE", "SERVED TO"].map(String::from);
     let rows: Vec<_> = [heading].into_iter().chain(directories.iter().map(row)).collect();

@@ -64,6 +64,7 @@ pub fn show(options: &FleetOptions, regex: Option<&regex::Regex>, as_json: bool)
     if let Some(host) = &options.forget {
         return forget(&role::master(&paths)?, host);
     }
+
     let mut overview = overview(&paths, options.export)?;
     if options.export {
         let json = serde_json::to_string(&overview)
@@ -78,6 +79,7 @@ pub fn show(options: &FleetOptions, regex: Option<&regex::Regex>, as_json: bool)
         overview.retain(|name| name == host.name);
         overview.hosts = vec![host];
     }
+
     let page = options.page.as_deref();
     let metrics = options.metrics.as_deref();
     if let Some(file) = page {
@@ -85,10 +87,12 @@ pub fn show(options: &FleetOptions, regex: Option<&regex::Regex>, as_json: bool)
             .map_err(|error| Fail::new(Exit::Internal, "cannot render the page").because(error))?;
         write_file(file, &page)?;
     }
+
     let hosts = &overview.hosts;
     if let Some(file) = metrics.filter(|file| *file != Path::new("-")) {
         write_file(file, &fleet::openmetrics(&overview))?;
     }
+
     let lines = if metrics == Some(Path::new("-")) {
         fleet::openmetrics(&overview).lines().map(String::from).collect()
     } else if as_json {
@@ -118,6 +122,7 @@ pub fn show(options: &FleetOptions, regex: Option<&regex::Regex>, as_json: bool)
             _ => lines::summary(&overview),
         }
     };
+
     let mut out = Out::stdout();
     for line in lines {
         out.line(harmless(line.as_bytes())).map_err(cannot_write)?;
@@ -148,6 +153,7 @@ fn named<'a>(hosts: &'a [HostView], name: &str) -> Result<&'a HostView, Fail> {
     if let Some(host) = hosts.iter().find(|host| same_host(&host.name, name)) {
         return Ok(host);
     }
+
     let is_meant =
         |host: &&HostView| HostName::new(name).can_mean(&host.name) || (!name.is_empty() && host.address == name);
     match hosts.iter().filter(is_meant).collect::<Vec<_>>().as_slice() {

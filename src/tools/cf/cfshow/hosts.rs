@@ -20,6 +20,7 @@ pub fn show(regex: Option<&Regex>, as_json: bool) -> Result<Exit, Fail> {
         .map_err(|error| Fail::new(Exit::Failed, error))?
         .ok_or_else(disabled)?;
     hosts.retain(|host| regex.is_none_or(|regex| regex.is_match(&host.name)));
+
     let lines = if as_json {
         hosts.iter().map(|host| serde_json::json!(host).to_string()).collect()
     } else {

@@ -344,6 +344,7 @@ fn last(query: &Query) -> io::Result<Vec<Row>> {
         if run.status != 0 {
             text.push_str(&format!(", status {}", run.status));
         }
+
         let mut json = serde_json::to_value(run).unwrap_or_default();
         json["view"] = json!("run");
         json["began"] = json!(iso_time(run.began));

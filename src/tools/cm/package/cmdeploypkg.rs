@@ -114,6 +114,7 @@ fn main(args: &cm::Args) -> Result<Exit, Fail> {
         file_systems: options.file_systems,
         mount_options: options.mount_options,
     };
+
     let member = site.running_member()?;
     let warn = cm::warner(&TOOL);
     let say = cm::progress_printer(&TOOL, options.verbose);
@@ -124,6 +125,7 @@ fn main(args: &cm::Args) -> Result<Exit, Fail> {
         return Ok(Exit::Done);
     }
     cm::audit(&TOOL, args);
+
     cm::record(
         &TOOL,
         args,
@@ -131,11 +133,13 @@ fn main(args: &cm::Args) -> Result<Exit, Fail> {
         std::slice::from_ref(&specification.name),
         [&member],
     );
+
     let interrupted = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM, SIGHUP] {
         let registered = signal_hook::flag::register(signal, Arc::clone(&interrupted));
         registered.map_err(|error| Fail::new(Exit::Failed, "cannot handle signals").because(error))?;
     }
+
     let file = deployment.file.clone();
     let node = deployment.run(&member, &interrupted, &say).map_err(fail)?;
     let addresses: Vec<String> = specification

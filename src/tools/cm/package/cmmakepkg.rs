@@ -88,6 +88,7 @@ fn main(args: &cm::Args) -> Result<Exit, Fail> {
                 fail
             });
         }
+
         // What comes from another file may include passwords.
         let is_copied = options.input.is_some() || options.upgrade.is_some() || options.toolkit.is_some();
         (text, if is_copied { 0o600 } else { 0o644 })
@@ -147,12 +148,14 @@ fn modular(options: &Options, name: &str) -> Result<String, Fail> {
     if let Some(name) = &options.name {
         config.name = name.clone().into();
     }
+
     let mut names = options.modules.clone();
     if let Some(path) = &options.toolkit {
         let toolkits: Vec<String> = names.extract_if(.., |name| !is_built_in(name)).collect();
         let [toolkit] = toolkits.as_slice() else {
             return Err(Fail::usage("-t needs exactly one -m that names a toolkit"));
         };
+
         let failed = || Fail::new(Exit::Failed, format!("cannot read {}", path.display()));
         let bytes = read_file(path).map_err(|error| Fail::new(Exit::Failed, error))?;
         let bytes = text::read(&bytes).map_err(|error| failed().because(error))?;
@@ -168,6 +171,7 @@ fn modular(options: &Options, name: &str) -> Result<String, Fail> {
     } else if names.is_empty() && earlier.is_none() {
         names.push("sg/all".to_string());
     }
+
     let detail = match options.verbosity {
         Some(0) => Detail::Bare,
         Some(1) => Detail::Headings,

@@ -50,6 +50,7 @@ fn main(args: &cm::Args) -> Result<Exit, Fail> {
     if *legacy.name == "csync" {
         return Err(failed().because("csync_wizard maintains its control script"));
     }
+
     let script = read_file(&legacy.run_script).map_err(|error| failed().because(error))?;
     let external = options
         .external
@@ -69,6 +70,7 @@ fn main(args: &cm::Args) -> Result<Exit, Fail> {
             .hint("it keeps working as a legacy package; 'cmmakepkg' generates a modular template"),
         error => failed().because(error),
     })?;
+
     let line = |line: &str| {
         let commented = options.without_services && line.starts_with("service_");
         format!("{}{line}\n", if commented { "#" } else { "" })

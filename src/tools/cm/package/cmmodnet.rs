@@ -54,6 +54,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     } = crate::tools::options(&TOOL, args)?;
     let paths = Paths::from_env();
     crate::tools::cm::require_engine(&paths)?;
+
     let package = control_script::package().ok();
     let owner = package.as_deref().unwrap_or_default();
     let (done, result) = if change.add {
@@ -65,6 +66,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if package.is_some() && matches!(result, Err(AddressError::NotConfigured { .. })) {
         return Ok(Exit::Done);
     }
+
     let interface = result.map_err(|error| Fail::new(Exit::Failed, error))?;
     if verbose {
         let _ = Out::stdout().line(format!("{ip} {done} {}", interface.name));

@@ -94,6 +94,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             .map_err(|error| Fail::new(Exit::Code(CANNOT_RUN), "cannot run the service").because(error))?;
         return Ok(if status == 0 { Exit::Done } else { Exit::Code(status) });
     }
+
     let paths = Paths::from_env();
     if let Some(directory) = service.as_ref()
         && action == SHARES_MOUNT
@@ -102,6 +103,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         let is_shared = dsau_cluster::package::is_shared_mount(&paths, &package, directory);
         return Ok(if is_shared { Exit::Done } else { Exit::Failed });
     }
+
     if action == RELEASE_LOGS {
         text_logs::release(&paths, &std::env::var("SG_PACKAGE").unwrap_or_default());
         return Ok(Exit::Done);
@@ -111,6 +113,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     {
         return super::standby::ask_owner(package);
     }
+
     if let Some(package) = service.as_ref()
         && action == AWAIT_HEALTH
     {
@@ -136,12 +139,14 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         checked.map_err(|error| Fail::new(Exit::Failed, "cannot check the readiness of this node").because(error))?;
         return Ok(Exit::Done);
     }
+
     if action == VOTES {
         return match control::keep_votes(&paths) {
             Ok(()) => Ok(Exit::Done),
             Err(error) => Err(Fail::new(Exit::Failed, "cannot maintain the cluster's quorum votes").because(error)),
         };
     }
+
     let parameters = match Parameters::from_env(&paths) {
         Ok(parameters) => parameters,
         Err(error) => {
@@ -160,6 +165,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     } else {
         parameters
     };
+
     let fail = |error| Fail::new(Exit::Failed, "cannot supervise the services").because(error);
     if action == supervisor::GUARD {
         return supervisor::guard(&parameters, &paths)
@@ -171,6 +177,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             .map(|()| Exit::Done)
             .map_err(fail);
     }
+
     // Pacemaker omits an interval of 0.
     let probe = std::env::var_os("OCF_RESKEY_CRM_meta_interval").is_none_or(|interval| interval == "0");
     let agent = Agent::new(parameters.clone(), &paths);

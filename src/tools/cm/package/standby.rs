@@ -39,6 +39,7 @@ pub(super) fn ask_owner(package: &str) -> Result<Exit, Fail> {
     let Some(owner) = owners.into_iter().find(|owner| *owner != site.here) else {
         return print(&Verdict::Accepted);
     };
+
     let (nodes, _) = site.connect(&[&owner]);
     let member = nodes
         .members

@@ -131,9 +131,11 @@ fn transfers<'a>(options: &Options, paths: &'a [&OsString]) -> Result<Vec<Transf
         all if same => (all, None),
         [sources @ .., target] => (sources, Some(target)),
     };
+
     if paths.iter().any(|path| path.is_empty()) {
         return Err(Fail::usage("source and target must not be empty"));
     }
+
     let Some(target) = target else {
         let mut places: BTreeMap<PathBuf, Vec<&OsStr>> = BTreeMap::new();
         for source in sources {
@@ -145,6 +147,7 @@ fn transfers<'a>(options: &Options, paths: &'a [&OsString]) -> Result<Vec<Transf
             let place = path.parent().unwrap_or(Path::new("/")).to_path_buf();
             places.entry(place).or_default().push(source.as_os_str());
         }
+
         let transfer = |(place, sources): (PathBuf, Vec<&'a OsStr>)| Transfer {
             sources,
             target: place.into_os_string().into_vec().into(),
@@ -152,6 +155,7 @@ fn transfers<'a>(options: &Options, paths: &'a [&OsString]) -> Result<Vec<Transf
         };
         return Ok(places.into_iter().map(transfer).collect());
     };
+
     Ok(vec![Transfer {
         // With several sources the target is a directory, even if only one of them is readable.
         into: sources.len() > 1,
@@ -188,6 +192,7 @@ fn pack(options: &Options, transfer: &Transfer<'_>, host: Option<&str>, missing:
         let name = name.as_ref().map(|name| name.as_bstr());
         parcel.add(&path, name as Option<&BStr>, options.recursive);
     }
+
     for note in parcel.troubles().iter().chain(parcel.notes()) {
         stderr_line(&format!("{}: {note}", TOOL.name));
     }
@@ -207,6 +212,7 @@ pub(super) fn run(args: &[OsString], groups: &GroupsOf) -> Result<Exit, Fail> {
     if options.reports.reports {
         return reports::list(TOOL.name, &reports, options.json);
     }
+
     let others = OtherArguments {
         replaced: !(options.paths.is_empty() && options.targets.hosts.is_empty()),
         stdin: false,
@@ -225,14 +231,17 @@ pub(super) fn run(args: &[OsString], groups: &GroupsOf) -> Result<Exit, Fail> {
         return Ok(exit);
     }
     targets.report_default(TOOL.name);
+
     let paths: Vec<&OsString> = options.paths.iter().collect();
     if let Some(path) = paths.first().filter(|path| std::fs::symlink_metadata(path).is_err()) {
         split_list::warn(TOOL.name, &matches, &targets.hosts, path, "a file");
     }
+
     let large = |path: &&&OsString| std::fs::metadata(path).is_ok_and(|meta| meta.is_dir() || meta.len() >= LARGE);
     if options.rcopy || paths.iter().any(|path| large(&path)) {
         Arc::make_mut(&mut targets.ssh).prefer_fast_cipher();
     }
+
     let stop = StopSignals::catch().map_err(cannot_run)?;
     let sudo_use = if !options.sudo && options.sudo_user.is_none() {
         SudoUse::No
@@ -242,6 +251,7 @@ pub(super) fn run(args: &[OsString], groups: &GroupsOf) -> Result<Exit, Fail> {
         SudoUse::WithoutPassword
     };
     targets.choose_logins(&[], &stop, sudo_use)?;
+
     let mut record = CopyReport::begin(&options, &targets, &paths);
     let status = if options.rcopy {
         rcopy::run(&options, &targets, &paths, &stop, &mut record)
@@ -313,6 +323,7 @@ fn copy(
     };
     let mut missing = false;
     let mut deliveries: Vec<Option<Arc<Upload>>> = Vec::new();
+
     if options.per_host {
         for host in &targets.hosts {
             let parcel = pack(options, transfer, Some(&host.name), &mut missing);
@@ -323,6 +334,7 @@ fn copy(
         let delivery = (parcel.count() > 0).then(|| Upload::new(parcel, order));
         deliveries.resize(targets.hosts.len(), delivery);
     }
+
     // With --per-host, hosts without a file are skipped.
     let recipients: Vec<Recipient> = targets
         .hosts
@@ -335,6 +347,7 @@ fn copy(
     if recipients.is_empty() {
         return Ok(Exit::Failed);
     }
+
     let mut sink = recipients_sink(options, &recipients);
     let known: Vec<Arc<Upload>> = recipients.iter().map(|(.., delivery)| Arc::clone(delivery)).collect();
     let target = transfer.target.to_string();
@@ -342,6 +355,7 @@ fn copy(
     let mut all: Vec<Arc<Upload>> = recipients.iter().map(|(.., delivery)| Arc::clone(delivery)).collect();
     all.dedup_by(|a, b| Arc::ptr_eq(a, b));
     sink.set_progress_detail(Box::new(move || progress(&all)));
+
     let reports = match tree::relays(options, targets, transfer.target.as_bstr(), &recipients) {
         Some(relays) => tree::run(
             options,
@@ -361,6 +375,7 @@ fn copy(
     }
     record.add(&reports);
     sink.finish().map_err(cannot_write)?;
+
     let worst = exit_status(TOOL.name, &reports, stop, StatusRule::HostState);
     Ok(match worst.code() {
         0 if missing || targets.incomplete => Exit::Failed,

@@ -30,6 +30,7 @@ pub(super) fn run(
     if options.delete || options.per_host || options.same_path || options.recon {
         return Err(Fail::usage("--rcopy can be combined only with -r, -p and --json"));
     }
+
     let mut named: Vec<(BString, BString)> = Vec::new();
     for source in sources {
         let path = BString::from(source.as_bytes());
@@ -42,10 +43,12 @@ pub(super) fn run(
         }
         named.push((path, name));
     }
+
     let labels = targets.labels();
     if let Some(label) = labels.iter().find(|label| label.contains('/')) {
         return Err(Fail::usage(format!("'{label}' cannot be part of a file name")));
     }
+
     let keep = options.preserve;
     let fetch = Download::new(named, Path::new(place), labels.clone(), options.recursive, keep)
         .map_err(|e| Fail::new(Exit::Failed, place.as_bytes().as_bstr()).because(e))?;

@@ -41,6 +41,7 @@ pub(super) fn resume(args: &[OsString], options: &Options, run: &RunReport) -> R
         };
         std::env::set_current_dir(from).map_err(fail)?;
     }
+
     let mut line: Vec<OsString> = args.iter().take_while(|arg| *arg != "--").cloned().collect();
     for (option, given) in kept_options(options) {
         if !given && run.options.iter().any(|kept| kept == option) {

@@ -77,6 +77,7 @@ fn pass_on(
     for (at, (host, ..)) in rest.iter().enumerate() {
         shares[at % well.len()].push(host);
     }
+
     let passed_on = if options.preserve { "-p" } else { "" };
     let wait = targets.ssh.connect_seconds.to_string();
     let job = |(&at, share): (&usize, &Vec<&Host>)| {
@@ -97,6 +98,7 @@ fn pass_on(
                 .map(|name| [target.as_bytes(), b"/", name].concat())
                 .collect()
         };
+
         let name: &[u8] = if named {
             names.first().map_or(b"", |name| name)
         } else {
@@ -128,6 +130,7 @@ fn pass_on(
         Ok(answers) => answers,
         Err(error) => return stderr_line(&format!("{}: cannot relay between hosts: {error}", TOOL.name)),
     };
+
     for (answer, &at) in answers.iter().zip(well) {
         if answer.report.state.is_ok() || stop.signal().is_some() {
             continue;

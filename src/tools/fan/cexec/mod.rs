@@ -54,6 +54,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
     if let Some(exit) = gateways::serve(&options.gateways)? {
         return Ok(exit);
     }
+
     let reports_dir = history::place(&Paths::from_env());
     if options.reports.reports {
         return reports::list(TOOL.name, &reports_dir, options.json);
@@ -64,6 +65,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
     if options.reboot.wait_idle {
         return reboot::wait_idle(&options.reboot);
     }
+
     let retried = reports::retry(
         TOOL.name,
         &options.reports,
@@ -79,6 +81,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
     let kept = retried.as_ref().map(|retried| &retried.run);
     kept.map(|run| reboot::check_retry(&options, &matches, run))
         .transpose()?;
+
     let reboots = options.reboot.is_given() && !options.local || kept.is_some_and(|run| run.rolling.reboot.is_some());
     if let Some(run) = kept
         && (reboots || matches!(options.reports.retry, Some(reports::Which::Unfinished)))
@@ -88,9 +91,11 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         options.delay = options.delay.or(run.rolling.delay);
         options.max_failures = options.max_failures.or(run.rolling.max_failures.clone());
     }
+
     if reboots {
         reboot::check_command(&options.words)?;
     }
+
     let mut targets = match &retried {
         Some(retried) if reboots && retried.hosts.is_empty() => {
             stderr_line("cexec: the run has no such hosts left");
@@ -133,6 +138,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
     if !options.local {
         targets.report_default(profile.prog);
     }
+
     let words: Vec<OsString> = match kept {
         Some(run) => run.command.iter().map(OsString::from).collect(),
         None => options.words.clone(),
@@ -142,6 +148,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
     {
         split_list::warn(profile.prog, &matches, &targets.hosts, word, "the command");
     }
+
     let gateway_list = options.gateways.gateway.clone().or_else(|| kept?.gateway.clone());
     // An empty list takes back that of the report.
     let gateway_list = gateway_list.filter(|list| kept.is_none() || !list.is_empty());
@@ -150,18 +157,21 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
     if let Some(dir) = output_dirs.iter().flatten().find(|dir| !dir.is_dir()) {
         return Err(Fail::usage(format!("{} is not a directory", dir.display())));
     }
+
     let halt = HaltLimit::from_args("--halt", options.halt.as_deref())?;
     let max_failures = HaltLimit::from_args("--max-failures", options.max_failures.as_deref())?;
     if max_failures.is_some() && !gateways.is_empty() && options.batch.is_none() {
         return Err(Fail::usage("--max-failures with gateways requires --batch")
             .hint("a gateway runs the command on all of its hosts, regardless of failures"));
     }
+
     let interactive = options.interactive;
     if interactive && targets.stdin_used {
         return Err(Fail::usage(
             "standard input cannot be used for both the list of hosts and the commands",
         ));
     }
+
     let (mut wrap, script) = remote_command::wrap(&options.command, options.targets.dry_run, kept)?;
     if kept.is_some_and(|run| run.subst) && !wrap.is_empty() {
         let why = "a command with --subst cannot be repeated with --env, --chdir, --sudo or --script";
@@ -171,6 +181,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         wrap.script = options.reboot.upgrade_script();
         wrap.audit = dsau_fanout::fan::Audit::Task("cexec --upgrade".into());
     }
+
     let needs_command = !(interactive || options.reboot.upgrade || reboots && words.is_empty());
     if needs_command && script.is_none() && words.iter().all(|word| word.is_empty()) {
         let fail = Fail::usage("no command given").hint("try 'cexec uptime', or 'cexec -i' for a prompt");
@@ -182,6 +193,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
     if let Some(retries) = options.retries {
         targets.options.patience = retries;
     }
+
     let invocation = Invocation {
         prog: profile.prog,
         options: &options,
@@ -210,6 +222,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         reports_dir,
         stop: StopSignals::catch().map_err(cannot_run)?,
     };
+
     let format = options.output_format(true);
     if reboots {
         reboot::run(&invocation, targets, &words, retried.as_ref())

@@ -118,6 +118,7 @@ impl HaltLimit {
         let Some(text) = text else {
             return Ok(None);
         };
+
         let limit = match text.strip_suffix('%') {
             None => text.parse().ok().filter(|&n| n > 0).map(HaltLimit::Hosts),
             Some(percent) => percent
@@ -126,6 +127,7 @@ impl HaltLimit {
                 .filter(|n| (1..=100).contains(n))
                 .map(HaltLimit::Percent),
         };
+
         let wrong = || {
             Fail::usage(format!(
                 "{option}: '{text}' is neither a number of hosts nor a percentage"

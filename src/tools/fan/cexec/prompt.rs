@@ -103,6 +103,7 @@ impl Prompt<'_> {
                 }
                 None => editor.line(&self.prompt).map(String::into_bytes),
             };
+
             self.invocation.stop.forget();
             self.invocation.stop.set_activity(Activity::Running);
             let line = match line {
@@ -131,6 +132,7 @@ impl Prompt<'_> {
             if line.is_empty() {
                 break;
             }
+
             let place = format!("in line {number} of standard input; later lines were not run");
             if line.last() != Some(&b'\n') && line.len() as u64 == MAX_LINE {
                 return Err(Fail::usage("a command is longer than 128 KiB").hint(place));
@@ -168,6 +170,7 @@ impl Prompt<'_> {
                         .filter(|line| !line.is_empty())
                         .map(<[u8]>::to_vec),
                 );
+
                 let code = ended.status.code();
                 Ok(if ended.output_closed {
                     Next::Exit(code)
@@ -203,6 +206,7 @@ impl Prompt<'_> {
              !COMMAND runs on this machine      +LIST adds hosts    -LIST removes hosts    =LIST or @GROUP sets them\n\
              = turns gathered output on or off  ? shows this help   quit or Control-D leaves\n"
         );
+
         let mut out = Out::stdout();
         let written = io::Write::write_all(&mut out, text.as_bytes());
         written.map_err(|e| Fail::new(Exit::Failed, "cannot write the output").because(e))?;
@@ -221,6 +225,7 @@ impl Prompt<'_> {
             // Standard input holds the next commands.
             local.stdin(Stdio::null());
         }
+
         let status = local
             .status()
             .map_err(|e| Fail::new(Exit::Internal, format!("cannot start {}", argv[0].display())).because(e))?;
@@ -237,6 +242,7 @@ impl Prompt<'_> {
             stdin_used: true,
             ..SystemSources::new(&self.invocation.groups)
         };
+
         // Without a host list the only target is this machine, which changes replace.
         let mut set = if self.targets.local && !self.invocation.options.local {
             HostSet::new()
@@ -263,11 +269,13 @@ impl Prompt<'_> {
                 }
             }
         }
+
         hosts::merge_spellings(&mut set, &mut source);
         source.report_notes(self.invocation.prog);
         if set.is_empty() {
             return Err(Fail::usage("no hosts would be left"));
         }
+
         let options = self.invocation.options;
         self.targets.replace_hosts(&options.targets, options.local, set)?;
         self.prompt = prompt_text(&self.targets);
@@ -280,6 +288,7 @@ fn parse(line: &[u8]) -> Result<PromptCommand<'_>, Fail> {
     let Some((&sign, rest)) = line.split_first() else {
         return Ok(PromptCommand::Nothing);
     };
+
     let change = match (sign, rest.trim_ascii()) {
         (b'#', _) => return Ok(PromptCommand::Nothing),
         (b'?', b"") => return Ok(PromptCommand::Help),
@@ -327,6 +336,7 @@ impl Editor {
         config.set_bell_style(BellStyle::None);
         config.set_color_mode(ColorMode::Disabled);
         config.enable_synchronized_output(false);
+
         let mut editor = rustyline::Editor::with_config(config.build())?;
         // The history is optional: it is missing on the first run and may be unreadable.
         let _ = editor.load_history(&file);
@@ -386,6 +396,7 @@ mod tests {
         ] {
             assert_eq!(parse(line.as_bytes()).unwrap(), wanted, "{line}");
         }
+
         for line in [&b"!"[..], b"+", b"- ", b"@", b"?x", b"+\xff"] {
             assert!(parse(line).is_err(), "{line:?}");
         }

@@ -61,6 +61,7 @@ pub fn wrap(
         .iter()
         .map(|text| variable(text))
         .collect::<Result<_, Fail>>()?;
+
     let user = options
         .sudo_user
         .clone()
@@ -122,6 +123,7 @@ pub fn jobs(
             "standard input cannot be used for both the list of hosts and the command's input",
         ));
     }
+
     let keep = |e: io::Error| Fail::new(Exit::Internal, "cannot buffer standard input").because(e);
     let bond = match () {
         () if stdin => OnDisconnect::EndInput,
@@ -131,6 +133,7 @@ pub fn jobs(
     };
     let mark = targets.options.end_marker.as_ref();
     let hosts = targets.hosts.iter();
+
     if !wrap.is_empty() {
         let mut spool = if stdin { Spool::new() } else { Spool::in_memory() }.map_err(keep)?;
         let sizes = wrap.payload(words, &mut spool).map_err(keep)?;
@@ -146,6 +149,7 @@ pub fn jobs(
             .map(|(rank, host)| targets.job(host, &command(rank, host).into(), input.clone()))
             .collect());
     }
+
     let mut input_size = None;
     let input = match bond {
         OnDisconnect::EndInput => {
@@ -160,6 +164,7 @@ pub fn jobs(
         OnDisconnect::Kill => Input::Held,
         OnDisconnect::Continue | OnDisconnect::KillGroup => Input::Nothing,
     };
+
     let tie = |words: &[OsString]| match (bond, input_size) {
         (OnDisconnect::Kill, _) => ssh::tied(words, mark),
         (_, Some(size)) => ssh::tied_with_input(words, mark, size),
@@ -169,6 +174,7 @@ pub fn jobs(
         let command = tie(words).into();
         return Ok(hosts.map(|host| targets.job(host, &command, input.clone())).collect());
     }
+
     let all = hosts::fold(&targets.hosts);
     let substituted = |(place, host): (usize, &Host)| {
         let rank = targets.rank(place);
@@ -196,6 +202,7 @@ fn substitute(words: &[OsString], [host, all, user]: [&str; 3], rank: usize) -> 
                 }
                 continue;
             }
+
             quotes = quotes.after(byte);
             if byte != b'%' {
                 out.push(byte);

@@ -67,6 +67,7 @@ impl Invocation<'_> {
         let shown = sink.finish();
         let typed_ahead = sink.typed_ahead();
         let output_closed = sink.output_closed();
+
         // It holds the lock on standard output, which messages below need.
         drop(sink);
         reports::announce(self.prog, &self.options.reports, &self.reports_dir, written);
@@ -74,6 +75,7 @@ impl Invocation<'_> {
         if halted && self.stop.signal().is_none() {
             self.say_halted(&results);
         }
+
         Ok(RunResult {
             status: match self.status_rule {
                 StatusRule::Ignore => exit_status(self.prog, &results, &self.stop, self.status_rule),
@@ -102,6 +104,7 @@ impl Invocation<'_> {
             drain_after: self.max_failures.map(|limit| limit.of_hosts(targets.hosts.len())),
             headers: self.headers.clone(),
         };
+
         let (hosts, labels) = if given.labels.short {
             targets::without_domain(&targets.hosts)
         } else {

@@ -19,6 +19,7 @@ pub(super) fn print(found: &HostDiagnoses, json: bool) -> io::Result<()> {
             print_host(out, host, seen)?
         }
     }
+
     for exchange in &found.exchanges {
         if json {
             print_exchange_json(out, exchange)?
@@ -47,6 +48,7 @@ fn print_host(out: &mut Out, host: &Host, seen: &Diagnosis) -> io::Result<()> {
     } else {
         lines.extend(seen.why.iter().map(|why| format!("does not work: {why}")))
     }
+
     lines.extend(seen.notes.iter().map(|note| format!("note: {note}")));
     for line in lines {
         out.line(format!("{host}: {line}"))?;
@@ -85,6 +87,7 @@ fn print_exchange(out: &mut Out, exchange: &ExchangeCost) -> io::Result<()> {
         cost.cpu,
         cost.wall
     ))?;
+
     let strong = is_post_quantum(name);
     for (other, then, resists) in &exchange.cheaper {
         let loss = if strong && !resists {

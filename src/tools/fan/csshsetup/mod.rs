@@ -37,6 +37,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if let Some(answer) = password::helper(args) {
         return print_password(answer);
     }
+
     let given: options::Options = crate::tools::options(&TOOL, args)?;
     let (hosts, is_complete) = hosts_from_args(&given)?;
     let stop = StopSignals::catch().map_err(internal)?;
@@ -58,6 +59,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         stop: Some(&stop),
         progress: Some(&progress),
     };
+
     let options = SetupOptions {
         fingerprints: given.fingerprint,
         accept_any_key: given.yes_host_keys,
@@ -67,6 +69,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     };
     let mut terminal = Terminal::new(TOOL.name, &steps);
     let mut setup = Setup::new(trust, hosts, options, &mut terminal).map_err(internal)?;
+
     if given.check {
         let found = setup.diagnose(given.ask_password).map_err(internal)?;
         steps.clear();
@@ -87,6 +90,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             }
         }
     }
+
     // A login that was refused may work now.
     logins::forget(&Paths::from_env());
     match stop.code() {
@@ -126,6 +130,7 @@ fn hosts_from_args(given: &options::Options) -> Result<(Vec<Host>, bool), Fail> 
         let name = file.display().to_string();
         set.add(&hosts::expand_lines(&bytes, &name, &mut groups).map_err(|e| fail(&e))?);
     }
+
     groups.report_notes(TOOL.name);
     if set.is_empty() {
         Err(Fail::usage("no host given").hint("try 'csshsetup HOST' or 'csshsetup -r -f FILE'"))

@@ -103,6 +103,7 @@ fn confirm(stop: Option<&StopSignals>) -> io::Result<Option<String>> {
                 .into(),
         ));
     };
+
     let mut answer = Vec::new();
     loop {
         answer.clear();
@@ -126,6 +127,7 @@ fn confirm(stop: Option<&StopSignals>) -> io::Result<Option<String>> {
                 answer.push(byte[0]);
             }
         }
+
         match answer.trim_ascii() {
             b"yes" => return Ok(None),
             b"no" => return Ok(Some("its host key was not accepted".into())),

@@ -16,6 +16,7 @@ impl OutputSink {
         let Some(transcripts) = &self.transcripts else {
             return Ok(true);
         };
+
         let mut texts = Vec::new();
         for job in 0..self.labels.len() {
             let Some(text) = transcripts.text(job, Stream::Out, MAX_OUTPUT)? else {
@@ -23,6 +24,7 @@ impl OutputSink {
             };
             texts.push(text);
         }
+
         let mut lines: Vec<_> = texts
             .iter()
             .map(|text| text.split_inclusive(|&byte| byte == b'\n'))
@@ -37,6 +39,7 @@ impl OutputSink {
             if hosts_by_line.is_empty() {
                 return Ok(true);
             }
+
             let mut answers: Vec<_> = hosts_by_line
                 .into_iter()
                 .map(|(line, jobs)| (jobs.len(), self.names(&jobs), line))

@@ -7,6 +7,7 @@ pub fn relabel<'a>(line: &'a [u8], label: &[u8]) -> Cow<'a, [u8]> {
     if label.is_empty() || !line.iter().any(|&byte| matches!(byte, b'\r' | b'\x1b')) {
         return Cow::Borrowed(line);
     }
+
     let mut out = Vec::with_capacity(line.len() + label.len());
     let mut rest = line;
     let mut moved = false;

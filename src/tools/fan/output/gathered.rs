@@ -61,6 +61,7 @@ pub fn print_gathered(
     let Some(common) = groups.first() else {
         return Ok(());
     };
+
     let bare = diff && headers.bare_diff;
     for (at, group) in groups.iter().enumerate().skip(usize::from(bare)) {
         let mut printed = false;
@@ -73,6 +74,7 @@ pub fn print_gathered(
             let Some(text) = text else {
                 continue;
             };
+
             printed = true;
             let mut err = io::stderr();
             let to: &mut dyn Write = match stream {
@@ -98,6 +100,7 @@ pub fn print_gathered(
                 to.write_all(&text)?
             }
         }
+
         if diff && at > 0 && !printed && !bare {
             // Same output, another exit status: the header shows it.
             out.write_all(headers.header(&group.title(headers), Stream::Out).as_bytes())?;
@@ -116,10 +119,12 @@ fn diff_to_common(
     if transcripts.same(common.job(), group.job(), stream) {
         return Ok(None);
     }
+
     let text = |group: &AnswerGroup| transcripts.text(group.job(), stream, MAX_DIFF_INPUT);
     let (Some(old), Some(new)) = (text(common)?, text(group)?) else {
         return Ok(Some(b"The output differs and is too long to be compared.\n".to_vec()));
     };
+
     let mut out = Vec::new();
     for (number, line) in diff::unified(&common.title(headers), &group.title(headers), &old, &new)
         .iter()

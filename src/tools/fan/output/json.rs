@@ -13,6 +13,7 @@ impl OutputSink {
         let Some(transcripts) = &self.transcripts else {
             return Ok(());
         };
+
         let (kind, status) = match &report.state {
             State::Exited(0) => ("ok", Some(0)),
             State::Exited(code) => ("failed", Some(*code)),

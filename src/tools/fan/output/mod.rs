@@ -160,6 +160,7 @@ impl OutputSink {
                 self.print_failures();
             }
         }
+
         let flushed = self.out.flush();
         self.record_error(flushed);
         for hint in std::mem::take(&mut self.hints) {
@@ -182,6 +183,7 @@ impl OutputSink {
                 failures[at].1.push(job);
             }
         }
+
         for (text, jobs) in failures {
             let names = self.names(&jobs);
             let count = if jobs.len() == 1 {
@@ -222,6 +224,7 @@ impl OutputSink {
         let Some(transcripts) = &self.transcripts else {
             return Ok(());
         };
+
         let mut order: Vec<usize> = (0..self.labels.len()).collect();
         order.sort_by(|&a, &b| hosts::natural(self.labels[a].as_bytes(), self.labels[b].as_bytes()));
         for job in order {
@@ -229,6 +232,7 @@ impl OutputSink {
                 if self.only_saved(stream) || transcripts.size(job, stream) == 0 {
                     continue;
                 }
+
                 let label = self.options.headers.label(&self.labels[job], stream);
                 match stream {
                     Stream::Out => {
@@ -273,9 +277,11 @@ impl OutputSink {
         if self.options.by_line && self.print_by_line()? {
             return Ok(());
         }
+
         let Some(transcripts) = &self.transcripts else {
             return Ok(());
         };
+
         // Partial output of a lost or stopped host is shown. If it has none, it belongs to no group.
         let key = |job: usize| match self.states[job].as_ref()? {
             State::Exited(code) => Some((0, i32::from(*code))),
@@ -286,6 +292,7 @@ impl OutputSink {
                 (sizes != [0, 0]).then_some((3, i32::from(state.code())))
             }
         };
+
         let state = |job: usize| match self.states[job].as_ref()? {
             State::Exited(0) | State::NotStarted(_) => None,
             State::Unreachable(_) => Some("connection lost".to_string()),
@@ -313,6 +320,7 @@ impl OutputSink {
         } else {
             groups.sort_by_key(|group| (Reverse(group.hosts.jobs.len()), group.state.is_some()))
         }
+
         let streams = [Stream::Out, Stream::Err].into_iter();
         let live_errors = self.options.errors == ErrorOutput::Live;
         let is_due = |&stream: &Stream| !(self.only_saved(stream) || live_errors && stream == Stream::Err);
@@ -350,6 +358,7 @@ impl OutputSink {
         {
             return;
         }
+
         let normalized = self.options.normalize.then(|| normalized(line, &host.name));
         let line = normalized.as_deref().unwrap_or(line);
         // Output that is shown at the end must end with a newline.
@@ -374,6 +383,7 @@ impl OutputSink {
             return;
         }
         self.progress_line.clear();
+
         let colored;
         let (label, colon): (&[u8], &[u8]) = match self.format {
             OutputFormat::Plain => (b"", b""),
@@ -383,6 +393,7 @@ impl OutputSink {
             }
             _ => (self.labels[job].as_bytes(), b": "),
         };
+
         let relabeled;
         let line = if self.terminals[stream as usize] {
             relabeled = relabel(line, &[label, colon].concat());
@@ -448,6 +459,7 @@ impl Sink for OutputSink {
             let written = self.print_json(job, report);
             self.record_error(written);
         }
+
         let written = self.write_files(job);
         self.record_error(written);
         if !self.buffers_output()
@@ -458,12 +470,14 @@ impl Sink for OutputSink {
         if !self.is_reported(&report.state) {
             return;
         }
+
         if let State::Unreachable(trouble) = &report.state
             && let Some(hint) = trouble.hint()
             && !self.hints.contains(&hint)
         {
             self.hints.push(hint);
         }
+
         // Otherwise `print_failures` names all hosts that failed alike in one line.
         if !self.buffers_output() || self.options.live {
             self.host_notice(job, &report.state.to_string());

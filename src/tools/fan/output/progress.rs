@@ -103,6 +103,7 @@ impl ProgressLine {
                 self.watch_stdin = false;
                 return false;
             }
+
             // Reading from the terminal in the background would stop this process (SIGTTIN).
             let ours = nix::unistd::tcgetpgrp(io::stdin()).is_ok_and(|group| group == nix::unistd::getpgrp());
             match ours.then(|| nix::unistd::read(io::stdin(), &mut buffer)) {
@@ -114,10 +115,12 @@ impl ProgressLine {
                 }
                 _ => self.watch_stdin = false,
             }
+
             if !self.watch_stdin {
                 return false;
             }
         }
+
         if wanted {
             self.clear();
             dsau_base::diag::stderr_line(&self.report(hosts));
@@ -167,6 +170,7 @@ impl ProgressLine {
         if !self.visible || self.running.is_empty() {
             return;
         }
+
         let mut text = format!("[{}/{}]", self.done, self.total);
         if self.failed > 0 {
             text += &format!(" {} failed,", self.failed);
@@ -177,6 +181,7 @@ impl ProgressLine {
             }
             text += &detail();
         }
+
         text += " at work:";
         for &job in &self.running {
             if text.len() + labels[job].len() > 72 {
@@ -185,6 +190,7 @@ impl ProgressLine {
             }
             text += &format!(" {}", labels[job]);
         }
+
         if self.drawn && text == self.text {
             return;
         }

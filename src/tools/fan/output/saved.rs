@@ -11,6 +11,7 @@ impl OutputSink {
         let Some(transcripts) = &self.transcripts else {
             return Ok(());
         };
+
         for stream in [Stream::Out, Stream::Err] {
             if let Some(dir) = &self.output_dirs[stream as usize] {
                 let path = dir.join(&self.labels[job]);

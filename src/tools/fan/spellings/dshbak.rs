@@ -102,6 +102,7 @@ fn clubak(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
     if !command.words.is_empty() {
         return Err(Fail::usage("input is read only from standard input").hint("'clubak <FILE'"));
     }
+
     let mut profile = profile(spelling, 15, !command.has("-q"));
     profile.headers.hidden = command.has("-N");
     profile.headers.bright = true;

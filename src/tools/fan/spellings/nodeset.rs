@@ -110,6 +110,7 @@ impl Request {
                 }
                 command = Some(*found);
             }
+
             match name {
                 "-x" => steps.push(('!', value)),
                 "-i" => steps.push(('&', value)),
@@ -117,6 +118,7 @@ impl Request {
                 _ => options.push((name, value)),
             }
         }
+
         let nothing = || Fail::usage("no command given").hint("-f folds, -e expands, -c counts");
         Ok(Request {
             options,
@@ -205,6 +207,7 @@ impl Request {
             set = self.read("-", sources).map_err(fail)?;
             begun = !set.is_empty();
         }
+
         for (operator, text) in &self.steps {
             let other = self.read(text, sources).map_err(fail)?;
             if *operator != ',' && !begun && !self.has("-q") {
@@ -237,6 +240,7 @@ impl Request {
             }
             return Ok(set);
         }
+
         let bytes = sources.stdin()?;
         for line in String::from_utf8_lossy(&bytes).lines() {
             let line = line.split('#').next().unwrap_or_default();
@@ -334,6 +338,7 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
         let prefer = sources.groups.prefer(name);
         prefer.map_err(|e| unusable_list(Some("-s"), &e))?;
     }
+
     if request.command == Command::Sources {
         let mut names = sources.groups.sources().map_err(|e| unusable_list(None, &e))?;
         if let Some(default) = names.first_mut()
@@ -343,6 +348,7 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
         }
         return print(names);
     }
+
     if request.command == Command::List {
         let of = if request.steps.is_empty() {
             None
@@ -354,12 +360,14 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
         let lines = groups::list(sources, request.has("-L"), request.source_names(), depth, of.as_ref());
         return print(lines.map_err(|e| unusable_list(None, &e))?);
     }
+
     let set = request.evaluate(spelling.name, sources)?;
     if let Some(StepThreshold::Millionths(share)) = style.steps {
         // A percentage refers to the whole set, not to the hosts of one name.
         let count = (set.len() * share as usize).div_ceil(1_000_000);
         style.steps = Some(StepThreshold::Count(count.max(3)));
     }
+
     let parts = match request.number("--split")? {
         _ if ["-I", "--pick", "--split", "--contiguous", "-O", "-R"]
             .iter()

@@ -19,10 +19,12 @@ pub(crate) fn format(format: &str, value: Value<'_>) -> Result<String, String> {
             rest = after;
             continue;
         }
+
         let end = after.find(|c: char| c.is_ascii_alphabetic());
         let Some(end) = end.filter(|&end| after[..end].bytes().all(|b| b"-+ #0123456789.".contains(&b))) else {
             return Err(format!("'%{after}' is not a conversion such as %s"));
         };
+
         let spec = &after[..end];
         let kind = &after[end..=end];
         let text = match (value, kind) {
@@ -34,6 +36,7 @@ pub(crate) fn format(format: &str, value: Value<'_>) -> Result<String, String> {
         used += 1;
         rest = &after[end + 1..];
     }
+
     match used {
         1 => Ok(out + rest),
         _ => Err(format!("'{format}' has {used} conversions, but must have exactly one")),
@@ -51,6 +54,7 @@ fn padded(mut text: String, spec: &str, number: bool) -> String {
     {
         text = text.chars().take(most).collect();
     }
+
     match () {
         () if flags.contains('-') => format!("{text:<width$}"),
         () if flags.contains('0') && number => format!("{text:0>width$}"),
@@ -74,6 +78,7 @@ mod tests {
         ] {
             assert_eq!(format(pattern, Value::Text("n1")).unwrap(), wanted);
         }
+
         assert_eq!(format("%05d", Value::Number(7)).unwrap(), "00007");
         for wrong in ["x", "%s%s", "%", "%(a)s", "%d", "%é"] {
             assert!(format(wrong, Value::Text("n1")).is_err(), "{wrong}");

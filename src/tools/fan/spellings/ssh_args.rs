@@ -50,6 +50,7 @@ pub fn translate(source: &str, text: &str) -> Result<Vec<String>, Fail> {
         if word == "%h" || word == "%u" {
             continue;
         }
+
         let mut letters = word.strip_prefix('-').ok_or_else(|| refuse(word))?;
         while let Some(letter) = letters.chars().next() {
             letters = &letters[letter.len_utf8()..];
@@ -59,10 +60,12 @@ pub fn translate(source: &str, text: &str) -> Result<Vec<String>, Fail> {
                 }
                 continue;
             }
+
             let key = VALUES.iter().find(|(own, _)| *own == letter).map(|(_, key)| *key);
             if key.is_none() && !matches!(letter, 'l' | 'o') {
                 return Err(refuse(word));
             }
+
             let value = match std::mem::take(&mut letters) {
                 "" => rest.next().map(String::as_str).ok_or_else(|| refuse(word))?,
                 attached => attached,
@@ -112,6 +115,7 @@ fn split(source: &str, text: &str) -> Result<Vec<String>, Fail> {
             (_, c) => word.get_or_insert_default().push(c),
         }
     }
+
     if quote.is_some() {
         return Err(Fail::usage(format!("{source}: unterminated quote")));
     }
@@ -135,6 +139,7 @@ mod tests {
             "--ssh-option=Port=2022 --ssh-option=IdentityFile=~/.ssh/a b --ssh-option=Compression=yes \
              --ssh-option=UserKnownHostsFile=/x"
         );
+
         // The defaults of pdsh.
         assert_eq!(ours("-2 -a -x -l%u %h").unwrap(), "");
         assert_eq!(

@@ -14,6 +14,7 @@ pub(super) fn status(run: &mut Run<'_>, args: &[BString]) -> Result<(), String> 
     let [hours] = args else {
         return Err("FriendStatus takes a number of hours".to_string());
     };
+
     let hours: f64 = hours
         .to_str_lossy()
         .trim()
@@ -24,6 +25,7 @@ pub(super) fn status(run: &mut Run<'_>, args: &[BString]) -> Result<(), String> 
         let regex = run.query.expand(regex.as_bstr());
         ignored.push(Ere::new(&regex).map_err(|error| format!("IgnoreFriendRegex: {error}"))?);
     }
+
     let hosts = read::<Hosts>(run, Hosts::FILE)?;
     let now = run.query.now.timestamp().as_second();
     for (key, contact) in &hosts.seen {
@@ -33,6 +35,7 @@ pub(super) fn status(run: &mut Run<'_>, args: &[BString]) -> Result<(), String> 
         if ignored.iter().any(leave) || silent <= hours.max(expected_hours(contact)) {
             continue;
         }
+
         let who = if key.starts_with('+') {
             "has not responded"
         } else {
@@ -71,6 +74,7 @@ pub(super) fn show(run: &mut Run<'_>, args: &[BString]) -> Result<(), String> {
             names.join(", ")
         ));
     };
+
     let history = read::<History>(run, History::FILE)?;
     let past = history.measures.get(measure.name).copied().unwrap_or_default();
     show_measure(run, measure, past);

@@ -45,6 +45,7 @@ fn run(run: &mut Run<'_>, job: &Job) {
         run.effects.report.say_bytes(Level::Silent, &job.object);
         return;
     };
+
     let args: Vec<BString> = args.iter().map(|arg| run.query.expand(arg.as_bstr())).collect();
     let function = FUNCTIONS
         .iter()
@@ -63,6 +64,7 @@ fn print_file(run: &mut Run<'_>, args: &[BString]) -> Result<(), String> {
     let [file, lines] = args else {
         return Err("PrintFile takes a file and a number of lines".to_string());
     };
+
     let lines: usize = lines
         .to_str_lossy()
         .trim()
@@ -102,6 +104,7 @@ fn set_state(run: &mut Run<'_>, args: &[BString]) -> Result<(), String> {
         .trim()
         .parse()
         .map_err(|_| format!("SetState: '{minutes}' is not a number"))?;
+
     let preserve = match how.trim().to_ascii_lowercase().as_slice() {
         b"preserve" => true,
         b"reset" => false,

@@ -32,6 +32,7 @@ pub(super) fn classes(run: &mut Run<'_>, classes: &[BString]) -> Result<(), Stri
         if !bundle::is_name(class) {
             return Err(format!("ReturnClasses: {class} is not a valid class name"));
         }
+
         let holds = run.query.has(class);
         match &mut run.effects.called {
             Some(called) if holds => called

@@ -51,10 +51,12 @@ pub(super) fn copy(
         }
         Err(error) => return Err(error),
     };
+
     if source.unread().iter().any(|(path, _)| path.is_empty()) {
         tree::report_unread(run, job, source.unread(), from);
         return Ok(());
     }
+
     let listed = entries
         .into_iter()
         .filter(|entry| entry.kind == Kind::Dir && !entry.path.is_empty());
@@ -62,6 +64,7 @@ pub(super) fn copy(
     let mut names: BTreeSet<BString> = listed.map(|entry| entry.path).chain(unread).collect();
     names.retain(|name| rank(&run.query, name.as_bstr()).is_some());
     add_withheld(run, job, source, from, &mut names)?;
+
     let mut dirs: Vec<(Rank, BString)> = names
         .into_iter()
         .chain(of_roles)
@@ -72,6 +75,7 @@ pub(super) fn copy(
         let part = bstr::join("\0", [&job.object, &job.other, name]);
         run.effects.state.trial.note_part(&part);
     }
+
     let provider = Provider::of(run, job, true, source.revision());
     run.effects
         .ledger
@@ -82,6 +86,7 @@ pub(super) fn copy(
         provider,
         has_errors: false,
     };
+
     let has_turn = |rel: &[u8]| options.has_turn(to, rel);
     let mut rendered = Rendered::new(source, run.query.context());
     rendered.is_needed = &has_turn;
@@ -92,6 +97,7 @@ pub(super) fn copy(
             listing => listings.push(listing),
         }
     }
+
     let tops = downloads::tops(&listings);
     let mut replaced = downloads::drop_overridden(&mut listings, &tops);
     if run.query.site_rules().subgroups_win {
@@ -110,6 +116,7 @@ pub(super) fn copy(
                 Some(&mut layers),
             )
         };
+
         match listing.and_then(apply) {
             Ok(()) => {}
             Err(error @ SourceError::Unreachable(_)) => return Err(error),
@@ -119,6 +126,7 @@ pub(super) fn copy(
                 tree::report_failure(run, job, rendered.name(), &from, &error);
             }
         }
+
         if layers.taken.is_all_blocked() && position > 0 {
             let skipped = bstr::join(", ", dirs[..position].iter().rev().map(|(_, name)| name));
             let text = format_args!(
@@ -129,6 +137,7 @@ pub(super) fn copy(
             break;
         }
     }
+
     if layers.has_errors {
         return Ok(());
     }
@@ -156,6 +165,7 @@ fn role_directories(run: &Run<'_>, source: &mut dyn Source, from: &Path) -> Resu
     if roles.is_empty() || !is_of_site(run, from) {
         return Ok(Vec::new());
     }
+
     let select = Select {
         recurse: 2,
         ..Select::default()
@@ -164,6 +174,7 @@ fn role_directories(run: &Run<'_>, source: &mut dyn Source, from: &Path) -> Resu
         Err(SourceError::Missing) => Vec::new(),
         entries => entries?,
     };
+
     let mut directories = Vec::new();
     for role in &roles {
         let own: Vec<_> = entries
@@ -177,6 +188,7 @@ fn role_directories(run: &Run<'_>, source: &mut dyn Source, from: &Path) -> Resu
                 "the master does not serve the role {role} to this host"
             )));
         }
+
         directories.extend(
             own.iter()
                 .filter(|(path, entry)| path.is_class_directory() && entry.kind == Kind::Dir)
@@ -198,6 +210,7 @@ fn block_ties(
     if dirs.windows(2).all(|pair| pair[0].0 != pair[1].0) {
         return;
     }
+
     let mut by_path = BTreeMap::<&BStr, Vec<(&(Rank, BString), (&Manifest, usize))>>::new();
     // `all` ties with nothing, but it settles the ties of roles.
     let has_roles = dirs[0].0 == Rank::Role;
@@ -211,10 +224,12 @@ fn block_ties(
             by_path.entry(entry.path).or_default().push((dir, (entries, number)));
         }
     }
+
     for (path, candidates) in by_path {
         let Some(((_, winner), (entries, number))) = candidates.last() else {
             continue;
         };
+
         let entry = entries.at(*number);
         let differs = |(entries, number): &(&Manifest, usize)| {
             let other = entries.at(*number);
@@ -226,6 +241,7 @@ fn block_ties(
             .query
             .precedence()
             .rivals(&candidates, |((rank, name), _)| (*rank, name));
+
         if let Some(((_, rival), _)) = rivals.into_iter().find(|(_, other)| differs(other)) {
             let shown = job.other.as_path().join(path.as_path());
             run.effects.report.error(format_args!(
@@ -256,6 +272,7 @@ fn add_withheld(
     else {
         return Ok(());
     };
+
     let file = format!("{}.directories", provider::name_of(job, true));
     let known: BTreeSet<String> = Store::peek(&dir.join(&file)).ok().flatten().unwrap_or_default();
     for name in known.iter().map(|key| BString::from(Vec::unescape_bytes(key))) {
@@ -268,6 +285,7 @@ fn add_withheld(
             Err(_) => drop(names.insert(name)),
         }
     }
+
     let current: BTreeSet<String> = names.iter().map(|name| key_of(name)).collect();
     if current != known && run.effects.state.writable_store().is_some() {
         // With a full disk the copy still repairs what it can.

@@ -342,6 +342,7 @@ impl<'c> CopyContext<'c> {
         let backup = &backup;
         let done = format!("Moving {} to {}", at.path.display(), at.aside(backup).display());
         run.effects.say(Notice::Done(done));
+
         let is_dir = self.files.look_at(place)?.ok_or(nix::Error::ENOENT)?.is_dir();
         if is_dir || !replaced_by_rename {
             run.effects

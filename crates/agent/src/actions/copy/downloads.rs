@@ -86,6 +86,7 @@ pub(super) fn drop_overridden(listings: &mut [Result<Listing, SourceError>], top
     if tops.is_empty() {
         return dropped;
     }
+
     let own = OwnObjects::of(listings, tops);
     for Listing { entries, .. } in listings.iter_mut().flatten() {
         drop_where(entries, &mut dropped, |entry| own.overrides(entry));

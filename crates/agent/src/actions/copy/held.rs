@@ -68,6 +68,7 @@ pub(super) fn is_top_held(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Ite
     let Some(top) = &items.iter().next() else {
         return false;
     };
+
     if run.effects.state.services.by_key.is_empty() || matches!(copy.files.node(copy.destination.path()), Ok(Some(_))) {
         return false;
     }

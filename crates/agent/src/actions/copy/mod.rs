@@ -123,9 +123,11 @@ fn run(run: &mut Run<'_>, job: &Job) {
         }
         return;
     }
+
     if !run.is_absolute(job) {
         return;
     }
+
     let options = match CopyOptions::of(run, job) {
         Ok(options) => options,
         Err(bad) => {
@@ -138,6 +140,7 @@ fn run(run: &mut Run<'_>, job: &Job) {
         run.effects.bad_attr(job, &why);
         return run.record(job, Outcome::Failed);
     }
+
     let written = job.rule.attrs.get("destination").map(|attr| attr.value.as_bstr());
     if options.purge
         && let Some(name) = run.query.empty_name(written.unwrap_or_default(), job.other.as_bstr())
@@ -146,6 +149,7 @@ fn run(run: &mut Run<'_>, job: &Job) {
         run.effects.bad_attr(job, &why);
         return run.record(job, Outcome::Failed);
     }
+
     let servers = match job.rule.attrs.get("server") {
         Some(attr) => run.query.iterate(attr.value.as_bstr()),
         None => vec!["localhost".into()],
@@ -169,12 +173,14 @@ fn from_first(run: &mut Run<'_>, job: &Job, options: &CopyOptions, servers: &BSt
     } else {
         names
     };
+
     let mut failed = Vec::new();
     for (at, server) in names.iter().enumerate() {
         let told = run.query.dead_servers.contains_key(*server);
         let Err(error) = from_server(run, job, options, server) else {
             return;
         };
+
         if let Some(next) = names.get(at + 1) {
             let text = format!("{server}: {error}; trying {next}");
             if told {
@@ -183,11 +189,13 @@ fn from_first(run: &mut Run<'_>, job: &Job, options: &CopyOptions, servers: &BSt
                 run.effects.report.inform(text)
             }
         }
+
         if let SourceError::Unreachable(why) | SourceError::Authentication(why) = &error {
             run.query.dead_servers.insert((*server).to_owned(), why.clone());
         }
         failed.push((server, error, told));
     }
+
     if let Some((server, error, told)) = failed.pop() {
         for (server, error, _) in failed.iter().filter(|(_, _, told)| !told) {
             run.effects.report.error(format_args!("{server}: {error}"));
@@ -228,6 +236,7 @@ fn from_server(run: &mut Run<'_>, job: &Job, options: &CopyOptions, server: &BSt
     if let Some(why) = run.query.dead_servers.get(server) {
         return Err(SourceError::Unreachable(why.clone()));
     }
+
     let open = OpenOptions {
         trust: run.query.flag(job, "trustkey", false),
         encrypt: run.query.flag(job, "encrypt", false),
@@ -252,6 +261,7 @@ fn may_copy(run: &mut Run<'_>, job: &Job, revision: &Revision) -> bool {
     if trial.is_ahead() {
         return false;
     }
+
     if let Some(own) = options
         .applies_revision()
         .then(|| trial.ahead_of(&state, revision, options))
@@ -263,6 +273,7 @@ fn may_copy(run: &mut Run<'_>, job: &Job, revision: &Revision) -> bool {
             .say(Level::Silent, text + "; nothing is copied until a push");
         return false;
     }
+
     if effects.dry || !options.applies_revision() {
         effects.state.trial.see(revision);
         if is_first_in_main && options.dry_run && options.withdraw.is_empty() {
@@ -273,6 +284,7 @@ fn may_copy(run: &mut Run<'_>, job: &Job, revision: &Revision) -> bool {
     if effects.stop == Some(StopReason::Withdrawal) {
         return false;
     }
+
     let undo = effects.state.undo();
     match effects.state.trial.enter(run.query.paths, revision, &undo, options) {
         Ok(Entered::Apply) => {
@@ -321,6 +333,7 @@ fn copy_from(run: &mut Run<'_>, job: &Job, options: &CopyOptions, source: &mut d
         } else {
             tree::copy(run, job, options, source, (from, to))
         };
+
         let now = run.effects.activity;
         if copied.is_ok() && now.failures == before.failures && rewritten::release(run, job, now != before) {
             continue;
@@ -356,6 +369,7 @@ fn report_refused(run: &mut Run<'_>, job: &Job, server: &BStr, error: &SourceErr
         }
         other => run.effects.report.error(format_args!("{server}: {other}")),
     }
+
     run.effects
         .report
         .error(format_args!("Unable to establish connection with {server} (failover)"));

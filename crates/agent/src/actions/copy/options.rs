@@ -127,6 +127,7 @@ impl CopyOptions {
         if class_dirs && purge {
             return Err(BadAttr("classdirs= and purge= are mutually exclusive".into()));
         }
+
         let word = |name| run.query.value(rule, name).unwrap_or_default().to_ascii_lowercase();
         let is_template = rule.object.ends_with(TEMPLATE_SUFFIX) && !rule.other.ends_with(TEMPLATE_SUFFIX);
         let is_element = rule.rule.origin.as_ref().is_some_and(|origin| origin.set.is_some());
@@ -135,6 +136,7 @@ impl CopyOptions {
         } else {
             compare(&run.query, rule, "type")?
         };
+
         let link_type = match word("linktype").as_slice() {
             b"" if is_template => LinkType::Copy,
             b"" | b"symbolic" => LinkType::Symbolic,
@@ -143,6 +145,7 @@ impl CopyOptions {
             b"copy" | b"none" => LinkType::Copy,
             other => return Err(BadAttr(format!("Illegal link type {} in copy", other.as_bstr()))),
         };
+
         // As rsync has it, a pattern that ends in a slash means directories: they are neither entered nor purged.
         let mut exclude = [run.query.values(rule, "exclude"), run.query.list("ExcludeCopy")].concat();
         let mut ignored = run.query.values(rule, "ignore");
@@ -153,9 +156,11 @@ impl CopyOptions {
             pattern.pop();
             ignored.push(pattern.clone());
         }
+
         if class_dirs {
             exclude.extend(EDITOR_FILES.map(BString::from));
         }
+
         let validate = run.query.value(rule, "validate");
         if let Some(command) = validate
             .as_ref()
@@ -165,6 +170,7 @@ impl CopyOptions {
                 "validate= must begin with an absolute path and contain %s: {command}"
             )));
         }
+
         let ignore = run.query.ignored(&ignored);
         let backup = word("backup");
         Ok(CopyOptions {
@@ -298,6 +304,7 @@ impl CopyOptions {
                 entry.ctime > meta.ctime() || entry.mtime > meta.mtime(),
             )
         };
+
         let content = || -> std::io::Result<bool> {
             if entry.size != meta.size() {
                 return Ok(true);

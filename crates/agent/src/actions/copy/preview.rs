@@ -44,6 +44,7 @@ pub(super) fn preview(
             run.query.machine.give_policy(shown.to_path_buf(), new.clone());
         }
     }
+
     let files = run.effects.files.clone();
     let mut diff = ShownDiff::default();
     if copy.shows_diff(run, item) {
@@ -59,6 +60,7 @@ pub(super) fn preview(
             None => run.effects.show(shown, [format!("new file mode {mode:o}")]),
         }
     }
+
     if copy.reports_digests(run, item) {
         let after = fsx::digest_of(new.as_slice().chain(reader)).map(Digest)?;
         let before = match files.changed(shown) {
@@ -90,6 +92,7 @@ pub(super) fn diff_with_old(
         .and_then(|place| files.read(place).ok()?);
     let mut modes = vec![item.entry.mode, new_mode(copy, item)];
     modes.extend(old.map(|old| old.mode()));
+
     modes.extend(
         item.rel
             .find_iter("/")
@@ -97,6 +100,7 @@ pub(super) fn diff_with_old(
             .any(|dir| copy.closed_directories.contains(dir))
             .then_some(0),
     );
+
     // Whatever its mode, every client can read the policy.
     modes.retain(|_| !shown.starts_with(run.query.machine.inputs()));
     run.effects
@@ -114,6 +118,7 @@ pub(super) fn plan_file(
     let Some(place) = copy.place_of(item.rel)?.filter(|_| copy.plans(run)) else {
         return Ok(());
     };
+
     let backup = copy.backup_of(run, &place.path);
     match (run.effects.files.look_at(&place)?, backup) {
         (Some(old), _) if old.is_dir() => type_change::make_way(run, copy, item, &place)?,
@@ -122,6 +127,7 @@ pub(super) fn plan_file(
         (Some(_), Some(backup)) => run.effects.files.back_up(&place.path, &backup)?,
         _ => {}
     }
+
     let desired = copy.desired_perms(&item.entry);
     let new = NewObject {
         size: item.entry.size,

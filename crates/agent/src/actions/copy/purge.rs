@@ -27,6 +27,7 @@ pub(super) fn purge(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items, un
     let Destination::Tree(open, _) = &copy.destination else {
         return;
     };
+
     let is_empty = items.iter().all(|item| item.entry.kind == Kind::Dir);
     if is_empty
         && !copy.options.is_values
@@ -42,6 +43,7 @@ pub(super) fn purge(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items, un
         run.effects.failed(to, cause, &[] as &[&str]);
         return run.copy_failed(copy.job);
     }
+
     let mut known = HashSet::with_capacity(items.len());
     let mut dirs = HashSet::new();
     for item in items.iter() {
@@ -50,6 +52,7 @@ pub(super) fn purge(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items, un
             dirs.insert(item.rel);
         }
     }
+
     let roots = copy
         .roots
         .iter()
@@ -62,6 +65,7 @@ pub(super) fn purge(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items, un
         unread,
         roots,
     };
+
     let levels = copy.options.select.recurse;
     match open.top().try_clone() {
         Ok(top) => level(run, copy, &source, &top, BStr::new(""), levels),
@@ -101,6 +105,7 @@ fn level(run: &mut Run<'_>, copy: &CopyContext<'_>, source: &SourcePaths<'_>, di
     if levels == 0 || source.unread.iter().any(|path| path.as_bstr() == rel) {
         return;
     }
+
     let names = match copy.files.names(dir, &copy.target_path(rel)) {
         Ok(names) => names,
         Err(error) => {
@@ -115,15 +120,18 @@ fn level(run: &mut Run<'_>, copy: &CopyContext<'_>, source: &SourcePaths<'_>, di
     if !copy.options.warn && names.iter().any(|name| is_temporary(name.as_bstr())) {
         run.effects.remove_stale_temporaries(dir);
     }
+
     for name in names {
         if is_temporary(name.as_bstr()) {
             continue;
         }
+
         let mut below = rel.to_owned();
         if !below.is_empty() {
             below.push(b'/');
         }
         below.extend_from_slice(&name);
+
         let path = copy.target_path(below.as_bstr());
         if copy.options.ignore.covers(&path)
             || copy.options.ignore.covers(below.as_path())
@@ -131,6 +139,7 @@ fn level(run: &mut Run<'_>, copy: &CopyContext<'_>, source: &SourcePaths<'_>, di
         {
             continue;
         }
+
         let result = if source.known.contains(below.as_bstr()) {
             if source.dirs.contains(below.as_bstr()) {
                 enter(run, copy, source, dir, &name, &below, levels)
@@ -168,6 +177,7 @@ fn remove(run: &mut Run<'_>, copy: &CopyContext<'_>, at: At<'_>) -> io::Result<(
     let Some(meta) = copy.files.look(at.dir, at.name, at.path)? else {
         return Ok(());
     };
+
     let shown = at.path.display();
     let needed = format!("purge {shown}: it does not exist in the source");
     if copy.options.warn {
@@ -176,6 +186,7 @@ fn remove(run: &mut Run<'_>, copy: &CopyContext<'_>, at: At<'_>) -> io::Result<(
         copy.record_needed(run);
         return Ok(());
     }
+
     let change =
         FileChange::remove_tree(at, meta.is_dir()).saying(format!("Purging {shown} in copy dest directory"), needed);
     let result = run.effects.change(change.showing(["deleted".into()]));

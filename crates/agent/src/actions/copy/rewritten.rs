@@ -58,6 +58,7 @@ fn spares(
     let Some((delivered, rewritten)) = item.entry.digest.zip(own_digest()?) else {
         return Ok(false);
     };
+
     let is_spared = rewrite.has(&Version {
         delivered: short_digest(&delivered),
         rewritten,

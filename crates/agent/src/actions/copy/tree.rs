@@ -128,6 +128,7 @@ pub(super) fn list(
     let mut prefetched = PrefetchedMetadata::default();
     let mut select = options.select.clone();
     select.digest |= source.revision().is_some() || run.effects.state.services.has_reverted_below(&to);
+
     let mut entries = source.manifest_while(from, &select, &mut |entries| {
         early = EarlyTop::open(&to).filter(|_| run.effects.files.is_empty() && !options.only_prerequisites);
         prefetched = early.as_ref().map(|top| top.prefetch(entries)).unwrap_or_default();
@@ -143,6 +144,7 @@ pub(super) fn list(
             to.display()
         ));
     }
+
     let mut unread = source.unread().to_vec();
     entries.retain(|entry| options.has_turn(&to, entry.path));
     unread.retain(|(path, _)| options.has_turn(&to, path));
@@ -175,6 +177,7 @@ pub(super) fn apply(
     if repaired != run.effects.activity.repairs {
         (early, prefetched) = Default::default();
     }
+
     let to: PathBuf = to.components().collect();
     let mut copy = CopyContext::new(run, job, options, &*source, (from, to), prefetched);
     let mut items = Items::new(entries);
@@ -192,6 +195,7 @@ pub(super) fn apply(
             return Ok(());
         }
     }
+
     if let Some(layers) = &mut layers {
         layers.take(&mut items, unread.iter().chain(&unfollowed))?;
         (copy.ledger, copy.followed) = (Some(Rc::clone(&run.effects.ledger)), layers.links.followed());
@@ -201,9 +205,11 @@ pub(super) fn apply(
     if items.is_empty() && !refusals.is_empty() {
         return Ok(());
     }
+
     let Some(top) = &items.iter().next() else {
         return Err(SourceError::Missing);
     };
+
     let is_tree = top.entry.kind == Kind::Dir;
     if is_tree && options.select.recurse == 0 {
         run.effects.report.verbose(format_args!(
@@ -212,12 +218,14 @@ pub(super) fn apply(
         ));
         return Ok(());
     }
+
     if held::is_top_held(run, &copy, &items) || !open_destination(run, &mut copy, top, early)? {
         return Ok(());
     }
     if is_tree && matches!(copy.destination, Destination::Missing(_)) {
         copy.report_missing(run, top, &copy.target_path("".into()));
     }
+
     let inputs = run.query.paths.inputs();
     let to = copy.destination.path();
     if run.query.phase == Phase::Update && (to.starts_with(&inputs) || inputs.starts_with(to)) {
@@ -226,6 +234,7 @@ pub(super) fn apply(
             run.effects.state.trial.note_fetched(path);
         }
     }
+
     note_secrets(run, &copy, &items)?;
     note_downloads(run, &copy, &items);
     if run.query.options.diff {
@@ -237,6 +246,7 @@ pub(super) fn apply(
             .map(|item| item.rel.to_owned())
             .collect();
     }
+
     copy.prefetch(&items);
     let wanted = plan(run, &copy, &items);
     copy.prefetched = PrefetchedMetadata::default();
@@ -246,6 +256,7 @@ pub(super) fn apply(
     } else {
         Provider::of(run, job, false, source.revision()).record(run, &copy, &items, !wanted.is_empty())?;
     }
+
     install::install(run, &copy, source, &items, &wanted)?;
     if is_tree && options.purge && !options.only_prerequisites {
         purge::purge(run, &copy, &items, &unread);
@@ -266,9 +277,11 @@ fn refuse(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &mut Items, refusals
         {
             return false;
         }
+
         let Some(why) = refusals.get(item.rel) else {
             return true;
         };
+
         // The rest of the promise judges it again, when packages and accounts are there.
         if run.effects.part_of(copy.job).is_none() {
             let path = copy.target_path(item.rel);
@@ -363,6 +376,7 @@ fn open_destination(
         copy.destination = Destination::Object(place);
         return Ok(true);
     }
+
     let desired = copy.options.desired_perms(&top.entry);
     let dir = match early.map_or_else(|| copy.files.enter_following(&place.dir, place.name(), &to), Ok) {
         Ok(dir) => dir,
@@ -379,6 +393,7 @@ fn open_destination(
             if error.kind() == io::ErrorKind::NotADirectory || copy.files.look_at(&place)?.is_some() {
                 copy.set_aside(run, &place, false)?;
             }
+
             let mode = desired.mode_for(top.entry.mode, true);
             copy.make_directory(run, &place, mode)?;
             let dir = copy.files.enter(&place.dir, place.name(), &to)?;
@@ -392,6 +407,7 @@ fn open_destination(
             dir
         }
     };
+
     if copy.options.checkroot && copy.files.look_at(&place)?.is_some_and(|meta| meta.is_dir()) {
         check_held(
             &mut run.effects,
@@ -433,6 +449,7 @@ fn follow_links(
     if links.is_empty() {
         return Ok(Vec::new());
     }
+
     let mut replaced = Vec::new();
     let mut unread = Vec::new();
     for item in links {
@@ -457,6 +474,7 @@ fn follow_links(
                 Err(error) => return Err(error),
             }
         }
+
         let Some(entries) = found else {
             if item.rel.is_empty() && options.link_type != LinkType::Copy {
                 continue;
@@ -470,6 +488,7 @@ fn follow_links(
             replaced.push((item.number, None));
             continue;
         };
+
         if options.class_dirs && !source.unread().is_empty() {
             report_unread(run, copy.job, source.unread(), &path);
             unread.push(item.rel.to_owned());

@@ -68,9 +68,11 @@ fn obstacle(
         };
         return Ok(Some(format!("the link to {target} {why}")));
     }
+
     if is_forced(copy, item) {
         return Ok(None);
     }
+
     let foreign = if old.is_dir() {
         first_foreign(
             copy,
@@ -125,6 +127,7 @@ pub(super) fn make_way(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_
     if is_forced(copy, item) {
         return copy.set_aside(run, place, is_renamed);
     }
+
     let old = copy.files.look_at(place)?.ok_or(io::ErrorKind::NotFound)?;
     let at = At::of(place);
     if old.is_file()

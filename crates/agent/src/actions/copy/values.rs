@@ -42,6 +42,7 @@ pub(super) fn fetch(
     if run.query.phase != Phase::Update || !source.serves_values() {
         return Ok(());
     }
+
     let inputs = run.query.machine.inputs();
     let is_policy = to == inputs || to.canonicalize().is_ok_and(|to| inputs.canonicalize().ok() == Some(to));
     let [Some(from), Some(to)] = [from, inputs].map(|dir| values_beside(&dir.join("cfagent.conf"))) else {
@@ -50,6 +51,7 @@ pub(super) fn fetch(
     if !is_policy || from == to && crate::sources::is_local(source.name().into()) {
         return Ok(());
     }
+
     let was_fetched = is_marked(run, FETCHED);
     let result = match source.manifest(&from, &Select::default()) {
         Err(SourceError::Missing | SourceError::Refused(_)) if !was_fetched => return Ok(()),
@@ -111,6 +113,7 @@ fn fetch_roles(
     if !source.serves_roles() {
         return Ok(());
     }
+
     let roles = run
         .effects
         .files
@@ -123,6 +126,7 @@ fn fetch_roles(
         }
         return Ok(());
     }
+
     mark(run, ROLES_FETCHED)?;
     let (job, mut options) = implied_copy(run, job, (from, to))?;
     options.select.recurse = 2;
@@ -151,6 +155,7 @@ fn implied_copy(run: &mut Run<'_>, job: &Job, (from, to): (&Path, &Path)) -> io:
             .chain(ATTRIBUTES.map(attr))
             .collect(),
     );
+
     let [object, other] = [from, to].map(|path| path.as_os_str().as_encoded_bytes().into());
     let rule = Rc::new(Rule {
         attrs,

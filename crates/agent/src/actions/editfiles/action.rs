@@ -46,11 +46,13 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
             None => files.push((job.object.clone(), vec![job])),
         }
     }
+
     for (file, mut jobs) in files {
         jobs.retain(|job| promises.begin(run, job));
         if jobs.is_empty() {
             continue;
         }
+
         let outcome = group(run, &file, &jobs);
         for job in &jobs {
             match outcome {
@@ -59,6 +61,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
             }
             promises.end(run, job);
         }
+
         run.effects.report.rule = RuleSwitches::default();
         if run.effects.stop.is_some() {
             return;
@@ -78,6 +81,7 @@ fn group(run: &mut Run<'_>, file: &BString, jobs: &[Job]) -> Option<Outcome> {
             _ => None,
         })
         .collect();
+
     let empty = |job: &Job| {
         run.query
             .empty_name(job.rule.promiser.as_bstr(), file.as_bstr())
@@ -91,6 +95,7 @@ fn group(run: &mut Run<'_>, file: &BString, jobs: &[Job]) -> Option<Outcome> {
         ));
         return Some(Outcome::Failed);
     }
+
     if !is_absolute_or_home(file.as_bstr()) {
         let pos = jobs.first().map(|job| &job.rule.pos);
         let place = pos
@@ -101,6 +106,7 @@ fn group(run: &mut Run<'_>, file: &BString, jobs: &[Job]) -> Option<Outcome> {
             .error(format_args!("{place}{file} is not an absolute path; skipped"));
         return Some(Outcome::Failed);
     }
+
     let umask = run.query.umask();
     let world = save::Machine::asking(run);
     let options = match EditOptions::read(&blocks, &world, umask) {
@@ -118,6 +124,7 @@ fn group(run: &mut Run<'_>, file: &BString, jobs: &[Job]) -> Option<Outcome> {
         inform: options.inform,
         syslog: options.syslog.map(|on| on && run.effects.may_log()),
     };
+
     let mut outcome = None;
     for path in paths(&run.query, file.as_bstr()) {
         let next = match run.effects.files.meta(&path) {
@@ -162,6 +169,7 @@ fn directory(run: &mut Run<'_>, path: &Path, blocks: &[Block<'_>], options: &Edi
         ignore: run.query.ignored(&options.ignore).below(path),
         ..Select::default()
     };
+
     let mut source = PlannedSource {
         local: Local::new(false),
         planned: run.effects.files.clone(),
@@ -174,6 +182,7 @@ fn directory(run: &mut Run<'_>, path: &Path, blocks: &[Block<'_>], options: &Edi
             .report
             .error(format_args!("Cannot read {}: {error}", shown.display()));
     }
+
     let entries = match entries {
         Ok(entries) => entries,
         Err(error) => {
@@ -183,6 +192,7 @@ fn directory(run: &mut Run<'_>, path: &Path, blocks: &[Block<'_>], options: &Edi
             return Some(Outcome::Failed);
         }
     };
+
     let mut worst = None;
     for entry in entries.iter().filter(|entry| entry.kind == Kind::File) {
         let outcome = edit_file(run, &path.join(entry.path.as_path()), blocks, options);
@@ -213,6 +223,7 @@ fn try_edit_file(
     if run.effects.awaits_held(path) {
         return Ok(None);
     }
+
     let shown = path.display();
     let files = run.effects.files.clone();
     let missing_dir = path.parent().filter(|dir| files.meta(dir).is_err());
@@ -223,6 +234,7 @@ fn try_edit_file(
         }
         return Ok(Some(Outcome::Repaired));
     }
+
     if options.auto_create
         && let Some(dir) = missing_dir
     {
@@ -234,6 +246,7 @@ fn try_edit_file(
         run.effects.report.error(format_args!("Unable to create file {shown}"));
         return Err(format!("there is no directory {}", dir.display()));
     }
+
     let fail = |error: &dyn std::fmt::Display| format!("Cannot edit {}: {error}", path.display());
     let place = follow(&files, path).map_err(|why| fail(&why))?;
     let look = files.look_at(&place).map_err(|error| fail(&error))?;
@@ -249,9 +262,11 @@ fn try_edit_file(
                     .verbose(format_args!("File {shown} does not exist, and AutoCreate is not set"));
                 return Ok(None);
             }
+
             if held::is_held(run, &place.path, None, blocks, options) {
                 return Ok(None);
             }
+
             let mode = 0o644 & !options.umask;
             run.effects.say_change(
                 format_args!("Creating file {shown}, mode {mode:o}"),
@@ -268,13 +283,16 @@ fn try_edit_file(
             return Ok(None);
         }
     }
+
     let Some(meta) = meta else {
         return Err(fail(&io::Error::from(io::ErrorKind::NotFound)));
     };
+
     let content = read(run, &place, &meta, options)?;
     if !made && held::is_held(run, &place.path, Some(&content), blocks, options) {
         return Ok(None);
     }
+
     let name = save::name_of(&place.path);
     let mut disk = OnDisk {
         place: &place,
@@ -308,10 +326,12 @@ fn try_edit_file(
         }
         return Err(why);
     }
+
     if failed && made && !disk.saved {
         save::take_back(run, &place);
         return Ok(Some(Outcome::Failed));
     }
+
     let repaired = changed || by_script || made || disk.saved;
     if let Some(command) = blocks.iter().find_map(|block| block.commands.first())
         && repaired
@@ -321,6 +341,7 @@ fn try_edit_file(
             .conflicts
             .gave_content(&mut run.effects.report, &place.path, &command.pos, false);
     }
+
     let classes = if repaired {
         &options.define
     } else {
@@ -329,6 +350,7 @@ fn try_edit_file(
     for list in classes {
         save::define_list(run, list.as_bstr());
     }
+
     Ok(Some(if failed {
         Outcome::Failed
     } else if repaired {
@@ -351,10 +373,12 @@ fn follow(files: &Planned, path: &Path) -> Result<Place, String> {
         else {
             return Ok(place);
         };
+
         let ours = nix::unistd::geteuid().as_raw();
         if meta.uid() != 0 && meta.uid() != ours {
             return Err(format!("refusing to follow a link that belongs to user {}", meta.uid()));
         }
+
         let target = files.read_link(&place).map_err(|error| error.to_string())?;
         path.pop();
         path.push(target.as_path());
@@ -367,6 +391,7 @@ fn read(run: &mut Run<'_>, place: &Place, meta: &Meta, options: &EditOptions) ->
     if !meta.is_file() {
         return Err(format!("{shown} is not a plain file, cannot edit it"));
     }
+
     let (name, default) = if options.binary {
         ("EditBinaryFileSize", 10_000_000)
     } else {
@@ -389,6 +414,7 @@ fn read(run: &mut Run<'_>, place: &Place, meta: &Meta, options: &EditOptions) ->
             .error(format_args!("File {shown} is bigger than the limit <{setting}>"));
         return Err(format!("{name} = {limit} bytes: {shown} was not edited"));
     }
+
     let file = run
         .effects
         .files
@@ -396,6 +422,7 @@ fn read(run: &mut Run<'_>, place: &Place, meta: &Meta, options: &EditOptions) ->
         .map_err(|error| format!("Cannot read {shown}: {error}"))?
         .ok_or_else(|| format!("Cannot preview the edit of {shown}: its new content is too large"))?;
     let mut content = Vec::with_capacity(usize::try_from(meta.size().min(1 << 20)).unwrap_or_default() + 1);
+
     // The file may have grown since; without `EditFileSize` there is a limit, too.
     let most = if limit > 0 { limit } else { save::MAX_BYTES };
     file.take(most + 1)

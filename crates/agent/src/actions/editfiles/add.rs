@@ -109,6 +109,7 @@ impl Text<'_> {
                 "{name}: no line was set by SetLine or ForEachLineIn"
             )]));
         };
+
         let found = if arg == "ThisLine" {
             // If it cannot match itself, a second run would add it again.
             let bare = without_cr(&line);

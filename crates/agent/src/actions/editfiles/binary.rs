@@ -41,6 +41,7 @@ pub fn edit(file: &BStr, content: &[u8], blocks: &[Block<'_>], padding: u8, worl
                     Some(Op::Setting(_)) => Ok(None),
                     _ => Err(format!("{} cannot be used in binary mode", command.name)),
                 };
+
             match result {
                 Ok(None) => {}
                 Ok(Some(has)) => {
@@ -56,6 +57,7 @@ pub fn edit(file: &BStr, content: &[u8], blocks: &[Block<'_>], padding: u8, worl
             }
         }
     }
+
     Edited {
         changed: bytes != content,
         content: bytes,
@@ -82,6 +84,7 @@ fn replace(bytes: &mut [u8], pattern: &BStr, with: &BStr, padding: u8) -> Result
                 "ReplaceAll [{pattern}] With [{with}]: the replacement is longer than the matched text"
             ));
         }
+
         let (text, rest) = new[from..to].split_at_mut(with.len());
         text.copy_from_slice(with);
         rest.fill(padding);

@@ -45,6 +45,7 @@ pub fn converges(blocks: &[Block<'_>], world: &dyn EditWorld) -> bool {
     if commands.iter().any(|(arg, _)| arg.contains(&b'\n')) {
         return false;
     }
+
     let ops = |wanted: fn(&Op) -> bool| commands.iter().any(|(_, op)| wanted(op));
     let split = ops(|op| *op == Op::Flow(Flow::EditSplit));
     let mut whole = Effect::None;
@@ -63,6 +64,7 @@ pub fn converges(blocks: &[Block<'_>], world: &dyn EditWorld) -> bool {
             _ => return false,
         };
     }
+
     let adds = whole == Effect::Adds;
     let takes = whole == Effect::Takes;
     whole == Effect::None
@@ -156,6 +158,7 @@ fn closes_its_group(commands: &[Command], at: usize) -> bool {
     if !matches!(commands[at].1, Op::Add(Add::Append | Add::Prepend)) {
         return false;
     }
+
     let open = open_groups(commands, at);
     let Some(&begin) = open.last() else { return false };
     let (gate, op) = &commands[begin];
@@ -166,6 +169,7 @@ fn closes_its_group(commands: &[Command], at: usize) -> bool {
     else {
         return false;
     };
+
     let body: Vec<_> = commands[begin + 1..]
         .iter()
         .take_while(|(_, op)| matches!(op, Op::Add(Add::Append | Add::Prepend)))

@@ -145,6 +145,7 @@ fn command() -> impl Strategy<Value = EditCommand> {
             table::Op::Setting(_) => "on",
             _ => line,
         };
+
         let line = 1;
         let col = 1;
         EditCommand {

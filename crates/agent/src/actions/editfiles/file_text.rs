@@ -33,6 +33,7 @@ impl FileText {
                 "\n"
             });
         }
+
         if let Some(last) = ends.last_mut()
             && !text.ends_with(b"\n")
         {
@@ -43,6 +44,7 @@ impl FileText {
             }
             *last = "";
         }
+
         Ok(FileText {
             format,
             lines,
@@ -63,6 +65,7 @@ impl FileText {
         if dos.is_none() && lines == self.lines {
             return Ok(self.bytes.clone());
         }
+
         let ends = self.ends_for(lines);
         let mut text = Vec::with_capacity(lines.iter().map(|line| line.len() + 2).sum());
         let crlf = dos.unwrap_or(self.format == self.format.with_line_ends(true));
@@ -74,6 +77,7 @@ impl FileText {
                 _ => end.as_bytes(),
             });
         }
+
         match dos {
             Some(dos) => self.format.with_line_ends(dos).write(&text),
             None => self.format.write(&text),
@@ -91,17 +95,20 @@ impl FileText {
             .zip(self.lines[head..].iter().rev())
             .take_while(same)
             .count();
+
         let mut known: HashMap<&BStr, VecDeque<&'static str>> = HashMap::new();
         let middle = head..self.lines.len() - tail;
         for (line, end) in self.lines[middle.clone()].iter().zip(&self.ends[middle]) {
             known.entry(line.as_bstr()).or_default().push_back(end);
         }
+
         let mut ends: Vec<&'static str> = self.ends[..head].to_vec();
         for line in &lines[head..lines.len() - tail] {
             let old = known.get_mut(line.as_bstr()).and_then(VecDeque::pop_front);
             ends.push(old.unwrap_or(new));
         }
         ends.extend_from_slice(&self.ends[self.ends.len() - tail..]);
+
         // Only the last line may lack its end.
         let last = ends.len().saturating_sub(1);
         for end in ends[..last].iter_mut().filter(|end| end.is_empty()) {

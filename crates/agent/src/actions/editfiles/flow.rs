@@ -54,6 +54,7 @@ pub fn edit(file: &BStr, content: &[u8], blocks: &[Block<'_>], world: &mut dyn E
     };
     let failed = run(&mut text, &arrange(blocks), blocks);
     let by_script = text.by_script;
+
     match text.on_disk.write(&text.lines, text.dos) {
         Ok(content) => Edited {
             changed: content != text.on_disk.bytes(),
@@ -97,6 +98,7 @@ fn arrange<'a>(blocks: &[Block<'a>]) -> Vec<Slot<'a>> {
                 }
                 _ => {}
             }
+
             slots.push(Slot {
                 command,
                 op,
@@ -104,6 +106,7 @@ fn arrange<'a>(blocks: &[Block<'a>]) -> Vec<Slot<'a>> {
                 close: usize::MAX,
             });
         }
+
         let end = slots.len();
         for at in open {
             slots[at].close = end;
@@ -131,12 +134,14 @@ fn run(text: &mut Text<'_>, slots: &[Slot<'_>], blocks: &[Block<'_>]) -> bool {
                 inside
             }
         };
+
         groups.retain(|&close| close >= at);
         text.in_group = !groups.is_empty();
         if !inside {
             at += 1;
             continue;
         }
+
         let arg = slot.command.arg.as_bstr();
         let result = match slot.op {
             Op::Flow(Flow::Group { gate, not }) => {
@@ -176,6 +181,7 @@ fn run(text: &mut Text<'_>, slots: &[Slot<'_>], blocks: &[Block<'_>]) -> bool {
             }
             _ => command(text, slot, split),
         };
+
         at += 1;
         match result {
             Ok(()) => {}
@@ -297,6 +303,7 @@ fn refuse_empty(text: &Text<'_>, slot: &Slot<'_>, value: &BString) -> EditResult
     if !chooses || written.is_empty() {
         return Ok(());
     }
+
     let name = slot.command.name;
     let is_any = || {
         let mut variables = variables_in(written.as_bstr()).into_iter();

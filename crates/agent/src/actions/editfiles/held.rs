@@ -23,6 +23,7 @@ pub fn is_held(
     if !run.effects.state.undo().is_watched(path) {
         return false;
     }
+
     let mut world = Rehearsal {
         machine: Machine::asking(run),
         defined: Vec::new(),
@@ -33,6 +34,7 @@ pub fn is_held(
     if old.is_some() && !edited.changed && world.scripts.is_empty() {
         return false;
     }
+
     let mut hasher = blake3::Hasher::new();
     hasher.update(&edited.content);
     hasher.update(format!("{:?}", world.scripts).as_bytes());

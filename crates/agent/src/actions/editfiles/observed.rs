@@ -28,6 +28,7 @@ fn recorded_edits() {
         if let Some(items) = case["file @ITEMS@"].as_str() {
             file.files.insert("@ITEMS@".into(), items.into());
         }
+
         let before = case["before"].as_str().unwrap();
         let (after, edited) = go(&mut file, before, case["commands"].as_str().unwrap());
         // In this record cfengine 2 deletes every line because of an empty item; ours ignores the item.

@@ -46,6 +46,7 @@ impl Text<'_> {
             if result == *line {
                 continue;
             }
+
             let settled = |found| found == (0, result.len()) && substitute(ere, &result, with) == result;
             let again = ere.find(&result, 0).is_some_and(|found| !settled(found));
             if again && !self.in_group {
@@ -57,6 +58,7 @@ impl Text<'_> {
             }
             new.push((at, result));
         }
+
         for (at, line) in new {
             self.lines[at] = line;
         }
@@ -80,14 +82,17 @@ impl Text<'_> {
                 "{name}: no line was set by SetLine or ForEachLineIn"
             )]));
         };
+
         if field == 0 || self.field_separator.is_empty() {
             return Err(EditError::Fail(vec![format!(
                 "{name}: field numbers start at 1, and a separator is required"
             )]));
         }
+
         let separator = self.field_separator.clone();
         let nth = |line: &BString| line.split_str(&separator).nth(field - 1).map(<[u8]>::to_vec);
         let Some(wanted) = nth(&new) else { return Ok(()) };
+
         let end = self.end_from(0);
         for line in &mut self.lines[..end] {
             if nth(line).as_ref() == Some(&wanted) {

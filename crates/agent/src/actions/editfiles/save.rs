@@ -95,6 +95,7 @@ impl OnDisk<'_> {
             format_args!("Saving edit changes to file {shown}"),
             format_args!("edit file {shown}"),
         );
+
         let path = &self.place.path;
         self.note_secret(run)?;
         let lines = run
@@ -110,6 +111,7 @@ impl OnDisk<'_> {
         self.saved = true;
         run.effects
             .say(Notice::DoneAt(Level::Verbose, format!("Edited file {shown} ")));
+
         if run.effects.report.wants_digests() {
             // None for a new file.
             let before = (!self.made).then(|| Digest::of(&self.content));
@@ -129,6 +131,7 @@ impl OnDisk<'_> {
             gid: old.filter(|_| root).map(|old| old.gid()),
             ..Wanted::default()
         };
+
         if old.is_some_and(|old| old.nlink() > 1) {
             let shown = self.place.path.display();
             let text = format!("File {shown} has other hard links, which still point to the old content");
@@ -137,6 +140,7 @@ impl OnDisk<'_> {
         if self.secret_mode.is_some() {
             run.effects.state.trial.note_secret(&self.place.path);
         }
+
         let keep = self.backup(run, options);
         let write = Operation::write(At::of(self.place), content, &wanted, keep.as_ref());
         run.effects
@@ -273,6 +277,7 @@ impl EditWorld for Machine<'_, '_, '_> {
         if lines_differ(&disk.content, content) {
             disk.save(self.run, options, content).map_err(io::Error::other)?;
         }
+
         let path = name_of(&disk.place.path);
         let class = self.run.query.get("class").unwrap_or_else(|| "linux".into());
         let line = command.to_str_lossy();
@@ -283,6 +288,7 @@ impl EditWorld for Machine<'_, '_, '_> {
             format_args!("on {path}"),
             vec![command.into()],
         );
+
         if self.run.effects.dry {
             self.run.effects.plan_unknown_effects();
             self.run
@@ -291,12 +297,14 @@ impl EditWorld for Machine<'_, '_, '_> {
                 .say(Level::Silent, format_args!("execute script {command} {path} {class}"));
             return Ok(None);
         }
+
         self.run
             .effects
             .report
             .inform(format_args!("Running command: {command} {path} {class}"));
         let program = || format!("editfiles script {}", program_of(&command.to_string()));
         self.run.effects.state.trial.note_irreversible(program);
+
         let place = disk.place;
         let before = place.look()?;
         let outcome = script(self.run, options, command, path.as_bstr(), class.as_bstr())?;
@@ -306,6 +314,7 @@ impl EditWorld for Machine<'_, '_, '_> {
                 .report
                 .error(format_args!("Script {command} ended with status {outcome}"));
         }
+
         let mut after = Vec::new();
         disk.place
             .dir
@@ -367,6 +376,7 @@ fn script(run: &mut Run<'_>, options: &EditOptions, command: &BStr, file: &BStr,
         words = vec!["/bin/sh".into(), "-c".into(), line.into(), "sh".into()];
     }
     words.extend([file.to_owned(), class.to_owned()]);
+
     let mut command_line = Command::new(Argv::Direct(words));
     command_line.umask = Some(options.umask);
     command_line.env = environment(run);

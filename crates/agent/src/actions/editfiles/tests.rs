@@ -135,6 +135,7 @@ pub fn commands(text: &str) -> Vec<EditCommand> {
                 }
                 _ => (String::new(), after),
             };
+
             let at = table::TABLE.binary_search_by(|(known, _)| (*known).cmp(name));
             let name = table::TABLE[at.unwrap_or_else(|_| panic!("no command {name}"))].0;
             all.push(EditCommand {
@@ -334,6 +335,7 @@ fn endless_replacement_is_refused_outside_groups() {
     );
     assert_eq!(file.said[1].1, "Line begins [alpha]");
     assert_eq!(file.said[3].1, "Error editing file /f");
+
     let grouped = "BeginGroupIfNoSuchLine \"aalphaa\"\nReplaceAll \"a\" With \"aa\"\nEndGroup";
     assert_eq!(text("alpha\n", grouped), "aalphaa\n");
     // An expression of one character is replaced everywhere, too.
@@ -369,6 +371,7 @@ fn empty_variable_chooses_no_lines() {
     ] {
         assert_eq!(edited(&format!("{command} \"$(old)\"")), ABC, "{command}");
     }
+
     assert_eq!(edited("DeleteLinesMatching \".*$(old).*\""), ABC);
     assert_eq!(edited("DeleteLinesNotMatching \"$(old)[ ]*\""), ABC);
     let goes_on = "DeleteLinesNotMatching \"$(old).*\"\nAppendIfNoSuchLine \"x\"";
@@ -431,6 +434,7 @@ fn script_gets_the_edited_content() {
     );
     assert_eq!(out, "a\nX\ny\n");
     assert!(edited.changed && edited.by_script);
+
     let (_, edited) = go(
         &mut file,
         "x\n",
@@ -453,6 +457,7 @@ fn line_ends_fields_and_warnings() {
         ABC,
         "WarnIfNoSuchLine \"ome.*\"\nWarnIfNoSuchLine \"al.*\"\nWarnIfLineStarting \"gam\"\nWarnIfContainsFile \"/part\"\nWarnIfContainsString \"zz\"",
     );
+
     let said: Vec<&str> = file.said.iter().map(|(_, text)| text.as_str()).collect();
     assert_eq!(
         said,
@@ -481,6 +486,7 @@ fn binary_mode_keeps_the_length() {
         &format!("{mode}ReplaceAll \"hello\" With \"hi\""),
     );
     assert_eq!((out.as_str(), edited.changed), ("a\nhi   \0b", true));
+
     let (out, edited) = go(&mut file, "abc", &format!("{mode}ReplaceAll \"b\" With \"long\""));
     assert_eq!((out.as_str(), edited.failed), ("abc", true));
     assert!(
@@ -535,6 +541,7 @@ fn settled() -> impl Strategy<Value = String> {
         "DeleteLinesContaining",
         "DeleteLinesMatching",
     ]);
+
     let comment = prop::sample::select(vec![
         "HashCommentLinesContaining",
         "HashCommentLinesStarting",
@@ -546,6 +553,7 @@ fn settled() -> impl Strategy<Value = String> {
         "CommentLinesStarting",
         "HashCommentToLineMatching",
     ]);
+
     let of = |name: String, arg: String| format!("{name} \"{arg}\"");
     prop_oneof![
         (name, word()).prop_map(move |(name, arg)| {

@@ -39,10 +39,12 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
     let Some(revision) = state.trial.revision().filter(|_| state.store().is_some()).cloned() else {
         return;
     };
+
     let options = run.query.options;
     if !state.has_current_policy || !options.is_whole() || !options.negate.is_empty() || options.no_hard_classes {
         return;
     }
+
     let current = promised::current(&run.query);
     let is_swept = ledger.progress().of(&revision.id).is_swept;
     if !is_swept || !ledger.observed.borrow().unwanted.is_empty() {
@@ -54,6 +56,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
         }
         ledger.progress().is_swept = matches!(swept, Ok(true)) && run.effects.counts.failed == 0;
     }
+
     // In the preview of a rollback, the list is still that of the withdrawn revision.
     if !run.effects.state.has_planned_withdrawal {
         list(run, &current);
@@ -82,12 +85,14 @@ fn sweep(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Prom
                 && !failed.iter().any(|to| path.starts_with(to.as_path()))
         })?
     };
+
     let mut earlier = ledger.progress().promised.clone();
     earlier.retain(|promised| !promised::has(current, &promised.subject));
     let (possible, mut former): (Vec<_>, Vec<_>) = earlier
         .into_iter()
         .partition(|promised| promised::may_return(&outlook, &promised.subject));
     former.retain(|promised| promised::exists(&run.query, &promised.subject));
+
     let mut remover = Remover::default();
     if !files.is_empty() {
         let job = run.query.add_rule(rule(run));
@@ -96,6 +101,7 @@ fn sweep(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Prom
             promises.end(run, &job);
         }
     }
+
     former.retain(|promised| !is_stopped(&remover, promised));
     let mut progress = ledger.progress();
     let is_listed = |promised: &Promised| {
@@ -194,11 +200,13 @@ fn list(run: &mut Run<'_>, current: &BTreeSet<Promised>) {
         }
     };
     ledger.progress().leftovers.retain(stays);
+
     let (not_undone, gone): (Vec<_>, Vec<_>) = leftovers::not_undone(&state).into_iter().partition(stays);
     if let Some(store) = run.effects.state.writable_store() {
         // The next run tries again.
         let _ = leftovers::forget_not_undone(store.dir(), &gone);
     }
+
     let all = [ledger.progress().leftovers.clone(), not_undone].concat();
     for Leftover { text, detail, .. } in all.iter().filter(|leftover| leftover.is_new) {
         if run.effects.dry {

@@ -74,6 +74,7 @@ impl Outlook {
             .flat_map(|host| [&host.name].into_iter().chain(&host.aliases))
             .flat_map(|name| [canonify(name), canonify(HostName::new(name).short())])
             .collect();
+
         let [short, full] = facts.policy_names();
         let addresses = Vec::from_iter(facts.addresses());
         let host = match &facts.identity {
@@ -88,6 +89,7 @@ impl Outlook {
                 addresses: &addresses,
             },
         };
+
         named.extend(
             outline
                 .groups()
@@ -95,6 +97,7 @@ impl Outlook {
                 .filter(|group| query.has(group))
                 .chain([short, full].map(|name| canonify(name).to_string())),
         );
+
         // Any other class may come from the clock, a command or a module.
         let other = |class: &BStr| {
             let is_name = hosts.contains(class) || outline.names_host(class) || named.contains(&*class.to_str_lossy());
@@ -111,6 +114,7 @@ impl Outlook {
             let name = name.to_str_lossy();
             matches!(&*name, "host" | "fqhost" | "domain") || query.current_context().values().has(&name)
         };
+
         for (rule, applies) in outline.rules_of(&classes) {
             let text = rule.destination.as_ref().unwrap_or(&rule.promiser).as_bstr();
             let texts = match (outline.is_stable(text, &classes, &is_fixed), applies) {

@@ -31,6 +31,7 @@ pub(super) fn current(query: &Query<'_>) -> BTreeSet<Promised> {
             Section::Packages if values("action").chain(values("install")).next().is_some() => Subject::Package,
             _ => continue,
         };
+
         let watch = Vec::from_iter(
             values("watch")
                 .filter(|path| path.is_utf8())
@@ -89,6 +90,7 @@ pub(super) fn reader_of<'p>(query: &Query<'_>, promised: &'p Promised, path: &Pa
     let Subject::Service(name) = &promised.subject else {
         return None;
     };
+
     let spec = Spec::named(name);
     let watched = Scope::below(
         promised
@@ -98,6 +100,7 @@ pub(super) fn reader_of<'p>(query: &Query<'_>, promised: &'p Promised, path: &Pa
             .map(Into::into)
             .chain(spec.environment(query.paths)),
     );
+
     let is_drop_in = path.parent().and_then(Path::extension).is_some_and(|end| end == "d")
         && path.extension().is_some_and(|end| end == "conf")
         && spec.needs_daemon_reload(query.paths, &[path.into()].into());

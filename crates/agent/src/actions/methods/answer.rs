@@ -23,6 +23,7 @@ pub fn serve_call(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job, ask
     if !promises.begin_unlocked(run, job) {
         return;
     }
+
     let peers: Vec<BString> = peers::listed(&run.query);
     // The arguments are those of the callers, so lists in the rule do not count.
     if job.id.1 > 0 || run.effects.called.is_some() {
@@ -34,6 +35,7 @@ pub fn serve_call(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job, ask
             .report
             .verbose("MethodPeers is empty, so no host may call methods here");
     }
+
     for peer in peers.iter().map(|peer| peer.as_bstr()) {
         if peers::is_own_name(&run.query, peer) {
             continue;
@@ -59,6 +61,7 @@ fn of_peer(run: &mut Run<'_>, job: &Job, asked: &MethodRule, own: &BStr, peer: &
     let now = run.query.now.timestamp().as_second();
     let dir = peers::left_for(&run.query, own);
     let fits = |name: &BStr| digest_in(name, asked).is_some_and(|digest| !done.contains_key(digest));
+
     for (name, content) in peers::calls(run, peer, &dir, &fits)? {
         let refused = |why: &str| format!("call {name} from {peer} rejected: {why}");
         let result = content
@@ -95,6 +98,7 @@ fn understood(
     if digest_in(name, asked) != Some(&digest) {
         return Err("digest mismatch".into());
     }
+
     let call = Call::decode(bytes).map_err(|why| why.to_string())?;
     if call.name != asked.name {
         return Ok(None);
@@ -131,6 +135,7 @@ fn answer_call(
         run.effects.mark(job, Outcome::Repaired);
         return Ok(());
     }
+
     let reply_to = BString::from(call.reply_to.to_ascii_lowercase());
     let to_peer = peers::listed(&run.query).contains(&peers::whole(&run.query, &reply_to));
     if !bundle::is_host(&reply_to) || !to_peer {
@@ -141,6 +146,7 @@ fn answer_call(
         );
         return Ok(());
     }
+
     let spool_dir = SpoolDir::open(&spool::outgoing(run.query.paths), true, None)?.of_host(reply_to.as_bstr())?;
     if spool_dir.is_full() {
         return Err(format!("too many answers are queued for {reply_to}"));
@@ -149,6 +155,7 @@ fn answer_call(
     run.effects
         .report
         .inform(format_args!("Executing method {shown} for {peer}"));
+
     let until = call.until;
     let file = spool::file_name(&call.client, &call.server, &call.name, digest);
     let result = execute(run, asked, peer, call);
@@ -163,6 +170,7 @@ fn answer_call(
     reply.call = digest.into();
     reply.until = until;
     spool_dir.put(spool::reply_name(file.as_bstr()).as_bstr(), &reply.encode())?;
+
     match result {
         Err(why) => super::failed(run, job, &format!("called by {peer}: {why}")),
         Ok(reply) => match reply.figures {

@@ -26,6 +26,7 @@ pub(crate) fn call(run: &mut Run<'_>, asked: &MethodRule) -> Result<Option<Reply
     } else {
         run.effects.report.inform(format_args!("Calling method {shown}"));
     }
+
     let chain = run
         .effects
         .called
@@ -53,6 +54,7 @@ pub(crate) fn execute(run: &mut Run<'_>, call: &Call) -> Result<Reply, String> {
     if bytes.len() > bundle::LIMIT {
         return Err("its arguments are too large".into());
     }
+
     let digest = bundle::digest(&bytes);
     let client = if call.client.is_empty() {
         &b"localhost"[..]
@@ -61,6 +63,7 @@ pub(crate) fn execute(run: &mut Run<'_>, call: &Call) -> Result<Reply, String> {
     };
     let name = spool::file_name(client, b"localhost", &call.name, &digest);
     users::announce_sources(run);
+
     let id = run.agent_id().call(&call.name, &call.args);
     users::note_call(run, &id, true);
     services::note_call(run, id);
@@ -75,6 +78,7 @@ pub(crate) fn execute(run: &mut Run<'_>, call: &Call) -> Result<Reply, String> {
     if !run.effects.dry {
         services::watch_after_method(run, begun);
     }
+
     let answer = spool_dir.read(spool::reply_name(name.as_bstr()).as_bstr());
     spool_dir.remove(name.as_bstr());
     spool_dir.remove(spool::reply_name(name.as_bstr()).as_bstr());
@@ -133,6 +137,7 @@ fn start(run: &mut Run<'_>, call: &Call, digest: &str) -> Result<(), String> {
         return Err("cannot find the agent's own executable".into());
     }
     argv.extend(["-Z".into(), digest.into(), "-q".into(), "-x".into()]);
+
     let levels = run.effects.report.levels;
     let options = run.query.options;
     for (on, switch) in [
@@ -149,11 +154,13 @@ fn start(run: &mut Run<'_>, call: &Call, digest: &str) -> Result<(), String> {
             argv.push(switch.into());
         }
     }
+
     let seconds = call.until - jiff::Timestamp::now().as_second();
     let seconds = u64::try_from(seconds).ok().filter(|seconds| *seconds > 0);
     let Some(seconds) = seconds else {
         return Err("its time limit has already expired".into());
     };
+
     let mut command = Command::new(Argv::Direct(argv));
     let id = run.agent_id().call(&call.name, &call.args);
     command.env = vec![
@@ -162,6 +169,7 @@ fn start(run: &mut Run<'_>, call: &Call, digest: &str) -> Result<(), String> {
         (AgentId::VARIABLE.into(), id.to_string().into()),
     ];
     command.timeout = Some(Duration::from_secs(seconds));
+
     let report = &mut run.effects.report;
     // Its lines have the prefix already.
     let outcome = process::run(&command, &mut |line| report.bare(crate::Level::Error, line));

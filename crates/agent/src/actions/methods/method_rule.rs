@@ -51,6 +51,7 @@ impl MethodRule {
         if !matches!(job.rule.body, Body::Call(_)) {
             return Err("a method must be written as Name(arguments), without quotes".into());
         }
+
         let name = job.object.clone();
         if !bundle::is_name(&name) {
             return Err("a method name may contain only letters, digits and underscores".into());
@@ -58,10 +59,12 @@ impl MethodRule {
         if [&b"global"[..], b"main", b"update"].contains(&name.as_slice()) {
             return Err("the name is reserved for a context; $(NAME.variable) would be ambiguous".into());
         }
+
         let file = query.value(job, "action").unwrap_or_default();
         if file.is_empty() || file.starts_with(b".") || file.contains(&b'/') {
             return Err("action= must name a file in the modules directory".into());
         }
+
         let server = query.value(job, "server").unwrap_or_default().to_ascii_lowercase();
         let server = match server.as_slice() {
             b"none" => MethodServer::Nowhere,
@@ -73,6 +76,7 @@ impl MethodRule {
         if args.len() > bundle::MAX_VALUES {
             return Err(format!("more than {} arguments", bundle::MAX_VALUES));
         }
+
         let id = |attr, one: fn(&bstr::BStr) -> Result<u32, String>| {
             let name = query.value(job, attr);
             name.map(|name| one(name.as_bstr())).transpose()
@@ -84,6 +88,7 @@ impl MethodRule {
         if let Some(host) = reply_to.as_ref().filter(|host| !bundle::is_host(host)) {
             return Err(format!("invalid host name in forcereplyto={host}"));
         }
+
         let minutes = query
             .value(job, "expireafter")
             .and_then(|text| text.to_str().ok()?.trim().parse().ok());

@@ -48,6 +48,7 @@ fn expand(query: &Query<'_>, rule: &Rule) -> Vec<(BString, BString)> {
     let Body::Call(args) = &rule.body else {
         return vec![(rule.promiser.clone(), BString::default())];
     };
+
     let mut calls: Vec<Vec<BString>> = vec![Vec::new()];
     for arg in bundle::meant(args) {
         let values = query.iterate(arg.as_bstr());
@@ -63,6 +64,7 @@ fn expand(query: &Query<'_>, rule: &Rule) -> Vec<(BString, BString)> {
             .take(MAX_CALLS)
             .collect();
     }
+
     let name = query.expand(rule.promiser.as_bstr());
     calls
         .into_iter()
@@ -102,6 +104,7 @@ fn forget_old_arguments(run: &mut Run<'_>) {
         unknown.extend(args.contains(&b'$').then(|| own.call(&name, &[])));
         calls.insert(own.call(&name, &bundle::split(args.as_bstr())));
     }
+
     let is_obsolete = |old: &AgentId| {
         !calls.contains(old)
             && calls.iter().any(|call| call.is_same_method(old))
@@ -153,6 +156,7 @@ fn call_method(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job) {
             remote::call_remote(run, promises, job, &asked, host.as_bstr())
         };
     }
+
     let id = run.agent_id().call(&asked.name, &asked.args);
     let begin = if users::needs_call(run, &id) {
         Promises::begin_unlocked
@@ -172,6 +176,7 @@ fn call_method(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job) {
         }
         return results::recall(run, &asked);
     }
+
     let result = match asked.server {
         MethodServer::Nowhere => {
             run.effects
@@ -209,11 +214,13 @@ fn take(run: &mut Run<'_>, job: &Job, asked: &MethodRule, reply: &Reply) -> Resu
             asked.vars.len()
         ));
     }
+
     for class in reply.classes.iter().filter(|class| !asked.classes.contains(class)) {
         run.effects
             .report
             .verbose(format_args!("Class {class} of method {} was not requested", asked.name));
     }
+
     let result = results::MethodResult {
         vars: asked.vars.iter().cloned().zip(reply.values.iter().cloned()).collect(),
         classes: reply
@@ -225,6 +232,7 @@ fn take(run: &mut Run<'_>, job: &Job, asked: &MethodRule, reply: &Reply) -> Resu
     };
     results::remember(run, asked, &result);
     bind(run, asked, &result);
+
     let [_, repaired, failed] = reply.figures;
     if failed > 0 {
         return Err(format!("{failed} of its promises could not be kept"));

@@ -28,6 +28,7 @@ pub fn call_remote(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job, as
         return results::recall(run, asked);
     }
     run.effects.stays_due(job);
+
     let result = allowed(run, host).and_then(|()| match &waiting {
         Some(waiting) => fetch(run, asked, host, waiting),
         None => publish_call(run, asked, host).map(|()| None),
@@ -77,6 +78,7 @@ fn publish_call(run: &mut Run<'_>, asked: &MethodRule, host: &BStr) -> Result<()
         run.effects.report.say(crate::Level::Silent, text);
         return Ok(());
     }
+
     let now = run.query.now.timestamp().as_second();
     let minutes = asked.minutes.unwrap_or(EXPIRE_AFTER).min(MAX_WAIT / 60);
     let client = peers::own_name(&run.query);
@@ -99,12 +101,14 @@ fn publish_call(run: &mut Run<'_>, asked: &MethodRule, host: &BStr) -> Result<()
     if bytes.len() > bundle::LIMIT {
         return Err("its arguments are too large".into());
     }
+
     let digest = bundle::digest(&bytes);
     let name = spool::file_name(&call.client, &call.server, &call.name, &digest);
     let spool_dir = SpoolDir::open(&spool::outgoing(run.query.paths), true, None)?.of_host(host)?;
     if spool_dir.is_full() {
         return Err(format!("too many calls are queued for {host}"));
     }
+
     let waiting = PendingCall {
         digest,
         file: name.to_string(),
@@ -139,6 +143,7 @@ fn fetch(run: &mut Run<'_>, asked: &MethodRule, host: &BStr, waiting: &PendingCa
         take_back(&run.query, host, waiting);
         return Err(format!("{host} did not answer in time (expireafter=)"));
     }
+
     let name = spool::reply_name(waiting.file.as_bytes().as_bstr());
     let dir = peers::left_for(&run.query, waiting.reply_to.as_bytes().as_bstr());
     let Some(bytes) = peers::fetch_file(run, host, &dir, name.as_bstr())? else {
@@ -147,10 +152,12 @@ fn fetch(run: &mut Run<'_>, asked: &MethodRule, host: &BStr, waiting: &PendingCa
             .verbose(format_args!("{host} has not answered method {shown} yet"));
         return Ok(None);
     };
+
     let reply = Reply::decode(&bytes).map_err(|why| format!("answer from {host} rejected: {why}"))?;
     if reply.call != waiting.digest || reply.name != asked.name {
         return Err(format!("answer from {host} rejected: it belongs to another call"));
     }
+
     // Forgotten first, so that an answer is never taken twice.
     forget(run, asked)?;
     take_back(&run.query, host, waiting);

@@ -72,6 +72,7 @@ impl Methods {
             .map(|(key, kept)| (kept.at, key.len() + kept.size(), key))
             .collect();
         ages.sort_unstable_by(|a, b| b.cmp(a));
+
         let mut bytes = 0;
         let kept = ages.iter().take(MAX_RESULTS).take_while(|(_, size, _)| {
             bytes += size;
@@ -214,6 +215,7 @@ mod tests {
         for at in 0..40 {
             methods.add(&format!("call {at}"), of(1 << 20, at), at);
         }
+
         let mut ages: Vec<i64> = methods.given.values().map(|kept| kept.at).collect();
         ages.sort_unstable();
         assert_eq!((ages.len(), ages.first(), ages.last()), (15, Some(&25), Some(&39)));

@@ -79,18 +79,21 @@ pub(crate) fn line(run: &mut Run<'_>, want: &WantedMount, tab: &mut FstabFile) -
         tab.table.add(entry);
         return Ok(true);
     };
+
     if known.source != entry.source {
         return Err(format!(
             "{shown} already has {} on {}: {} was not added",
             known.source, known.target, entry.source
         ));
     }
+
     // Where the policy says nothing, a line keeps what the administrator wrote.
     let kind = if want.kind_stated { &entry.kind } else { &known.kind };
     let options = if want.stated { &entry.options } else { &known.options };
     if *kind == known.kind && *options == known.options {
         return Ok(false);
     }
+
     let what = format!(
         "{} in {shown} from {} {} to {} {options}",
         entry.target, known.kind, known.options, kind
@@ -106,6 +109,7 @@ pub fn mount_point(run: &mut Run<'_>, target: &BString, mounts: &Mounts) -> io::
     if mounts.at(target).is_some() {
         return Ok(false);
     }
+
     let path = fstab_file::as_path(target);
     match time_limit::look(&path) {
         Ok(meta) if meta.is_dir() => return Ok(false),

@@ -75,6 +75,7 @@ impl Fstab {
             if source.starts_with(b"#") {
                 return None;
             }
+
             let entry = FstabEntry {
                 source: unescape(source),
                 target: mount_point(&unescape(target)),
@@ -103,6 +104,7 @@ impl Fstab {
                 .unwrap_or(rest.len());
             changed.push_str(&rest[..blank]);
             rest = &rest[blank..];
+
             let end = rest.iter().position(u8::is_ascii_whitespace).unwrap_or(rest.len());
             if end > 0 {
                 match field {
@@ -114,6 +116,7 @@ impl Fstab {
             }
             rest = &rest[end..];
         }
+
         if field == 3 {
             changed.push_byte(b' ');
             changed.push_str(escape(options));

@@ -71,11 +71,13 @@ impl FstabFile {
         if new == old {
             return Ok(());
         }
+
         let shown = self.shown();
         if run.query.options.diff {
             let lines = diff::unified(&self.path, old, &new);
             run.effects.report.diff(&lines);
         }
+
         let place = run.effects.place_with_parents(&self.path)?;
         let meta = run.effects.files.look_at(&place)?;
         let root = nix::unistd::geteuid().is_root();
@@ -85,6 +87,7 @@ impl FstabFile {
             gid: meta.filter(|_| root).map(|meta| meta.gid()),
             ..Wanted::default()
         };
+
         let keep = self.old.is_some().then(|| Backup {
             made: run.effects.backups_made.clone(),
             stamp: Some(run.query.now.clone()),

@@ -56,6 +56,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
         run.effects.report.rule = RuleSwitches::default();
         promises.end(run, &job);
     }
+
     if !promises.is_first_pass() {
         return;
     }
@@ -76,6 +77,7 @@ fn check_mail_server(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
     if model::is_here(&run.query, host) {
         return look_through(run, path.as_path(), &FileChecks::of(&run.query, "Mail"));
     }
+
     let spool = run
         .query
         .resources
@@ -94,6 +96,7 @@ fn from_server(run: &mut Run<'_>, job: &Job, spool: &BString) -> Result<Outcome,
         run.effects.report.verbose("Mounting is disabled by an option");
         return Ok(Outcome::Kept);
     }
+
     let entry = FstabEntry {
         source: job.object.clone(),
         // The kernel knows the resolved path only; /var/spool/mail is often a link to /var/mail.
@@ -106,6 +109,7 @@ fn from_server(run: &mut Run<'_>, job: &Job, spool: &BString) -> Result<Outcome,
             .cloned()
             .unwrap_or_else(|| "defaults".into()),
     };
+
     let mounts = Mounts::read().map_err(|error| format!("cannot read the mount table: {error}"))?;
     let found = find(&entry, &mounts);
     if found == MountState::Other {
@@ -114,12 +118,14 @@ fn from_server(run: &mut Run<'_>, job: &Job, spool: &BString) -> Result<Outcome,
             entry.source
         ));
     }
+
     if found == MountState::Missing && has_files(&entry.target) {
         return Err(format!(
             "{spool} contains local mail, which {} would hide: not mounted",
             entry.source
         ));
     }
+
     let target = entry.target.clone();
     let made = mount_point(run, &target, &mounts)
         .map_err(|error| format!("cannot create the mount point {target}: {error}"))?;
@@ -133,6 +139,7 @@ fn from_server(run: &mut Run<'_>, job: &Job, spool: &BString) -> Result<Outcome,
     let changed = line(run, &want, &mut tab)?;
     tab.save(run)
         .map_err(|error| format!("cannot save {}: {error}", tab.shown()))?;
+
     if found == MountState::Mounted {
         return Ok(if changed || made {
             Outcome::Repaired
@@ -191,6 +198,7 @@ fn look_through(run: &mut Run<'_>, path: &Path, care: &FileChecks) -> Result<Out
     if !path.is_absolute() {
         return Err(format!("{shown} is not an absolute path"));
     }
+
     let owned = path.to_path_buf();
     let listed = time_limit::within(time_limit::LOOK, move || {
         let dir = Dir::open(&owned)?;
@@ -202,6 +210,7 @@ fn look_through(run: &mut Run<'_>, path: &Path, care: &FileChecks) -> Result<Out
     let mut known = 0;
     let mut nobodys = Vec::new();
     let mut others = Vec::new();
+
     for name in names.iter().map(|name| name.as_bstr()).filter(|name| is_box(name)) {
         let meta = dir
             .look(name)
@@ -209,6 +218,7 @@ fn look_through(run: &mut Run<'_>, path: &Path, care: &FileChecks) -> Result<Out
         let Some(meta) = meta.filter(|meta| meta.is_file()) else {
             continue;
         };
+
         // A failed look-up does not mean that the user is gone.
         match user(name).map_err(|error| format!("cannot look up user {name}: {error}"))? {
             Some(uid) => {
@@ -220,6 +230,7 @@ fn look_through(run: &mut Run<'_>, path: &Path, care: &FileChecks) -> Result<Out
             None => nobodys.push((name, identity(&meta))),
         }
     }
+
     let mut outcome = Outcome::Kept;
     if care.delete_nobodys && nobodys.len() >= TOO_MANY && nobodys.len() > known {
         run.effects.report.error(format_args!(
@@ -229,6 +240,7 @@ fn look_through(run: &mut Run<'_>, path: &Path, care: &FileChecks) -> Result<Out
         ));
         return Ok(Outcome::Failed);
     }
+
     let groups = [
         (nobodys, care.delete_nobodys, care.warn_nobodys, "matches no user name"),
         (
@@ -238,6 +250,7 @@ fn look_through(run: &mut Run<'_>, path: &Path, care: &FileChecks) -> Result<Out
             "does not belong to the user it is named after",
         ),
     ];
+
     for (names, delete, warn, what) in groups {
         for (name, seen) in names {
             // The file may have been replaced since it was checked.
@@ -262,6 +275,7 @@ fn look_through(run: &mut Run<'_>, path: &Path, care: &FileChecks) -> Result<Out
             }
         }
     }
+
     if outcome == Outcome::Repaired {
         run.effects
             .sync_directory(&dir)

@@ -57,6 +57,7 @@ pub(crate) fn want(query: &Query<'_>, job: &Job) -> Result<Option<WantedMount>, 
     if is_here(query, host) {
         return Ok(None);
     }
+
     let home = query.list("HomePattern");
     let last = path.rsplit_str("/").next().unwrap_or_default();
     let servers = if any_matches(&home, last.as_bstr()) {
@@ -68,6 +69,7 @@ pub(crate) fn want(query: &Query<'_>, job: &Job) -> Result<Option<WantedMount>, 
     if !misc && !servers.iter().any(|server| same_host(query, server, host)) {
         return Ok(None);
     }
+
     let (options, stated) = if misc {
         misc_options(query, job)
     } else {
@@ -79,6 +81,7 @@ pub(crate) fn want(query: &Query<'_>, job: &Job) -> Result<Option<WantedMount>, 
     {
         return Err(format!("the options '{options}' for {source} contain whitespace"));
     }
+
     let entry = FstabEntry {
         source: source.clone(),
         target: mount_point(target),
@@ -141,6 +144,7 @@ fn combine(base: Option<BString>, more: Option<impl AsRef<[u8]>>) -> BString {
             all.push(option.into());
         }
     }
+
     if all.is_empty() {
         return "defaults".into();
     }

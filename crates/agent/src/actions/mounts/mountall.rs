@@ -76,6 +76,7 @@ fn mount_all(run: &mut Run<'_>, _: &mut dyn Promises) {
             return run.effects.count(Outcome::Failed);
         }
     };
+
     let mut missing = Vec::new();
     for entry in entries_to_mount(&run.query, &tab) {
         match find(&entry, &mounts) {
@@ -87,6 +88,7 @@ fn mount_all(run: &mut Run<'_>, _: &mut dyn Promises) {
             }
         }
     }
+
     if missing.is_empty() {
         return;
     }
@@ -98,6 +100,7 @@ fn mount_all(run: &mut Run<'_>, _: &mut dyn Promises) {
         }
         return;
     }
+
     match run.query.resources.get("mountcomm").cloned() {
         Some(line) => by_command(run, &line, &missing),
         None => {
@@ -147,6 +150,7 @@ pub fn mount_one(run: &mut Run<'_>, entry: &FstabEntry, dead: &mut HashSet<BStri
         ));
         return Outcome::Failed;
     }
+
     match command::run(command::mounting(entry), command::limit(&run.query)) {
         Ok(()) => {
             let mounts = Mounts::read().unwrap_or_default();
@@ -178,6 +182,7 @@ fn arrived(run: &mut Run<'_>, entry: &FstabEntry, mounts: &Mounts) -> Outcome {
             .inform(format_args!("{source} is being mounted on {target} in the background"));
         return Outcome::Repaired;
     }
+
     run.effects
         .report
         .error(format_args!("{source} is still not mounted on {target}"));
@@ -201,6 +206,7 @@ fn mount_info(run: &mut Run<'_>, _: &mut dyn Promises) {
             mount.source, mount.target, mount.kind
         ));
     }
+
     match FstabFile::read(run) {
         Ok(tab) => {
             for entry in entries_to_mount(&run.query, &tab) {
@@ -221,6 +227,7 @@ fn mount_info(run: &mut Run<'_>, _: &mut dyn Promises) {
                 .error(format_args!("Cannot access {}: {error}", shown.display()));
         }
     }
+
     for disk in run.query.home_disks() {
         run.effects
             .report

@@ -19,6 +19,7 @@ pub fn candidates(query: &Query<'_>, text: &BStr) -> Vec<BString> {
     if !VARIABLE.iter().any(|variable| text.contains_str(variable)) {
         return vec![text.to_owned()];
     }
+
     let own = query.get("host").unwrap_or_default();
     let servers = binary_servers(query)
         .into_iter()

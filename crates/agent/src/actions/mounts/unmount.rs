@@ -46,6 +46,7 @@ fn undo(run: &mut Run<'_>, job: &Job) -> Result<bool, String> {
         .map_err(|error| format!("cannot access {}: {error}", fstab_file::path(&run.query).display()))?;
     let mut targets: Vec<BString> = Vec::new();
     let mut changed = false;
+
     // The user could move the mount point away while it is being unmounted.
     let ours = |mount: &&Mount| mount.source == job.object && !mount.of_user;
     let mounted = mounts.0.iter().rev().filter(ours);
@@ -54,6 +55,7 @@ fn undo(run: &mut Run<'_>, job: &Job) -> Result<bool, String> {
         unmount(run, &job.object, &mount.target, run.query.flag(job, "force", false))?;
         targets.push(mount.target.clone());
     }
+
     let lines = tab.table.remove(&job.object);
     let listed = |target: &BString| lines.iter().any(|entry| entry.target == *target);
     if !run.query.flag(job, "deletefstab", true) {
@@ -67,6 +69,7 @@ fn undo(run: &mut Run<'_>, job: &Job) -> Result<bool, String> {
         tab.save(run)
             .map_err(|error| format!("cannot save {}: {error}", tab.shown()))?;
     }
+
     if run.query.flag(job, "deletedir", true) {
         // Only former mount points are removed, not directories that happen to have the name.
         targets.sort();
@@ -85,6 +88,7 @@ fn unmount(run: &mut Run<'_>, source: &BString, target: &BString, force: bool) -
             .say(Level::Silent, format_args!("Need to unmount {source} from {target}"));
         return Ok(());
     }
+
     let limit = command::limit(&run.query);
     let first = command::unmounting(&run.query, target, if force { "-f" } else { "" });
     let mut result = command::run(first, limit);
@@ -94,6 +98,7 @@ fn unmount(run: &mut Run<'_>, source: &BString, target: &BString, force: bool) -
         ));
         result = command::run(command::unmounting(&run.query, target, "-l"), limit);
     }
+
     result.map_err(|why| format!("cannot unmount {source} from {target}: {why}"))?;
     let still = Mounts::read().unwrap_or_default();
     if still
@@ -103,6 +108,7 @@ fn unmount(run: &mut Run<'_>, source: &BString, target: &BString, force: bool) -
     {
         return Err(format!("{source} is still mounted on {target}"));
     }
+
     run.effects
         .report
         .inform(format_args!("Unmounted {source} from {target}"));
@@ -122,6 +128,7 @@ fn remove(run: &mut Run<'_>, target: &BString) -> Result<bool, String> {
             .say(Level::Silent, format_args!("Need to remove the mount point {target}"));
         return Ok(true);
     }
+
     let clean: std::path::PathBuf = path.components().collect();
     let gone = time_limit::within(time_limit::LOOK, move || {
         let place = Place::of(&clean)?;

@@ -77,6 +77,7 @@ pub(crate) fn exchange(old: &Address, mask: Ipv4Addr, cast: Option<Ipv4Addr>, al
     };
     let stand_in = with(alone, None);
     stand_in.add()?;
+
     let mut result = old.delete().and_then(|()| {
         new.add().map_err(|why| match old.add() {
             Ok(()) => why,
@@ -91,6 +92,7 @@ pub(crate) fn exchange(old: &Address, mask: Ipv4Addr, cast: Option<Ipv4Addr>, al
             result = result.and(other.add());
         }
     }
+
     // Without either of them this is the only address of the interface.
     if new.is_there() || old.is_there() {
         stand_in.delete()?;
@@ -105,6 +107,7 @@ pub(crate) fn ip(words: &[&str]) -> Result<(), String> {
         .ok_or("ip(8) is not installed (package iproute2)")?;
     let mut line: Vec<BString> = vec![(*program).into()];
     line.extend(words.iter().map(|word| BString::from(*word)));
+
     let shown = BString::from(bstr::join(" ", &line));
     let mut command = Command::new(Argv::Direct(line));
     command.timeout = Some(LIMIT);
@@ -125,6 +128,7 @@ pub fn addresses() -> Vec<Address> {
     let Ok(all) = getifaddrs() else {
         return Vec::new();
     };
+
     all.filter(|entry| entry.flags.contains(InterfaceFlags::IFF_UP))
         .filter_map(|entry| {
             let v4 = |address: Option<nix::sys::socket::SockaddrStorage>| Some(address?.as_sockaddr_in()?.ip());

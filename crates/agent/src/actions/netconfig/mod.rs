@@ -35,6 +35,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
         run.effects.report.verbose("There is no default route");
         run.define(NO_DEFAULT_ROUTE.into());
     }
+
     let addresses = addresses();
     let broadcast = promises
         .due(run)
@@ -43,6 +44,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
     if promises.is_first_pass() || broadcast.is_some() {
         usual_interface(run, &addresses, broadcast.as_ref());
     }
+
     for job in promises.due(run) {
         if !promises.begin(run, &job) {
             continue;
@@ -57,6 +59,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
             // Done with the interface above.
             _ => Ok(None),
         };
+
         match done {
             Ok(None) => {}
             Ok(Some(true)) => run.record(&job, Outcome::Repaired),
@@ -86,6 +89,7 @@ fn usual_interface(run: &mut Run<'_>, addresses: &[Address], broadcast: Option<&
     else {
         return;
     };
+
     // A policy may not set it; then it describes the first interface.
     let mask = run.query.get("netmask").map(|mask| run.query.expand(mask.as_bstr()));
     let usual = first.map(|first| BString::from(first.mask.to_string()));
@@ -94,6 +98,7 @@ fn usual_interface(run: &mut Run<'_>, addresses: &[Address], broadcast: Option<&
     if named.is_none() && mask.is_none() && cast.is_none() {
         return;
     }
+
     match set(run, name.as_bstr(), mask.as_ref(), cast.as_ref(), addresses) {
         Ok(true) => run.effects.count(Outcome::Repaired),
         Ok(false) => run.effects.count(Outcome::Kept),
@@ -127,6 +132,7 @@ fn set(
     let Some(old) = old else {
         return Err(format!("there is no interface {name} with an IPv4 address"));
     };
+
     let mask = match mask {
         Some(text) => netmask(text).ok_or_else(|| format!("invalid netmask '{text}'"))?,
         None => old.mask,
@@ -140,6 +146,7 @@ fn set(
     if mask == old.mask && cast == old.broadcast {
         return Ok(false);
     }
+
     let shown = |cast: Option<Ipv4Addr>| cast.map_or("no broadcast address".into(), |cast| format!("broadcast {cast}"));
     let what = format!(
         "interface {name} ({}) from netmask {} and {} to netmask {mask} and {}",
@@ -165,6 +172,7 @@ fn default_route(run: &mut Run<'_>, gateway: &BString, routes: &[Ipv4Addr]) -> R
     if routes.first() == Some(&wanted) {
         return Ok(Some(false));
     }
+
     let what = match routes.first() {
         Some(old) => format!("the default route from {old} to {wanted}"),
         None => format!("the default route to {wanted} (previously unset)"),
@@ -175,6 +183,7 @@ fn default_route(run: &mut Run<'_>, gateway: &BString, routes: &[Ipv4Addr]) -> R
             .say(Level::Silent, format_args!("Need to set {what}"));
         return Ok(Some(true));
     }
+
     // Atomic. The kernel refuses a gateway that it cannot reach.
     ip(&["route", "replace", "default", "via", &wanted.to_string()])
         .map_err(|why| format!("the default route is unchanged: {why}"))?;
@@ -188,6 +197,7 @@ fn resolve(gateway: &BString) -> Result<Ipv4Addr, String> {
     if let Ok(address) = name.parse() {
         return Ok(address);
     }
+
     let asked = name.clone();
     let found = DetachedCall::start("resolver", move || {
         (asked.as_str(), 0)

@@ -90,6 +90,7 @@ impl Database {
         };
         line.extend(words(arguments));
         line.extend(name.map(BString::from));
+
         let mut output = capture(line)?;
         // rpm calls a package "not installed" also when it cannot open its database.
         let is_damaged = output.lines.iter().any(|line| line.starts_with(b"error:"));

@@ -81,10 +81,12 @@ fn is_lost(database: &Database, rule: &PackageRule, steps: &[Step]) -> Result<bo
     if !steps.iter().any(Step::is_removal) {
         return Ok(false);
     }
+
     // The steps may replace one provider of a virtual package by another.
     if !steps.iter().all(Step::is_removal) && rule.state(database)?.is_provided {
         return Ok(false);
     }
+
     let packages = database.packages_for(rule.name.as_bstr())?;
     for package in &packages {
         // A package may be installed for several architectures or in several versions, and each has a step of its own.

@@ -133,6 +133,7 @@ impl Output {
             "error",
             "Problem",
         ];
+
         let is_error = |line: &BString| STARTS.iter().any(|start| line.starts_with_str(start));
         let Some(at) = self.lines.iter().position(is_error) else {
             return self

@@ -34,6 +34,7 @@ impl Installer {
                 .map(Installer::BuiltIn)
                 .ok_or(PackageError::NoCommand { variable, operation });
         };
+
         let text = query.expand(text.as_bstr());
         if !text.contains_str("%s") && process::split(&text).iter().any(|word| word == "-c") {
             return Err(PackageError::NoPlaceholder(variable));
@@ -70,6 +71,7 @@ pub(super) fn fill(command: &[u8], names: &[BString]) -> Vec<BString> {
             .chain(names.iter().cloned())
             .collect();
     }
+
     let mut words = Vec::new();
     for word in process::split(command) {
         if word == "%s" {

@@ -33,6 +33,7 @@ impl Manager {
         let Some(name) = name.filter(|name| !name.is_empty()) else {
             return Manager::of_system(Path::new("/")).ok_or(PackageError::NoManager);
         };
+
         match name.to_ascii_lowercase().as_slice() {
             b"dpkg" => Ok(Manager::Dpkg),
             b"rpm" => Ok(Manager::Rpm),

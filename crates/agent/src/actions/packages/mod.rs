@@ -103,6 +103,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
         }
         run.effects.report.rule = RuleSwitches::default();
     }
+
     // All holds are lifted first, because packages of different commands may have to change together.
     for batch in batches.values_mut() {
         batch.retain(|pending| pending.lift_hold(run, promises, &mut protection));
@@ -119,6 +120,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
         };
         run_batch(transaction, promises, &mut protection, &batch);
     }
+
     for pending in holds {
         run.enter(&pending.job);
         pending.finish(run, promises, &mut protection, Ok(Outcome::Kept));
@@ -135,10 +137,12 @@ fn compare(run: &mut Run<'_>, job: &Job) -> Result<(Option<BatchKey>, Pending), 
         .report
         .verbose(format_args!("Package {} is {before}", rule.name));
     run.record_match(job, if matches { Outcome::Repaired } else { Outcome::Kept });
+
     let manager = database.manager;
     if rule.hold == Some(false) {
         Demands::of(run, manager).check_release(&rule)?;
     }
+
     let key = rule.operation(matches).map(|operation| BatchKey {
         manager,
         operation,
@@ -186,6 +190,7 @@ fn run_batch(
         }
         return;
     }
+
     let is_dry = transaction.run.effects.dry;
     let call = |transaction: &mut Transaction<'_, '_>, part: &[Pending]| {
         let rules: Vec<&PackageRule> = part.iter().map(|pending| &pending.rule).collect();
@@ -202,6 +207,7 @@ fn run_batch(
         Ok(steps) => (steps, None, true),
         Err(error) => (None, Some(error).filter(|_| batch.len() == 1), false),
     };
+
     protection.invalidate();
     for pending in batch {
         let database = transaction.database;
@@ -215,6 +221,7 @@ fn run_batch(
                 call(&mut transaction, std::slice::from_ref(pending))
             }
         };
+
         let run = &mut *transaction.run;
         run.enter(&pending.job);
         let outcome = if is_dry {
@@ -329,6 +336,7 @@ impl Pending {
                     run.effects.plan_unknown_effects();
                     return Ok(Outcome::Repaired);
                 }
+
                 let target = self.rule.target();
                 Some(target.map_or(PackageError::Unknown, |target| {
                     PackageError::NoVersion(target.to_string())
@@ -337,6 +345,7 @@ impl Pending {
             Err(error) if error.may_be_stale() || matches!(error, PackageError::Locked(_)) => Some(error),
             Err(error) => return Err(error),
         };
+
         run.effects.plan_unknown_effects();
         match doubt {
             Some(error) => {

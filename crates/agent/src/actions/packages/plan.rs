@@ -66,6 +66,7 @@ pub(super) fn of_dnf(output: &Output) -> Option<Vec<Step>> {
     if !output.contains("Transaction Summary") {
         return (output.status == 0).then(Vec::new);
     }
+
     let mut rows: Vec<(ChangeKind, Vec<&[u8]>)> = Vec::new();
     let mut heading = None;
     for line in &output.lines {
@@ -90,6 +91,7 @@ pub(super) fn of_dnf(output: &Output) -> Option<Vec<Step>> {
             }
         }
     }
+
     Some(
         rows.iter()
             .filter_map(|(kind, row)| {

@@ -51,6 +51,7 @@ impl Planner<'_, '_> {
                 steps: Some(Vec::new()),
             });
         }
+
         let manager = self.database.manager;
         let installer = Installer::of(manager, &self.run.query, self.operation)?;
         let demands = Demands::of(self.run, manager);
@@ -64,6 +65,7 @@ impl Planner<'_, '_> {
                 names.push(name);
             }
         }
+
         let prepared = match &installer {
             Installer::Policy(command) => Prepared {
                 words: fill(command, &names),
@@ -149,6 +151,7 @@ impl Planner<'_, '_> {
             }
             Err(error) => return Err(error),
         };
+
         // An unwanted package may only be recommended, or be one of several alternatives.
         while let Some(remover) = demands.remover(self.database, &steps)? {
             let exclusion = tool.exclusion(&remover.name);
@@ -161,6 +164,7 @@ impl Planner<'_, '_> {
                 result => result?.unwrap_or_default(),
             };
         }
+
         if demands.check(self.database, &steps).is_err() {
             // A wanted package may be among the steps only because nothing depends on it any more.
             request.keeps_unused = true;
@@ -176,6 +180,7 @@ impl Planner<'_, '_> {
             }
             demands.check(self.database, &steps)?;
         }
+
         self.check_forecast(tool, names)?;
         self.check_side_effects(rules, &steps)?;
         request.may_remove = self.allows_removal(rules) || steps.iter().any(Step::is_removal);
@@ -231,6 +236,7 @@ impl Planner<'_, '_> {
                 bstr::join(", ", refused).as_bstr().to_string(),
             ));
         }
+
         let mut changed = steps.iter().filter(|step| step.kind != ChangeKind::Installed);
         if let Some(step) = changed.find(|step| CLUSTER_PACKAGES.iter().any(|name| step.name == *name))
             && procfs::daemon_runs("pacemakerd")

@@ -35,6 +35,7 @@ pub(super) fn run(words: Vec<BString>, line: &mut dyn FnMut(&[u8])) -> Result<Ou
         .chain(&[("LC_ALL", "C.UTF-8"), ("LANGUAGE", "")])
         .map(|(name, value)| (name.into(), value.into()))
         .collect();
+
     let mut lines = Vec::new();
     let outcome = process::run(&command, &mut |text| {
         // apt runs dpkg on a terminal, where lines end in CR LF and a progress display overwrites itself.
@@ -47,6 +48,7 @@ pub(super) fn run(words: Vec<BString>, line: &mut dyn FnMut(&[u8])) -> Result<Ou
             lines.push(text.into());
         }
     });
+
     match outcome {
         Ok(outcome) => Ok(Output {
             program,

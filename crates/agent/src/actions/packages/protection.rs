@@ -76,6 +76,7 @@ impl<'a> Protection<'a> {
                 false
             });
         let Some(hold) = rule.hold else { return Ok(is_marked) };
+
         let object = format!("package {name}");
         let has_changed = match self.set_held(run, database, rule, hold) {
             // An earlier rule of a dry run may install the plugin.
@@ -88,6 +89,7 @@ impl<'a> Protection<'a> {
             }
             result => result? != self.lifted.contains(name),
         };
+
         if has_changed {
             let (done, needed) = if hold {
                 ("Held", "hold")
@@ -111,12 +113,14 @@ impl<'a> Protection<'a> {
         let Some(tool) = Tool::find(database.manager).filter(|_| rule.action == PackageAction::Install) else {
             return Ok(false);
         };
+
         let mut marks = Marks {
             run,
             lock: self.lock,
             tool,
         };
         let automatic = cached(&mut self.automatic, database.manager, || marks.automatic())?;
+
         // Only in these cases may the name of the rule differ from that of the package.
         let names = if may_be_virtual || (database.manager == Manager::Rpm && rule.name.contains(&b'.')) {
             database.packages_for(rule.name.as_bstr())?
@@ -131,11 +135,13 @@ impl<'a> Protection<'a> {
         let Some(name) = names.first().filter(|_| is_exposed) else {
             return Ok(false);
         };
+
         for entry in automatic.extract_if(.., |entry| is_of(entry, name)) {
             if !marks.run.effects.dry {
                 marks.set_manual(entry.as_bstr())?;
             }
         }
+
         let object = format!("package {name}");
         let state = "as manually installed";
         run.effects.say_change(
@@ -163,6 +169,7 @@ impl<'a> Protection<'a> {
             Err(PackageError::NoHolds) if !hold => return Ok(false),
             result => result?,
         };
+
         let mut packages = database.packages_for(rule.name.as_bstr())?;
         if packages.is_empty() && (!hold || (is_dry && rule.action == PackageAction::Install)) {
             packages.push(rule.package().into());

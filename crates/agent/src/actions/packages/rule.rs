@@ -119,6 +119,7 @@ impl PackageRule {
         if !is_plain(&job.object) {
             return Err(PackageError::Name);
         }
+
         let invalid = |attribute, value| PackageError::Attribute { attribute, value };
         let comparison = match query.value(job, "cmp") {
             None => Comparison::Eq,
@@ -132,6 +133,7 @@ impl PackageRule {
             b"upgrade" | b"fix" => PackageAction::Upgrade,
             _ => return Err(invalid("action", word)),
         };
+
         let constraint = match query.value(job, "version").filter(|version| !version.is_empty()) {
             Some(version) if !is_plain(&version) => return Err(invalid("version", version)),
             version => version.map(|version| Constraint { comparison, version }),
@@ -143,6 +145,7 @@ impl PackageRule {
         if hold == Some(true) && action == PackageAction::Remove {
             return Err(PackageError::HeldRemoval);
         }
+
         Ok(PackageRule {
             pos: job.rule.pos.clone(),
             hold,
@@ -243,6 +246,7 @@ impl PackageRule {
         if is_met {
             return Ok(());
         }
+
         Err(PackageError::Unmet {
             state: format!("still {state}"),
             requirement: target.map_or_else(String::new, |target| format!("; the rule requires version {target}")),

@@ -104,6 +104,7 @@ impl Tool {
             (_, Tool::Microdnf | Tool::Yum) => ("install", &[]),
         };
         line.push(verb.into());
+
         line.extend(
             options
                 .iter()
@@ -149,6 +150,7 @@ impl Tool {
             }
             return Err(PackageError::Command(output));
         };
+
         // A new kernel pushes out the oldest one, and dnf5 lists the old version of every upgrade.
         let stays = |name: &BString| steps.iter().any(|step| step.name == *name && !step.is_removal());
         Ok(steps
@@ -201,11 +203,13 @@ fn apt_argument(database: &Database, rule: &PackageRule) -> Result<BString, Pack
             return Err(PackageError::Unknown);
         }
     }
+
     // For a lower bound the candidate is taken, so that the priorities of apt_preferences(5) hold.
     let target = rule.target();
     let Some(target) = target.filter(|target| !matches!(target.comparison, Comparison::Gt | Comparison::Ge)) else {
         return Ok(rule.name.clone());
     };
+
     // `NAME | VERSION | SOURCE`, the newest first.
     for line in ask(&[APT_CACHE, "madison", "--"], name)?.lines {
         if let Some(version) = line.split_str("|").nth(1).map(|version| version.trim())

@@ -83,6 +83,7 @@ impl Transaction<'_, '_> {
         {
             self.try_remedy(refresh.clone())?;
         }
+
         loop {
             let result = self.prepare(rules).and_then(|prepared| self.execute(prepared));
             let remedy = match &result {
@@ -111,6 +112,7 @@ impl Transaction<'_, '_> {
         else {
             return Ok(false);
         };
+
         let result = self.execute(Prepared {
             words: words.clone(),
             steps: None,
@@ -142,6 +144,7 @@ impl Transaction<'_, '_> {
         self.drain_services(&steps.unwrap_or_default())?;
         let shown = BString::from(bstr::join(" ", &words));
         self.run.effects.report.inform(format_args!("Executing {shown}"));
+
         let mut before = None;
         let output = self.lock.retry(self.run, |run| {
             // Taken for each attempt, so that it has what another package manager did meanwhile.
@@ -153,9 +156,11 @@ impl Transaction<'_, '_> {
                 }
             })
         })?;
+
         if let Some((before, after)) = before.zip(self.database.snapshot()) {
             self.report(&before.changes_to(&after));
         }
+
         // With 100 to 103, zypper(8) recommends updates or a reboot.
         let is_advice = self.database.manager == Manager::Rpm && (100..=103).contains(&output.status);
         if output.status == 0 || (is_advice && output.program.ends_with(b"/zypper")) {
@@ -173,6 +178,7 @@ impl Transaction<'_, '_> {
         if replaced.is_empty() {
             return Ok(());
         }
+
         let owners = PackageOwners::default();
         let drained = self.run.effects.drain_where(|drainer| {
             drainer
@@ -195,6 +201,7 @@ impl Transaction<'_, '_> {
                 ChangeKind::Upgraded => ("Updated", "update", format!("to {}", step.version)),
                 _ => ("Installed", "install", step.version.to_string()),
             };
+
             let object = format!("package {}", step.name);
             let text = format!("{object} {detail}");
             let effects = &mut self.run.effects;

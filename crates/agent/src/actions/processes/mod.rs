@@ -79,6 +79,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
             continue;
         }
         run.effects.report.rule = run.rule_switches(&job);
+
         let table = match tables.get(&options) {
             Some(table) => Ok(Rc::clone(table)),
             None => ps(&options).map(|table| {
@@ -94,6 +95,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
                 run.record(&job, Outcome::Failed);
             }
         }
+
         run.effects.report.rule = RuleSwitches::default();
         promises.end(run, &job);
         if run.effects.stop.is_some() {
@@ -135,6 +137,7 @@ fn execute(run: &mut Run<'_>, job: &Job, table: &Table) -> Result<(), String> {
             "a variable in \"{written}\" is empty; the rule is skipped because it would match every process"
         ));
     }
+
     let wanted = match run.query.value(job, "matches") {
         None => Count::Any,
         Some(text) => Count::read(text.as_bstr()).ok_or_else(|| format!("invalid value for matches: '{text}'"))?,
@@ -149,6 +152,7 @@ fn execute(run: &mut Run<'_>, job: &Job, table: &Table) -> Result<(), String> {
         b"bymatch" => (false, true),
         other => return Err(format!("invalid value for action: '{}'", other.as_bstr())),
     };
+
     // `None` for an unknown signal, as in cfengine 2; `--lint` reports it.
     let signal = run.query.value(job, "signal");
     let signal = signal.and_then(|text| policy::signal(text.as_bstr()));
@@ -161,6 +165,7 @@ fn execute(run: &mut Run<'_>, job: &Job, table: &Table) -> Result<(), String> {
             format_args!("{count} processes matched {} (should be {should})", job.object),
         );
     }
+
     let act = !warn && (!by_match || wrong.is_some());
     let mut failed = false;
     let mut did = false;
@@ -179,6 +184,7 @@ fn execute(run: &mut Run<'_>, job: &Job, table: &Table) -> Result<(), String> {
             did = true;
         }
     }
+
     let ends = matches!(signal, Some(Signal::SIGKILL | Signal::SIGTERM));
     if let Body::Restart(command) = &job.rule.body
         && act
@@ -188,6 +194,7 @@ fn execute(run: &mut Run<'_>, job: &Job, table: &Table) -> Result<(), String> {
         failed |= !restart(run, job, &command)?;
         did = true;
     }
+
     // These depend on matches, not on repairs.
     let classes = run
         .query
@@ -199,6 +206,7 @@ fn execute(run: &mut Run<'_>, job: &Job, table: &Table) -> Result<(), String> {
             .mark(job, if did { Outcome::Repaired } else { Outcome::Kept });
         run.effects.report.tally.repaired += u64::from(count > 0 && act && signal.is_some());
     }
+
     for class in classes {
         run.define(class.as_bstr());
     }
@@ -232,6 +240,7 @@ fn send(run: &mut Run<'_>, job: &Job, signal: Signal, pid: i32, line: &BString) 
             .verbose(format_args!("Process {pid} is protected and was not signaled"));
         return true;
     }
+
     let object = format!("process {}", job.object);
     let change = format!("signalled with {signal}");
     if run.effects.dry {
@@ -242,6 +251,7 @@ fn send(run: &mut Run<'_>, job: &Job, signal: Signal, pid: i32, line: &BString) 
         );
         return true;
     }
+
     match kill(Pid::from_raw(pid), signal) {
         Ok(()) => {
             run.effects.changed(object, ChangeKind::Changed, change);
@@ -284,11 +294,13 @@ fn restart(run: &mut Run<'_>, job: &Job, command: &BString) -> Result<bool, Stri
         run.effects.plan_unknown_effects();
         return Ok(true);
     }
+
     let mut line = Command::new(Argv::from_line(command.as_bstr(), shell));
     surround(run, job, &mut line)?;
     run.effects
         .report
         .inform(format_args!("Executing shell command: {command}"));
+
     let report = &mut run.effects.report;
     let mut last = BString::default();
     let result = run_until(&line, &mut |text| {
@@ -304,6 +316,7 @@ fn restart(run: &mut Run<'_>, job: &Job, command: &BString) -> Result<bool, Stri
         }
         ControlFlow::Continue(())
     });
+
     match result {
         Ok(outcome) => {
             run.effects.report.inform(format_args!("(Done with {command})"));

@@ -55,6 +55,7 @@ impl Table {
             .header
             .iter()
             .position(|column| names.iter().any(|name| column == name))?;
+
         if at + 1 == self.header.len() {
             // The command is the rest of the line.
             let mut rest: &[u8] = line;
@@ -64,6 +65,7 @@ impl Table {
             }
             return Some(rest.trim().into());
         }
+
         let field = line.fields().nth(at)?;
         Some(if criterion == "TTime" {
             processor_time(field)?.to_string().into()

@@ -98,9 +98,11 @@ impl Remover {
             report_spared(run, candidate, &verdict);
             return Ok(verdict);
         };
+
         if run.effects.is_held(path, Intent::Remove) {
             return Ok(verdict);
         }
+
         let is_thorough = run.query.site_rules().removes_former && !is_dir;
         if is_thorough {
             self.units.stop_defined_by(run, path)?;
@@ -113,6 +115,7 @@ impl Remover {
         if is_thorough {
             remove_backups(run, path, entry)?;
         }
+
         let what = format!("{}: it {}", path.display(), cause.text());
         let change = FileChange::step(Operation::Remove { at, is_dir })
             .saying(format!("Removing {what}"), format!("remove {what}"));
@@ -154,6 +157,7 @@ fn report_spared(run: &mut Run<'_>, Candidate { path, cause, entry }: &Candidate
         let why = "it has files that existed before its download";
         return run.effects.ledger.progress().leave(Subject::file(Path::new(top)), why);
     }
+
     let is_of_element = |rule: &Rule| rule.origin.as_ref().is_some_and(|origin| origin.set.is_some());
     if !matches!(cause, Cause::Former { .. }) && !is_destination(run, path, is_of_element) {
         let text = format_args!("{} {}, but was not removed: {why}", path.display(), cause.text());

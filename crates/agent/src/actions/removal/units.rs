@@ -31,6 +31,7 @@ impl Former {
         if has_rule(query, services::key_of_name(name)?) {
             return None;
         }
+
         let spec = Spec {
             watch: promised.watch.clone(),
             ..Spec::named(name)
@@ -108,6 +109,7 @@ impl Units {
             Some(spec) if spec.is_template() => services::enabled_instances(&spec, paths),
             spec => Vec::from_iter(spec),
         };
+
         // A link may be only one of several to the unit file, as that of an instance to its template.
         let resolved = path.canonicalize().ok().filter(|_| !path.is_symlink());
         specs.extend(
@@ -138,6 +140,7 @@ impl Units {
         if status.running {
             run.effects.drain_where(|drainer| drainer.spec.key() == spec.key())?;
         }
+
         let steps = [
             (status.running, Step::Stop),
             (status.enabled == Some(true), Step::Disable),
@@ -156,6 +159,7 @@ impl Units {
             );
             run.effects.changed(name, step.change_kind(), "");
         }
+
         self.stopped.insert(spec.key().into());
         if status.is_generated && !run.effects.dry {
             run.effects.state.services.obsolete_unit = Some(spec.clone());

@@ -43,6 +43,7 @@ pub fn decide(
         let may_return = run.effects.state.services.may_revert(path);
         return Ok(if may_return { Verdict::Pending } else { Verdict::Gone });
     };
+
     if meta.is_dir() {
         let files = &run.effects.files;
         let names = || files.enter(dir, name, path).and_then(|dir| files.names(&dir, path));
@@ -79,10 +80,12 @@ fn reason_to_keep(
     if !entry.created {
         return Ok(Some("it existed before it was first copied".into()));
     }
+
     // The preview of a rollback may have brought it back.
     if dir.look(name)?.is_some() && !entry.is_unchanged(dir, name, meta)? {
         return Ok(Some("it was changed on this host".into()));
     }
+
     let package = run
         .query
         .site_rules()
@@ -134,6 +137,7 @@ fn is_taken_over(run: &Run<'_>, path: &Path) -> bool {
             .filter(move |rule| counts(rule) && query.holds(&rule.class))
             .flat_map(|rule| query.iterate(rule.promiser.as_bstr()))
     };
+
     let has_keys = |rule: &Rule| {
         ["sshkey", "sshkeyfile"]
             .iter()

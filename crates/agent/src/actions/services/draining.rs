@@ -48,6 +48,7 @@ pub(super) fn watch(run: &mut Run<'_>) {
             specs.insert(key, Spec { running: false, ..last });
         }
     }
+
     run.effects.state.drainers = specs
         .into_values()
         .filter(Spec::drains)
@@ -63,6 +64,7 @@ pub(super) fn finish(run: &mut Run<'_>) {
     {
         return;
     }
+
     if run.effects.dry {
         forecast(run);
     } else if run.effects.state.writable_store().is_some()
@@ -81,6 +83,7 @@ fn forecast(run: &mut Run<'_>) {
     if states.values().any(|state| *state == DrainState::Held) {
         return;
     }
+
     let owed = states
         .iter()
         .filter(|(_, state)| **state == DrainState::Drained)
@@ -101,6 +104,7 @@ fn forecast(run: &mut Run<'_>) {
     for retired in state.drainers.iter().filter(|drainer| !drainer.spec.running) {
         keys.remove(retired.spec.key());
     }
+
     for key in keys {
         report_undrained(run, &key);
     }
@@ -117,6 +121,7 @@ fn undrain(run: &mut Run<'_>) -> io::Result<()> {
     if is_main(run) {
         Record::set_rules(&state, &specs)?;
     }
+
     // An unfinished revert may have left a mixture of old and new files.
     if !drain::states(&state).is_empty() && trial::is_due(&state, &[]) {
         return Ok(());
@@ -133,6 +138,7 @@ fn undrain(run: &mut Run<'_>) -> io::Result<()> {
             }
         }
     }
+
     for (key, _) in drain::states(&state)
         .iter()
         .filter(|(_, state)| **state == DrainState::Retired)

@@ -25,6 +25,7 @@ pub(super) fn commit_all(run: &mut Run<'_>) {
             run.effects.count(Outcome::Failed);
         }
     }
+
     if is_listed && let Err(error) = commit::end(&state, &keys) {
         run.effects
             .report
@@ -94,6 +95,7 @@ pub(super) fn settle_for_methods(run: &mut Run<'_>) -> BTreeSet<String> {
         let Some(mut watch) = run.effects.state.services.by_key.remove(&key) else {
             continue;
         };
+
         let is_left = watch.promises.is_empty() && !watch.belongs_to_caller() && watch.is_pending();
         let specs = other_rules(run, &watch).of_methods(&run.effects.state.services.calls);
         let merge = |mut all: Spec, later| {

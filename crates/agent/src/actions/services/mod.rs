@@ -92,6 +92,7 @@ pub fn watch(run: &mut Run<'_>) {
         run.effects.state.services.by_key.insert(key, watch);
         specs.push(spec);
     }
+
     if let Err(error) = run.effects.state.trial.watch_services(specs) {
         run.effects.report.error(error);
     }
@@ -160,6 +161,7 @@ fn record_end(run: &mut Run<'_>) {
             .report
             .error(format_args!("Cannot remove the state of unused services: {error}"));
     }
+
     let state = &run.effects.state;
     let is_complete = run.query.options.is_whole() && run.effects.called.is_none();
     if is_complete && run.query.phase == Phase::Main && state.has_current_policy {
@@ -181,6 +183,7 @@ fn forget_unused(run: &Run<'_>) -> io::Result<()> {
             .filter(|job| job.object.to_str().ok().and_then(key_of_name) == Some(key))
             .collect()
     };
+
     // A call that depends on a change is made only after it, when its paths must be watched already.
     let own = run.agent_id();
     let methods = run.query.rules(Section::Methods);
@@ -189,6 +192,7 @@ fn forget_unused(run: &Run<'_>) -> io::Result<()> {
         .map(|rule| own.call(&run.query.expand(rule.promiser.as_bstr()), &[]))
         .collect();
     forget_calls(run, &|call| !named.iter().any(|named| named.is_same_method(call)))?;
+
     for (key, watch) in &run.effects.state.services.by_key {
         let applies = jobs_of(key).iter().any(|job| run.applies(job.id.0));
         let is_shared = || watch.journal.is_borrowed() || !other_rules(run, watch).all().is_empty();
@@ -196,6 +200,7 @@ fn forget_unused(run: &Run<'_>) -> io::Result<()> {
             watch.journal.clear()?;
         }
     }
+
     // The rules of methods are not known here.
     if run.query.phase != Phase::Main || run.query.options.is_named() || !run.query.rules(Section::Methods).is_empty() {
         return Ok(());
@@ -227,6 +232,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
         service.is_postponed = failure.is_some();
         failure
     });
+
     // A revert of a shared file sends a service into the next round, where its own revert may concern any other.
     if !run.effects.state.services.by_key.values().any(Watch::is_outdated) {
         finish::commit_all(run);
@@ -336,6 +342,7 @@ fn keep(
     if !warns {
         run.effects.state.trial.note_service(spec);
     }
+
     let mut result = None;
     let mut postponed = None;
     for (index, job) in jobs.iter().enumerate() {
@@ -352,6 +359,7 @@ fn keep(
             continue;
         }
         run.effects.report.rule = run.rule_switches(job);
+
         let settled = match result {
             Some(Some(Outcome::Failed)) => {
                 run.effects.report.error(format_args!(
@@ -373,6 +381,7 @@ fn keep(
             Settled::Postponed(ref failure) => postponed = Some(failure.clone()),
         }
         run.effects.report.rule = RuleSwitches::default();
+
         let Settled::Done(outcome) = settled else {
             run.effects.park(job);
             break;
@@ -380,6 +389,7 @@ fn keep(
         result = Some(outcome);
         promises.end(run, job);
     }
+
     if !warns {
         watch.promises = jobs.iter().map(|job| job.id).collect();
         run.effects.state.services.by_key.insert(key.into(), watch);

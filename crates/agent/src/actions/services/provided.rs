@@ -24,6 +24,7 @@ pub fn record(run: &Run<'_>) -> io::Result<()> {
     if services.by_key.is_empty() || !paths.at(CLUSTER_CONFIGURATION).exists() {
         return Ok(());
     }
+
     let mut writers = Vec::new();
     for (number, rule) in run.query.all_rules().iter().enumerate() {
         let destination = match rule.section {
@@ -42,6 +43,7 @@ pub fn record(run: &Run<'_>) -> io::Result<()> {
             );
         }
     }
+
     let revision = run.effects.state.trial.revision();
     let origin = |path: &Path, earlier: &Provisions, begun: SystemTime| {
         let own: Vec<_> = writers
@@ -63,10 +65,12 @@ pub fn record(run: &Run<'_>) -> io::Result<()> {
             Some(Origin::Other)
         }
     };
+
     for (key, spec) in rules::applying(run) {
         let Some(watch) = services.by_key.get(&key) else {
             continue;
         };
+
         let now = clock::seconds().unsigned_abs();
         let took = monotonic_now().saturating_sub(watch.since);
         let begun = SystemTime::now() - took;

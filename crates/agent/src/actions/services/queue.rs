@@ -33,6 +33,7 @@ pub(super) fn order(run: &Run<'_>, services: &mut [Service]) {
     };
     let stays = |Service { spec, .. }: &Service| spec.running || !has_removals(spec.key());
     services.sort_by_cached_key(stays);
+
     let retired = services.iter().take_while(|service| !stays(service)).count();
     for service in &mut services[..retired.saturating_sub(1)] {
         service.spec.leaves_daemon_reload = true;
@@ -55,6 +56,7 @@ pub(super) fn retiring(run: &Run<'_>) -> Vec<Retiring> {
     if specs.is_empty() || run.effects.dry || query.options.excludes(ACTION.name) {
         return Vec::new();
     }
+
     let installable = query.current_context().installable();
     let mut keys = Vec::new();
     let may_be_defined = |name: &BStr| installable.iter().any(|class| class == name);
@@ -69,6 +71,7 @@ pub(super) fn retiring(run: &Run<'_>) -> Vec<Retiring> {
             _ => {}
         }
     }
+
     let retiring = |spec| Retiring {
         spec: Spec {
             is_being_removed: true,

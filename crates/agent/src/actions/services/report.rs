@@ -114,6 +114,7 @@ pub(super) fn warn(run: &mut Run<'_>, spec: &Spec) -> Option<Outcome> {
         let text = format_args!("Need to {} service {}", step.verb(), spec.name);
         run.effects.report.say(Level::Silent, text);
     }
+
     if steps.is_empty()
         && spec.running
         && status.is_up

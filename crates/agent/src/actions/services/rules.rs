@@ -25,10 +25,12 @@ pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
         .ok()
         .filter(|name| key_of_name(name).is_some())
         .ok_or_else(|| BadAttr(format!("invalid service name '{}'", job.object)))?;
+
     // The checks of all rules of a service run together, so it is not enough that this one is skipped.
     if let Some(error) = query.value_error(&job.rule) {
         return Err(BadAttr(error));
     }
+
     let invalid = |attribute: &str, value: &BString| BadAttr(format!("invalid value {attribute}={value}"));
     // Whether the attribute has the second of two words.
     let choice = |attribute, words: [&str; 2]| {
@@ -40,6 +42,7 @@ pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
             .position(|word| value.eq_ignore_ascii_case(word.as_bytes()));
         at.map(|at| at == 1).ok_or_else(|| invalid(attribute, &value))
     };
+
     let seconds = |attribute| {
         let parse = |value: BString| {
             let seconds = value.to_str().ok().and_then(|text| text.parse::<u32>().ok());
@@ -49,6 +52,7 @@ pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
         };
         query.value(job, attribute).map(parse).transpose()
     };
+
     let commands = |attribute| -> Result<Vec<String>, BadAttr> {
         let line = |value: BString| match value.to_str() {
             Ok(line) if line.starts_with('/') => Ok(line.to_string()),
@@ -65,6 +69,7 @@ pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
             watch.push(path.as_path().to_path_buf());
         }
     }
+
     let running = !choice("state", ["running", "stopped"])?;
     let restart = choice("onchange", ["reload", "restart"])?;
     let mut onchange = PathRules::default();
@@ -73,6 +78,7 @@ pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
     } else if query.value(job, "onchange").is_some() {
         onchange.reload.clone_from(&watch);
     }
+
     Ok(Spec {
         name: name.to_string(),
         running,
@@ -190,6 +196,7 @@ pub fn triggers(query: &Query<'_>, spec: &Spec) -> Vec<(usize, Vec<BString>)> {
         .filter(|(name, _)| ["define", "DefineClasses"].contains(name))
         .flat_map(|(_, list)| dsau_policy::class_list(&list))
         .collect();
+
     let is_own = |job: &Job| job.object.to_str().ok().and_then(key_of_name) == Some(spec.key());
     all_jobs(query)
         .into_iter()

@@ -27,6 +27,7 @@ pub fn settle(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut Watch,
         let cause = "other rules keep changing its state or its files";
         return Settled::Done(Some(report::error(run, &spec.name, cause)));
     }
+
     let is_touched = watch.journal.is_touched();
     if !run.effects.dry && watch.is_pending() {
         if let Err(error) = watch.lock() {
@@ -38,6 +39,7 @@ pub fn settle(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut Watch,
             turn = Turn::ForCaller { has_work };
         }
     }
+
     let settled = drive(run, spec, watched, watch, Event::Turn { turn, is_touched });
     match (&settled, turn) {
         (Settled::Postponed(_), _) | (_, Turn::Revive) => {}
@@ -68,6 +70,7 @@ pub(super) fn drive(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut 
         let answer = promise.perform(action);
         promise.attempt(answer).flatten()
     });
+
     let Promise { outcome, error, .. } = promise;
     if !matches!(state, State::Postponed(..)) {
         run.effects.state.services.claims.remove(spec.key());
@@ -75,6 +78,7 @@ pub(super) fn drive(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut 
     if !run.effects.dry {
         watch.state = state;
     }
+
     match (&watch.state, error) {
         // Its journal stands for what could not be recorded, and its files may still have to be reverted.
         (State::Postponed(_, failure), _) => Settled::Postponed(failure.clone()),
@@ -194,6 +198,7 @@ impl Promise<'_, '_> {
                 .apply_to(&spec);
             self.keep_off(&mut spec);
         }
+
         // The files of a service that is stopped may be removed.
         if !spec.running && spec.has_removals() {
             spec.validate.clear();
@@ -203,6 +208,7 @@ impl Promise<'_, '_> {
             let noted = self.note_first_start();
             self.attempt(noted);
         }
+
         if files == Files::New
             && spec.running
             && let Some(failure) = self.unfinished_release()
@@ -212,6 +218,7 @@ impl Promise<'_, '_> {
                 ..Activated::default()
             };
         }
+
         let early = self
             .run
             .effects
@@ -220,6 +227,7 @@ impl Promise<'_, '_> {
             .early_stops
             .remove(spec.key())
             .unwrap_or_default();
+
         let scope = self.watch.journal.scope();
         let before = if files == Files::New {
             self.run.before_load(&spec, &scope)

@@ -25,6 +25,7 @@ pub fn publish_rules(run: &mut Run<'_>) {
     if !records_rules(run) {
         return;
     }
+
     let specs = rules::applying(run);
     let own = run.agent_id();
     let result = state_dirs(&run.query.paths.state(), specs.keys()).and_then(|dirs| {
@@ -60,6 +61,7 @@ pub(super) fn combine(run: &Run<'_>, own: &Spec, watch: &Watch) -> Spec {
     if !run.has_other_agents() || !watch.has_changes() {
         return all;
     }
+
     let others = OtherRules::new(watch.journal.dir(), &run.agent_id());
     let mut specs = others.of_methods(&run.effects.state.services.calls);
     if watch.belongs_to_caller() {
@@ -73,6 +75,7 @@ pub(super) fn combine(run: &Run<'_>, own: &Spec, watch: &Watch) -> Spec {
         let left = watch.journal.earlier_paths().unwrap_or_default();
         specs.extend(others.of_interrupted(&left, run.query.paths));
     }
+
     for other in specs {
         all.merge(Spec {
             running: own.running,
@@ -94,6 +97,7 @@ pub(super) fn owe_reverted(run: &Run<'_>, reverter: &Watch, restored: &BTreeSet<
     if !run.has_other_agents() || restored.is_empty() {
         return Ok(());
     }
+
     let paths = run.query.paths;
     let own = run.agent_id();
     let journals = run.effects.state.undo().service_journals();
@@ -132,6 +136,7 @@ pub fn watch_after_method(run: &mut Run<'_>, start: SystemTime) {
         let Some(watch) = run.effects.state.services.by_key.get_mut(&key) else {
             continue;
         };
+
         let scope = watch.journal.scope();
         let unwatched = |patterns: Vec<PathBuf>| {
             patterns
@@ -155,6 +160,7 @@ pub fn watch_after_method(run: &mut Run<'_>, start: SystemTime) {
         if owed > watch.record.owed {
             watch.journal.set_early_load(None);
         }
+
         // This also reads what the method has recorded.
         if let Err(error) = watch.add_owed(owed) {
             let text = format!("Service {key}: cannot update its state: {error}");

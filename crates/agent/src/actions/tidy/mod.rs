@@ -86,6 +86,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
     if !run.is_absolute_or_home(job) {
         return;
     }
+
     let mut plan = match plan(&run.query, job) {
         Ok(plan) => plan,
         Err(why) => {
@@ -95,6 +96,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
         }
     };
     plan.log = home_part(job.object.as_bstr()).filter(|_| run.query.is_on_by_default("LogTidyHomeFiles"));
+
     let places = folders(&run.effects.files, job.object.as_bstr(), || run.query.homes());
     let outcome = sweep::run(run, job, plan, &places);
     // [`Run::mark`] has counted each object.
@@ -110,6 +112,7 @@ fn plan(query: &Query<'_>, job: &Job) -> Result<Plan, String> {
     if let Some(pattern) = query.empty_pattern(job, &["pattern", "include"]) {
         return Err(format!("{pattern} is empty: refusing to tidy {}", job.object));
     }
+
     let age = query.value(job, "age").ok_or("Must specify an age for tidy actions")?;
     let age: i128 = age
         .to_str()
@@ -119,6 +122,7 @@ fn plan(query: &Query<'_>, job: &Job) -> Result<Plan, String> {
         .into();
     let mut patterns = query.values(job, "pattern");
     patterns.extend(query.values(job, "include"));
+
     Ok(Plan {
         patterns: patterns
             .iter()

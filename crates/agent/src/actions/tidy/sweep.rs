@@ -43,12 +43,14 @@ fn append_log(home: &Path, deleted: &[BString], now: &jiff::Zoned) -> io::Result
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error),
     }
+
     let when = now.strftime("%Y-%m-%d %H:%M:%S").to_string();
     for path in deleted {
         content.extend_from_slice(format!("{when} deleted ").as_bytes());
         content.extend_from_slice(path);
         content.push(b'\n');
     }
+
     let wanted = Wanted {
         mode: 0o600,
         uid: Some(owner.uid()),
@@ -78,6 +80,7 @@ pub fn run(run: &mut Run<'_>, job: &Job, plan: Plan, folders: &[PathBuf]) -> Out
         sweep.top(folder);
         sweep.log(folder);
     }
+
     match (sweep.removed > 0, sweep.failed) {
         (true, _) => Outcome::Repaired,
         (false, true) => Outcome::Failed,
@@ -155,6 +158,7 @@ impl Sweep<'_, '_> {
                 Ok(None) => {}
                 Err(error) => self.trouble(&here, &error),
             }
+
             if self.run.effects.stop.is_some() {
                 return;
             }
@@ -175,6 +179,7 @@ impl Sweep<'_, '_> {
             }
             return;
         }
+
         if meta.is_link() && !self.link(dir, name, path, meta, depth) {
             return;
         }
@@ -208,6 +213,7 @@ impl Sweep<'_, '_> {
         if !target.is_dir() {
             return true;
         }
+
         if self.plan.links == Links::Follow {
             // Somebody else's link could lead anywhere.
             if meta.uid() == nix::unistd::geteuid().as_raw() && self.deeper(depth, &target) {
@@ -256,9 +262,11 @@ impl Sweep<'_, '_> {
             let text = format_args!("{} was not deleted: the socket is in use", path.display());
             return self.run.effects.report.inform(text);
         }
+
         let Some(compress) = self.plan.compress.clone() else {
             return self.discard(At { dir, name, path }, Kind::File);
         };
+
         // Only plain files that are not compressed yet.
         if !meta.is_file()
             || [&b".gz"[..], b".Z", b".bz2", b".xz", b".zst"]
@@ -267,11 +275,13 @@ impl Sweep<'_, '_> {
         {
             return;
         }
+
         let mut words = process::split(&compress);
         // A name in the open directory, because the path may lead elsewhere by now.
         words.push(crate::objects::selection::name_argument(path));
         let mut command = process::Command::new(process::Argv::Direct(words));
         command.chdir = Some(dir.proc_path());
+
         let effects = &mut self.run.effects;
         let shown = path.display();
         if effects.is_held(path, Intent::Remove) {
@@ -330,6 +340,7 @@ impl Sweep<'_, '_> {
         if object == Kind::File {
             effects.conflicts.removed_file(&mut effects.report, at.path);
         }
+
         let shown = at.path.display();
         effects.say_change(
             format_args!("{done} {kind} {shown}"),

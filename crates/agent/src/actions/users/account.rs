@@ -45,6 +45,7 @@ impl User<'_, '_> {
         }
         words.extend_from_slice(options);
         words.extend(["--".into(), name.clone()]);
+
         let mut command = Command::new(Argv::Direct(words));
         command.umask = Some(0o022);
         let mut lines: Vec<BString> = Vec::new();
@@ -52,6 +53,7 @@ impl User<'_, '_> {
         if outcome.success() {
             return Ok(());
         }
+
         Err(UserError::Tool {
             program,
             status: outcome.status,
@@ -64,6 +66,7 @@ impl User<'_, '_> {
         if account.login()?.is_locked() {
             return Ok(());
         }
+
         // On a full disk the account is still locked.
         if self.changes() && account.login()?.expiry != Some(1) {
             let login = account.login()?;
@@ -74,6 +77,7 @@ impl User<'_, '_> {
             };
             self.attempt(before.save(self.run, account));
         }
+
         let edit = Edit {
             options: ["--lock", "--expiredate", LOCKED_EXPIRY].map(BString::from).to_vec(),
             details: Vec::new(),
@@ -111,6 +115,7 @@ impl User<'_, '_> {
                 let _ = self.run.effects.foresee(&home, None, Default::default());
             }
         }
+
         let removed = self.apply("userdel", REMOVE, &edit)?;
         if !removed {
             return Ok(());
@@ -150,6 +155,7 @@ impl User<'_, '_> {
             is_described,
         )?;
         self.check_shell(wanted)?;
+
         let database = self.create_groups(wanted, true)?;
         let mut edit = wanted.edit(&database, name, None)?;
         if let Some(uid) = former_uid {
@@ -162,6 +168,7 @@ impl User<'_, '_> {
         if self.run.query.flag(self.job, "system", false) {
             edit.options.push("--system".into());
         }
+
         let makes_home = wanted.home.is_some() && super::home::is_unexpected(&home).map_err(UserError::file(&home))?;
         let option = if makes_home {
             "--no-create-home"
@@ -176,6 +183,7 @@ impl User<'_, '_> {
         } else {
             edit.options.push(NO_PASSWORD.into());
         }
+
         if !self.apply("useradd", CREATE, &edit)? {
             if !self.warns {
                 self.run.effects.files.assume_directory(&home, 0o755);
@@ -184,6 +192,7 @@ impl User<'_, '_> {
             }
             return Ok(None);
         }
+
         crate::rules::owner::forget();
         let account = self.verified(wanted)?;
         if makes_home {
@@ -203,6 +212,7 @@ impl User<'_, '_> {
         if wanted.shell.as_ref() != Some(&account.shell) {
             self.check_shell(wanted)?;
         }
+
         let database = if account.is_local() {
             self.create_groups(wanted, false)?
         } else {
@@ -221,6 +231,7 @@ impl User<'_, '_> {
             }
             edit.details.push("unlocked".into());
         }
+
         if edit.options.is_empty() {
             return Ok(account);
         }
@@ -230,6 +241,7 @@ impl User<'_, '_> {
         if !self.apply("usermod", CHANGE, &edit)? {
             return Ok(account);
         }
+
         // The earlier rule of the account does not take a group away again, unless it has `purgegroups=`.
         for group in &self.database()?.groups_of(&account.name) - &database.groups_of(&account.name) {
             self.run
@@ -238,6 +250,7 @@ impl User<'_, '_> {
                 .trial
                 .note_irreversible(|| leftovers::membership(&account.name, group));
         }
+
         if unlocks {
             self.attempt(BeforeLock::default().save(self.run, &account));
         }
@@ -255,6 +268,7 @@ impl User<'_, '_> {
         {
             return Ok(());
         }
+
         let database = self.database()?;
         let mut kept = BTreeSet::new();
         for job in self.other_rules().iter().chain([self.job]) {
@@ -267,6 +281,7 @@ impl User<'_, '_> {
                 };
             }
         }
+
         let (kept, extra): (Vec<_>, Vec<_>) = database
             .groups_of(name)
             .into_iter()
@@ -297,6 +312,7 @@ impl User<'_, '_> {
                 None if !rule::is_name(name) => return Err(UserError::UnknownGroup(name.clone())),
                 None => self.shared.directory.confirm_missing(("group", name))?,
             }
+
             if self.changes() {
                 let is_system = self.run.query.flag(self.job, "system", false);
                 self.execute("groupadd", is_system.then(|| "--system".into()).as_slice(), name)?;
@@ -305,6 +321,7 @@ impl User<'_, '_> {
             } else {
                 database.plan_group(name);
             }
+
             if self.warns || self.shared.new_groups.insert(name.clone()) {
                 self.report_on(format!("group {name}"), CREATE, "");
             }
@@ -346,6 +363,7 @@ impl User<'_, '_> {
         if let Some(root) = database::prefix(self.run.query.paths) {
             command.arg("--root").arg(root);
         }
+
         let line = format!("{}:{lock}{hash}\n", self.job.object);
         let started = child::piped(command.arg("--encrypted")).spawn();
         let output = started
@@ -354,6 +372,7 @@ impl User<'_, '_> {
         if output.status.success() {
             return Ok(());
         }
+
         Err(UserError::Tool {
             program: "chpasswd",
             status: output.status.code().unwrap_or(-1),
@@ -369,6 +388,7 @@ impl User<'_, '_> {
             // An empty password is one: its forced change must stay.
             .filter(|login| !login.has_password() && !login.password.is_empty() && !login.has_locked_expiry());
         let Some(login) = usable else { return Ok(()) };
+
         let edit = |options: &[&str], detail: &str| Edit {
             options: options.iter().copied().map(BString::from).collect(),
             details: vec![detail.into()],

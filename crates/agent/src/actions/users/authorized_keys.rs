@@ -43,12 +43,14 @@ impl Keys {
         for line in run.query.values(job, "sshkey") {
             keys.push(parse(&line, "sshkey".into())?);
         }
+
         let mut purge = run.query.flag(job, "purgekeys", false);
         for value in run.query.values(job, "sshkeyfile") {
             if !value.starts_with(b"/") {
                 let attribute = "sshkeyfile";
                 return Err(UserError::Attribute { attribute, value });
             }
+
             let name = BString::from(value.replace("%u", &job.object));
             let path = name.as_path();
             let content = match run.effects.files.planned_content(path) {
@@ -67,6 +69,7 @@ impl Keys {
                 keys.push(parse(line, format!("{name}:{}", index + 1))?);
             }
         }
+
         Ok(Keys {
             named: keys,
             purge,
@@ -138,6 +141,7 @@ impl Keys {
                 }
             }
         }
+
         for key in &self.named {
             let is_disputed = self.spared.iter().any(|other| other.is_same(key));
             if adds && !is_disputed && !lines.iter().any(|line| key.line == line.trim_ascii()) {

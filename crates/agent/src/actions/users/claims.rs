@@ -158,6 +158,7 @@ impl User<'_, '_> {
         let Some(claims) = self.shared.claims.as_mut().filter(|_| !self.warns) else {
             return true;
         };
+
         // The rule reports itself why its keys are unknown.
         let keys = Keys::of(self.run, self.job).unwrap_or_default();
         let rule = &self.job.rule;
@@ -184,6 +185,7 @@ impl User<'_, '_> {
             purges: keys.purge,
             keys: keys.named.iter().map(|key| key.line.to_string()).collect(),
         };
+
         let all = claims.by_account.entry(self.job.object.to_string()).or_default();
         all.retain(|other| other.agent != own.agent || other.run == own.run && other.place != own.place);
         let before = self.errors.len();

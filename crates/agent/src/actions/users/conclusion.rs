@@ -42,6 +42,7 @@ pub fn is_outdated(run: &mut Run<'_>) -> bool {
         }
         run.effects.accounts.sshd = Some(sshd);
     }
+
     let database = Database::read(run.query.paths).ok();
     let activity = activity(run);
     let accounts = &mut run.effects.accounts;
@@ -86,6 +87,7 @@ fn conclude(run: &mut Run<'_>, promises: &mut dyn Promises) {
     if all.is_empty() {
         return;
     }
+
     let planned: HashSet<_> = all
         .values()
         .filter(|applied| run.effects.dry && applied.differs && !warns(run, &applied.job))
@@ -104,6 +106,7 @@ fn conclude(run: &mut Run<'_>, promises: &mut dyn Promises) {
         if let Some(access) = &mut applied.expected.access {
             access.is_usable &= !planned.contains(&applied.job.object);
         }
+
         let found = match Database::read(run.query.paths) {
             Ok(database) => diagnose(run, &database, sshd.as_mut(), &mut applied),
             Err(error) => vec![error],
@@ -136,6 +139,7 @@ fn report(
             run.effects.failed(&object, error, &[""; 0]);
         }
     }
+
     if has_failed {
         run.record(job, Outcome::Failed);
     } else if warns && (*differs || !errors.is_empty()) {

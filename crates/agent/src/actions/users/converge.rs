@@ -14,6 +14,7 @@ impl User<'_, '_> {
             return Err(UserError::Name);
         }
         rule::check_action(&self.run.query, self.job)?;
+
         let database = self.database()?;
         let account = database.account(name)?;
         match &account {
@@ -24,6 +25,7 @@ impl User<'_, '_> {
             }
             None => self.shared.directory.confirm_missing(("passwd", name))?,
         }
+
         let state = self.attempt(State::of(&self.run.query, self.job));
         self.attempt(rule::check_switches(&self.run.query, self.job));
         let others = self.other_rules();
@@ -36,6 +38,7 @@ impl User<'_, '_> {
         if state == Some(State::Absent) {
             return account.map_or(Ok(()), |account| self.keep_absent(&database, &account));
         }
+
         let keys = self.keys(&others);
         let home = self.run.query.value(self.job, "home");
         let moves = account
@@ -51,16 +54,19 @@ impl User<'_, '_> {
                     .inspect_err(|_| self.revoke_all(&database, account))?;
             }
         }
+
         let wanted = Attributes::of(self.run, self.job)?;
         let Some(keys) = keys.filter(|_| is_agreed) else {
             return Ok(());
         };
+
         if let Some(account) = account.as_ref()
             && moves
             && !keys.named.is_empty()
         {
             self.check_new_home(&database, account, &wanted)?;
         }
+
         let is_new = account.is_none();
         let account = match account {
             Some(account) => Some(self.modify(account, &wanted, state)?),
@@ -76,12 +82,14 @@ impl User<'_, '_> {
             let set = self.set_password(account.as_ref(), hash, closes);
             self.attempt(set);
         }
+
         let Some(account) = account.filter(|_| self.changes() || !moves) else {
             if let added @ 1.. = keys.merge(b"", true).added {
                 self.report_keys(added, 0);
             }
             return Ok(());
         };
+
         let database = if self.differs { self.database()? } else { database };
         // A new home directory, user ID or group may have other key files.
         if keys.is_managed() && self.changes() && (is_new || self.differs) {
@@ -97,6 +105,7 @@ impl User<'_, '_> {
             let has_pam = !self.settings(&database, &account).is("usepam", "no");
             self.admit_keys(&account, has_pam)?;
         }
+
         let is_usable = !keys.named.is_empty() || state == Some(State::Present);
         self.expected.access = (is_usable || keys.purge).then_some(Access {
             keys: keys.named,

@@ -119,6 +119,7 @@ impl Directory {
                 }
             }
         }
+
         if hidden.is_empty() {
             if self.known.contains(&line((SHARED, &account.name))) {
                 let file = self.path.display();
@@ -158,6 +159,7 @@ impl Directory {
                 format!("the directory service that provided it does not answer for it; {hint}"),
             );
         }
+
         let services = self.services(database);
         let mut sockets: Vec<PathBuf> = services
             .iter()
@@ -172,6 +174,7 @@ impl Directory {
                     .map(|entry| entry.path()),
             );
         }
+
         for socket in sockets {
             if let Err(error) = UnixStream::connect(&socket)
                 && error.kind() != io::ErrorKind::PermissionDenied
@@ -200,6 +203,7 @@ impl Directory {
             let why = format!("{service} does not know it or is offline; add state=present for a local account");
             return doubt(name, why);
         }
+
         let owner = fs::metadata(home).ok().map(|meta| meta.uid());
         match owner.filter(|owner| !database.has_uid(*owner) && *owner != uid.unwrap_or_else(|| database.next_uid())) {
             Some(owner) if !self.sources("passwd").is_empty() => {

@@ -35,6 +35,7 @@ impl User<'_, '_> {
         if part == Part::UserId {
             wanted.groups.clear();
         }
+
         let mut groups = wanted.group.iter().chain(&wanted.groups);
         let is_complete = owner::uid(name.as_bstr()).is_ok() && groups.all(|group| owner::gid(group.as_bstr()).is_ok());
         if is_complete || self.warns || state == Some(State::Absent) || !rule::is_name(name) {
@@ -43,6 +44,7 @@ impl User<'_, '_> {
         if !self.check_conflicts(&self.other_rules()) || !self.claim(state) {
             return Ok(());
         }
+
         if self.run.effects.dry {
             let home = wanted.home.unwrap_or_else(|| database::default_home(name));
             self.run
@@ -52,6 +54,7 @@ impl User<'_, '_> {
             self.run.effects.plan_unknown_effects();
             return Ok(());
         }
+
         match self.database()?.account(name)? {
             Some(account) if account.is_local() && part == Part::Account => {
                 self.create_groups(&wanted, false).map(drop)

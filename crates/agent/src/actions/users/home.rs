@@ -50,6 +50,7 @@ impl User<'_, '_> {
         let Ok(dir) = Dir::open(&account.home_below(query.paths)) else {
             return Ok(());
         };
+
         let owner = dir.self_meta()?.uid();
         let rules = [Section::Directories, Section::Files]
             .map(|section| query.rules(section))
@@ -63,6 +64,7 @@ impl User<'_, '_> {
         if owner == account.uid || rules.iter().any(sets_owner) {
             return Ok(());
         }
+
         let is_shared = database
             .others(account)
             .any(|other| other.home.as_path().starts_with(home));
@@ -98,6 +100,7 @@ fn copy_tree(from: Option<&Dir>, parent: &Dir, name: &BStr, mode: u32, owner: (u
     if to.self_meta()?.uid() != nix::unistd::geteuid().as_raw() || !to.names()?.is_empty() {
         return Err(io::Error::other("the directory was replaced"));
     }
+
     let uid = Some(owner.0);
     let gid = Some(owner.1);
     if let Some(from) = from {
@@ -139,6 +142,7 @@ mod tests {
         fs::create_dir_all(at("skel/.config")).unwrap();
         fs::write(at("skel/.config/rc"), "text").unwrap();
         symlink("/etc/passwd", at("skel/link")).unwrap();
+
         let skeleton = Dir::open(&at("skel")).unwrap();
         let parent = Dir::open(top.path()).unwrap();
         let meta = parent.self_meta().unwrap();

@@ -23,6 +23,7 @@ impl User<'_, '_> {
         };
         let home = account.home_below(paths);
         let resolved = home.canonicalize().map_err(UserError::file(&home))?;
+
         // userdel(8) crosses mount points.
         let mounts = Mounts::read().map_err(UserError::file(Path::new("/proc/self/mountinfo")))?;
         let is_inside = |mount: &&Mount| mount.target.as_path().starts_with(&resolved);
@@ -32,10 +33,12 @@ impl User<'_, '_> {
         if let Some(mount) = mount_of_part(&mounts, &resolved) {
             return refuse(format!("its files are also mounted at {}", mount.target));
         }
+
         let mut others: Vec<Account> = database.others(account).collect();
         for uid in directory_owners(&resolved) {
             others.extend(database.directory_account(uid)?);
         }
+
         let homes = others.into_iter().map(|other| (other.home_below(paths), other.name));
         // userdel(8) also deletes the mailbox of this name.
         let mut hidden = self.shared.directory.hidden_by(account)?;
@@ -46,6 +49,7 @@ impl User<'_, '_> {
                 "the account {other} of the directory service uses it or its mailbox"
             ));
         }
+
         for (path, other) in homes.chain(self.homes_of_other_rules(database)?) {
             if is_within(&path, &resolved) {
                 if database.account(&other)?.is_some_and(|other| !other.is_local()) {
@@ -54,6 +58,7 @@ impl User<'_, '_> {
                 return refuse(format!("it contains the home directory of {other}"));
             }
         }
+
         // userdel(8) would remove the account and leave these, and no later run would know of them.
         let meta = fs::symlink_metadata(home.components().as_path()).map_err(UserError::file(&home))?;
         if meta.is_symlink() {
@@ -79,6 +84,7 @@ impl User<'_, '_> {
                 if matches!(State::of(query, &job), Ok(Some(State::Absent))) {
                     continue;
                 }
+
                 let home = match query.value(&job, "home") {
                     Some(home) => home,
                     None => database

@@ -34,6 +34,7 @@ impl User<'_, '_> {
         }
         self.expected.uses_sshd = settings.failure.is_none();
         self.inputs.sshd = Some(self.sshd().digest());
+
         let mut files = self.key_files(database, account).own;
         let grants = grants && !files.is_empty();
         // A daemon that has not read its current configuration may still use the default files.
@@ -48,6 +49,7 @@ impl User<'_, '_> {
                 }
             }
         }
+
         let mut done = Vec::new();
         let mut counts = (0, 0);
         for (index, path) in files.iter().enumerate() {
@@ -55,11 +57,13 @@ impl User<'_, '_> {
             if fs::canonicalize(path).is_ok_and(|target| done.contains(&target)) {
                 continue;
             }
+
             let file = KeyFile::new(self.run.query.paths, account, path.clone());
             let grants = grants && index == 0 && !keys.named.is_empty();
             if self.changes() {
                 managed_files::note_key_file(self.run, path);
             }
+
             let result = self.converge_file(&file, keys, grants, !settings.is("strictmodes", "no"));
             if self.changes() {
                 self.inputs.note_file(path);
@@ -73,6 +77,7 @@ impl User<'_, '_> {
                 Err(_) => {}
             }
         }
+
         if counts != (0, 0) {
             self.report_keys(counts.0, counts.1);
         }
@@ -96,6 +101,7 @@ impl User<'_, '_> {
         if grants {
             file.check_base()?;
         }
+
         let old = file.existing().map_err(&failed)?;
         let content = old.as_ref().map_or(&[][..], |old| &old.content);
         let merged = keys.merge(content, grants);
@@ -106,6 +112,7 @@ impl User<'_, '_> {
             let lines = diff::unified(&file.path, content, &merged.content);
             self.run.effects.report.diff(&lines);
         }
+
         if self.changes() {
             if differs || has_bad_mode {
                 file.write(self.run, old.as_ref(), &merged.content).map_err(&failed)?;
@@ -114,6 +121,7 @@ impl User<'_, '_> {
                 file.set_directory_mode(mode).map_err(&failed)?;
             }
         }
+
         if has_bad_mode || directory_mode.is_some() {
             self.report(CHANGE, "permissions of the authorized keys");
         }

@@ -126,6 +126,7 @@ impl<'a> KeyFile<'a> {
         };
         let name = self.name.as_bstr();
         let Some(meta) = dir.look(name)? else { return Ok(None) };
+
         self.check(meta, name)?;
         let file = dir.read(name)?;
         let meta = self.check(at::file_meta(&file)?, name)?;
@@ -177,12 +178,14 @@ impl<'a> KeyFile<'a> {
         let Some(old) = selinux::is_enabled().then(|| self.existing()).transpose()?.flatten() else {
             return Ok(Vec::new());
         };
+
         let file = old.dir.object(self.name.as_bstr())?;
         // The user may have renamed another file of root.
         let is_key_file = old.meta.uid() == self.account.uid || old.has_only_keys();
         if !is_key_file || !file.meta()?.is_same_file(&old.meta) {
             return Ok(Vec::new());
         }
+
         let has_own_dir = self.is_in_home && !self.directories.is_empty();
         let dir = has_own_dir.then(|| old.dir.as_object()).transpose()?;
         let mut labels = Vec::new();
@@ -210,6 +213,7 @@ impl<'a> KeyFile<'a> {
             gid: Some(gid),
             ..Wanted::default()
         };
+
         let dir = &dir;
         let name = self.name.as_bstr();
         let path = &self.path;
@@ -230,6 +234,7 @@ impl<'a> KeyFile<'a> {
         if !now.is_same_file(&old.meta) {
             return Err(io::Error::other("the file was replaced"));
         }
+
         let kept: Vec<Key> = content.lines().filter_map(|line| Key::parse(line).ok()).collect();
         let mut offset = 0;
         for line in old.content.lines_with_terminator() {

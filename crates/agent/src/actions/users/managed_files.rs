@@ -92,6 +92,7 @@ pub fn managed_files(run: &Run<'_>, journal: &Journal) -> Scope {
     files.extend(lists.into_iter().filter(|path| path.exists()));
     files.extend(sources_of_all_rules(query));
     files.retain(|path| path.is_absolute() && !path.is_dir());
+
     // The old name of a key file would bring its old keys again.
     for rule in query.rules(Section::Disable) {
         let destination = rule
@@ -107,6 +108,7 @@ pub fn managed_files(run: &Run<'_>, journal: &Journal) -> Scope {
             }
         }
     }
+
     let old_links = journal.old_links();
     let moves = journal.moves();
     let protected = |file: &PathBuf| [protected(file, &old_links), protected_moves(file, &moves)].concat();
@@ -165,6 +167,7 @@ fn protected_moves(file: &Path, moves: &[(PathBuf, PathBuf)]) -> Vec<PathBuf> {
     if as_links.is_empty() || state(&Route::with(file, &as_links).end) == state(&route.end) {
         return Vec::new();
     }
+
     // Each rename of a rotation has made room for another.
     let mut staying = BTreeSet::from_iter(as_links.into_keys());
     while let Some((from, to)) = moves
@@ -191,6 +194,7 @@ fn protected(path: &Path, old_links: &BTreeMap<PathBuf, Option<PathBuf>>) -> Vec
             .chain([now.end, before.end])
             .collect();
     }
+
     // The files behind a link that stays belong together: one of them may name the list of revoked keys.
     now.links
         .iter()

@@ -116,6 +116,7 @@ fn keep_all(run: &mut Run<'_>, promises: &mut dyn Promises) {
             if is_repeated && !conclusion::is_due(run, &job) {
                 continue;
             }
+
             let begin = if is_repeated || claimed.contains(&job.object.to_string()) {
                 Promises::begin_unlocked
             } else {
@@ -134,11 +135,13 @@ fn keep_all(run: &mut Run<'_>, promises: &mut dyn Promises) {
                     promises.end(run, &job);
                 }
             }
+
             if run.effects.stop.is_some() {
                 break 'rules;
             }
         }
     }
+
     if let Some(claims) = shared.as_mut().and_then(|shared| shared.claims.take()) {
         claims.save(run);
     }
@@ -195,6 +198,7 @@ pub fn account_error(rule: &Rule, context: &Context) -> Option<String> {
     if let Some(name) = names.iter().find(|name| is_known(name) && !rule::is_name(name)) {
         return Some(format!("user {name}: {}", UserError::Name));
     }
+
     let why = rule
         .attrs
         .all("sshkey")
@@ -266,6 +270,7 @@ fn apply(run: &mut Run<'_>, job: &Job, shared: &mut Shared) -> Option<Applied> {
         let revoked = user.revoke_groups();
         user.attempt(revoked);
     }
+
     let mut is_reversible = !user.is_irreversible;
     let User {
         differs,
@@ -274,6 +279,7 @@ fn apply(run: &mut Run<'_>, job: &Job, shared: &mut Shared) -> Option<Applied> {
         mut inputs,
         ..
     } = user;
+
     let accounts = &mut run.effects.accounts;
     if let Some(promise) = run.effects.begun.get_mut(&job.id) {
         // An earlier stage may have created the account.
@@ -284,6 +290,7 @@ fn apply(run: &mut Run<'_>, job: &Job, shared: &mut Shared) -> Option<Applied> {
         is_reversible &= was_reversible;
         promise.is_reversible = is_reversible && errors.is_empty();
     }
+
     accounts.files.extend(inputs.paths().cloned());
     accounts
         .changed
@@ -298,6 +305,7 @@ fn apply(run: &mut Run<'_>, job: &Job, shared: &mut Shared) -> Option<Applied> {
     {
         return None;
     }
+
     let database = Database::read(run.query.paths).ok();
     inputs.account = database.as_ref().map(|database| database.version_of(&job.object));
     let mut applied = Applied {
@@ -309,6 +317,7 @@ fn apply(run: &mut Run<'_>, job: &Job, shared: &mut Shared) -> Option<Applied> {
         inputs,
         is_outdated: false,
     };
+
     // Rules that depend on its classes may close other ways in, so the classes wait until its keys log in.
     let has_classes = ["define", "elsedefine"]
         .iter()

@@ -192,6 +192,7 @@ impl Attributes {
             // useradd(8) would refuse to create this group again.
             edit.set("--gid", name.clone(), "group");
         }
+
         self.edit_groups(database, name, account, &mut edit)?;
         let home_option = if account.is_some() { "--home" } else { "--home-dir" };
         for (option, what, wanted, current) in [
@@ -230,6 +231,7 @@ impl Attributes {
             }
             wanted.insert(found.name);
         }
+
         let extra: Vec<&BString> = current.difference(&wanted).filter(|_| self.purge_groups).collect();
         if !missing.is_empty() {
             edit.details

@@ -127,6 +127,7 @@ impl Overlay {
         if !parent.meta.is_dir() {
             return Err(error(ENOTDIR));
         }
+
         let mut node = match (self.nodes.get(&key.join(name)), &parent.disk) {
             (Some(planned), _) => planned.clone(),
             (None, Some(disk)) => Node::on_disk(disk.join(name))?,
@@ -148,6 +149,7 @@ impl Overlay {
         if let Some((_, key, node)) = self.last.as_ref().filter(|(last, ..)| last == path) {
             return Ok((key.clone(), node.clone()));
         }
+
         let parts = |path: &Path| -> Vec<OsString> {
             path.components()
                 .rev()
@@ -160,6 +162,7 @@ impl Overlay {
         let mut nodes = Vec::new();
         let mut rest = parts(&std::path::absolute(path)?);
         let mut links = 0;
+
         while let Some(name) = rest.pop() {
             if name == "/" {
                 (key, nodes) = ("/".into(), Vec::new());
@@ -181,6 +184,7 @@ impl Overlay {
                 }
             }
         }
+
         let node = nodes.pop().unwrap_or(root);
         if node.meta.is_dir() {
             self.last = Some((path.to_path_buf(), key.clone(), node.clone()));
@@ -349,6 +353,7 @@ impl Planned {
         if self.is_empty() {
             return dir.names();
         }
+
         let (key, node) = self.follow(path)?;
         let mut names: BTreeSet<BString> = node
             .disk
@@ -357,6 +362,7 @@ impl Planned {
             .into_iter()
             .flatten()
             .collect();
+
         let overlay = self.0.borrow();
         for (child, node) in overlay.below(&key).filter(|(child, _)| child.parent() == Some(&key)) {
             let name = BString::from(child.file_name().unwrap_or_default().as_encoded_bytes());
@@ -392,6 +398,7 @@ impl Planned {
             (stat.st_atime, stat.st_atime_nsec) = (stat.st_mtime, stat.st_mtime_nsec);
             (stat.st_ctime, stat.st_ctime_nsec) = (now.as_second() as _, now.subsec_nanosecond().into());
         });
+
         overlay.content_size += new.content.as_ref().map_or(0, Vec::len);
         let digest = new.content.as_ref().map(|content| dsau_base::digest::blake3(content));
         Ok(Node {
@@ -431,6 +438,7 @@ impl Planned {
             _ if to.starts_with(&from) => return Err(error(nix::libc::EINVAL)),
             _ => {}
         }
+
         let below = overlay.put(from.clone(), None);
         overlay.put(to.clone(), node);
         for (path, node) in below {
@@ -500,6 +508,7 @@ impl Planned {
         if self.is_empty() {
             return false;
         }
+
         let mut overlay = self.0.borrow_mut();
         let Ok((key, _)) = overlay
             .follow(path)
@@ -507,6 +516,7 @@ impl Planned {
         else {
             return true;
         };
+
         let is_planned = |path: &Path| overlay.nodes.contains_key(path);
         !overlay.attributes.is_empty()
             || key.ancestors().chain(path.ancestors()).any(is_planned)

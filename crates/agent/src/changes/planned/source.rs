@@ -47,6 +47,7 @@ impl PlannedSource {
         let Some(node) = self.node(root, path.as_bstr())? else {
             return Ok(());
         };
+
         let mut entry = Entry::of(path.clone(), &node.meta);
         let matches = |patterns: &[BString]| any_matches(patterns, path.as_bstr());
         let is_included = entry.kind != Kind::File || select.include.is_empty() || matches(&select.include);
@@ -58,6 +59,7 @@ impl PlannedSource {
             entry.digest = node.digest()?;
         }
         entry.target = node.target;
+
         let is_elsewhere = select.xdev && all.first().is_some_and(|top| top.inode.0 != entry.inode.0);
         let is_entered = entry.kind == Kind::Dir && depth < select.recurse.min(MAX_DEPTH) && !is_elsewhere;
         all.push(entry);

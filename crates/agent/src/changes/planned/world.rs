@@ -13,6 +13,7 @@ impl Planned {
         if self.is_empty() {
             return None;
         }
+
         // As in the kernel, a slash at the end follows a link.
         let node = if path.as_os_str().as_encoded_bytes().ends_with(b"/") {
             self.follow(path)

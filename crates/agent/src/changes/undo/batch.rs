@@ -84,6 +84,7 @@ impl RestoreBatch {
         if count < MIN_FILES {
             return (RestoreBatch::default(), count.max(1));
         }
+
         let files: Vec<_> = entries
             .take(count)
             .filter_map(|entry| Some((entry.path, (entry.old?, entry.time))))
@@ -95,6 +96,7 @@ impl RestoreBatch {
                 Ok((content::fresh(run, *number, was, dir)?, content::wanted(was, *time)))
             },
         );
+
         // After an error, such as a full disk, each file is tried by itself.
         let keys = files
             .iter()

@@ -63,6 +63,7 @@ pub fn undo_run(
     let restore = Restore::open(state, run, undo.clone())?.ok_or(UndoError::NoRecord(run))?;
     let mut wanted = Vec::new();
     let mut failed = 0;
+
     for change in restore.changes() {
         let refusal = match restore.look(change) {
             Ok(Verdict::Already) => continue,
@@ -77,6 +78,7 @@ pub fn undo_run(
         failed += 1;
         report(change, Progress::Refused(refusal));
     }
+
     if failed > 0 && !force {
         return Err(UndoError::Refused(run));
     }
@@ -96,6 +98,7 @@ pub fn undo_run(
         };
         report(change, progress);
     }
+
     undo.close();
     Ok(Undone {
         failed,

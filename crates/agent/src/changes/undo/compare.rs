@@ -28,14 +28,17 @@ pub fn judge_rights(change: &ObjectChange, now: Option<&Meta>) -> Verdict {
     if kind(meta) != change.was.word() {
         return Verdict::Changed(format!("it is now a {}", kind(meta)));
     }
+
     let is = Perms::of(meta);
     let was = change.was.rights();
     if was == Some(is) {
         return Verdict::Already;
     }
+
     let After::Is(state) = &change.after else {
         return Verdict::Changed(UNFINISHED.into());
     };
+
     match (state.rights(), was) {
         (Some(left), _) if left != is => Verdict::Changed(rights_differ(left, is)),
         (Some(left), Some(was)) => {
@@ -68,6 +71,7 @@ pub fn differs(after: &After, place: &Place, meta: &Meta, digests: &Digests) -> 
         if !meta.is_file() {
             return Ok(Some(format!("it is now a {}", kind(meta))));
         }
+
         let is = Perms::of(meta);
         let left = Perms {
             mode: will.mode.unwrap_or(is.mode),
@@ -80,6 +84,7 @@ pub fn differs(after: &After, place: &Place, meta: &Meta, digests: &Digests) -> 
             true => None,
         });
     }
+
     let Some(state) = state else { return Ok(None) };
     if state.word() != kind(meta) {
         let was = if *state == ObjectState::Nothing {
@@ -89,6 +94,7 @@ pub fn differs(after: &After, place: &Place, meta: &Meta, digests: &Digests) -> 
         };
         return Ok(Some(format!("{was}it is now a {}", kind(meta))));
     }
+
     let is = Perms::of(meta);
     if let ObjectState::Link { target, .. } = state {
         let now = place.dir.read_link(place.name())?;
@@ -97,12 +103,14 @@ pub fn differs(after: &After, place: &Place, meta: &Meta, digests: &Digests) -> 
     if let Some(left) = state.rights().filter(|left| *left != is) {
         return Ok(Some(rights_differ(left, is)));
     }
+
     let ObjectState::File(plain) = state else {
         return Ok(None);
     };
     if FileState::of(meta).stamp == plain.stamp && meta.size() == plain.size {
         return Ok(None);
     }
+
     match &plain.digest {
         Some(known) if meta.size() == plain.size && digest()? == *known => Ok(None),
         _ => Ok(content()),

@@ -51,6 +51,7 @@ pub fn keep(
     if meta.size() > most && !any_size {
         return Ok(false);
     }
+
     if way != KeepMethod::Copy && stays_as_it_is(dir, meta)? && dir.hard_link(name, run, own).is_ok() {
         if is_link_of(&run.meta(own)?, meta) {
             return Ok(true);
@@ -59,13 +60,16 @@ pub fn keep(
         run.unlink(own)?;
         return Err(io::Error::other("it was replaced while it was being saved"));
     }
+
     if meta.size() > MAX_COPIED && !any_size {
         return Ok(false);
     }
+
     let mut from = dir.read(name)?;
     if at::file_meta(&from)?.inode() != meta.inode() {
         return Err(io::Error::other("it was replaced while it was being saved"));
     }
+
     let mut to = run.create_new(own, 0o600)?;
     let copied = io::copy(&mut from, &mut to).and_then(|_| {
         copy_xattrs(&from, &to)?;
@@ -136,6 +140,7 @@ fn link_back(run: &Dir, number: u32, was: &FileState, to: &Place) -> io::Result<
     if !is_as_before || !stays_as_it_is(&to.dir, &saved)? {
         return Ok(false);
     }
+
     let from = Place {
         dir: run.try_clone()?.into(),
         name: own.into(),
@@ -155,12 +160,14 @@ pub(super) fn fresh<'d>(run: &Dir, number: u32, was: &FileState, to: &'d Dir) ->
             "the saved copy has been modified",
         ));
     }
+
     let mut fresh = StagedFile::new(to)?;
     fresh.fill(&mut from)?;
     let root = nix::unistd::geteuid().is_root();
     if root {
         at::file_chown(fresh.file(), Some(was.rights.uid), Some(was.rights.gid))?;
     }
+
     // It may have inherited an access list from its directory. Most files have none to remove.
     let _ = fresh.file().remove_xattr("system.posix_acl_access");
     copy_xattrs(&from, fresh.file())?;

@@ -37,6 +37,7 @@ pub fn changed_properties(change: &ObjectChange) -> Vec<&'static str> {
         (ObjectState::File(_), None) | (_, Some(_)) => {}
         _ => return vec!["replaced"],
     }
+
     let mut what = Vec::new();
     if !change.rights && matches!(change.was, ObjectState::File(_)) {
         what.push("content");
@@ -49,6 +50,7 @@ pub fn changed_properties(change: &ObjectChange) -> Vec<&'static str> {
             what.push("owner");
         }
     }
+
     if what.is_empty() {
         what.push("nothing");
     }
@@ -89,6 +91,7 @@ pub fn described(change: &ObjectChange) -> String {
             notes.push(format!("owner {} -> {}", owners(was), owners(is)));
         }
     }
+
     if !change.rights
         && let (ObjectState::Link { target: was, .. }, After::Is(ObjectState::Link { target: is, .. })) =
             (&change.was, &change.after)
@@ -100,6 +103,7 @@ pub fn described(change: &ObjectChange) -> String {
         OldContent::Moved(to) => notes.push(format!("moved to {to}")),
         OldContent::Whole | OldContent::Content(_) => {}
     }
+
     let text = format!("{:<8} {}", changed_properties(change).join(", "), shown(change));
     if notes.is_empty() {
         text

@@ -219,6 +219,7 @@ impl Journal {
         if state.lock.is_some() || state.is_borrowed {
             return Ok(());
         }
+
         let is_new = !self.dir().is_dir();
         Store::open(self.dir())?;
         if is_new {
@@ -226,6 +227,7 @@ impl Journal {
                 Dir::open(above)?.sync()?;
             }
         }
+
         let file = Dir::open(self.dir())?.open_or_create("lock".into(), 0o600)?;
         if !lock::exclusive_within(&file, LOCK_TIMEOUT)? {
             let why = format!("{} is locked by another cfagent", self.dir().display());
@@ -247,6 +249,7 @@ impl Journal {
         if matches!(*self.scope(), Scope::Everything) {
             state.recent.push(path.to_path_buf());
         }
+
         let is_for_revision = matches!(*self.scope(), Scope::Everything);
         let is_optional = state.is_optional;
         let log = state
@@ -387,12 +390,14 @@ impl Journal {
         let packaged = PackagedFiles::since(&logs);
         let mut reverted = Reverted::default();
         self.0.state.borrow_mut().is_reverting = true;
+
         let mut changes: Vec<_> = logs
             .iter()
             .rev()
             .flat_map(|log| log.changes().map(move |change| (log, change)))
             .collect();
         changes.retain(|(_, change)| !idle.contains(&change.path));
+
         let mut rest = changes.as_slice();
         while !rest.is_empty() {
             let (mut batch, count) = RestoreBatch::begin(rest.iter().map(|(log, change)| log.batch_entry(change)));
@@ -400,6 +405,7 @@ impl Journal {
                 if spared.contains(&path_of(change.location())) {
                     continue;
                 }
+
                 let path = path_of(&change.path);
                 reverted.failed.retain(|(failed, _)| *failed != path);
                 let result = match packaged.adoption(log, change) {

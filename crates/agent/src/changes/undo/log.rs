@@ -52,6 +52,7 @@ impl OpenLog {
             // Only runs of a policy prune: an undo must not remove what it restores from.
             let _ = store.prune(run, header.at, limits);
         }
+
         let log = dir.create_new(LOG.into(), 0o600)?;
         let mut open = OpenLog {
             run,
@@ -117,6 +118,7 @@ impl OpenLog {
         if let (KeepMethod::Moved(to), true) = (way, meta.is_dir()) {
             return Ok(OldContent::Moved(key_of(to.as_os_str().as_encoded_bytes())));
         }
+
         let ObjectState::File(plain) = state else {
             return Ok(match state {
                 ObjectState::Other(_) => OldContent::Lost("it was not a regular file".into()),
@@ -126,10 +128,12 @@ impl OpenLog {
         if is_limited && self.is_full(plain.size) {
             return Ok(OldContent::Lost("the size limit of the journal was reached".into()));
         }
+
         let any_size = self.is_durable && !is_limited;
         let kept = self.kept(plain.size, |number, run| {
             content::keep((dir, name, meta), (run, number), way, any_size)
         })?;
+
         // Nothing syncs a backup, so a further name for it is as durable as it has ever been.
         if way == KeepMethod::Backup {
             let is_link = |saved: &mut BString| {
@@ -151,6 +155,7 @@ impl OpenLog {
         if !self.is_durable && self.is_full(size) {
             return Ok(OldContent::Lost("the size limit of the undo log was reached".into()));
         }
+
         let number = self.next;
         match keep(number, &self.dir) {
             Ok(true) => {
@@ -186,12 +191,14 @@ impl OpenLog {
         if !self.is_durable || lines.is_empty() {
             return self.log.write_all(&lines);
         }
+
         // The content first: a line must not refer to content that a power cut has lost.
         let contents = std::mem::take(&mut self.unsynced);
         fsx::sync_staged(contents.iter().map(|name| (&self.dir, name.as_bstr())))?;
         if std::mem::take(&mut self.has_new_names) {
             self.dir.sync()?;
         }
+
         // These come last, because the syncs before have usually committed them too.
         self.unsynced_parents.drain(..).try_for_each(|parent| parent.sync())?;
         self.log.write_all(&lines)?;

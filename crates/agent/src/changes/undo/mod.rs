@@ -258,6 +258,7 @@ impl Undo {
         if !inner.is_on() {
             return None;
         }
+
         let is_for_service = inner.is_durable && !inner.is_for_revision;
         inner
             .open()

@@ -245,6 +245,7 @@ impl Journal {
                 .filter_map(|change| Some((change, final_state(change, ran_programs, digests).ok()??)))
                 .collect::<Vec<_>>())
         })?;
+
         for (change, is) in missing.into_iter().flatten() {
             log.write(false, |open| {
                 let n = open.was(
@@ -272,6 +273,7 @@ fn final_state(change: &ObjectChange, may_differ: bool, digests: &Digests) -> io
     if change.after == After::Unknown || !(lacks_digest || may_differ) {
         return Ok(None);
     }
+
     let place = Place::of(&path_of(&change.path))?;
     let meta = place.look()?;
     let is_recorded = match &meta {
@@ -281,6 +283,7 @@ fn final_state(change: &ObjectChange, may_differ: bool, digests: &Digests) -> io
     if is_recorded {
         return Ok(None);
     }
+
     let mut state = ObjectState::of(&place.dir, place.name(), meta.as_ref())?;
     if let ObjectState::File(file) = &mut state {
         file.digest = Some(hex(&digest_of(place.dir.read(place.name())?)?));

@@ -82,10 +82,12 @@ impl PackagedFiles {
             let Some(package) = name.to_str().and_then(|name| name.strip_suffix(".list")) else {
                 continue;
             };
+
             let installed_at = entry.metadata().map_or(0, |meta| meta.mtime());
             if installed_at < since {
                 continue;
             }
+
             let package = package.split_once(':').map_or(package, |(name, _architecture)| name);
             let list = fs::read(entry.path()).unwrap_or_default();
             let registered = ucf
@@ -143,6 +145,7 @@ impl PackageOwners {
                 .iter()
                 .find_map(|line| Some(line.strip_prefix(b"owner ")?.to_str_lossy().into_owned()));
         };
+
         files
             .0
             .get(path.file_name()?)?
@@ -199,6 +202,7 @@ impl DefaultFile {
             carry: false,
             ..Wanted::default()
         };
+
         let mut staged = StagedFile::new(&place.dir)?;
         staged.fill(&mut source)?;
         let pending = undo.record_replacement(&place.dir, place.name(), &place.path);

@@ -184,6 +184,7 @@ impl ObjectState {
         let Some(meta) = meta else {
             return Ok(ObjectState::Nothing);
         };
+
         Ok(if meta.is_file() {
             ObjectState::File(FileState::of(meta))
         } else if meta.is_dir() {
@@ -259,6 +260,7 @@ impl RunRecord {
                         ObjectState::Link { .. } => record.retyped.note_link(&path),
                         _ => {}
                     }
+
                     let at = *places.entry(real.as_ref().unwrap_or(&path).clone()).or_insert(next);
                     numbers.insert(n, at);
                     let after = will.map_or(After::Unknown, After::Expected);
@@ -357,6 +359,7 @@ impl ObjectChange {
                 *rights = own;
             }
         }
+
         self.rights &= rights;
         match (rights, &mut self.after) {
             // The content is still the one of the earlier change.
@@ -443,6 +446,7 @@ mod tests {
         let [change] = record.changes.as_slice() else {
             panic!("{record:?}")
         };
+
         assert_eq!(change.path, b"/a\xff".as_bstr());
         assert_eq!((change.rights, &change.keep), (false, &OldContent::Content(2)));
         assert_eq!(
@@ -470,6 +474,7 @@ mod tests {
             assert_eq!(record.header.at, 7);
             assert!(record.changes.iter().all(|change| change.after == After::Unknown));
         }
+
         let mut junk = whole.clone();
         junk[first] = b'!';
         assert!(RunRecord::parse(&junk).is_err());
@@ -499,10 +504,12 @@ mod tests {
         };
         let record = RunRecord::parse(&log(std::slice::from_ref(&begun))).unwrap();
         assert_eq!(record.changes[0].after, After::Expected(will));
+
         let mut later = was(2, true, file(0o600, 1), OldContent::Whole);
         if let LogLine::Was { path, .. } = &mut later {
             *path = "/a".into();
         }
+
         let record = RunRecord::parse(&log(&[
             begun,
             later,

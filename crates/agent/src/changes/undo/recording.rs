@@ -243,6 +243,7 @@ impl Undo {
         if begun.n.is_none() && begun.journaled.is_empty() {
             return;
         }
+
         let is = dir
             .look(name)
             .and_then(|meta| ObjectState::of(dir, name, meta.as_ref()));
@@ -360,6 +361,7 @@ impl Undo {
         if !self.0.borrow().is_on() {
             return nothing;
         }
+
         let seen = dir
             .look(name)
             .and_then(|was| Ok((was, ObjectState::of(dir, name, was.as_ref())?)));
@@ -376,6 +378,7 @@ impl Undo {
         if let ObjectState::File(file) = &mut state {
             file.is_linked = *is_linked.get_or_init(|| file.is_linked);
         }
+
         // A sync for each temporary file would make `tidy:` many times slower.
         let is_unsynced = way == KeepMethod::Small && self.0.borrow().is_for_revision;
         let secrets =

@@ -52,6 +52,7 @@ impl Restore {
         let (Some(dir), Some(record)) = (store.run(run)?, store.record(run)?) else {
             return Ok(None);
         };
+
         let interrupted = store.interrupted_restores(run)?;
         Ok(Some(Restore {
             record,
@@ -115,6 +116,7 @@ impl Restore {
         if change.rights {
             return self.put_rights(change, &place, force);
         }
+
         let now = place.look()?;
         match self.judge(change, &place, now.as_ref())? {
             Verdict::Already => return Ok(Restored::Already),
@@ -124,6 +126,7 @@ impl Restore {
             Verdict::Lost(why) => return Err(io::Error::other(why)),
             Verdict::Can | Verdict::Changed(_) => {}
         }
+
         self.undo.record_restore(change.path.as_bstr());
         let begun = self.undo.record_replacement(&place.dir, place.name(), &place.path);
         let done = begun
@@ -147,6 +150,7 @@ impl Restore {
         let in_the_way = now.is_some_and(Meta::is_dir);
         let needs_name = matches!(change.was, ObjectState::File(_) | ObjectState::Link { .. })
             || matches!(change.keep, OldContent::Moved(_));
+
         // Only an empty directory that the run has made itself gives way.
         let is_own = matches!(change.after, After::Is(ObjectState::Dir(_)));
         if in_the_way && needs_name && !(is_own && dir.rmdir(name).is_ok()) {
@@ -222,6 +226,7 @@ impl Restore {
                 return Err(io::Error::other(format!("it has just been changed: {why}")));
             }
         }
+
         if place.dir.may_be_planted(&meta)? {
             return Err(io::Error::new(
                 io::ErrorKind::PermissionDenied,
@@ -229,6 +234,7 @@ impl Restore {
             ));
         }
         self.undo.record_restore(change.path.as_bstr());
+
         let begun = self.undo.record_perms(&meta, &place.path);
         let changed = begun.check().and_then(|()| set_rights(&held, &meta, rights));
         self.undo.finish_perms(&begun, held.meta());
@@ -243,6 +249,7 @@ impl Restore {
             };
             return Ok(self.judge_rights(change, meta.as_ref()));
         }
+
         let Some(meta) = now else {
             return self.judge_missing(change);
         };

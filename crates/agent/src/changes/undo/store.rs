@@ -58,6 +58,7 @@ impl UndoStore {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => {}
         }
+
         let dir = state.dir(FOLDER.into())?;
         let meta = dir.self_meta()?;
         if meta.uid() != nix::unistd::geteuid().as_raw() {
@@ -193,6 +194,7 @@ fn kept_bytes(dir: &Dir) -> io::Result<u64> {
             return Ok(bytes);
         }
     }
+
     // The run was killed before it wrote the number.
     let mut bytes = 0;
     for name in dir.names()? {
@@ -222,6 +224,7 @@ mod tests {
                 _ => note_bytes(&dir, 40).unwrap(),
             }
         }
+
         let limits = Limits { days: 1, bytes: 90 };
         let now = jiff::Timestamp::now().as_second();
         store.prune(4, now, limits).unwrap();

@@ -94,6 +94,7 @@ fn undo_restores_every_change_and_can_be_undone() {
     let undo = fixture.pen();
     fixture.replace(&undo, "f", "new");
     fixture.replace(&undo, "made", "fresh");
+
     let begun = undo.record_replacement(&dir, "gone".into(), &fixture.path("gone"));
     dir.unlink("gone".into()).unwrap();
     undo.finish(&begun, &dir, "gone".into(), None);
@@ -101,6 +102,7 @@ fn undo_restores_every_change_and_can_be_undone() {
     place_symlink(&dir, "l".into(), "b".into()).unwrap();
     undo.finish(&begun, &dir, "l".into(), None);
     undo.close();
+
     let after = || {
         (
             fixture.read("f"),
@@ -109,6 +111,7 @@ fn undo_restores_every_change_and_can_be_undone() {
             fs::read_link(fixture.path("l")).unwrap(),
         )
     };
+
     let text = |text: &str| Some(text.to_string());
     let changed = (text("new"), text("fresh"), None, "b".into());
     let before = (text("old"), None, text("was here"), "a".into());
@@ -119,6 +122,7 @@ fn undo_restores_every_change_and_can_be_undone() {
     );
     assert_eq!(fixture.back(1), Some(2));
     assert_eq!(after(), before);
+
     let mode = |name: &str| fs::metadata(fixture.path(name)).unwrap().permissions().mode() & 0o777;
     assert_eq!((mode("f"), mode("gone")), (0o640, 0o604));
     // A second undo finds nothing to do and logs nothing.
@@ -141,6 +145,7 @@ fn later_change_needs_force() {
     let undo = fixture.pen();
     fixture.replace(&undo, "f", "new");
     undo.close();
+
     let verdict = || fixture.verdicts(1).pop().unwrap();
     assert_eq!(verdict(), Verdict::Can);
     fixture.put("f", "new", 0o640);
@@ -148,6 +153,7 @@ fn later_change_needs_force() {
         verdict(),
         Verdict::Changed("its mode is 640, but the run set 600".into())
     );
+
     // The same content, written again.
     fixture.put("f", "new", 0o600);
     assert_eq!(verdict(), Verdict::Can);
@@ -157,6 +163,7 @@ fn later_change_needs_force() {
     assert_eq!(verdict(), Verdict::Changed("it is gone".into()));
     fs::create_dir(fixture.path("f")).unwrap();
     assert_eq!(verdict(), Verdict::Changed("it is now a directory".into()));
+
     let back = fixture.open(1);
     let change = back.changes().next().unwrap();
     assert!(back.put(change, false).is_err());
@@ -176,6 +183,7 @@ fn missing_or_changed_content_is_not_restored() {
     let undo = fixture.pen();
     fixture.replace(&undo, "f", "new");
     undo.close();
+
     let kept = fixture.top.path().join("state/undo/1/1");
     let mut open = fs::OpenOptions::new().append(true).open(&kept).unwrap();
     io::Write::write_all(&mut open, b"!").unwrap();
@@ -193,16 +201,19 @@ fn killed_run_can_be_undone() {
     for name in ["a", "b", "c"] {
         fixture.put(name, "old", 0o600);
     }
+
     let undo = fixture.pen();
     fixture.replace(&undo, "a", "new");
     let dir = fixture.dir();
     // Logged, not done.
     let _ = undo.record_replacement(&dir, "b".into(), &fixture.path("b"));
+
     // Done, without an end in the log.
     let _ = undo.record_replacement(&dir, "c".into(), &fixture.path("c"));
     let wanted = Wanted::default();
     write_whole(&dir, "c".into(), b"interrupted", &wanted, None).unwrap();
     undo.flush();
+
     let verdicts = fixture.verdicts(1);
     assert_eq!(
         verdicts,
@@ -225,6 +236,7 @@ fn batch_is_logged_before_its_first_file() {
         let _ = undo.record_expected(&dir, name.into(), &fixture.path(name), will);
     }
     undo.flush();
+
     // Killed here, before any change.
     assert_eq!(fixture.verdicts(1), [Verdict::Already, Verdict::Already]);
     for name in ["a", "b"] {
@@ -251,6 +263,7 @@ fn new_directory_with_other_files_stays() {
         fs::create_dir(&path).unwrap();
         undo.finish(&begun, &place.dir, place.name(), None);
     }
+
     undo.close();
     fixture.put("d/own", "mine", 0o600);
     let back = fixture.open(1);
@@ -319,6 +332,7 @@ fn set_id_bit_needs_unchanged_content() {
         fixture.verdicts(1),
         [Verdict::Changed("its content may have changed".into())]
     );
+
     let back = fixture.open(1);
     let change = back.changes().next().unwrap();
     assert!(back.put(change, false).is_err());
@@ -336,6 +350,7 @@ fn killed_undo_is_continued() {
     let fixture = UndoFixture::new();
     let pen = fixture.pen();
     let dir = fixture.dir();
+
     // The run removed a directory, made a file, and took the set-id bit of a program away.
     fs::create_dir(fixture.path("gone")).unwrap();
     fs::set_permissions(fixture.path("gone"), fs::Permissions::from_mode(0o711)).unwrap();
@@ -343,6 +358,7 @@ fn killed_undo_is_continued() {
     let begun = pen.record_replacement(&dir, "gone".into(), &fixture.path("gone"));
     fs::remove_dir(fixture.path("gone")).unwrap();
     pen.finish(&begun, &dir, "gone".into(), None);
+
     let begun = pen.record_replacement(&dir, "made".into(), &fixture.path("made"));
     fixture.put("made", "by the run", 0o644);
     pen.finish(&begun, &dir, "made".into(), None);
@@ -357,11 +373,13 @@ fn killed_undo_is_continued() {
     fs::set_permissions(fixture.path("gone"), fs::Permissions::from_mode(0o700)).unwrap();
     fs::hard_link(fixture.path("made"), fixture.path("../kept")).unwrap();
     fs::set_permissions(fixture.path("program"), fs::Permissions::from_mode(0o754)).unwrap();
+
     let changed = |verdict: &Verdict| matches!(verdict, Verdict::Changed(_));
     assert!(
         fixture.verdicts(1).iter().all(changed),
         "nobody has begun to put anything back"
     );
+
     let killed = fixture.open(1);
     for name in ["gone", "made", "program"] {
         killed
@@ -369,6 +387,7 @@ fn killed_undo_is_continued() {
             .record_restore(fixture.path(name).as_os_str().as_encoded_bytes().as_bstr());
     }
     drop(killed);
+
     let verdicts = fixture.verdicts(1);
     assert!(
         changed(&verdicts[0]),
@@ -381,6 +400,7 @@ fn killed_undo_is_continued() {
     assert!(changed(&fixture.verdicts(1)[1]));
     fixture.put("made", "by the run", 0o644);
     fs::remove_file(fixture.path("../kept")).unwrap();
+
     let back = fixture.open(1);
     let gone = back.changes().last().unwrap();
     assert_eq!(back.put(gone, false).unwrap(), Restored::Back);
@@ -406,6 +426,7 @@ fn digest_of_an_earlier_run_hides_no_change() {
         .unwrap()
         .set_modified(std::time::UNIX_EPOCH)
         .unwrap();
+
     // As after a write through mmap(2), the cache has the stamp of the file with its former content.
     let back = fixture.open(1);
     back.undo

@@ -19,6 +19,7 @@ pub(crate) fn read(name: &str, value: &BStr, now: &jiff::Zoned) -> Result<i128, 
     if text.eq_ignore_ascii_case("now") {
         return Ok(now.timestamp().as_nanosecond());
     }
+
     let wrong = || format!("invalid time {text}; expected date(…), tminus(…), accumulated(…), now or inf");
     let (function, args) = text
         .strip_suffix(')')
@@ -30,6 +31,7 @@ pub(crate) fn read(name: &str, value: &BStr, now: &jiff::Zoned) -> Result<i128, 
         *parts.get_mut(count).ok_or_else(wrong)? = arg.trim().parse().map_err(|_| wrong())?;
         count += 1;
     }
+
     let [years, months, days, hours, minutes, seconds] = parts;
     let small = |n: i64| i8::try_from(n).map_err(|_| wrong());
     match function.to_ascii_lowercase().as_str() {
@@ -53,6 +55,7 @@ pub(crate) fn read(name: &str, value: &BStr, now: &jiff::Zoned) -> Result<i128, 
             if parts.iter().any(|part| !(0..=100_000).contains(part)) {
                 return Err(wrong());
             }
+
             let span = years
                 .years()
                 .months(months)

@@ -122,6 +122,7 @@ fn read<'a>(pairs: impl Iterator<Item = (&'a BStr, BString)>, now: &jiff::Zoned)
             Criterion::ElseDefineClasses => else_define = classes(&value),
         }
     }
+
     Ok(Filter {
         criteria,
         result: result.ok_or("it has no Result")?,
@@ -321,6 +322,7 @@ mod tests {
                 filter.passes(criterion, |test, name_of_test| file(test, name_of_test, &facts))
             })
         };
+
         let sized = [
             ("FromSize", "5k"),
             ("ToSize", "inf"),
@@ -328,12 +330,14 @@ mod tests {
             ("Result", "Size.NameRegex"),
         ];
         assert!(pass(&sized, "b.o") && !pass(&sized, "a.c"));
+
         let links = [
             ("Type", "link|dir"),
             ("IsSymLinkTo", "a.*"),
             ("Result", "Type.IsSymLinkTo"),
         ];
         assert!(pass(&links, "ln") && !pass(&links, "a.c"));
+
         let either = [("Type", "link"), ("NameRegex", "b.*"), ("Result", "Type|NameRegex")];
         assert!(pass(&either, "ln") && pass(&either, "b.o") && !pass(&either, "a.c"));
         let program = [("ExecProgram", "/usr/bin/test -L $(this)"), ("Result", "!ExecProgram")];

@@ -95,6 +95,7 @@ impl Run<'_> {
         if self.effects.part_of(job).is_some() {
             return ids;
         }
+
         let object = if job.other.is_empty() { &job.object } else { &job.other };
         if !unknown.is_empty() && self.may_follow(job, object, format_args!("{attribute} changed to {names}")) {
             return ids;
@@ -130,6 +131,7 @@ pub fn check_object(
     if let Some(node) = effects.files.changed(path) {
         return check(effects, None, &node.meta, path, desired, enforcement);
     }
+
     // The descriptor refers to the same object from here on, even if another one gets its name.
     let held = dir.object(name)?;
     if enforcement != Enforcement::Warn && dir.may_be_planted(&held.meta()?)? {
@@ -178,6 +180,7 @@ fn check(
     let gid = desired.gid_for(meta.gid());
     let new_uid = uid.unwrap_or(meta.uid());
     let new_gid = gid.unwrap_or(meta.gid());
+
     // A set-id program of one user must not become one of another, unless the rule says so.
     let mut lost_bits = 0;
     if meta.is_file() && uid.is_some() {
@@ -186,6 +189,7 @@ fn check(
     if meta.is_file() && gid.is_some() {
         lost_bits |= 0o2000;
     }
+
     let wanted = desired.mode_for(meta.mode() & !lost_bits, meta.is_dir());
     let perms = Perms {
         mode: if meta.is_link() { meta.mode() } else { wanted },
@@ -211,11 +215,13 @@ fn check(
                 let lines = diff::about(path, diff::mode(mode, wanted));
                 change = change.after(Notice::Either(text)).after(Notice::Diff(lines));
             }
+
             if !effects.change(change)? {
                 return Ok(false);
             }
         }
     }
+
     if !meta.is_link() {
         differs |= acl::check_acl(effects, (held, meta), path, wanted, desired, enforcement)?;
     }
@@ -250,6 +256,7 @@ fn with_notices<'a>(mut change: FileChange<'a>, path: &Path, old: &Meta, new: Pe
             lines.extend(diff::old_and_new(&what.to_lowercase(), Some((name(old), name(new)))));
         }
     }
+
     change = change.showing(lines);
     for (flag, id, bit) in [("setuid", old.uid(), 0o4000), ("setgid", old.gid(), 0o2000)] {
         if old.is_file() && id == 0 && old.mode() & !new.mode & bit != 0 {

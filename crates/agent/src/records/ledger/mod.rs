@@ -256,6 +256,7 @@ impl Ledger {
         else {
             return Ok(());
         };
+
         let store = Store::open(self.dir())?;
         if let Some(version) = loaded.version {
             loaded.version = store.put_over(ENTRIES, version, &loaded.entries)?;
@@ -359,6 +360,7 @@ pub fn dismiss_leftovers(state: &Path) -> io::Result<Vec<Leftover>> {
             .retain(|promised| promised.subject != *subject);
         subject.path().map(|path| ledger.set(&path, None)).transpose()?;
     }
+
     ledger.save()?;
     leftovers::forget_not_undone(state, &all)?;
     rewrites::dismiss(state)?;

@@ -246,6 +246,7 @@ impl PromiseLog {
         if level == Level::Verbose {
             self.last = Some(text.clone());
         }
+
         if shown || level != Level::Verbose {
             if self.lines.len() < PromiseLog::MAX_ENTRIES {
                 self.lines.push(text);
@@ -323,6 +324,7 @@ mod tests {
             heard.fill(&mut told);
             json(&Event::Promise(Box::new(told)))
         };
+
         let empty = format!("blake3:{}", blake3::hash(b"").to_hex());
         assert_eq!(
             (&told(1)["after"], told(1).get("changes")),

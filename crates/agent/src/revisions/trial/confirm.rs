@@ -136,6 +136,7 @@ pub fn await_confirmation(paths: &Paths) -> Result<Option<Withdrawal>, ConfirmEr
         let Some(top) = stack.generations.last_mut().filter(|top| top.state != State::Kept) else {
             return Ok(None);
         };
+
         let before = top.state;
         let mut time = clock::milliseconds();
         if let State::Waiting { timeout, deadline } = before {
@@ -144,6 +145,7 @@ pub fn await_confirmation(paths: &Paths) -> Result<Option<Withdrawal>, ConfirmEr
                 time = deadline;
             }
         }
+
         // The lock is free, so no run is applying it.
         top.state = before.after(Event::Idle(time));
         if top.state == State::Reverting {

@@ -70,6 +70,7 @@ impl RevertedFiles {
         let pending = reverted.revert_all(paths, free);
         let kept = split_off_keepers(&mut keepers, pending.iter().map(|(change, _)| change));
         keepers.extend(pending.into_iter().map(|(change, _)| change));
+
         let pending = reverted.revert_all(paths, keepers);
         let why_kept = || Some("it has the old content of a file that stays".to_string());
         for (change, why) in pending
@@ -157,6 +158,7 @@ impl RevertedFiles {
         if !is_shown(paths, change) {
             return;
         }
+
         let path = change.path().display().to_string();
         // The other name of a backup is in an undo log.
         if matches!(change.was(), ObjectState::File(file) if file.is_linked)
@@ -168,6 +170,7 @@ impl RevertedFiles {
                 "it is no longer a hard link to its other names",
             ));
         }
+
         let is_removal = *change.was() == ObjectState::Nothing;
         self.changes.push((
             path,

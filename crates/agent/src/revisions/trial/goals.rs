@@ -28,6 +28,7 @@ pub(super) fn goals<'a>(withdrawn: impl Iterator<Item = &'a Record>, earlier: &R
             goal.service.has_neighbours = service.has_neighbours;
         }
     }
+
     for (key, service) in earlier.services.iter().filter(|(_, service)| service.applies) {
         let goal = goals.entry(key.clone()).or_insert_with(|| Goal {
             service: Service::of(service.spec.clone()),
@@ -83,6 +84,7 @@ impl Goal {
         spec.enabled = enabled
             .or(status.and_then(|status| status.enabled))
             .unwrap_or(spec.running);
+
         if let Some(earlier) = &self.earlier {
             (spec.validate, spec.health) = (earlier.validate.clone(), earlier.health.clone());
             (spec.health_timeout, spec.settle) = (earlier.health_timeout, earlier.settle);

@@ -45,6 +45,7 @@ impl Generations {
         if !self.has_old_state() {
             return Ok(stack);
         }
+
         // The watchdog of that version may still run. It ends when it finds no state under this lock.
         let old = Journal::new(self.state.join("confirm"), Scope::Everything);
         old.lock()?;
@@ -57,6 +58,7 @@ impl Generations {
             state,
             ..Generation::default()
         };
+
         if let Some(pending) = pending {
             let timeout = pending.timeout;
             let waiting = |deadline| State::Waiting { timeout, deadline };
@@ -75,6 +77,7 @@ impl Generations {
             }
             self.save(&stack)?;
         }
+
         let state = Store::open(&self.state)?;
         state.remove(OLD_APPLIED)?;
         state.remove(OLD_PENDING)?;
@@ -96,6 +99,7 @@ impl Generations {
                 self.push(stack, generation)?
             }
         };
+
         let service = |(key, (spec, before))| {
             (
                 key,

@@ -118,6 +118,7 @@ impl Reverted {
         let unrepeated = record.commands.iter().filter(|command| !command.is_triggered(&classes));
         let mut programs = record.irreversible.clone();
         programs.extend(unrepeated.map(|command| format!("shellcommands {}", command.program())));
+
         Reverted {
             remains: incomplete
                 .map(gap)

@@ -85,6 +85,7 @@ impl Open {
         if stack.clone().mark(&[], Some(revision)) > 0 {
             return Ok(None);
         }
+
         let before = stack.clone();
         let mut is_amended = false;
         let generation = match stack.generations.last_mut().filter(|top| top.is(revision)) {
@@ -99,9 +100,11 @@ impl Open {
             }
             None => Open::push(&generations, &mut stack, revision, options)?,
         };
+
         if stack != before {
             generations.save(&stack)?;
         }
+
         let record = generations.record(&generation);
         let journal = generations.journal(&generation);
         if generation.state.is_on_trial() {
@@ -109,6 +112,7 @@ impl Open {
         } else {
             journal.set_optional();
         }
+
         Ok(Some(Open {
             generations,
             generation,
@@ -139,6 +143,7 @@ impl Open {
             return Err(io::Error::other("it was not confirmed in time and has been reverted"));
         }
         stack.leftovers.retain(|left| left.generation != name);
+
         let generation = Generation {
             slot: 0,
             name,
@@ -149,6 +154,7 @@ impl Open {
         };
         let generation = generations.push(stack, generation)?;
         save_ledgers(&generations.state, &generations.dir_of(&generation))?;
+
         // No generation below implies its record.
         if stack.generations.len() == 1 {
             let record = Record {
@@ -224,11 +230,13 @@ impl Open {
         if journaled.is_err() {
             self.generations.set_incomplete(Some(&self.generation));
         }
+
         // A file that changes in every run must not fill the disk.
         if self.journal.is_touched() && !self.is_locked && self.journal.size()?.0 > MAX_RUNS {
             self.generations.set_incomplete(Some(&self.generation));
             self.record.is_closed = true;
         }
+
         let inputs = paths.inputs();
         let record = &mut self.record;
         let is_effective = |path: &Path| EFFECTIVE_POLICY.iter().any(|name| path == inputs.join(name));
@@ -238,6 +246,7 @@ impl Open {
         if record.fetched.is_empty() {
             record.fetched = fetched;
         }
+
         let saved = self.save_at_end();
         if saved.is_err() && self.saved.is_interrupted() {
             self.generations.set_ended(&self.generation);
@@ -252,6 +261,7 @@ impl Open {
             {
                 top.state = top.state.after(Event::Idle(jiff::Timestamp::now().as_millisecond()));
             }
+
             stack.follow_up.take_if(|_| is_whole);
             self.generations.trim(&stack)?;
             if stack != before {

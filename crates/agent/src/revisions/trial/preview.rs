@@ -38,6 +38,7 @@ pub fn preview(
             .net_changes(&Undo::default())
             .unwrap_or_default();
         shortcut.inspect(|shortcut| shortcut.spare(paths, &mut changes));
+
         let loads = Loads::of(paths, &marked.goals, record, &changes);
         let mut staying = BTreeSet::new();
         let mut remains = Vec::new();
@@ -52,6 +53,7 @@ pub fn preview(
                 files.push(change);
             }
         }
+
         let incomplete = generations.is_incomplete(generation).then_some(generation.number);
         let reverted = match shortcut {
             Some(shortcut) => shortcut.reverted(record, incomplete, &restored, remains),
@@ -61,6 +63,7 @@ pub fn preview(
         withdrawal.remains.extend(reverted.remains.iter().cloned());
         record.reverted = Some(reverted.with(loads));
     }
+
     withdrawal.changes.extend(
         marked
             .commands()
@@ -69,6 +72,7 @@ pub fn preview(
             .map(SavedCommand::program)
             .map(|program| (program, ChangeKind::Executed)),
     );
+
     for (goal, change) in marked.services() {
         let spec = goal.spec_after(paths, &restored);
         withdrawal.drain(&spec, paths, change, true);

@@ -73,6 +73,7 @@ impl Open {
         if end.defined.is_empty() || recent.is_empty() && end.triggers.is_empty() {
             return;
         }
+
         let mut files: BTreeSet<PathBuf> = recent
             .into_iter()
             .filter(|path| !path.is_dir())
@@ -87,6 +88,7 @@ impl Open {
                     .unwrap_or_else(|| [PathBuf::new()].into()),
             );
         }
+
         files.extend((files.len() >= MAX_SOURCES).then(PathBuf::new));
         for class in &end.defined {
             sources.entry(key_of(class)).or_default().extend(files.iter().cloned());
@@ -108,6 +110,7 @@ impl Open {
             .iter()
             .map(|text| digest(stable_words(text).as_bytes()))
             .collect();
+
         // Version 0.4 has recorded the digests of whole texts.
         let is_new = |text: &String| {
             [&stable_words(text), text]
@@ -121,6 +124,7 @@ impl Open {
         } else {
             (!end.triggers.is_empty() || self.has_changed_input(end)).then_some("fails after a change")
         };
+
         if self.has_room() {
             self.record.failing.insert(promise);
             self.record.errors.insert(promise, errors);
@@ -185,6 +189,7 @@ impl Trial {
             promised.titles.insert(title());
             promised.has_failed_copy |= has_failed && end.action == "copy";
         }
+
         let Some(open) = &mut self.open else { return };
         let is_new = !open.record.inherited.contains(&promise);
         let is_triggered = !end.triggers.is_empty();
@@ -194,10 +199,12 @@ impl Trial {
         if end.has_changed && records && !open.record.has_effect {
             open.record.has_effect = is_new || !end.is_routine || open.has_changed_input(end);
         }
+
         let objection = has_failed.then(|| open.note_failure(promise, end)).flatten();
         if let Some(why) = objection {
             open.object(|| format!("{} {why}", title()));
         }
+
         // A new failure may have come halfway.
         let may_have_acted = end.has_acted || objection.is_some();
         if !end.is_reversible && may_have_acted && (records || is_triggered && open.is_affected()) {
@@ -214,6 +221,7 @@ impl Trial {
                 open.note_irreversible(title() + doubt);
             }
         }
+
         if matches!(end.outcome, PromiseOutcome::Kept | PromiseOutcome::Repaired) && open.has_room() {
             open.record.failing.remove(&promise);
             open.record.errors.remove(&promise);
@@ -273,6 +281,7 @@ impl Trial {
                 open.object(|| format!("module {name} ends with status {status}, and did not before"));
             }
         }
+
         if status == 0 {
             open.record.failing.remove(&module);
         } else {

@@ -238,6 +238,7 @@ impl Record {
         if !earlier.is_implied() {
             return false;
         }
+
         let implied = &earlier.classes | &classes_of(journaled);
         let completed = Record {
             is_applied: true,
@@ -285,6 +286,7 @@ impl Record {
         let mut inherited = &self.settled | &self.idle_steps;
         let room = MAX_INHERITED.saturating_sub(inherited.len());
         inherited.extend(self.inherited.iter().take(room));
+
         let failures = self.failing.iter().chain(self.errors.values().flatten());
         Record {
             inherited,

@@ -47,9 +47,11 @@ impl<'a> Restorer<'a> {
                 let _ = AcceptedChecks::note_stop(&self.paths.state(), spec.key());
             }
         }
+
         if self.neighbours == Neighbours::default() {
             return;
         }
+
         // A service that is to stay enabled gets its links from the earlier unit file.
         out.remains.extend(self.neighbours.remove_links());
         // The services that this stops as well are started again with their earlier files.
@@ -75,6 +77,7 @@ impl<'a> Restorer<'a> {
             let failure = self.restore(goal, change, reverted, out);
             results.push(failure.map(|failure| (goal, failure, change)));
         }
+
         // A service may depend on a unit that is restored after it.
         let needs_retry = results.iter().any(Option::is_some);
         let steps = needs_retry
@@ -86,6 +89,7 @@ impl<'a> Restorer<'a> {
             results.pop();
         }
         out.add_steps(steps);
+
         for (goal, failure, change) in results.into_iter().flatten() {
             if failure.blames_files() && !failure.precedes_load() {
                 let first = (goal.service.spec.name.clone(), failure.to_string());
@@ -116,6 +120,7 @@ impl<'a> Restorer<'a> {
                 self.activate(goal, &socket, None, out);
             }
         }
+
         let failure = self.activate(goal, &spec, change, out);
         if goal.service.before.is_some()
             && let Err(failed) = services::manager_of(&spec, paths).forget_if_removed()
@@ -140,6 +145,7 @@ impl<'a> Restorer<'a> {
         let mut survey = None;
         let mut failure = None;
         let mut recorded = Ok(());
+
         // Without the record of what the revision has started, stopping that would look like a side effect.
         let is_stop_safe = spec.running || goal.service.has_neighbours || goal.service.before.is_none();
         let mut begin = |_| survey = survey.take().or_else(|| is_stop_safe.then(|| Survey::take(paths)));

@@ -306,6 +306,7 @@ impl Trial {
         let Some(open) = self.open.as_mut().filter(|open| open.is_affected()) else {
             return Ok(());
         };
+
         open.record.has_effect = true;
         let service = open.watch(spec.clone());
         service.applies = true;
@@ -325,12 +326,14 @@ impl Trial {
         let (Some(survey), Some(open)) = (self.survey.take(), &mut self.open) else {
             return Ok(());
         };
+
         let mut neighbours = survey.changes(spec, paths).map_err(unlisted)?;
         neighbours.forget(|key| open.record.has_acted_on(key));
         let has_none = neighbours == Neighbours::default();
         open.record.neighbours.add_later(neighbours);
         let service = open.watch(spec.clone());
         service.has_neighbours = true;
+
         // That there are none matters only to a revert that stops the service, so it can wait for the next write.
         if has_none && service.before.is_some_and(|(was_running, _)| was_running) {
             return Ok(());
@@ -397,6 +400,7 @@ impl Trial {
         if record.is_none() && asked.is_empty() && !self.is_ahead() {
             return None;
         }
+
         let generations = Generations::of(state);
         let record = record.unwrap_or_default();
         let mut leftovers = generations.peek().leftovers;
@@ -409,6 +413,7 @@ impl Trial {
             // After an error they are reported once more.
             let _ = generations.save(&stack);
         }
+
         Some(RevisionOutcome {
             has_effect: record.has_effect,
             has_services: record.services.values().any(Service::is_loaded),

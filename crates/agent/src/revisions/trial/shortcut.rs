@@ -77,6 +77,7 @@ fn has_repaired_drift(paths: &Paths, generations: &Generations, generation: &Gen
             _ => false,
         })
     };
+
     let changes = generations.journal(generation).net_changes(undo).unwrap_or_default();
     NetChange::digest_ahead(&changes, undo);
     changes
@@ -93,6 +94,7 @@ pub fn way(paths: &Paths, undo: &Undo, withdrawn: &[u64], served: Option<&Revisi
     let Some(top) = marked.last().filter(|top| top.state != State::Reverting) else {
         return Way::Revert;
     };
+
     let named = target.map(|generation| Revision {
         generation,
         ..Revision::default()
@@ -175,6 +177,7 @@ impl Shortcut {
         if self.promised.has_failed_copy && self.ledger.get(&path).is_ok_and(|entry| entry.is_some()) {
             return true;
         }
+
         let kind = |node: &Node| (node.meta.is_file(), node.meta.is_dir(), node.meta.is_link());
         let permissions = |node: &Node| (node.meta.mode() & 0o7777, node.meta.uid(), node.meta.gid());
         match (Planned::default().node(&path), self.outcome.node(&path)) {
@@ -235,6 +238,7 @@ impl Shortcut {
         let mut record = record.clone();
         record.irreversible.retain(|line| !self.has_promise(line));
         record.commands.clear();
+
         Reverted {
             classes: record
                 .classes
@@ -262,12 +266,14 @@ impl Shortcut {
         let (Some((top, _)), Some((first, _))) = (marked.generations.first(), marked.generations.last()) else {
             return Ok(withdrawal);
         };
+
         let top = top.clone();
         let first = generations.dir_of(first);
         let own = self.take_services(&mut marked);
         let watches = watch_all(paths, &own)?;
         let mut restorer = Restorer::new(paths, marked.neighbours(), marked.goals.values());
         restorer.stop_first(marked.goals.values(), &mut withdrawal);
+
         // With the revert in it, the journal still leads from the first state to the last.
         let journal = generations.journal(&top);
         journal.set_optional();
@@ -275,6 +281,7 @@ impl Shortcut {
             undo.attach(&journal);
         }
         watches.values().for_each(|watch| undo.attach(&watch.journal));
+
         let restored = self.revert_files(paths, undo, &generations, (&mut marked, &own), &mut withdrawal);
         undo.flush();
         watches.values().for_each(|watch| undo.detach(&watch.journal));
@@ -282,6 +289,7 @@ impl Shortcut {
         if journal.finish(false).is_err() {
             generations.set_incomplete(Some(&top));
         }
+
         let restored = restored?;
         let saved = Ledger::of(&first);
         for path in &restored {
@@ -291,6 +299,7 @@ impl Shortcut {
                 self.ledger.set(path, saved.get(path)?)?;
             }
         }
+
         self.ledger.progress().clone_from(&saved.progress());
         self.ledger.save()?;
         rewrites::following(&paths.state(), || {
@@ -299,6 +308,7 @@ impl Shortcut {
         })?;
         withdrawal.begun_services = watches;
         withdrawal.begun_services.retain(|_, watch| watch.journal.is_touched());
+
         if self.is_known {
             withdrawal.conclude(&generations, marked, stack)?;
         } else {
@@ -361,6 +371,7 @@ impl Shortcut {
             };
             generations.save_record(&generation, &record)?;
         }
+
         let mut state = State::first(self.revision.confirm_timeout);
         for generation in stack
             .generations

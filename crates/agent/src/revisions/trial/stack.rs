@@ -207,6 +207,7 @@ impl Generations {
                 INCOMPLETE.into(),
             )?;
         }
+
         stack.generations.push(generation.clone());
         let surplus = stack.generations.len().saturating_sub(MAX_JOURNALS + 1);
         stack.generations.drain(..surplus);
@@ -335,6 +336,7 @@ mod tests {
             generations: [1, 2, 3].map(generation).into(),
             ..Stack::default()
         };
+
         let served = served.map(|(number, generation)| Revision {
             number,
             id: number.to_string(),

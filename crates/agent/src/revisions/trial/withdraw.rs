@@ -60,6 +60,7 @@ fn revert(
     let Some(oldest) = marked.generations.last().map(|(generation, _)| generation.clone()) else {
         return Ok(());
     };
+
     // On a full disk the files are still reverted, which may free it.
     let _ = generations.save(&stack);
     let mut restorer = Restorer::new(paths, marked.neighbours(), marked.goals.values());
@@ -77,6 +78,7 @@ fn revert(
         let restored = restorer.restore_all(ready, &watched, withdrawal);
         return files.check().and(restored);
     }
+
     // While the stack cannot be saved, each run comes here. It must not restart the services each time.
     let is_loaded = withdrawal.changes.is_empty() && generations.is_restored(&oldest);
     rewrites::following(&paths.state(), || {
@@ -97,6 +99,7 @@ fn revert(
             .retain(|(name, _)| key_of_name(name).is_none_or(|key| !reloads.contains_key(key)));
         stack.follow_up.get_or_insert_default().reloads.extend(reloads);
     }
+
     if let Err(error) = withdrawal.conclude(generations, marked, stack) {
         if withdrawal.failures.is_empty() {
             generations.set_restored(&oldest);
@@ -104,6 +107,7 @@ fn revert(
         let text = format!("cannot record the revert in {}: {error}", paths.state().display());
         return Err(io::Error::new(error.kind(), text));
     }
+
     // With a full disk the push still lists them.
     let _ = leftovers::add_not_undone(&paths.state(), &withdrawal.remains);
     Ok(())

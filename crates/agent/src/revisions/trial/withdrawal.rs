@@ -104,6 +104,7 @@ pub(super) fn revert_changes(
         renewal.touch(&Ledger::of(&generations.dir_of(generation)).sources_of(&lost));
         undo.set_renewal(renewal);
     }
+
     undo.set_secrets(record.secrets.clone());
 
     let files = RevertedFiles::of(paths, changes);
@@ -182,6 +183,7 @@ impl Withdrawal {
                 .filter(|path| scopes.iter().any(|scope| scope.contains(path)))
                 .filter(|path| path.to_str().is_some())
                 .collect();
+
             let mut files = revert_changes(paths, undo, generations, (generation, record), changes);
             self.changes.append(&mut files.changes);
             has_policy &= !files.lacks_policy && !generations.is_incomplete(generation);
@@ -198,6 +200,7 @@ impl Withdrawal {
                 }
                 return Ok(Some(files));
             }
+
             restore_ledgers(&paths.state(), &generations.dir_of(generation))?;
             let incomplete = generations.is_incomplete(generation).then_some(generation.number);
             let reverted = Reverted::of(record, incomplete, &files.staying, files.remains);
@@ -271,6 +274,7 @@ impl Withdrawal {
                 .reverted()
                 .flat_map(|(_, reverted)| reverted.classes.iter().cloned()),
         );
+
         for saved in due.into_iter().filter(|saved| is_repeated(saved)) {
             match quiet_command::run(&saved.command()) {
                 Ok(_) => {

@@ -68,9 +68,11 @@ impl BackgroundWriter {
             let thread = thread::Builder::new().name("writer".to_string());
             self.running = Some((orders, thread.spawn(move || write(&waiting))?));
         }
+
         let Some((orders, _)) = &self.running else {
             return Err(gone());
         };
+
         match orders.try_send(heap) {
             Ok(()) => Ok(()),
             Err(TrySendError::Full(heap)) => {
@@ -146,6 +148,7 @@ mod tests {
                 };
                 writer.order(order).unwrap();
             }
+
             // The last two files have the same name.
             let failed = writer.wait().unwrap();
             assert_eq!(failed.len(), 1, "{failed:?}");

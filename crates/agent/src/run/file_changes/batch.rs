@@ -143,6 +143,7 @@ impl InstallBatch {
         if self.files.is_empty() {
             return Ok(());
         }
+
         let mut failed = self.writer.wait()?;
         failed.sort_unstable_by_key(|(number, _)| std::cmp::Reverse(*number));
         for (number, error) in failed {
@@ -219,6 +220,7 @@ impl InstallBatch {
                 }
             }
         }
+
         match self.sync {
             Sync::Full => self.dirs.iter().try_for_each(|dir| dir.sync()),
             Sync::Off | Sync::Rename => Ok(()),
@@ -291,6 +293,7 @@ impl InstallBatch {
                 }
             }
         }
+
         if let Some(journal) = &self.journal {
             journal.begin(self.files.iter().map(BatchFile::as_rename).collect())?;
         }
@@ -300,6 +303,7 @@ impl InstallBatch {
                 return Err(error);
             }
         }
+
         self.dirs.iter().try_for_each(|dir| dir.sync())?;
         for (file, held) in self.files.iter().zip(held) {
             held.discard(&file.place.dir);
@@ -370,6 +374,7 @@ impl BatchFile {
                 Default::default(),
             );
         }
+
         if run.effects.report.itemizes(&self.place.path) {
             self.report
                 .messages
@@ -379,6 +384,7 @@ impl BatchFile {
         if let Some(path) = &self.report.golden_path {
             run.define_changed(path);
         }
+
         run.effects.conflicts.gave_content(
             &mut run.effects.report,
             &self.place.path,

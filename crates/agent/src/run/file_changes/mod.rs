@@ -48,6 +48,7 @@ impl Effects<'_> {
         if change.may_be_held && self.holds_back(operation) {
             return Ok(false);
         }
+
         let is_watched = !self.is_housekeeping(operation);
         if is_watched {
             self.drain_before_operation(operation)?;
@@ -56,6 +57,7 @@ impl Effects<'_> {
             .before
             .into_iter()
             .for_each(|notice| self.say_about(path, notice));
+
         let old = operation.written().and_then(|at| self.object_at(at));
         match operation {
             Operation::Remove { at, is_dir } if change.is_recursive => self.remove_tree(at, is_dir, 0)?,
@@ -77,6 +79,7 @@ impl Effects<'_> {
                 self.describe(path, old.as_ref(), new.as_ref(), diff);
             }
         }
+
         if let Some(dir) = change.synced {
             self.sync_directory(dir)?;
         }
@@ -142,6 +145,7 @@ impl Effects<'_> {
         if let Some(dir) = operation.staging_directory() {
             self.remove_stale_temporaries(dir);
         }
+
         let renamed = operation.open_renamed()?;
         let entries = operation.record(&undo);
         let result = operation.admit(&undo, &entries).and_then(|()| {
@@ -155,6 +159,7 @@ impl Effects<'_> {
             operation.apply(renamed.as_ref())
         });
         operation.record_result(&undo, &entries, result.is_ok());
+
         if let Some(saved) = result?
             && let Some(moved) = saved.moved
             && reports_backup
@@ -166,6 +171,7 @@ impl Effects<'_> {
             );
             self.report.inform(text);
         }
+
         if !matches!(operation, Operation::BackUp { .. }) {
             self.list_if_unrecorded(path, &entries);
         }
@@ -186,6 +192,7 @@ impl Effects<'_> {
         if is_recorded {
             return;
         }
+
         let count = undo.count_unrecorded();
         let shown = path.display();
         let error = entries.iter().find_map(PendingChange::error);
@@ -201,6 +208,7 @@ impl Effects<'_> {
         } else {
             self.report.verbose(text);
         }
+
         if count == MAX_LISTED + 1 {
             self.report
                 .say(Level::Silent, "Further changes were not recorded either");
@@ -212,6 +220,7 @@ impl Effects<'_> {
         if self.state.writable_store().is_none() {
             return;
         }
+
         let Err(error) = self.ledger.save() else { return };
         self.report
             .error(format_args!("Cannot record the copied files: {error}"));
@@ -232,6 +241,7 @@ impl Effects<'_> {
             if depth >= MAX_DEPTH {
                 return Err(io::Error::other(format!("more than {MAX_DEPTH} levels of directories")));
             }
+
             let dir = &match at.dir.dir_of_same_mount(at.name) {
                 _ if self.files.changed(at.path).is_some() => self.files.open(at.path)?,
                 Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
@@ -248,6 +258,7 @@ impl Effects<'_> {
         } else if depth > 0 {
             self.say_about(at.path, Notice::Done(format!("Deleting file {shown}")));
         }
+
         self.drain_before_change(at.path)?;
         self.conflicts.removed_file(&mut self.report, at.path);
         match self.apply_or_plan(Operation::Remove { at, is_dir }, false) {
@@ -267,12 +278,14 @@ impl Effects<'_> {
             // A link that leads nowhere.
             return Err(nix::Error::ENOTDIR.into());
         }
+
         // Another process may have made it.
         if let Err(error) = self.change(FileChange::step(Operation::directory(At::of(&above), 0o755)))
             && error.kind() != io::ErrorKind::AlreadyExists
         {
             return Err(error);
         }
+
         Ok(Place {
             dir: Arc::new(self.files.enter(&above.dir, above.name(), parent)?),
             name: name.as_encoded_bytes().into(),

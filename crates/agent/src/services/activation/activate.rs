@@ -54,10 +54,12 @@ impl Activation<'_> {
         if !status.installed {
             return self.clean_up(status);
         }
+
         // A part of a group that is down already neither judges a change nor causes a restart of the others.
         if self.change.is_none() || !self.spec.running || !self.manager.excuse_stopped_parts() {
             return self.take_steps(status);
         }
+
         let running_parts = self.status()?;
         self.take_steps(running_parts)?;
         self.manager.include_all_parts();
@@ -115,6 +117,7 @@ impl Activation<'_> {
                 });
             }
         }
+
         if self.may_have_new_units(status) || status.is_stale && !steps.is_empty() {
             self.manager.reload_units().map_err(Failure::Status)?;
             let after = self.status()?;
@@ -147,6 +150,7 @@ impl Activation<'_> {
             let forgotten = self.manager.forget_if_removed();
             forgotten.map_err(|failed| Failure::Step(Step::Disable, failed))?;
         }
+
         if self.spec.running {
             Err(Failure::NotInstalled)
         } else {
@@ -163,6 +167,7 @@ impl Activation<'_> {
         if !steps.is_empty() {
             (self.begin)(status);
         }
+
         let mut dependents = Ok(());
         for &step in &steps {
             self.check_obstacle(step, status)?;
@@ -179,6 +184,7 @@ impl Activation<'_> {
             }
             result?;
         }
+
         dependents.map_err(Failure::Dependents)?;
         self.finish_enabling(status, steps.contains(&Step::Enable))?;
         let has_loaded = steps.iter().any(|step| step.loads());
@@ -258,6 +264,7 @@ impl Activation<'_> {
             if !is_younger(START_TIME) || !matches!(result, Err(Failure::Died(..) | Failure::Step(..))) {
                 return (Step::Reload, result);
             }
+
             match self.status() {
                 Ok(now) if !now.is_up && !now.is_clustered => {
                     let lifetime = now.changed_at.unwrap_or(begun).saturating_sub(begun);
@@ -284,6 +291,7 @@ impl Activation<'_> {
             }
             return Err(Failure::Step(step, failed));
         }
+
         if !step.loads() {
             return Ok(());
         }
@@ -304,6 +312,7 @@ impl Activation<'_> {
         if enables_again {
             self.call(Step::Enable)?;
         }
+
         // systemd 252 can lose track of a running unit that gets an alias.
         let is_at_risk =
             (has_enabled || enables_again) && self.spec.running && before.is_up && self.manager.has_alias();

@@ -56,6 +56,7 @@ pub fn after_step(
     };
     let mut stable_at = up_since + probation;
     manager.sleep(settle_time(spec));
+
     let deadline = manager.now() + spec.health_timeout;
     loop {
         // The last probe begins at the deadline, also after one that hung until then.
@@ -72,6 +73,7 @@ pub fn after_step(
         if left.is_zero() || manager.has_failed() {
             return Err(fault.into_failure(Some(step), manager));
         }
+
         let now = manager.now();
         match fault {
             Fault::Restarted(_) => {
@@ -98,6 +100,7 @@ pub fn running(spec: &Spec, manager: &mut dyn Manager, status: Status) -> Result
             .min(spec.health_timeout)
             .saturating_sub(restarts.uptime)
     });
+
     while !spec.health.is_empty() || manager.now() - start < unproven {
         match probe(spec, manager, &mut counter) {
             Ok(()) if manager.now() - start >= unproven => break,
@@ -107,9 +110,11 @@ pub fn running(spec: &Spec, manager: &mut dyn Manager, status: Status) -> Result
         }
         manager.sleep(INTERVAL);
     }
+
     if status.restarts.is_none() {
         return Ok(());
     }
+
     let status = manager.status().map_err(Failure::Status)?;
     match status.restarts.filter(Restarts::is_loop) {
         Some(restarts) => Err(Failure::Restarts(restarts.count, manager.log())),

@@ -373,6 +373,7 @@ fn loaded_for_caller(facts: &Facts, result: Activated) -> Next {
             vec![Action::SetEarlyLoad(Some(load)), facts.success(result)],
         );
     };
+
     let mut actions = vec![Action::SetEarlyLoad(None)];
     actions.extend(failure.precedes_load().then(|| owe(facts.load(facts.owed))));
     actions.push(Action::Report(Report::LeftToCaller(Some(failure))));
@@ -392,6 +393,7 @@ fn await_owner(facts: &Facts, result: Activated, why: String) -> Next {
         return (State::Idle, actions);
     }
     actions.push(Action::PutBack);
+
     let recovery = Recovery {
         load: facts.whole_load(),
         unresolved: None,
@@ -408,6 +410,7 @@ fn loaded(turn: Turn, facts: Facts, mut result: Activated) -> Next {
     {
         return (State::Consulting(turn, facts, result), vec![Action::Consult(permit)]);
     }
+
     let load = facts.whole_load();
     let may_wait = turn == Turn::Early && facts.change.is_some();
     let (passed, report) = match result.failure {
@@ -433,6 +436,7 @@ fn loaded(turn: Turn, facts: Facts, mut result: Activated) -> Next {
         actions.extend(accept(passed));
     }
     actions.extend([Action::Write(Write::Reset(Load::default())), report]);
+
     (
         if facts.is_shared {
             State::Loaded(load, passed)
@@ -456,6 +460,7 @@ fn assessed(facts: &Facts, failure: Failure, assessment: Assessment) -> Next {
         actions.extend(owed.map(|_| Action::Report(Report::OwedReload)));
         return (State::Idle, actions);
     }
+
     // After a failed validation the service still runs with its previous files, unless something else has loaded the new ones.
     let is_untouched = failure.precedes_load() && !assessment.is_exposed;
     let recovery = Recovery {
@@ -467,6 +472,7 @@ fn assessed(facts: &Facts, failure: Failure, assessment: Assessment) -> Next {
         unresolved: facts.whole_load().change.filter(|_| failure.leaves_reload()),
         was_failing: false,
     };
+
     let actions = vec![
         Action::Reject(failure),
         Action::NoteIntents,
@@ -486,6 +492,7 @@ fn recovered(recovery: Recovery, reverted: Reverted, failure: Option<Failure>) -
         .change
         .filter(|_| failure.as_ref().is_some_and(Failure::leaves_reload))
         .max(unresolved.filter(|_| !reverted.has_rejection));
+
     let is_doubtful = (load.change.is_some() || was_failing) && failure.as_ref().is_some_and(Failure::blames_files);
     let writes = [
         Some(Write::Owe(Load { change, ..load })),
@@ -495,6 +502,7 @@ fn recovered(recovery: Recovery, reverted: Reverted, failure: Option<Failure>) -
         // The previous files work again, so the cause lay elsewhere.
         (was_failing && !is_doubtful).then_some(Write::RetryOnce),
     ];
+
     let mut actions = Vec::from_iter(failure.map(Report::FailureWithPreviousFiles).map(Action::Report));
     actions.extend(writes.into_iter().flatten().map(Action::Write));
     actions.extend(change.map(|_| Action::Report(Report::OwedReload)));

@@ -39,6 +39,7 @@ pub fn plan(spec: &Spec, status: Status, change: Option<Change>) -> Vec<Step> {
             .into_iter()
             .collect();
     }
+
     let now = match (spec.running, status.is_up, status.stopped) {
         (false, _, true) => None,
         (false, _, false) => Some(Step::Stop),
@@ -48,6 +49,7 @@ pub fn plan(spec: &Spec, status: Status, change: Option<Change>) -> Vec<Step> {
         (true, false, true) if !status.has_triggered => Some(Step::Start),
         (true, false, _) => load.or(Some(Step::Start)),
     };
+
     let at_boot = match (status.enabled, spec.enabled) {
         (Some(false), true) => Some(Step::Enable),
         (Some(true), false) => Some(Step::Disable),
@@ -79,6 +81,7 @@ mod tests {
             running: false,
             ..spec.clone()
         };
+
         // The steps to run it, to run it with changed files, and to stop it.
         for (is_up, stopped, is_clustered, expected) in [
             (true, false, false, [None, Some(Reload), Some(Stop)]),

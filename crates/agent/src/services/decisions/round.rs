@@ -74,6 +74,7 @@ pub fn run_round(members: &[Member], mut take_turn: impl FnMut(usize, Turn) -> O
         }
         queue.push_back(entry);
     }
+
     for (_, index) in given_up.into_iter().rev().filter(|(at, _)| *at < settled) {
         take_turn(index, Turn::Revive);
     }

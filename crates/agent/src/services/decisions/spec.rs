@@ -169,6 +169,7 @@ impl Spec {
             own.retain(|command| !more.contains(command));
             own.extend(more);
         }
+
         self.restart |= later.restart;
         self.onchange.reload.extend(later.onchange.reload);
         self.onchange.restart.extend(later.onchange.restart);

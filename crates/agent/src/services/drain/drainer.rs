@@ -77,6 +77,7 @@ impl Drainer {
         {
             return Vec::new();
         }
+
         self.spec
             .names()
             .into_iter()

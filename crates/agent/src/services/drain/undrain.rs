@@ -57,6 +57,7 @@ pub(crate) fn undrain_all(
             );
         }
     }
+
     let unready = record
         .drained
         .iter()

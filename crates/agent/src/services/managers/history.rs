@@ -114,6 +114,7 @@ mod tests {
             counters: [("a.service".into(), counter)].into(),
             ..History::default()
         };
+
         for (restarts, since, now, expected) in [
             (5, 50, 200, None),
             (0, 150, 200, None),

@@ -70,6 +70,7 @@ mod tests {
             assert_eq!(service_of(&dir.join("sub").join(file)).as_deref(), Some(service));
             assert!(file_names(service).contains(&file.into()), "{file}");
         }
+
         for other in [
             "shop.env",
             "users/1000/shop.container",

@@ -83,6 +83,7 @@ impl Manager for Script {
                 ..Status::default()
             });
         };
+
         let running = match self.call(script, &["status"]) {
             Ok(()) => true,
             Err(Failed {

@@ -125,6 +125,7 @@ impl Systemd {
                     .and(self.systemctl("reset-failed", [part]));
             }
         }
+
         // A new part judges the files that brought it.
         self.excused = &self.excused - &self.added;
         Ok(())
@@ -267,6 +268,7 @@ impl Manager for Systemd {
             self.history.parts.extend(self.own_parts.iter().cloned());
             self.history.has_run = Some(false);
         }
+
         if step == Step::Restart {
             self.history.dependents.extend(self.family.dependents(self.timeout)?);
         }
@@ -275,6 +277,7 @@ impl Manager for Systemd {
             self.regenerate_sshd_socket()?;
             self.systemctl("stop", self.family.sockets().filter(|socket| !socket.exists()))?;
         }
+
         let family = &self.family;
         let result = match (step, family.activating_socket()) {
             (Step::Start | Step::Restart, Some(socket)) => self.load_on_demand(step, socket),
@@ -320,12 +323,14 @@ impl Manager for Systemd {
             .filter_map(Unit::last_lifetime)
             .filter(|lifetime| *lifetime < self.spec.health_timeout)
             .max();
+
         self.systemctl("start", &units).map_err(|mut failed| {
             failed.output.insert(0, ids(&units).join(" "));
             failed
         })?;
         // This start must not hide that one of them ends soon after each.
         let Some(lifetime) = lifetime else { return Ok(()) };
+
         std::thread::sleep(outliving(lifetime));
         let names: Vec<String> = units.iter().map(|unit| unit.id().into()).collect();
         match family::show(&names, self.timeout)?
@@ -386,6 +391,7 @@ impl Manager for Systemd {
         if message.is_none() && !unit.is_skipped() {
             return None;
         }
+
         // Not every message names the condition; then all of them are listed.
         let named = message
             .as_deref()
@@ -472,6 +478,7 @@ impl Manager for Systemd {
         if units.is_empty() {
             return Vec::new();
         }
+
         // The lines of the service itself, or else those of systemd about it.
         let mut lines = Some(about("_SYSTEMD_UNIT"))
             .filter(|lines| !lines.is_empty())

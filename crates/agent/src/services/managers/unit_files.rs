@@ -94,11 +94,13 @@ fn entries_of(unit: &str) -> Vec<String> {
     let Some((stem, suffix)) = unit.rsplit_once('.') else {
         return Vec::new();
     };
+
     let mut entries = vec![unit.to_string(), format!("{unit}.d"), format!("{suffix}.d")];
     let template = stem.split_once('@').map(|(prefix, _)| prefix);
     if let Some(prefix) = template {
         entries.extend([format!("{prefix}@.{suffix}"), format!("{prefix}@.{suffix}.d")]);
     }
+
     let prefix = template.unwrap_or(stem);
     entries.extend(
         prefix

@@ -36,6 +36,7 @@ impl Wrapper {
         let mut wanted = family.main.names(&["Wants", "Requires", "BindsTo"]);
         wanted.retain(|name| WRAPPED_TYPES.iter().any(|suffix| name.ends_with(suffix)));
         family.parts.extend(family::show(&wanted, spec.timeout).ok()?);
+
         // On a standby, systemd may have unloaded a part, and then does not list it.
         let mut unlisted = family::show(&guarded, spec.timeout).ok()?;
         unlisted.retain(|unit| is_part_of(unit, &family.main));
@@ -218,6 +219,7 @@ mod tests {
             (FIREWALL, &[&a], &[]),
             (&guarded, &[&a], &[]),
         ];
+
         for (main, parts, expected) in cases {
             let family = Family {
                 main: example(main),

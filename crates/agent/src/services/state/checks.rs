@@ -76,6 +76,7 @@ impl AcceptedChecks {
             health_timeout: spec.health_timeout,
             settle: spec.settle,
         };
+
         if let Some(old) = &old {
             new.validate
                 .retain(|check| passed.validate || old.validate.contains(check));
@@ -84,6 +85,7 @@ impl AcceptedChecks {
                 (new.timeout, new.health_timeout, new.settle) = (old.timeout, old.health_timeout, old.settle);
             }
         }
+
         if old.as_ref() == Some(&new) {
             return Ok(());
         }

@@ -40,10 +40,12 @@ impl Watch {
         let Some(rejection) = self.record.rejection.as_ref().filter(|_| self.hold.is_active) else {
             return false;
         };
+
         let is_rejected = intent.is_some_and(|intent| rejection.has_intent(path, &intent.text()));
         if (!is_rejected || self.hold.held.has_new_change) && !self.hold.held.blocks(path) {
             return false;
         }
+
         let is_known = rejection.files.contains_key(path);
         // Other intents come from the rules, which the baseline covers.
         self.hold.held.has_new_change |= match intent {

@@ -187,6 +187,7 @@ pub fn files_in(trees: &BTreeSet<PathBuf>, excluded: &BTreeSet<PathBuf>) -> Vec<
         {
             continue;
         }
+
         match path.symlink_metadata() {
             Ok(meta) if meta.is_dir() => queue.extend(
                 path.read_dir()

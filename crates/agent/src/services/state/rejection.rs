@@ -245,6 +245,7 @@ pub(super) fn baseline(spec: &Spec, environment: &[PathBuf], rules: &str) -> Str
         .chain(environment.iter().flat_map(|pattern| expand(pattern)))
         .map(|path| path.canonicalize().unwrap_or(path))
         .collect();
+
     for _ in 0..MAX_BASELINE {
         let Some(path) = queue.pop_first() else { break };
         let Ok(meta) = path.symlink_metadata() else { continue };

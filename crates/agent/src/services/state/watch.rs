@@ -228,6 +228,7 @@ impl Watch {
                 write(self.journal.dir(), &|record| record.clone_from(new))
             };
         }
+
         let shared = |record: &Record| (record.owed, record.is_reload_enough, record.was_off);
         if shared(new) != shared(&before) {
             write(self.journal.dir(), &|record| {
@@ -286,6 +287,7 @@ impl Watch {
         let scope = spec.scope(paths);
         let behind = changed.iter().flat_map(|link| scope.behind(link));
         let linked = linked_files(&Vec::from_iter(changed.clone()));
+
         // Likewise in a directory that the revert renames back.
         let moves = self.journal.moves();
         let staged = moves
@@ -294,6 +296,7 @@ impl Watch {
         rejection
             .environment
             .extend(behind.chain(linked).chain(staged).filter(is_stable));
+
         // A link or rename that is held must not hold back a key that is revoked behind it.
         let keys = changed.iter().flat_map(|link| spared.behind(link));
         let staged_keys = moves.iter().flat_map(|(from, to)| spared.before_move(from, to));

@@ -128,6 +128,7 @@ impl Host {
             run_round(&members, |at, turn| self.take_turn(due[at], turn));
             due = (0..3).filter(|&index| self.services[index].run.is_touched).collect();
         }
+
         // `commit` makes this one step; tests/cli/services/kills.rs interrupts the real one.
         let is_alive = self.spend();
         if is_alive {
@@ -152,6 +153,7 @@ impl Host {
                 ..Memory::default()
             };
         }
+
         for (name, text) in self.golden.clone() {
             self.put(name, text, None);
         }

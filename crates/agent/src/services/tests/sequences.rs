@@ -58,6 +58,7 @@ fn assert_settled(host: &Host) {
             "{index}: {host:?}"
         );
     }
+
     assert_eq!(host.has_failed(), host.disk != host.golden, "{host:?}");
     for transaction in [0..2, 2..3] {
         if transaction.clone().all(|index| is_valid(index, &host.golden)) {

@@ -25,6 +25,7 @@ fn all_settings_and_host_forms_are_parsed() {
     assert_eq!(list.output_level, OutputLevel::Inform);
     assert!(list.host_name_keys);
     assert_eq!(list.bind_to, Some("10.0.0.1".parse().unwrap()));
+
     let names: Vec<_> = list.hosts.iter().map(|h| (h.name.as_str(), h.port)).collect();
     assert_eq!(
         names,

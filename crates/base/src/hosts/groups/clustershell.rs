@@ -47,6 +47,7 @@ pub(super) fn read(paths: &Paths, file: Option<&Path>) -> Result<Option<Conf>, F
     let Some(top) = files.first().and_then(|file| Some(file.parent()?.to_path_buf())) else {
         return Ok(None);
     };
+
     let mut found = Sources::default();
     for file in &files {
         let sections = sections(file)?;
@@ -58,6 +59,7 @@ pub(super) fn read(paths: &Paths, file: Option<&Path>) -> Result<Option<Conf>, F
             found.default = get("default");
         }
         found.commands(&sections, &top)?;
+
         // In all files, $CFGDIR is the directory with the highest precedence.
         let named = |key: &str| get(key).unwrap_or_default().replace("$CFGDIR", &top.to_string_lossy());
         for more in named("confdir").split_whitespace() {
@@ -65,12 +67,14 @@ pub(super) fn read(paths: &Paths, file: Option<&Path>) -> Result<Option<Conf>, F
                 found.commands(&self::sections(&file)?, &top)?;
             }
         }
+
         for more in named("autodir").split_whitespace() {
             for file in files_in(Path::new(more), "yaml") {
                 found.dictionaries(dictionaries(&file)?);
             }
         }
     }
+
     Ok(Some(Conf {
         default: found.default.or_else(|| found.names.first().cloned()),
         sources: found.commands,
@@ -106,6 +110,7 @@ impl Sources {
             if !self.is_new(&section.name) {
                 continue;
             }
+
             let get = |key: &str| section.get(key).map(str::to_string);
             self.commands.push(CommandSource {
                 name: section.name.clone(),
@@ -189,6 +194,7 @@ pub fn sections(path: &Path) -> Result<Vec<Section>, FileError> {
             });
             continue;
         }
+
         let section = sections.last_mut().ok_or_else(|| at("key outside of a [section]"))?;
         if line.starts_with(char::is_whitespace)
             && let Some((_, value)) = section.keys.last_mut()
@@ -197,6 +203,7 @@ pub fn sections(path: &Path) -> Result<Vec<Section>, FileError> {
             value.push_str(content);
             continue;
         }
+
         let (key, value) = content
             .split_once([':', '='])
             .ok_or_else(|| at("this line is not of the form 'key: value'"))?;
@@ -225,6 +232,7 @@ fn dictionaries(path: &Path) -> Result<Vec<Dictionary>, FileError> {
         if content.starts_with('\t') || line.trim_start_matches(' ').starts_with('\t') {
             return Err(at("YAML must not be indented with tabs"));
         }
+
         let item = content.strip_prefix("- ").or((content == "-").then_some(""));
         let entry = key(content).filter(|_| item.is_none());
         match (&mut group, entry) {
@@ -316,6 +324,7 @@ fn scalars(value: &str) -> Result<String, &'static str> {
         texts.push(scalars(&inside[from..])?);
         return Ok(texts.join(","));
     }
+
     match value.chars().next() {
         Some(quote @ ('\'' | '"')) => match value[1..].strip_suffix(quote) {
             Some(text) => Ok(text.to_string()),

@@ -69,6 +69,7 @@ fn run(source: &CommandSource, query: Query<'_>, line: &str, config: &Path) -> R
             line = line.replace("$CFGDIR", dir);
         }
     }
+
     let mut command = Command::new(Argv::Shell(line.into()));
     command.timeout = Some(source.timeout);
     command.errors_apart = true;
@@ -79,6 +80,7 @@ fn run(source: &CommandSource, query: Query<'_>, line: &str, config: &Path) -> R
     if let Query::Map(group) = query {
         command.env.push(("GROUP".into(), OsString::from(group)));
     }
+
     let mut answer = Vec::new();
     let mut too_much = false;
     let outcome = process::run_until(&command, &mut |text| {
@@ -90,6 +92,7 @@ fn run(source: &CommandSource, query: Query<'_>, line: &str, config: &Path) -> R
         answer.push(b'\n');
         ControlFlow::Continue(())
     });
+
     match outcome {
         Err(error) => Err(ListError::new(format!("{what} cannot be started: {error}"))),
         Ok(_) if too_much => Err(ListError::new(format!("{what} printed more than 16 MiB"))),
@@ -163,6 +166,7 @@ pub(super) fn netgroup(name: &str) -> Result<Vec<u8>, ListError> {
     command.timeout = Some(Duration::from_secs(30));
     command.errors_apart = true;
     command.line_limit = MAX_ANSWER;
+
     let mut text = Vec::new();
     let outcome = process::run_until(&command, &mut |line| {
         text.extend_from_slice(line);
@@ -173,6 +177,7 @@ pub(super) fn netgroup(name: &str) -> Result<Vec<u8>, ListError> {
             ControlFlow::Continue(())
         }
     });
+
     match outcome {
         Err(error) => Err(ListError::new(format!("cannot run getent for netgroups: {error}"))),
         Ok(outcome) if outcome.status == 2 => Err(ListError::new(format!("there is no netgroup '{name}'"))),
@@ -263,12 +268,14 @@ mod tests {
             assert_eq!(entry.unwrap().metadata().unwrap().mode() & 0o777, 0o600);
         }
         assert_eq!(fs::metadata(&cache).unwrap().mode() & 0o777, 0o700);
+
         let old = SystemTime::now() - Duration::from_secs(101);
         for entry in fs::read_dir(&cache).unwrap() {
             let file = OpenOptions::new().write(true).open(entry.unwrap().path()).unwrap();
             file.set_modified(old).unwrap();
         }
         assert_eq!(map(&source, "g", &cache).unwrap(), "3\n");
+
         // A cache that others could have written is not used.
         fs::set_permissions(&cache, fs::Permissions::from_mode(0o777)).unwrap();
         assert_eq!(map(&source, "g", &cache).unwrap(), "4\n");
@@ -290,6 +297,7 @@ mod tests {
             map(&source("head -c 17000000 /dev/zero | tr '\\0' x"), "g", &cache).unwrap_err(),
             format!("{of} printed more than 16 MiB")
         );
+
         let mut slow = source("sleep 30");
         slow.timeout = Duration::from_secs(1);
         assert_eq!(

@@ -137,10 +137,12 @@ fn parse(path: &Path, bytes: &[u8]) -> Result<Conf, FileError> {
             });
             continue;
         }
+
         let Some((key, value)) = line.split_once([':', '=']) else {
             let line = crate::text::visible(line.as_bytes());
             return Err(at(&format!("'{line}' is not of the form 'key: value'")));
         };
+
         let key = key.trim();
         let value = value.trim();
         let section = section.as_mut().ok_or_else(|| at("key outside of a [section]"))?;
@@ -155,6 +157,7 @@ fn parse(path: &Path, bytes: &[u8]) -> Result<Conf, FileError> {
                 known.join(", ")
             )));
         }
+
         if section.keys.iter().any(|(there, _)| there == key) {
             return Err(at(&format!("'{key}' is set twice")));
         }
@@ -169,6 +172,7 @@ fn parse(path: &Path, bytes: &[u8]) -> Result<Conf, FileError> {
         }
         section.keys.push((key.to_string(), value.to_string()));
     }
+
     finish(path, section, &mut conf)?;
     if let Some(name) = &conf.default
         && !BUILT_IN.contains(&name.as_str())
@@ -202,6 +206,7 @@ fn finish(path: &Path, section: Option<Section>, conf: &mut Conf) -> Result<(), 
         conf.default = get("default");
         return Ok(());
     }
+
     let time = |key: &str, otherwise| match get(key) {
         Some(value) => seconds(key, &value).map_err(&at),
         None => Ok(otherwise),

@@ -73,6 +73,7 @@ pub(super) fn read(dir: &Path) -> Result<GroupFiles, ListError> {
             files.push(path);
         }
     }
+
     if files.len() > MAX_FILES {
         return Err(ListError::new(format!(
             "{}: more than {MAX_FILES} files",
@@ -80,6 +81,7 @@ pub(super) fn read(dir: &Path) -> Result<GroupFiles, ListError> {
         )));
     }
     files.sort();
+
     let mut found = GroupFiles::default();
     for file in &files {
         let bytes = read_file(file).and_then(|bytes| match text::read_lines(&bytes) {
@@ -108,6 +110,7 @@ impl GroupFiles {
                 skipped += 1;
                 continue;
             }
+
             let above = std::mem::take(&mut skipped);
             let begins = !line.starts_with(b" ") && !line.starts_with(b"\t");
             let read = std::str::from_utf8(&line).map_err(|_| {
@@ -127,6 +130,7 @@ impl GroupFiles {
                 (LastLine::Bad, false) => Ok(None),
                 (LastLine::None, false) => Err(at("a group must begin with its name, not with whitespace".into())),
             });
+
             match read {
                 Ok(Some(name)) => last = LastLine::Group(name),
                 Ok(None) => {}
@@ -145,6 +149,7 @@ impl GroupFiles {
             let shown = text::visible(line.trim().as_bytes());
             return Err(at(format!("'{shown}' is not of the form 'name: hosts'")));
         };
+
         let name = name.trim();
         check_name(name).map_err(at)?;
         if RESERVED.contains(&name) {

@@ -138,6 +138,7 @@ impl Groups {
                     ListError::new(format!("the output of source '{}' is not valid UTF-8", source.name))
                 })?;
                 let mut names = Vec::new();
+
                 for word in text.split_whitespace() {
                     // A command may print its groups folded: `rack[1-3]`.
                     let found = range::group_names(word).and_then(|found| {
@@ -177,6 +178,7 @@ impl Groups {
         if !matches!(found, Source::Dictionary(_)) {
             check_name(name).map_err(ListError::new)?;
         }
+
         match found {
             Source::Files => {
                 let files = self.files()?;
@@ -303,6 +305,7 @@ impl Groups {
         if let Some(source) = conf.dictionaries.iter().find(|source| source.name == name) {
             return Ok(Source::Dictionary(source.clone()));
         }
+
         match name {
             "files" => Ok(Source::Files),
             "cfrun" => Ok(Source::Cfrun),

@@ -76,6 +76,7 @@ fn groups_from_files_can_name_groups() {
     ] {
         assert_eq!(site.list(text).unwrap(), wanted, "{text}");
     }
+
     let names = "db,empty,rack[1-2],web";
     assert_eq!(site.list("@@").unwrap(), names);
     assert_eq!(site.list("@@files").unwrap(), names);
@@ -173,6 +174,7 @@ fn commands_give_groups() {
     ] {
         assert_eq!(site.list(text).unwrap(), wanted, "{text}");
     }
+
     assert_eq!(site.list("@c").unwrap_err(), "there is no group 'c' in the source 's'");
     assert_eq!(
         site.list("@@t").unwrap_err(),

@@ -84,6 +84,7 @@ impl HostFilter {
         if self.matchers.is_empty() && self.set.is_empty() {
             return;
         }
+
         let as_written = sources.names_as_written();
         let mut removed = self.named_in(set);
         let mut respelled = HostSet::new();
@@ -91,6 +92,7 @@ impl HostFilter {
             respelled = spelling::named_otherwise(set, &self.set, sources);
             removed.add(&respelled);
         }
+
         let matches = |matcher: &Matcher, host: &Host| matcher.matches_host(&host.name, as_written, true);
         if !self.matchers.is_empty() {
             let matching = set
@@ -98,6 +100,7 @@ impl HostFilter {
                 .filter(|host| self.matchers.iter().any(|matcher| matches(matcher, host)));
             removed.add(&matching.cloned().collect());
         }
+
         let label = |host: &Host| normalized_host_name(HostName::new(&host.name).short_in_list()).into_owned();
         let labels = |set: &HostSet| set.iter().map(label).collect::<HashSet<String>>();
         // With one word the hosts of a large range need not be listed.
@@ -121,6 +124,7 @@ impl HostFilter {
                 _ => {}
             }
         }
+
         set.minus(&self.set);
         if set.has_logins() || !respelled.is_empty() || !self.matchers.is_empty() {
             set.minus(&removed);
@@ -155,6 +159,7 @@ impl HostFilter {
             return set.and(&self.set);
         }
         named.add(&self.named_in(set));
+
         let matches = |host: &Host| {
             self.matchers
                 .iter()

@@ -124,6 +124,7 @@ fn no_descriptor_is_inherited() {
     let ours = format!(" {} -> /dev/null", open.as_raw_fd());
     assert!(got.iter().any(|line| line.contains(" 0 -> /dev/null")), "{got:?}");
     assert!(!got.iter().any(|line| line.ends_with(&ours)), "{got:?}");
+
     // Only standard output and error are the pipe.
     let target = |fd: &str| {
         let mark = format!(" {fd} -> ");

@@ -28,6 +28,7 @@ pub fn may_read(domain: &str, label: &Label, is_dir: bool) -> Option<bool> {
         let index = number(&format!("class/{class}/perms/{permission}"))?;
         needed |= 1_u32.checked_shl(index.checked_sub(1)?)?;
     }
+
     let level = if number("mls") == Some(1) { ":s0" } else { "" };
     let class = number(&format!("class/{class}/index"))?;
     let request = format!("system_u:system_r:{domain}{level} {} {class}", label.0);

@@ -69,6 +69,7 @@ impl FileContexts {
         let path = unsafe { NonNull::new(contexts_path().cast_mut()).map(|path| CStr::from_ptr(path.as_ptr())) };
         let path = PathBuf::from(OsStr::from_bytes(path.unwrap_or_default().to_bytes()));
         let version = version(&path);
+
         // SAFETY: no options are passed.
         let handle = NonNull::new(unsafe { open(SELABEL_CTX_FILE, ptr::null(), 0) });
         Ok(FileContexts {
@@ -99,6 +100,7 @@ impl FileContexts {
                 error => Err(error),
             };
         }
+
         // SAFETY: on success `context` is a string that the caller frees.
         unsafe {
             let label = Label::from_bytes(CStr::from_ptr(context).to_bytes());

@@ -161,6 +161,7 @@ pub fn create_labeled<T>(dir: &Dir, name: &BStr, kind: Kind, create: impl FnOnce
     let Some(label) = configured(dir, name, kind)? else {
         return create();
     };
+
     // See proc_pid_attr(5). The setting is that of one thread, and a line feed clears it.
     let set = |value: &[u8]| {
         let mut file = File::options().write(true).open("/proc/thread-self/attr/fscreate")?;
@@ -169,6 +170,7 @@ pub fn create_labeled<T>(dir: &Dir, name: &BStr, kind: Kind, create: impl FnOnce
     if let Err(error) = set(&label.terminated()) {
         return label.outcome(Err(error)).and_then(|()| create());
     }
+
     let created = create();
     set(b"\n")?;
     created

@@ -40,6 +40,7 @@ pub fn apply(nodes: &ClusterNodes, survey: &Survey, change: &Change, say: Progre
     if let Some((_, state)) = &running {
         added.extend(never_joined(nodes, change, state));
     }
+
     let corosync = |new: &[&str]| ConfigFile {
         kind: ConfigKind::Corosync,
         content: plan::corosync_conf_adding(&configuration.cluster, applied, new).into_bytes(),
@@ -52,6 +53,7 @@ pub fn apply(nodes: &ClusterNodes, survey: &Survey, change: &Change, say: Progre
     }
     say("Distributing the configuration to all nodes.");
     distribute(nodes, files)?;
+
     let mut unfinished = None;
     if let Some((member, state)) = running {
         let engine = Engine::new(member);
@@ -76,6 +78,7 @@ pub fn apply(nodes: &ClusterNodes, survey: &Survey, change: &Change, say: Progre
             join(nodes, &added, say)?;
             patch(&engine, change)
         };
+
         if let Err(error) = change_running() {
             let _ = nodes.ask_all(&Request::RollBack);
             // The new nodes are not members any more.
@@ -90,6 +93,7 @@ pub fn apply(nodes: &ClusterNodes, survey: &Survey, change: &Change, say: Progre
             tell_csync(nodes, state, configuration, MemberEvent::Deleted, &added, say);
             return Err(error);
         }
+
         // From here on, the change is in force: if a step fails, the others are done all the same.
         keep(nodes);
         if !added.is_empty() {
@@ -109,6 +113,7 @@ pub fn apply(nodes: &ClusterNodes, survey: &Survey, change: &Change, say: Progre
     } else {
         keep(nodes);
     }
+
     for member in nodes.members.iter().filter(|member| !staying(member)) {
         let forgotten = member.ask(&Request::Forget);
         unfinished = unfinished.or(forgotten.err().map(ControlError::from));
@@ -192,6 +197,7 @@ fn tell_csync(
     if hosts.is_empty() || !configuration.packages.iter().any(is_csync) {
         return;
     }
+
     let command = |host: &str| format!("'csync_dispatcher {} {host}'", event.word());
     let owner = running_on(state, CSYNC);
     let master = owner
@@ -206,6 +212,7 @@ fn tell_csync(
         }
         return;
     };
+
     for host in hosts {
         let command = command(host);
         let host = host.to_string();
@@ -229,9 +236,11 @@ impl Change {
         if !has_packages {
             return Ok(Vec::new());
         }
+
         let Some(member) = survey.member(nodes) else {
             return Ok(Vec::new());
         };
+
         let simulation = Simulation::new(&Engine::new(member).cib()?, paths)?;
         patch(&Engine::new(&simulation), self)?;
         let added: Vec<_> = self.added().into_iter().map(|node| (node, NodeEvent::Up)).collect();

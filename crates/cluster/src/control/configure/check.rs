@@ -25,6 +25,7 @@ pub(super) fn check_nodes(
         let Some(node) = cluster.node(name) else {
             continue;
         };
+
         if info.protocol != VERSION {
             let own = env!("CARGO_PKG_VERSION");
             wrong.push(format!(
@@ -135,6 +136,7 @@ pub fn check_needs(nodes: &ClusterNodes, cluster: &ClusterConfig) -> Vec<(Pos, M
             return vec![(error.pos, refusal)];
         }
     };
+
     let locks = cluster.nodes.iter().filter_map(|node| node.lock_lun.as_ref());
     let mut agents: Vec<(String, &Pos)> = devices
         .map(|device| (device.agent.as_str(), &device.agent.pos))
@@ -143,6 +145,7 @@ pub fn check_needs(nodes: &ClusterNodes, cluster: &ClusterConfig) -> Vec<(Pos, M
         .collect();
     agents.sort_by(|(one, _), (other, _)| one.cmp(other));
     agents.dedup_by(|(one, _), (other, _)| one == other);
+
     let mut wrong: Vec<_> = cluster.nodes.iter().filter_map(final_kdump).collect();
     for member in nodes
         .members
@@ -203,6 +206,7 @@ pub fn check_fencing(
         else {
             continue;
         };
+
         let devices = node.fencing.iter().filter(|device| plan::has_status(device));
         for device in devices.filter(|device| !known(node, device)) {
             let request = Request::CheckFencing {
@@ -214,6 +218,7 @@ pub fn check_fencing(
             tries.push((&device.agent.pos, member, request));
         }
     }
+
     std::thread::scope(|scope| {
         let asked: Vec<_> = tries
             .iter()

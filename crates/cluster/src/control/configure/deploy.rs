@@ -172,6 +172,7 @@ impl Specification {
         if !self.nodes.is_empty() {
             config.nodes = PackageNodes::Named(self.nodes.iter().map(|node| node.clone().into()).collect());
         }
+
         let units = self.units.iter().map(|unit| (unit.clone(), ServiceCommand::Unit));
         let command = |(index, line): (usize, &String)| {
             let suffix = if index == 0 {
@@ -181,6 +182,7 @@ impl Specification {
             };
             (format!("{}{suffix}", self.name), ServiceCommand::Line(line.clone()))
         };
+
         for (name, command) in units.chain(self.commands.iter().enumerate().map(command)) {
             config.services.push(Service {
                 command: Some(command),
@@ -189,6 +191,7 @@ impl Specification {
                 ..Service::new(name)
             });
         }
+
         config.services.extend(self.health.iter().map(|check| Service {
             command: Some(ServiceCommand::Health(check.clone())),
             ..Service::new(format!("{}_health", self.name))
@@ -199,6 +202,7 @@ impl Specification {
             up: true,
             location: DependencyLocation::SameNode,
         }));
+
         let mut modules = Modules {
             validator: self.validator.clone(),
             ..Modules::default()
@@ -211,6 +215,7 @@ impl Specification {
                 address: network.network(),
                 prefix: Some(network.prefix()),
             };
+
             // Only a subnet of the cluster file can be monitored.
             let has_subnet = |node: &crate::model::Node| node.ips().iter().any(|ip| network.contains(*ip));
             if cluster.nodes.iter().all(has_subnet) && !config.subnets.contains(&subnet.into()) {
@@ -222,6 +227,7 @@ impl Specification {
                 addresses: vec![(*ip).into()],
             });
         }
+
         modules.volume_groups = self
             .volume_groups
             .iter()
@@ -285,6 +291,7 @@ impl Deployment {
                 return Err(DeployError::AddressInUse(*ip, owner));
             }
         }
+
         let file = paths.at("/etc/cmcluster").join(name).join(format!("{name}.conf"));
         let warnings = std::cell::RefCell::new(Vec::new());
         let proposal = Proposal::of_package(name, &text, paths, &|warning| {
@@ -294,6 +301,7 @@ impl Deployment {
             return Err(DeployError::Lacking(proposal.lacking));
         }
         warnings.borrow().iter().for_each(|warning| warn(warning));
+
         // Another node may have a newer configuration.
         if proposal
             .change
@@ -303,6 +311,7 @@ impl Deployment {
         {
             return Err(DeployError::Exists(name.clone()));
         }
+
         match proposal.risk() {
             Some(risk) if !unfenced => return Err(DeployError::Unfenced(risk)),
             risk => risk.iter().for_each(|risk| warn(&risk.to_string())),
@@ -336,6 +345,7 @@ impl Deployment {
             }
         };
         proposal.apply(say).inspect_err(|_| remove_files())?;
+
         let Configuration { cluster, packages } = &configuration;
         let running = Packages {
             engine: Engine::new(member),
@@ -346,6 +356,7 @@ impl Deployment {
             Ok(node) => return Ok(node),
             Err(error) => Box::new(error),
         };
+
         say(&format!("Removing package {}.", package.name));
         match remove(&running, &package, &paths, say) {
             Ok(()) => {
@@ -366,6 +377,7 @@ fn create(file: &Path, text: &str) -> io::Result<Vec<PathBuf>> {
     if fs::read(file).is_ok_and(|content| content == text.as_bytes()) {
         return Ok(Vec::new());
     }
+
     let directory = file.parent().filter(|directory| !directory.exists());
     directory.map(fs::create_dir).transpose()?;
     let mut new = fs::File::options()
@@ -398,6 +410,7 @@ fn start(
         }
     };
     check()?;
+
     let state = running.engine.state().map_err(ControlError::from)?;
     let nodes = package.nodes_in(running.config);
     let is_up = |node: &&&str| state.node(node).is_some_and(|node| node.online && !node.standby);
@@ -421,6 +434,7 @@ fn start(
         std::thread::sleep(PROBATION + Duration::from_secs(restarts.min(10).into()));
     }
     check()?;
+
     let state = running.engine.state().map_err(ControlError::from)?;
     let warning = state.attribute(&node, &attributes::warning(&package.name));
     let unstable = running.unstable_service(&package.name, &node);
@@ -450,12 +464,14 @@ fn remove(
         Ok(()) | Err(ControlError::PackageHalted { .. }) => {}
         Err(error) => return Err(error.into()),
     }
+
     // A failure must not keep a later package of this name from its node.
     running.switch(package, &[], false)?;
     let nodes: Vec<String> = package.nodes_in(running.config).into_iter().map(String::from).collect();
     let state = running.engine.state().map_err(ControlError::from)?;
     let online = |node: &String| state.node(node).is_some_and(|node| node.online);
     running.switch(package, &nodes.into_iter().filter(online).collect::<Vec<_>>(), true)?;
+
     let request = ChangeRequest {
         deleted: vec![package.name.to_string()],
         ..ChangeRequest::default()

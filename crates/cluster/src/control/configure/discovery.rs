@@ -118,6 +118,7 @@ pub fn suggestions(cluster: &ClusterConfig, infos: &[NodeInfo]) -> String {
         .filter(used)
         .filter(|one| !listed(one))
         .collect();
+
     let mut text = String::new();
     if !found.is_empty() {
         text.push_str(
@@ -130,6 +131,7 @@ pub fn suggestions(cluster: &ClusterConfig, infos: &[NodeInfo]) -> String {
             network.network()
         ));
     }
+
     if cluster.access.is_empty() {
         text.push_str("\n# To give other users than root a role: MONITOR, PACKAGE_ADMIN or FULL_ADMIN.\n");
         text.push_str("#USER_NAME\n#USER_HOST CLUSTER_MEMBER_NODE\n#USER_ROLE MONITOR\n");
@@ -146,6 +148,7 @@ fn fencing_like(nodes: &[Node], new: &str) -> Vec<FenceDevice> {
     if others.is_empty() {
         return Vec::new();
     }
+
     let mut devices = first.fencing.clone();
     for (index, device) in devices.iter_mut().enumerate() {
         for (at, (name, value)) in device.parameters.iter_mut().enumerate() {
@@ -159,6 +162,7 @@ fn fencing_like(nodes: &[Node], new: &str) -> Vec<FenceDevice> {
                     .filter(|(other, _)| other == name)
                     .is_some_and(|(_, other)| *other == pattern.replace('%', &node.name))
             };
+
             let named = own.replace(first.name.as_str(), "%");
             let constant = !own.contains('%') && others.iter().all(|node| same(&own, node));
             let follows = !own.contains('%') && others.iter().all(|node| same(&named, node));
@@ -169,6 +173,7 @@ fn fencing_like(nodes: &[Node], new: &str) -> Vec<FenceDevice> {
             }
         }
     }
+
     let alike = |node: &Node| {
         let count = |node: &Node| {
             node.fencing
@@ -221,11 +226,13 @@ mod tests {
                 ("username", &|_| "admin1".to_string()),
             ],
         );
+
         let changed = changed_cluster(&known, &[info("n2", 2), info("n4", 4)]);
         assert_eq!((changed.max_packages, changed.nodes.len()), (7, 2));
         assert_eq!(changed.nodes[0], known.nodes[1]);
         let new = &changed.nodes[1];
         assert!(new.interfaces[0].addresses[0].heartbeat && !new.interfaces[1].addresses[0].heartbeat);
+
         let values: Vec<&str> = new.fencing[0]
             .parameters
             .iter()

@@ -75,6 +75,7 @@ impl Texts {
             down: request.down.clone(),
             ..Texts::default()
         };
+
         if let Some(path) = &request.cluster {
             let name = path.to_string_lossy().into_owned();
             let bytes = dsau_base::text::read_file(path)?;
@@ -84,6 +85,7 @@ impl Texts {
             tell(&checked.warnings);
             texts.cluster = Some((name, text(&bytes)));
         }
+
         for path in &request.packages {
             let file = path.to_string_lossy().into_owned();
             let bytes = dsau_base::text::read_file(path)?;
@@ -111,6 +113,7 @@ impl Texts {
             None if before.is_none() => return Err(ProposalError::NotConfigured),
             None => {}
         }
+
         for name in &self.deleted {
             if applied.packages.remove(name).is_none() {
                 return Err(ProposalError::UnknownPackage(name.clone()));
@@ -120,6 +123,7 @@ impl Texts {
             names.packages.insert(name.clone(), file.clone());
             applied.packages.insert(name.clone(), text.clone());
         }
+
         let configuration = Configuration::read_named(&applied, &names).map_err(ProposalError::Files)?;
         quorum_server::drop_foreign_certificate(&mut applied, &configuration);
         applied.number_nodes(configuration.cluster.nodes.iter().map(|node| node.name.as_str()));
@@ -196,6 +200,7 @@ impl Proposal {
         let known = here.as_ref().and_then(|applied| Configuration::read(applied).ok());
         let mut named = first.cluster.nodes.clone();
         add_nodes(&mut named, known.as_ref());
+
         let (mut nodes, mut infos, failed, before, auth_key) = loop {
             let (nodes, infos, failed) = reach(&first.cluster, &named, paths);
             let (before, auth_key) = match newest(&infos, &first.cluster.name) {
@@ -218,6 +223,7 @@ impl Proposal {
                 moved.push(nodes.members.remove(at).name.clone());
             }
         }
+
         let prefix = |name: &str, ip: std::net::IpAddr| {
             let at = nodes.members.iter().position(|member| member.name == name)?;
             infos[at]
@@ -227,15 +233,18 @@ impl Proposal {
                 .find(|(own, _)| *own == ip)
                 .map(|(_, prefix)| *prefix)
         };
+
         let packages: Vec<_> = after.1.packages.iter().collect();
         let problems = files::check_networks(&after.1.cluster, &packages, prefix);
         if !problems.is_empty() {
             return Err(ProposalError::Files(problems));
         }
+
         let wrong = check_nodes(&nodes, &infos, &after.1.cluster, auth_key.as_ref(), warn);
         if !wrong.is_empty() {
             return Err(ProposalError::Nodes(wrong));
         }
+
         let change = Change {
             before,
             after,
@@ -248,11 +257,13 @@ impl Proposal {
             Some(_) => change.added(),
             None => Vec::new(),
         };
+
         if let Some(error) = check_reach(&nodes, &change.after.1.cluster).into_iter().next() {
             return Err(error.into());
         }
         modular::check_versions(&nodes, &change, &absent)?;
         modular::warn_of_unguarded(&change, &absent, warn);
+
         let mut wrong = Vec::new();
         // A quorum server that is down for a while keeps nobody from changing a package.
         if texts.cluster.is_some() || texts.is_empty() {
@@ -263,10 +274,12 @@ impl Proposal {
                 wrong.extend(check_fencing(&nodes, cluster, before.filter(|_| !texts.is_empty())));
             }
         }
+
         wrong.extend(check_scripts(&nodes, &change.after.1, &added));
         if let Some((pos, error)) = wrong.into_iter().next() {
             return Err(ProposalError::Node { pos: Some(pos), error });
         }
+
         let survey = Survey::accounted(&nodes, paths)?;
         permit(Operation::Propose(&change), &survey)?;
         for node in change.outdated(&survey, &moved) {
@@ -274,6 +287,7 @@ impl Proposal {
                 "{node} keeps the old list of nodes, and could start a second cluster or fence a removed node: boot it only beside a running node that it knows"
             ));
         }
+
         let is_concerned = |package: &PackageConfig, node: &str| {
             texts.is_empty() || texts.packages.contains_key(&*package.name) || added.contains(&node)
         };
@@ -290,11 +304,13 @@ impl Proposal {
                     lacking.push(sentence);
                 }
             }
+
             lacking.iter().for_each(|sentence| warn(sentence));
             if let Some(state) = survey.state() {
                 modular::check_online(&change, state, warn)?;
             }
         }
+
         nodes.name = change.after.1.cluster.name.to_string();
         Ok(Proposal {
             nodes,
@@ -341,6 +357,7 @@ impl Proposal {
                 apply::apply(&self.nodes, &survey, &self.change, say)?;
                 return self.finish(say);
             }
+
             if let Some(what) = self.texts.conflict(before, now.as_ref()) {
                 return Err(ProposalError::ChangedMeanwhile(what));
             }
@@ -361,6 +378,7 @@ impl Proposal {
         let Some((applied, before)) = self.change.before.filter(|_| !self.texts.is_undo) else {
             return Ok(self.absent);
         };
+
         let previous =
             |(name, _): &(String, _)| Some((name.clone(), (name.clone(), applied.packages.get(name)?.clone())));
         let texts = Texts {
@@ -371,11 +389,13 @@ impl Proposal {
         let Some((package, error)) = failed.into_iter().next() else {
             return Ok(self.absent);
         };
+
         // Its connections hold the locks.
         drop(self.nodes);
         Proposal::of(texts, &self.paths, &|_| {})
             .and_then(|undo| undo.apply(say))
             .inspect_err(|_| log::warn!("cannot change package {package}: {error}; its new file remains in effect"))?;
+
         let log = before
             .packages
             .iter()
@@ -424,6 +444,7 @@ fn absent_members(
             absent.push(error.node().to_string());
             continue;
         }
+
         let pos = after
             .cluster
             .node(error.node())
@@ -449,6 +470,7 @@ fn reach(
     let mut infos = Vec::new();
     let mut reached = Vec::new();
     let probed = probe::probe(&nodes);
+
     for (member, info) in nodes.members.drain(..).zip(probed) {
         match info {
             Ok(info) => {

@@ -116,6 +116,7 @@ fn resolve<'a>(nodes: &'a ClusterNodes, claimants: &'a [Claimant<'a>]) -> Result
             ask(member, &Request::Storage { sources })
         }
     });
+
     let mut answers = Vec::new();
     for (member, reply) in nodes.members.iter().zip(replies) {
         if let Some(Reply::Storage { storage }) = reply? {
@@ -141,6 +142,7 @@ fn survey(nodes: &ClusterNodes, answers: &[Answer<'_>], warn: Progress<'_>) -> R
         };
         claims.extend(answer.claims());
     }
+
     if survey.claims.iter().all(|claim| claim.owner == Owner::Lock) {
         return Ok(survey);
     }
@@ -208,6 +210,7 @@ pub(super) fn check_change(
         .map(|package| package.name.to_string())
         .collect();
     survey.added = change.added().into_iter().map(String::from).collect();
+
     let mut conflicts = survey.conflicts();
     for package in &after.packages {
         let applied = exclusive_devices(&answers, &package.name, true);
@@ -218,6 +221,7 @@ pub(super) fn check_change(
                 .filter_map(conflict),
         );
     }
+
     let (new, known): (Vec<_>, Vec<_>) = conflicts.into_iter().partition(|conflict| conflict.is_new);
     if !new.is_empty() {
         return Ok(ChangeCheck::Refused(new));
@@ -225,6 +229,7 @@ pub(super) fn check_change(
     known
         .iter()
         .for_each(|conflict| warn(&format!("{conflict}; {}", conflict.hint)));
+
     let mut lacking = Vec::new();
     for Answer {
         node,
@@ -236,6 +241,7 @@ pub(super) fn check_change(
         let Some(package) = package.filter(|package| is_concerned(package, node)) else {
             continue;
         };
+
         let name = &package.name;
         lacking.extend(
             storage
@@ -294,6 +300,7 @@ pub fn check_new_storage(
             .collect(),
         is_applied: false,
     });
+
     let nodes = reachable(&configuration.cluster, |_| true, paths);
     let mut conflicts = survey(&nodes, &resolve(&nodes, &claimants)?, &|_| {})?.conflicts();
     conflicts.retain(|conflict| conflict.is_new);

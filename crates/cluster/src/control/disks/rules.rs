@@ -101,6 +101,7 @@ impl Survey {
                 found.push((format!("{} {node} {used}", one.owner), in_use(one, node, used, is_new)));
             }
         }
+
         found.sort_by_key(|(_, conflict)| !conflict.is_new);
         let mut seen = BTreeSet::new();
         found.retain(|(key, _)| seen.insert(key.clone()));
@@ -155,6 +156,7 @@ impl Survey {
                 is_new: !(existed(Volume::overlaps) || (self.is_halted_legacy(one) && self.is_halted_legacy(other))),
             });
         }
+
         let must_agree = match one.owner {
             Owner::Package { moves, .. } => moves && one.name == other.name,
             Owner::Lock => true,

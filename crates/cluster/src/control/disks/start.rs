@@ -63,6 +63,7 @@ pub(crate) fn taken_elsewhere(paths: &Paths, package: &str, node: &str) -> Start
     let Some(start) = Start::of(paths, package, node) else {
         return check;
     };
+
     check.unchecked = start.nodes_to_ask();
     let (sender, receiver) = mpsc::channel();
     for other in check.unchecked.clone() {
@@ -71,6 +72,7 @@ pub(crate) fn taken_elsewhere(paths: &Paths, package: &str, node: &str) -> Start
         std::thread::spawn(move || sender.send(start.ask(&other).map(|conflict| (other, conflict))));
     }
     drop(sender);
+
     let end = Instant::now() + TIMEOUT;
     while let Ok(answer) = receiver.recv_timeout(end.saturating_duration_since(Instant::now())) {
         if let Some((other, conflict)) = answer {
@@ -141,6 +143,7 @@ impl Start {
         survey
             .uses
             .retain(|(_, used)| matches!(used.purpose, Purpose::Mounted(_)));
+
         let running: Vec<_> = survey
             .running
             .iter()

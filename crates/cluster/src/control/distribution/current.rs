@@ -45,6 +45,7 @@ pub(crate) fn keep_current(paths: &Paths, state: &EngineState) -> Result<(), Con
     if state.attribute(&here, attributes::GENERATION) != text.as_deref() {
         engine.node_attribute(attributes::GENERATION, &here, text.as_deref())?;
     }
+
     // First, because a longer list of nodes may end the quorum.
     let loaded = load_corosync_conf(paths, &engine, &here);
     let is_behind = running.is_some() && running < own && published(state).all(|(_, generation)| generation == own);
@@ -70,9 +71,11 @@ pub(crate) fn forget_removed(paths: &Paths, state: &EngineState) -> Result<(), C
     if Some(running) > own_generation(paths) {
         keep_current(paths, state)?;
     }
+
     let Some(configuration) = Configuration::load(paths).filter(|_| Some(running) == own_generation(paths)) else {
         return Ok(());
     };
+
     for node in state
         .nodes
         .iter()
@@ -91,6 +94,7 @@ fn load_corosync_conf(paths: &Paths, engine: &Engine<'_>, here: &str) -> Result<
     if conf == fs::read(&checked).ok() {
         return Ok(());
     }
+
     let mut reloaded = Ok(());
     if loaded_conf::is_outdated(paths) {
         let _lock = locked(paths, &[here])?;
@@ -98,6 +102,7 @@ fn load_corosync_conf(paths: &Paths, engine: &Engine<'_>, here: &str) -> Result<
             reloaded = engine.reload_corosync();
         }
     }
+
     // Without the copy, the check is repeated.
     let _ = fs::write(checked, conf.unwrap_or_default());
     Ok(reloaded?)
@@ -145,6 +150,7 @@ fn fetch_newer(paths: &Paths, state: &EngineState, running: Option<u64>) -> Resu
     if own.is_none() || sources.is_empty() && running <= own {
         return Ok(());
     }
+
     let nodes = locked(paths, &[&[here.as_str()], &sources[..]].concat())?;
     let infos: Vec<_> = probe::probe(&nodes).into_iter().collect::<Result<_, _>>()?;
     distribution::catch_up(&nodes, &infos, &[&here])?;
@@ -183,6 +189,7 @@ pub(crate) fn ensure_current(paths: &Paths, package: &str, recent: &RecentState)
             return Err(ControlError::OutdatedCorosync(this_node()));
         }
     }
+
     let is_deleted = |applied: Applied| {
         running.is_some_and(|running| running < applied.generation) && !applied.packages.contains_key(package)
     };

@@ -77,6 +77,7 @@ pub fn vouch_for(members: &Survey, blank: &str) -> Result<(), ControlError> {
     let Some((newest, _)) = newest(&members.nodes) else {
         return Ok(());
     };
+
     let cluster = Configuration::read(&newest)
         .map_err(ControlError::Configuration)?
         .cluster;
@@ -120,6 +121,7 @@ pub fn catch_up(nodes: &ClusterNodes, infos: &[NodeInfo], needed: &[&str]) -> Re
     let Some(key) = &source.auth_key else {
         return Ok(());
     };
+
     let files = member_files(&newest, key)?;
     let configuration = Configuration::read(&newest).map_err(ControlError::Configuration)?;
     for (member, info) in nodes.members.iter().zip(infos) {
@@ -135,9 +137,11 @@ pub fn catch_up(nodes: &ClusterNodes, infos: &[NodeInfo], needed: &[&str]) -> Re
                 cluster: configuration.cluster.name.to_string(),
             });
         }
+
         if applied(info).as_ref() == Some(&newest) {
             continue;
         }
+
         let steps = [
             Request::Lock,
             Request::Stage { files: files.clone() },

@@ -56,6 +56,7 @@ pub(crate) fn align(name: &str, present: &[&Node], paths: &Paths) -> Result<bool
             infos.push(info);
         }
     }
+
     if infos.iter().all(|info| info.applied == infos[0].applied) {
         return Ok(false);
     }

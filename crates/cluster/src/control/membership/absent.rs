@@ -49,6 +49,7 @@ pub(super) fn decide(
     if is_awaited && (votes.total < votes.quorum || !(waited || halted.as_ref().is_some_and(all_halted))) {
         return None;
     }
+
     // Without fencing, Pacemaker calls no node unclean.
     let is_in_doubt = |node: &EngineNode| node.unclean || unrecorded(state).any(|other| other.id == node.id);
     let silent = state
@@ -58,6 +59,7 @@ pub(super) fn decide(
     let silent: Vec<&Node> = silent
         .filter_map(|node| configuration.cluster.node(&node.name))
         .collect();
+
     // One of two nodes has quorum alone. If it fenced the other, each would do so after its boot for as long as they are split.
     let may_fence = !is_awaited || (waited && votes.total * 2 > votes.expected);
     // After a power failure, fencing powers on a node that was running before.
@@ -100,6 +102,7 @@ mod tests {
             cluster: crate::files::read_cluster("c", file.as_bytes()).unwrap().config,
             packages: Vec::new(),
         };
+
         let votes = Votes {
             total,
             expected: if total == TWO_NODES { 2 * TWO_NODES } else { 3 },

@@ -30,6 +30,7 @@ fn require_quorum(
     let Some(package) = packages.first().cloned() else {
         return Ok(());
     };
+
     let votes = engine.votes().unwrap_or_default();
     let is_member = |other: &EngineNode| votes.members.iter().any(|(id, _)| *id == other.id);
     let is_lost = |other: &&EngineNode| (other.online || other.unclean) && !is_member(other);
@@ -55,6 +56,7 @@ pub fn detach_node(
     if state.quorate {
         formation::require_accounted(&engine, &state, &Absent::Awaited, &Paths::from_env())?;
     }
+
     let running = Running::of(&engine)?;
     permit_running(RunningOperation::DetachNode { node, packages }, &running)?;
     let Running { state, flags, .. } = running;
@@ -96,6 +98,7 @@ pub fn detach_cluster(
         }
         engine.settle(SETTLE)?;
     }
+
     say("Halting the cluster on all nodes.");
     nodes.tell_all(&Request::StopPacemaker)?;
     let stop = |member: &Member| {

@@ -44,6 +44,7 @@ pub(crate) fn account<'a>(
         };
         unknown.extend((!is_known && !is_formed).then_some(node));
     }
+
     if !is_formed && let Some(new) = unlisted(state, paths) {
         return Err(ControlError::Unaccounted(new));
     }
@@ -75,6 +76,7 @@ fn ask(
     let Some(node) = configuration.as_ref().and_then(|known| known.cluster.node(name)) else {
         return Ok(false);
     };
+
     match probe_node(node, paths) {
         Some(info) if may_start_packages(&info, paths) => Ok(is_voter && info.packages.is_empty()),
         Some(info) => {
@@ -133,6 +135,7 @@ pub(crate) fn ensure_accounted(paths: &Paths, package: &str, recent: &RecentStat
     if state.resource(package).is_none() {
         return Ok(());
     }
+
     let configuration = Configuration::load(paths);
     let has_joined = |name: &&String| state.node(name).is_some_and(|node| node.online);
     for name in doubted.iter().filter(has_joined) {
@@ -143,6 +146,7 @@ pub(crate) fn ensure_accounted(paths: &Paths, package: &str, recent: &RecentStat
             return Err(ControlError::JoinedDuringStart(name.clone()));
         }
     }
+
     match engine.flags()?.modes.remove(package) {
         Some(Mode::Detached(nodes)) => Err(ControlError::Detached {
             packages: package.to_string(),

@@ -47,18 +47,21 @@ pub fn halt_packages(
         .filter(|package| packages.contains(package))
         .map(String::as_str)
         .collect();
+
     if let Some(node) = node {
         say(&format!("Halting node {node}."));
     }
     for package in &packages {
         say(&format!("Halting package {package}."));
     }
+
     let set_halting = |halting| match node {
         Some(node) => engine.set_standby(node, halting),
         // The next start resets this, because it begins with the applied configuration.
         None => engine.stop_everything(halting),
     };
     set_halting(true)?;
+
     let state = engine.while_managed(&unmanaged, || {
         await_halt(engine, |state| state.packages_on(node), HALT, say)
     })?;
@@ -90,6 +93,7 @@ pub(super) fn leave(member: &Member, state: &EngineState) -> Result<Option<LostR
         engine.adjust_votes(state, Some(node))?;
         engine.votes().map(|votes| !votes.quorate || !votes.is_raised(id))
     };
+
     match wait::poll(MEMBERSHIP, Duration::from_millis(300), adjust, |done| {
         !matches!(done, Ok(false))
     }) {

@@ -45,6 +45,7 @@ fn begin(
     let Some(configuration) = Configuration::load(&paths) else {
         return Ok(());
     };
+
     let is_down = |missing: &[&Node]| {
         // Fence devices are slow, and some lock out a client that logs in too often.
         if patience.asked.get().is_some_and(|asked| asked.elapsed() < ASK_AGAIN) {
@@ -58,11 +59,13 @@ fn begin(
         patience.asked.set((down.len() < missing.len()).then(Instant::now));
         down
     };
+
     let waited = patience.begun.elapsed() >= patience.limit / 2;
     let now = (state, &engine.votes()?, &engine.reachable_nodes()[..]);
     let Some(down) = decide(&configuration, now, absent, waited, is_down) else {
         return Ok(());
     };
+
     if !patience.is_aligned.get() {
         let voting = engine.reachable_nodes();
         let present = state
@@ -77,6 +80,7 @@ fn begin(
             return Ok(());
         }
     }
+
     let fenced = state
         .nodes
         .iter()
@@ -87,6 +91,7 @@ fn begin(
     {
         return Err(ControlError::Foreign(node.name.to_string()));
     }
+
     // If a node is just starting, its Pacemaker would take the confirmation for a fencing, and stop.
     let alive = engine.reachable_nodes();
     for node in state.nodes.iter().filter(|node| !node.online) {
@@ -94,6 +99,7 @@ fn begin(
             engine.confirm_off(&node.name)?;
         }
     }
+
     // Pacemaker learns of a quorum later than Corosync, and a second attempt would undo the first.
     if engine.votes()?.quorate {
         return Ok(());
@@ -270,6 +276,7 @@ pub fn run_cluster(
         &Patience::from_now(timeout),
         say,
     )?;
+
     // A node that has booted before may have found detached packages.
     let Some((member, _)) = nodes.running() else {
         return Ok(());
@@ -310,6 +317,7 @@ pub fn run_node(
         survey.present_packages()
     };
     say(&format!("Starting node {}.", member.name));
+
     let is_starting = |other: &Member| other.name == member.name || (!runs && next.contains(&other.name.as_str()));
     let starting: Vec<&Member> = nodes.members.iter().filter(|other| is_starting(other)).collect();
     if !runs {
@@ -318,6 +326,7 @@ pub fn run_node(
     for member in starting {
         member.ask(&start_request(&detached))?;
     }
+
     let patience = if runs {
         Patience::from_now(JOIN)
     } else {
@@ -327,6 +336,7 @@ pub fn run_node(
         }
     };
     form(nodes, &[&member.name], &Absent::Awaited, detached, &patience, say)?;
+
     let engine = Engine::new(member);
     let state = engine.state()?;
     // An interrupted halt can leave a node in standby.
@@ -338,6 +348,7 @@ pub fn run_node(
     }
     detach::reattach(&engine, &member.name)?;
     detach::await_probes(member)?;
+
     // Otherwise cmviewcl would show the node as failed when it is halted the next time.
     let _ = engine.forget_fencing(&member.name);
     if state.nodes.iter().all(|node| node.online) {
@@ -346,6 +357,7 @@ pub fn run_node(
             .iter()
             .for_each(|member| Engine::new(member).end_forced_quorum());
     }
+
     if let Err(error) = engine.adjust_votes(&state, None) {
         log::warn!("cannot adjust the quorum votes: {error}");
     }

@@ -77,6 +77,7 @@ impl Caller {
                 let process = process.clone();
                 files.push((device, CallerDependency::Directory { process, path }));
             }
+
             let links = fs::read_dir(directory.join("fd"))
                 .into_iter()
                 .flatten()

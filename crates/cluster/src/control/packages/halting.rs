@@ -34,6 +34,7 @@ pub(crate) fn await_halt(
         if !settled && (is_halting || !is_fencing_stuck) {
             busy = Instant::now();
         }
+
         // During an election, or a change of the membership, Pacemaker looks idle before it has planned the halt.
         let has_failed = left.iter().any(|package| halt_failed_on(&state, package).is_some());
         if left.is_empty() || (settled && has_failed) || busy.elapsed() >= IDLE || begun.elapsed() >= limit {

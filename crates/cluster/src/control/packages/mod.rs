@@ -115,6 +115,7 @@ impl Packages<'_> {
         if several {
             engine.set_node_switching(name, node, true)?;
         }
+
         // Only this node has a permit, so that no other one is chosen.
         engine.set_switching(name, false)?;
         // A command that was interrupted has left its permit.
@@ -127,6 +128,7 @@ impl Packages<'_> {
                 engine.permit_start(name, &other.name, false)?;
             }
         }
+
         let started = self.start(package, node);
         let withdrawn = engine.permit_start(name, node, false);
         if !running.flags.disabled.contains(name) {
@@ -142,11 +144,13 @@ impl Packages<'_> {
         engine.permit_start(name, node, true)?;
         engine.forget_failures(name, None)?;
         engine.set_halted(name, false)?;
+
         let (state, settled) = self.await_start(package, node)?;
         let runs = running_on(&state, name).iter().any(|owner| owner == node);
         if runs && !is_starting(&state, name, node) && halt_failed_on(&state, name).is_none() {
             return Ok(());
         }
+
         let failure = state.failure_reason(name, node);
         let why = match failure {
             Some(reason) => reason.to_string(),
@@ -247,6 +251,7 @@ impl Packages<'_> {
                 });
             }
         }
+
         let mut ordered = Vec::new();
         while !packages.is_empty() {
             let needed = |package: &&PackageConfig| {
@@ -279,6 +284,7 @@ impl Packages<'_> {
             engine.set_switching(name, false)?;
             engine.set_halted(name, true)?;
         }
+
         let unmanaged = running.maintenance_mode(name)?.map(|_| name);
         let owner = |state: &EngineState| {
             running_on(state, name)
@@ -304,6 +310,7 @@ impl Packages<'_> {
         for node in nodes {
             engine.set_node_switching(name, node, enabled)?;
         }
+
         if nodes.is_empty() {
             if enabled {
                 // This does not enable the nodes on which a service has failed.
@@ -314,9 +321,11 @@ impl Packages<'_> {
             }
             engine.set_switching(name, enabled)?;
         }
+
         if !stuck {
             return Ok(());
         }
+
         // The halt script runs again.
         engine.settle(patience(package.halt_timeout))?;
         match halt_failed_on(&engine.state()?, name) {

@@ -48,6 +48,7 @@ pub fn outcome(packages: &Packages<'_>, running: &Running, package: &PackageConf
     if let Some(node) = halt_failed_on(state, name) {
         return Outcome::Failed(format!("it could not be halted on {node}"));
     }
+
     let starting = state
         .instances(name)
         .filter(|one| one.is_starting())
@@ -55,6 +56,7 @@ pub fn outcome(packages: &Packages<'_>, running: &Running, package: &PackageConf
     if let Some(node) = starting.chain(state.starting_in_background(name)).next() {
         return Outcome::Starting(node.clone());
     }
+
     let owners = running_on(state, name);
     if state
         .instances(name)
@@ -66,6 +68,7 @@ pub fn outcome(packages: &Packages<'_>, running: &Running, package: &PackageConf
     } else if running.flags.disabled.contains(name) || state.instances(name).any(|one| one.is_halted()) {
         return Outcome::Halted;
     }
+
     let reason = |node: &str| match state.failure_reason(name, node) {
         Some(why) => Some(format!("it failed on {node}: {why}")),
         None if state.node(node).is_none_or(|node| !node.online) => Some(format!("{node} is not running")),
@@ -74,6 +77,7 @@ pub fn outcome(packages: &Packages<'_>, running: &Running, package: &PackageConf
             view.obstacle(package, node).or_else(|| view.exhausted(package, node))?
         )),
     };
+
     let nodes = package.nodes_in(view.cluster);
     match nodes.iter().map(|node| reason(node)).collect::<Option<Vec<_>>>() {
         Some(reasons) if nodes.iter().any(|node| state.failure(name, node).is_some()) => {
@@ -104,6 +108,7 @@ impl Packages<'_> {
             if outcomes != last.0 {
                 last = (outcomes.clone(), Instant::now());
             }
+
             let steady = last.1.elapsed();
             let mut is_final = is_idle || steady >= PROBATION;
             for (package, outcome) in packages.iter().zip(&mut outcomes) {
@@ -122,6 +127,7 @@ impl Packages<'_> {
                     _ => {}
                 }
             }
+
             if is_final || begun.elapsed() >= limit {
                 return Ok(outcomes);
             }

@@ -15,12 +15,14 @@ pub(super) fn propose(survey: &Survey, change: &Change) -> Result<(), ControlErr
     let (Some((_, before)), after) = (&change.before, &change.after.1) else {
         return Ok(());
     };
+
     let is_changed = |package: &str| before.package(package) != after.package(package);
     let is_whole = !change.removed().is_empty() || before.cluster.name != after.cluster.name;
     refuse_detached(survey, |package, _| is_whole || is_changed(package))?;
     let Some(Running { state, flags, .. }) = &survey.running else {
         return Ok(());
     };
+
     // The cluster also knows of detached packages on nodes that do not answer.
     for (package, mode) in &flags.modes {
         let Mode::Detached(nodes) = mode else { continue };
@@ -30,11 +32,13 @@ pub(super) fn propose(survey: &Survey, change: &Change) -> Result<(), ControlErr
             return Err(ControlError::Detached { packages, node });
         }
     }
+
     // Pacemaker does not know what a node runs until it has probed it.
     let is_deleted = |name: &String| after.package(name).is_none() && before.package(name).is_some();
     if let Some(name) = survey.present_packages().into_keys().find(is_deleted) {
         return Err(must_halt_package(&name));
     }
+
     // The node would reload the package from its old file.
     let owners: Vec<_> = after
         .packages
@@ -50,6 +54,7 @@ pub(super) fn apply(survey: &Survey, change: &Change, down: &[String], moved: &[
     let Some((_, before)) = &change.before else {
         return Ok(());
     };
+
     let listed = Change::names(before);
     // This comes first: its hint says more of what --down confirms.
     let outdated = change.outdated(survey, &[down, moved].concat());
@@ -59,6 +64,7 @@ pub(super) fn apply(survey: &Survey, change: &Change, down: &[String], moved: &[
     if let Some((node, _)) = survey.silent.iter().find(|(_, presence)| **presence != Presence::Down) {
         return Err(ControlError::MayBeRunning(node.clone()));
     }
+
     // Otherwise the higher generation could replace a list of nodes that the connected ones have missed.
     let is_witness = |name: &&&str| match survey.node(name) {
         Some(info) => info.applied.is_some() && info.auth_key.as_ref() == Some(&change.auth_key),
@@ -82,6 +88,7 @@ fn while_running(state: &EngineState, change: &Change, before: &Configuration) -
     if state.dc.is_some() && !state.quorate {
         return Err(ControlError::NoQuorum);
     }
+
     let after = &change.after.1;
     let fixed = if before.cluster.name == after.cluster.name {
         let address = changed_heartbeat(&before.cluster, &after.cluster);
@@ -93,6 +100,7 @@ fn while_running(state: &EngineState, change: &Change, before: &Configuration) -
         let halt = "cmhaltcl".into();
         return Err(ControlError::MustBeHalted { what, halt });
     }
+
     for node in change.removed().into_iter().filter_map(|name| state.node(name)) {
         if node.unclean {
             return Err(ControlError::NotFenced(node.name.clone()));
@@ -104,6 +112,7 @@ fn while_running(state: &EngineState, change: &Change, before: &Configuration) -
             });
         }
     }
+
     let runs = |package: &&PackageConfig| !running_on(state, &package.name).is_empty();
     for old in before.packages.iter().filter(runs) {
         if after.package(&old.name).is_none_or(|new| restarts(old, new, state)) {
@@ -147,6 +156,7 @@ fn restarts(old: &PackageConfig, new: &PackageConfig, state: &EngineState) -> bo
     if !reloads && old.services != new.services {
         return true;
     }
+
     old.run_script != new.run_script
         || old.halt_script != new.halt_script
         || old.run_timeout != new.run_timeout

@@ -53,6 +53,7 @@ pub(super) fn halt(running: &Running, node: Option<&str>, place: String, force: 
     if !force {
         require_empty(running, node, place)?;
     }
+
     let packages = running.state.packages_on(node);
     for (package, mode) in &running.flags.modes {
         let Mode::Detached(nodes) = mode else { continue };

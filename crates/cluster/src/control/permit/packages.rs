@@ -22,6 +22,7 @@ pub(super) fn permit(
         package: name.clone(),
         node: node.to_string(),
     };
+
     let runs_on = |node: &str| ControlError::PackageRuns {
         package: name.clone(),
         node: node.to_string(),
@@ -31,6 +32,7 @@ pub(super) fn permit(
         node: node.to_string(),
         why,
     };
+
     let is_failover = package.kind == PackageType::Failover;
     let refusal = match action {
         PackageAction::Run(node) => match (maintenance, halt_failed_on(state, &name)) {
@@ -44,6 +46,7 @@ pub(super) fn permit(
                 if !is_failover {
                     state.attributes.remove(&(node.into(), attributes::disabled(&name)));
                 }
+
                 let view = ClusterView {
                     cluster,
                     packages,

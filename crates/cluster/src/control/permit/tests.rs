@@ -53,6 +53,7 @@ fn healthy() -> Survey {
         managed: true,
         ..Resource::default()
     };
+
     let info = |name: &str| NodeInfo {
         hostname: name.into(),
         applied: Some(String::new()),
@@ -166,6 +167,7 @@ fn detached_package_is_never_started_twice_or_changed() {
     ] {
         assert_eq!(refusal(operation, &survey), "web: detached on node n1");
     }
+
     assert_eq!(refusal(Operation::StartCluster(&["n1", "n2"]), &survey), "");
     let mut survey = healthy();
     let modes = &mut edit(&mut survey).flags.modes;
@@ -224,6 +226,7 @@ fn package_runs_once_and_only_where_it_may() {
     edit(&mut survey).state.resources[0].nodes.clear();
     assert_eq!(of_web(PackageAction::Run("n2"), &survey), "");
     assert!(of_web(PackageAction::Run("n3"), &survey).contains("not eligible"));
+
     let node = "n1".into();
     let partial = false;
     let modes = &mut edit(&mut survey).flags.modes;

@@ -409,6 +409,7 @@ fn mistakes_refuse_new_files_only() {
         of_package("SERVICE_HALT_TIMEOUT 3"),
         ["p:10:1: SERVICE_HALT_TIMEOUT is already specified on line 8"]
     );
+
     assert_eq!(
         of_package(
             "DEPENDENCY_NAME d\nDEPENDENCY_CONDITION a = UP\nDEPENDENCY_CONDITION b = UP\nDEPENDENCY_LOCATION any_node"

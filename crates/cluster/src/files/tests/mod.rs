@@ -114,6 +114,7 @@ fn written_files_are_read_back() {
         name: "cpu".to_string().into(),
         value: Thousandths(1500),
     });
+
     let mut web = package(PACKAGE_FILE).config;
     web.priority = Some(7.into());
     for comments in [false, true] {
@@ -122,6 +123,7 @@ fn written_files_are_read_back() {
         assert_eq!(cluster(&text).config, config);
         assert_eq!(package(&write_package(&web, comments)).config, web);
     }
+
     assert!(
         write_cluster(&config, false).contains("    CAPACITY_VALUE 1.5\n")
             || write_cluster(&config, false).contains("  CAPACITY_VALUE 1.5\n")
@@ -140,11 +142,13 @@ fn files_of_the_manuals_are_read() {
     let Checked { config, warnings, .. } = cluster(text);
     assert_eq!(config.failure_timeout(), Duration::from_secs(2));
     assert_eq!(config.max_packages, 150);
+
     let inert: Vec<&str> = config.inert.iter().map(|inert| inert.keyword).collect();
     assert_eq!(
         inert,
         ["QS_POLLING_INTERVAL", "NETWORK_FAILURE_DETECTION", "VOLUME_GROUP"]
     );
+
     let said: Vec<String> = warnings.iter().map(ToString::to_string).collect();
     assert_eq!(
         said,

@@ -208,6 +208,7 @@ fn sample_files_are_accepted_and_written_back() {
     let Some(top) = testkit::corpus("sg") else {
         return;
     };
+
     let files = [top.clone(), top.join("as-used")]
         .into_iter()
         .flat_map(|dir| std::fs::read_dir(dir).unwrap());

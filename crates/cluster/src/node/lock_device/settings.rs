@@ -72,6 +72,7 @@ impl Settings {
             let is_on = |value: &str| ["yes", "y", "true", "on", "1"].contains(&value.to_lowercase().as_str());
             variable(text, name).is_some_and(|value| !is_on(value))
         };
+
         let first = |found: [(bool, &'static str); 3]| found.into_iter().find(|(is, _)| *is).map(|(_, name)| name);
         let devices = variable(text, "SBD_DEVICE")
             .into_iter()

@@ -140,6 +140,7 @@ impl Agent {
             None => {}
         }
         self.validate()?;
+
         let log = self.log()?;
         if let Err(why) = cluster.ensure_current().and_then(|()| cluster.ensure_accounted()) {
             log.line(&format!("Package start failed: {why}"));
@@ -148,6 +149,7 @@ impl Agent {
         if self.parameters.modular {
             self.prepare_modules(&log)?;
         }
+
         let mut record = Record {
             phase: Phase::Starting,
             script: None,
@@ -159,6 +161,7 @@ impl Agent {
             self.state.clear()?;
             return refuse(Status::Generic, why);
         }
+
         let mut holdings = StartRecord::new();
         holdings.observe(&self.parameters.run_script, &self.parameters.log);
         holdings.save(&self.state)?;
@@ -168,11 +171,13 @@ impl Agent {
         }
         record.supervisor = Some(supervisor::start(&self.state, &log)?);
         self.state.write(&record)?;
+
         let limit = self.parameters.run_timeout;
         let end = self.run(&self.parameters.run_script, Verb::Start, &log, &mut record);
         let mut holdings = holdings.settled(&self.paths);
         holdings.yield_to(&StartRecord::of_others(&self.paths, &self.parameters.package));
         holdings.save(&self.state)?;
+
         // With status 1 or 2 a script says that it has undone what it did, so the halt script does not run. With any other
         // end something may be left: the state stays, and the cluster's next stop runs the halt script.
         match end? {
@@ -186,6 +191,7 @@ impl Agent {
                     return refuse(Status::Generic, format!("{why}; {left}"));
                 }
                 self.state.clear()?;
+
                 let settings = Settings::of(&self.paths, &self.parameters.package);
                 if code == 2 {
                     self.fail_fast(&settings, &why);
@@ -211,6 +217,7 @@ impl Agent {
                 return refuse(status, why);
             }
         }
+
         if let Some(why) = storage::read_only(&self.file_systems()) {
             log.line(&format!("Package start failed: {why}"));
             return refuse(Status::Generic, why);
@@ -307,6 +314,7 @@ impl Agent {
             ..record
         };
         self.state.write(&record)?;
+
         let _ = self.supervisor_does(&Request::Halting);
         if let Some(running) = Running::load(&self.state) {
             if running.failure.is_some() {
@@ -317,6 +325,7 @@ impl Agent {
             units::stop_permitted(&self.state, &running.parts)
                 .or_else(|error| refuse(Status::Generic, error.to_string()))?;
         }
+
         self.check_script(&self.parameters.halt_script, Status::Generic)?;
         let log = self.log()?;
         let limit = self.parameters.halt_timeout;
@@ -328,12 +337,14 @@ impl Agent {
             log.line(&format!("Package halt failed: {why}; unmount that first"));
             return refuse(Status::Generic, why);
         }
+
         // Without room for the record, the package must halt all the same.
         let _ = holdings.save(&self.state);
         // A generated script releases the logs just before its own unmounts, when the services have written their last lines.
         if !self.parameters.modular || holdings.mounts.iter().any(|(_, claim)| *claim != Claim::Logged) {
             text_logs::release(&self.paths, &self.parameters.package);
         }
+
         let mut release = Release::new(&self.paths, &self.parameters.package, &log, holdings);
         let script = &self.parameters.halt_script;
         let verb = Verb::Stop(reason);
@@ -345,6 +356,7 @@ impl Agent {
             end = self.run(script, verb, &log, &mut record)?;
         }
         self.end_services(&record);
+
         let why = match end {
             ScriptEnd::Exited(0) => match release.finish() {
                 Ok(()) => return Ok(self.state.clear()?),
@@ -355,6 +367,7 @@ impl Agent {
             ScriptEnd::Cancelled => "the cluster cancelled the halt".to_string(),
             ScriptEnd::Killed => "the halt script was killed".to_string(),
         };
+
         self.state.write(&Record { script: None, ..record })?;
         release.holdings.save(&self.state)?;
         log.line(&format!("Package halt failed: {why}"));
@@ -372,10 +385,12 @@ impl Agent {
             Some(Phase::Starting) => return refuse(Status::Generic, "package startup did not complete"),
             Some(Phase::Halting) => return refuse(Status::Generic, "package shutdown did not complete"),
         }
+
         // An earlier version has started the package: record what it holds before its script can be edited.
         if !StartRecord::is_recorded(&self.state) {
             self.start_record().save(&self.state)?;
         }
+
         let down = Running::load(&self.state).and_then(|running| resources::failure(&self.paths, &running));
         let checked = down
             .or_else(|| storage::failure(&self.state))
@@ -388,6 +403,7 @@ impl Agent {
             let _ = self.state.save(FAILURE, &refusal.why);
             return Err(refusal);
         }
+
         if probe {
             // If the cluster was restarted while the package was running, the attribute is lost.
             report::owns(&self.parameters, true);

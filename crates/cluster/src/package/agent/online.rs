@@ -52,6 +52,7 @@ impl Agent {
         let (Some(record), Some(before), Some(config)) = (record, Running::load(&self.state), config) else {
             return Ok(());
         };
+
         let selection = selection.unwrap_or_else(|| before.selection.clone());
         let wanted = Running::of(&config, &self.parameters.node, selection);
         let (parameters, _) = self.parameters.clone().with_usable_log(&self.paths);
@@ -63,6 +64,7 @@ impl Agent {
             running: before.clone(),
         };
         change.log.line("Reconfiguring the running package");
+
         let _ = self.supervisor_does(&Request::Changing);
         self.guard_units(&wanted.parts, &change.log);
         let stopped = units::stop_permitted(&self.state, &before.parts).map_err(|error| io::Error::other(error).into());
@@ -74,10 +76,12 @@ impl Agent {
                 .line(&format!("Change failed: {error}; restoring the previous state"));
             is_whole = change.reach(&before).is_ok();
         }
+
         let failure = result.as_ref().err().map(ToString::to_string);
         if failure.is_some() || before.failure.is_some() {
             report::change_failure(&self.parameters, failure.as_deref());
         }
+
         let resumed = self.supervisor_does(&Request::Started);
         let Change {
             mut running, record, ..
@@ -86,6 +90,7 @@ impl Agent {
         running.save(&self.state, package)?;
         self.state.write(&Record { script: None, ..record })?;
         self.permit_omitted_units()?;
+
         if !is_whole {
             report::failed(&self.parameters, &self.paths, "a failed change could not be undone");
         } else if resumed.is_err()
@@ -113,6 +118,7 @@ impl Change<'_> {
             }
             self.forget(&part)?;
         }
+
         let is_up = |part: &Part| self.running.parts.iter().any(|other| other.continues_as(part));
         let (kept, new): (Vec<Part>, Vec<Part>) = wanted.parts.iter().cloned().partition(is_up);
         self.running = Running {
@@ -121,11 +127,13 @@ impl Change<'_> {
             ..wanted.clone()
         };
         self.save()?;
+
         let _ = self.agent.configure_services(&self.running.parts);
         for part in new {
             if let Some(why) = self.obstacle(&part) {
                 return Err(ChangeError::InUse(why));
             }
+
             // It is recorded first: if this process is killed, the halt covers it.
             self.running.parts.push(part.clone());
             let place = |part: &Part| wanted.parts.iter().position(|other| other == part);
@@ -184,6 +192,7 @@ impl Change<'_> {
             false,
         );
         replace(&script, text.as_bytes(), 0o600)?;
+
         let mut holdings = self.agent.start_record();
         holdings.observe(&script, &parameters.log);
         holdings.save(state)?;
@@ -207,15 +216,18 @@ impl Change<'_> {
         if let Part::FileSystem(fs) = part {
             return storage::read_only(std::slice::from_ref(fs)).is_none();
         }
+
         let Part::Service { name, .. } = part else {
             return true;
         };
+
         std::thread::sleep(PROBATION);
         // A watcher may not have looked yet.
         let watched = WatchedService::find(&self.agent.paths, Some(&self.agent.parameters.package), name);
         if watched.is_ok_and(|service| service.is_down()) {
             return false;
         }
+
         let Ok(Reply::Services { services }) = self.agent.supervisor_answer(&Request::Status) else {
             return false;
         };

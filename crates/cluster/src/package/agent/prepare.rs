@@ -25,6 +25,7 @@ impl Agent {
                 "the package is missing from the configuration of this node",
             );
         };
+
         let asked = self.state.file(SELECTION).metadata().and_then(|file| file.modified());
         let is_recent = asked.is_ok_and(|time| time.elapsed().is_ok_and(|age| age < SELECTION_LIFETIME));
         let selection: Option<Selection> = self.state.load(SELECTION).filter(|_| is_recent);

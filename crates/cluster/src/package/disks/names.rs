@@ -201,10 +201,12 @@ impl<'a> Reader<'a> {
         let Some((target, value)) = word.split_once('=') else {
             return false;
         };
+
         let (name, index) = element(target.trim_end_matches('+'));
         if name.is_empty() || !name.chars().all(is_in_name) {
             return false;
         }
+
         let values = match value.strip_prefix('(').and_then(|list| list.strip_suffix(')')) {
             Some(list) => {
                 let known = self.variables.keys().filter(|(known, _)| known == name).count();

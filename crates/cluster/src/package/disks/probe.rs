@@ -121,6 +121,7 @@ impl<'a> Probe<'a> {
                     Some(absent)
                 });
         }
+
         let path = Path::new(name);
         if !path.is_absolute() || name.starts_with("//") || path.is_dir() {
             return None;
@@ -176,6 +177,7 @@ impl<'a> Probe<'a> {
             .chain(partition.as_ref().map(|_| dir.join("..")))
             .filter_map(|dir| Some(self.device(&attribute(&dir, "dev")?, None)))
             .collect();
+
         // kpartx(8) maps the partitions of a multipath device as `part1-mpath-...`.
         let partition = partition.or_else(|| Some(mapping.strip_prefix("part")?.split_once('-')?.0.to_string()));
         let inherited = lower.first().and_then(|lower| lower.identity.fixed.clone());
@@ -188,6 +190,7 @@ impl<'a> Probe<'a> {
                 .filter_map(|name| attribute(&dir, name))
                 .find(|id| ["naa.", "eui.", "uuid."].iter().any(|kind| id.starts_with(kind))),
         };
+
         let path = path.map(Path::to_path_buf).or_else(|| self.path_of(number));
         volume.identity.fixed = volume.identity.fixed.or(fixed);
         volume.identity.number = Some(format!("{}/{number}", self.node));
@@ -230,6 +233,7 @@ impl<'a> Probe<'a> {
                 "-o",
                 columns,
             ];
+
             let member = |line: &str| match line.trim().split('|').map(String::from).collect::<Vec<_>>().try_into() {
                 Ok::<[String; 3], _>([group, uuid, device]) => Some(Member { group, uuid, device }),
                 Err(_) => None,
@@ -347,6 +351,7 @@ mod tests {
             "253:1",
             &[("dm/uuid", "part1-mpath-31"), ("slaves/dm-0/dev", "253:0")],
         );
+
         let probe = Probe::new(&paths);
         let overlaps = |one, other| probe.device(one, None).overlaps(&probe.device(other, None));
         assert!(overlaps("8:1", "8:0") && overlaps("8:1", "253:0") && overlaps("8:1", "253:1"));
@@ -366,6 +371,7 @@ mod tests {
             device: disk.clone(),
         };
         probe.members.get_or_init(|| Some(vec![member]));
+
         let replica = Replica {
             resource: "r0".into(),
             index: 0,
@@ -373,6 +379,7 @@ mod tests {
             backing: "/dev/my-vg/b".into(),
         };
         probe.replicas.get_or_init(|| vec![replica]);
+
         let named = |name: &str| probe.named(name).unwrap();
         let volume = named("/dev/my-vg/a");
         let group = probe.group("my-vg");

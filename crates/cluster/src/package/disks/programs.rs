@@ -40,6 +40,7 @@ pub(super) fn missing(probe: &Probe<'_>, storage: &StorageNames) -> Vec<String> 
             missing.insert(format!("{name} does not exist"));
         }
     }
+
     // mount(8) takes a list of types, and `fuse.NAME`.
     let kinds = storage
         .types

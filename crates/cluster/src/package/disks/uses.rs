@@ -95,6 +95,7 @@ pub fn uses(paths: &Paths) -> Vec<Use> {
         let found = of_mount(&probe, &mount, place, None).filter(is_new);
         uses.extend(found);
     }
+
     let read = |file: &str| fs::read_to_string(paths.at(file)).unwrap_or_default();
     let swaps = read("/proc/swaps");
     let swaps = swaps
@@ -106,6 +107,7 @@ pub fn uses(paths: &Paths) -> Vec<Use> {
     let fstab = mounts::automatic_entries(&read("/etc/fstab"))
         .into_iter()
         .map(|(device, point)| (device, Purpose::Automatic(point)));
+
     for (device, purpose) in swaps.chain(open).chain(fstab) {
         // A path outside /dev may be on a server that does not answer.
         let is_disk = device.starts_with("/dev/") || !device.starts_with('/');

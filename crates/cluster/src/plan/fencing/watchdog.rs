@@ -58,6 +58,7 @@ pub fn watchdog_timeouts(cluster: &ClusterConfig) -> Result<Option<RangeInclusiv
     if !cluster.nodes.iter().flat_map(|node| &node.fencing).any(is_watchdog) {
         return Ok(None);
     }
+
     // A shorter timeout could reset the surviving node as well, while it waits for the quorum server.
     let shortest = quorum_delay(cluster) + MARGIN;
     let mut longest = shortest;
@@ -69,6 +70,7 @@ pub fn watchdog_timeouts(cluster: &ClusterConfig) -> Result<Option<RangeInclusiv
         if cluster.nodes.len() == 2 && cluster.quorum_server.is_none() {
             return Err(error(node, &device.agent.pos, Problem::TwoNodes));
         }
+
         for (name, value) in &device.parameters {
             if **name != TIMEOUT {
                 return Err(error(node, &name.pos, Problem::Parameter(name.to_string())));

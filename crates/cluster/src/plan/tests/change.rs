@@ -94,6 +94,7 @@ fn patch_changes_what_differs_and_nothing_else() {
     assert!(
         web.contains("name=\"target-role\" value=\"Stopped\"") && web.contains("name=\"run_timeout\" value=\"60\"")
     );
+
     let constraints = ids(section(&result, "constraints"));
     assert!(constraints.contains(&"mine-1") && constraints.contains(&"sg-db-noauto"));
     assert!(constraints.contains(&"sg-new-noauto") && !constraints.contains(&"sg-web-noauto"));

@@ -44,6 +44,7 @@ fn pacemaker_finds_no_fault() {
         &[package("web", "FAILBACK_POLICY AUTOMATIC\n")],
         &Applied::default(),
     ));
+
     let sites = " SITE s-NODE\n CAPACITY_NAME cpu\n CAPACITY_VALUE 1.5\n";
     let sites = cluster(
         3,

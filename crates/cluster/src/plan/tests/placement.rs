@@ -49,6 +49,7 @@ impl Simulation {
             let attributes = Element::with_id("transient_attributes", state.id()).with([set]);
             state.children.push(attributes);
         }
+
         let sets = states
             .into_iter()
             .flat_map(|state| &mut state.children)
@@ -88,6 +89,7 @@ impl Simulation {
         let (fine, said) = tool("crm_simulate", &args, &self.cib.to_string());
         assert!(fine, "{said}");
         self.cib = Element::parse(&std::fs::read_to_string(out_path).unwrap()).unwrap();
+
         let revised = said.split("Revised ").nth(1).unwrap();
         let mut places = Vec::new();
         for package in self.packages.clone() {
@@ -164,6 +166,7 @@ fn min_package_node_spreads_packages_and_rotates_the_standby() {
     nodes.sort();
     nodes.dedup();
     assert_eq!(nodes.len(), 3, "{start}");
+
     let standby = ["n1", "n2", "n3", "n4"]
         .into_iter()
         .find(|node| !nodes.contains(node))

@@ -17,6 +17,7 @@ fn accepted(conf: &str) {
     let file = top.path().join("corosync.conf");
     let key = top.path().join("key");
     std::fs::write(&key, [7; 256]).unwrap();
+
     let conf = conf
         .replace("name: n1\n", &format!("name: {}\n", name.to_string_lossy()))
         .replace("10.0.0.1\n", "127.0.0.1\n")
@@ -25,6 +26,7 @@ fn accepted(conf: &str) {
         .replace("to_syslog: yes", "to_syslog: no")
         .replace("to_stderr: no", "to_stderr: yes");
     std::fs::write(&file, conf).unwrap();
+
     let output = Command::new("corosync")
         .args(["-t", "-f", "-c"])
         .arg(&file)

@@ -37,6 +37,7 @@ impl Child {
         let mut argv = setup.command(&socket).into_iter();
         let mut command = Command::new(argv.next().unwrap_or_default());
         command.arg("-E").arg(path).args(argv).stderr(Stdio::piped());
+
         let stdio = || io::Result::Ok(Stdio::from(OwnedFd::from(connection.try_clone()?)));
         command.stdin(stdio()?).stdout(stdio()?);
         let mut process = if self.own_group {
@@ -49,6 +50,7 @@ impl Child {
             .take()
             .map(|err| OutputPipe::new(err.into()))
             .transpose()?;
+
         let master = ControlMaster::new(process, connection, socket, &target.socket);
         let mut child = Self::new(self.job, self.attempt, Step::LoggingIn(master), true);
         (child.stderr, child.ssh_log, child.log_end) = (stderr, Some(log), Some(end));
@@ -65,6 +67,7 @@ impl Child {
         let Some((target, setup)) = launch.mux.as_ref().and_then(|mux| Some((mux, mux.master.as_ref()?))) else {
             return Ok(());
         };
+
         let next = match &mut self.step {
             Step::Connecting(pending) => match pending.result(now) {
                 None => return Ok(()),
@@ -87,6 +90,7 @@ impl Child {
             }
             Step::Process(_) | Step::Session(_) => return Ok(()),
         };
+
         let started = self.started;
         *self = next;
         self.started = started;

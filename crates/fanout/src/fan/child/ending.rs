@@ -167,6 +167,7 @@ impl Child {
         let Ok(pid) = i32::try_from(process.id()) else {
             return;
         };
+
         // An error means that it has exited already.
         let _ = if self.ssh {
             kill(Pid::from_raw(pid), signal)

@@ -197,6 +197,7 @@ impl HostDownload {
                 ));
                 continue;
             }
+
             let (phase, verb) = if is_pattern {
                 (Phase::Listing, "list ")
             } else {
@@ -300,6 +301,7 @@ impl HostProtocol for HostDownload {
                 }
                 continue;
             }
+
             let Some(end) = bytes.find_byte(b'\n') else {
                 self.line.extend_from_slice(bytes);
                 if self.line.len() > LINE {
@@ -307,6 +309,7 @@ impl HostProtocol for HostDownload {
                 }
                 return;
             };
+
             let mut line = std::mem::take(&mut self.line);
             line.extend_from_slice(&bytes[..end]);
             bytes = &bytes[end + 1..];

@@ -47,6 +47,7 @@ impl PlainReader {
             }
             return Ok(used);
         }
+
         let end = bytes.find_byte(0);
         let used = end.map_or(bytes.len(), |end| end + 1);
         if self.header.len() + used > 3 * FIELD {
@@ -55,6 +56,7 @@ impl PlainReader {
         self.header.extend_from_slice(&bytes[..used]);
         self.fields += usize::from(end.is_some());
         self.ended = self.header == [0];
+
         if self.fields == 3 {
             let member = member(&self.header).ok_or_else(|| bad("a header is damaged"))?;
             self.header.clear();

@@ -44,6 +44,7 @@ impl StagingDir {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,
                 made => made?,
             }
+
             return Ok(StagingDir {
                 parent: place.try_clone()?,
                 dir: place.dir(name.as_bstr())?,
@@ -74,6 +75,7 @@ impl StagingDir {
         if *known != top || top.is_empty() || top == "." || top == ".." {
             return Err(refuse());
         }
+
         let mut path = BString::from("f");
         while let Some(part) = parts.next() {
             // A directory may end with a slash.
@@ -111,6 +113,7 @@ impl StagingDir {
             let (dir, own) = self.dir.parent_of(path.as_bstr())?;
             dir.unlink(own)?;
         }
+
         // Inner directories first: changes in a directory set its time.
         for (path, mode, mtime) in self.dirs.iter().rev() {
             let (dir, own) = self.dir.parent_of(path.as_bstr())?;
@@ -120,6 +123,7 @@ impl StagingDir {
                 dir.set_times(own, mtime, mtime)?;
             }
         }
+
         self.dir.sync_file_system()?;
         let from = BStr::new(b"f");
         if self.dir.look(from)?.is_some() {
@@ -168,6 +172,7 @@ impl MemberSink for StagingDir {
         let stage = self.dir.try_clone()?;
         // A link in the path is refused, so this stays below the directory.
         let (dir, own) = stage.parent_of(path.as_bstr())?;
+
         // Without set-user-ID, set-group-ID and sticky bit: a host must not give rights on this machine.
         let mode = member.mode & 0o777;
         match member.what {

@@ -106,11 +106,13 @@ impl TarReader {
             }
             return Ok(used);
         }
+
         if self.pad > 0 {
             let used = most(self.pad);
             self.pad -= used as u64;
             return Ok(used);
         }
+
         let used = (BLOCK - self.block.len()).min(bytes.len());
         self.block.extend_from_slice(&bytes[..used]);
         if self.block.len() == BLOCK {
@@ -128,6 +130,7 @@ impl TarReader {
         if self.zeros > 0 {
             return Err(bad("trailing data"));
         }
+
         let sum: u64 = block
             .iter()
             .enumerate()
@@ -136,6 +139,7 @@ impl TarReader {
         if number(&block[148..156])? != sum {
             return Err(bad("a header is damaged"));
         }
+
         let size = number(&block[124..136])?;
         let kind = block[156];
         self.left = size;
@@ -151,6 +155,7 @@ impl TarReader {
             (self.what, *place) = (into, Some(Vec::new()));
             return Ok(());
         }
+
         let what = match kind {
             b'0' | 0 | b'7' => MemberKind::File,
             b'2' => MemberKind::Link,
@@ -159,6 +164,7 @@ impl TarReader {
             b'3' | b'4' => MemberKind::Device,
             _ => return Err(bad("it contains an entry that was not requested")),
         };
+
         let text = |long: Option<Vec<u8>>, field: &[u8]| {
             let bytes = long.unwrap_or_else(|| field.to_vec());
             BString::from(bytes.split(|&b| b == 0).next().unwrap_or_default())
@@ -171,6 +177,7 @@ impl TarReader {
             mtime: i64::try_from(number(&block[136..148])?).unwrap_or(0),
             size,
         };
+
         if what != MemberKind::File && size > 0 {
             return Err(bad("a non-file entry has content"));
         }
@@ -199,6 +206,7 @@ fn number(field: &[u8]) -> io::Result<u64> {
         }
         return Ok(tail.iter().fold(0, |all, &b| all << 8 | u64::from(b)) & (u64::MAX >> 1));
     }
+
     let digits = field.trim_with(|c| c == ' ' || c == '\0');
     let mut value = 0u64;
     for &digit in digits {

@@ -74,6 +74,7 @@ fn files_get_the_suffix_of_the_host() {
     fs::write(tree.join("twin"), "same file").unwrap();
     fs::hard_link(tree.join("twin"), tree.join("twin2")).unwrap();
     symlink("/no/where", tree.join("link")).unwrap();
+
     let file = from.path().join("-a file");
     fs::write(&file, "content").unwrap();
     fs::set_permissions(&file, PermissionsExt::from_mode(0o4751)).unwrap();
@@ -81,6 +82,7 @@ fn files_get_the_suffix_of_the_host() {
         .unwrap()
         .set_modified(std::time::UNIX_EPOCH + std::time::Duration::from_secs(1_000_000_000))
         .unwrap();
+
     let sources = [tree.clone(), file];
     for round in 0..2 {
         let (states, said) = get(&sources, to.path(), true, round > 0);
@@ -88,6 +90,7 @@ fn files_get_the_suffix_of_the_host() {
         assert_eq!(names(to.path()), ["-a file.h1", "-a file.h2", "tree.h1", "tree.h2"]);
         let there = to.path().join("-a file.h2");
         assert_eq!(fs::read(&there).unwrap(), b"content");
+
         let meta = there.metadata().unwrap();
         assert_eq!(meta.mode() & 0o7777, 0o751, "no set-user-ID bit comes back");
         assert_eq!(meta.mtime() == 1_000_000_000, round > 0);
@@ -100,6 +103,7 @@ fn files_get_the_suffix_of_the_host() {
             assert_eq!(output.stdout.as_bstr(), "", "{}", output.stderr.as_bstr());
         }
     }
+
     fs::write(to.path().join("tree.h1/own"), "stays").unwrap();
     fs::write(tree.join("big"), "small").unwrap();
     get(&sources, to.path(), true, false);
@@ -114,6 +118,7 @@ fn unreadable_file_is_named() {
     let good = from.path().join("good");
     fs::write(&good, "good").unwrap();
     fs::create_dir(from.path().join("dir")).unwrap();
+
     let _socket = std::os::unix::net::UnixListener::bind(from.path().join("socket")).unwrap();
     let sources = ["gone", "dir", "socket", "good"].map(|name| from.path().join(name));
     let (states, said) = get(&sources, to.path(), false, false);
@@ -191,6 +196,7 @@ fn hostile_archive_is_contained() {
         &[(b'0', "./f/a/b", "", "x")],
         &[(b'S', "./f", "", "x")],
     ];
+
     for members in attempts {
         let bytes = [
             b"dsau-ccp ready\ndsau-ccp archive\n",
@@ -205,6 +211,7 @@ fn hostile_archive_is_contained() {
             assert_eq!(names(&place), [""; 0], "{members:?}");
         }
     }
+
     // A link that stands where the file goes is replaced, one where a directory goes is not followed.
     symlink(&evil, place.join("f.h")).unwrap();
     let sum = hex(&sha256(b"x"));
@@ -225,6 +232,7 @@ fn hostile_archive_is_contained() {
     assert_eq!(said, ["f.h: a non-directory is in the way"]);
     assert_eq!(whole(&[(b'0', "./f", "", "x")], &format!("{sum} *./f\n")), [""; 0]);
     assert_eq!(names(outside.path()), ["place"]);
+
     let meta = place.join("f.h").symlink_metadata().unwrap();
     assert!(meta.is_file());
     assert_eq!(meta.mode() & 0o7777, 0o777, "no set-user-ID");

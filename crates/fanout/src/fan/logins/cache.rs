@@ -42,6 +42,7 @@ impl Cache {
         let mut entries: BTreeMap<String, Entry> = serde_json::from_slice(&bytes).unwrap_or_default();
         let now = clock::seconds();
         entries.retain(|_, entry| (now - LIFETIME_SECONDS..=now).contains(&entry.found_at));
+
         let context = (
             &ssh.program,
             &ssh.user,
@@ -51,6 +52,7 @@ impl Cache {
         );
         let mut context = hex(&sha256(format!("{context:?}").as_bytes()));
         context.truncate(16);
+
         Cache {
             path,
             context,

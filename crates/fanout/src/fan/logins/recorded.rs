@@ -15,11 +15,13 @@ pub(super) fn candidates<'a>(hosts: &'a [Host], clients: &[Host], ssh: &Ssh) -> 
     {
         return Vec::new();
     }
+
     let label = |host: &Host| HostName::new(&host.name).short().to_ascii_lowercase();
     let mut by_label: HashMap<String, Vec<&Host>> = HashMap::new();
     for client in clients {
         by_label.entry(label(client)).or_default().push(client);
     }
+
     let config = LazyCell::new(user_config::read);
     let candidate = |host: &'a Host| {
         let client = find(by_label.get(&label(host))?, &host.name)?;

@@ -94,6 +94,7 @@ mod tests {
         let start = Instant::now();
         let mut time = 0;
         let mut most = 0;
+
         // When each step was sent; the reader reports them in turn.
         let mut sent = std::collections::VecDeque::new();
         let mut busy = 0;

@@ -129,6 +129,7 @@ impl Cluster {
                 "node {node} is not running (its state is {state})"
             )));
         }
+
         self.names("package:").try_for_each(|name| {
             let state = self.package(name, "state");
             let text = format!("the state of package {name} is {state}");
@@ -169,6 +170,7 @@ impl Cluster {
             let refusal = self.refusal.as_deref().unwrap_or("cmhaltnode would fail");
             return Err(Obstacle::Transient(refusal.into()));
         }
+
         let has_other_instance =
             |name: &str| self.package(name, "type") != "failover" && self.others().any(|node| self.runs_on(name, node));
         match self

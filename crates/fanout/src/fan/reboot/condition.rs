@@ -225,6 +225,7 @@ impl Condition {
             .iter()
             .filter(|unit| before.running_services.contains(unit))
             .map(|unit| format!("unit {unit} is enabled, and no longer runs"));
+
         let restarting = self
             .restarting
             .iter()

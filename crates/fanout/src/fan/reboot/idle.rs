@@ -56,6 +56,7 @@ fn check() -> Result<(), NotIdle> {
     if let Some(pause) = condition.pause {
         return Err(NotIdle::Paused(pause));
     }
+
     condition
         .can_reboot()
         .map_err(Obstacle::into_text)

@@ -44,6 +44,7 @@ impl Entry {
         surveyed.sort_by_key(|(host, condition)| {
             HostName::new(&host.name).short() != HostName::new(&condition.hostname).short()
         });
+
         let mut machines = HashMap::new();
         let mut aliases = Vec::new();
         for (host, condition) in surveyed {
@@ -87,6 +88,7 @@ impl Plan {
                 None => waiting.push(at),
             }
         }
+
         // Their turns cost no requests, and may bring them back.
         waiting.sort_by_key(|at| !entries[*at].condition().is_some_and(is_out_of_service));
         put_owners_last(entries, &mut waiting);

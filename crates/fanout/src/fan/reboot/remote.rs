@@ -256,6 +256,7 @@ impl Remote<'_> {
         let options = access.limited(access.settings.command_timeout.map(Duration::from_secs));
         let mut reports = fan::run(&[job], &options, Some(access.stop), self).map_err(not_started)?;
         let state = reports.pop().map_or(State::Cancelled, |report| report.state);
+
         match state {
             State::Exited(0) => return Ok(()),
             // Only the process that waits for the command has failed.

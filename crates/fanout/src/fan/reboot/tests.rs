@@ -118,6 +118,7 @@ impl Machine for Fake {
         if self.is_halted {
             lines += &format!("status node:n1|state=halted\n{}\n", self.while_halted);
         }
+
         lines += &format!(
             "{}\n",
             if self.boots == 0 {
@@ -195,6 +196,7 @@ fn kills_at_any_point_repeat_nothing() {
             assert!(first < 43, "the kills do not reach the end of a turn");
             fake.is_halted &= !is_started_by_hand;
         }
+
         let result = (
             fake.commands,
             fake.boots,
@@ -333,6 +335,7 @@ fn host_must_return_with_what_it_had() {
         };
         assert!(fake.failure().contains(expected), "{expected}");
     }
+
     let mut fake = Fake {
         after_reboot: "failed-job a.service\nmount /new",
         ..Fake::default()

@@ -95,6 +95,7 @@ impl<M: Machine> Turn<'_, M> {
             if !condition.tasks.is_empty() {
                 return Err(State::Failed(OTHER_TASK.into()));
             }
+
             // A node waits while it still serves.
             let for_reboot = self.progress.cluster.is_some() && self.settings.when != When::Never;
             if condition.is_idle(for_reboot).is_err() {
@@ -103,6 +104,7 @@ impl<M: Machine> Turn<'_, M> {
                 })?;
             }
         }
+
         if self.progress.phase <= Phase::Command {
             let condition = self.take_out()?;
             self.progress.baseline.get_or_insert_with(|| condition.baseline());
@@ -115,6 +117,7 @@ impl<M: Machine> Turn<'_, M> {
             self.run_command()?;
             self.enter(Phase::Rebooting)?;
         }
+
         if self.progress.phase == Phase::Rebooting && self.settings.when != When::Never {
             self.reboot()?;
         }
@@ -125,6 +128,7 @@ impl<M: Machine> Turn<'_, M> {
         self.enter(Phase::Checking)?;
         self.check_health()?;
         self.undrain()?;
+
         let condition = self.wait(self.settings.health_timeout, "it is not healthy", |turn| {
             turn.machine.look(Depth::Upkeep).map(Ok)
         })?;
@@ -196,6 +200,7 @@ impl<M: Machine> Turn<'_, M> {
             if let Some(pause) = &condition.pause {
                 return Err(State::Failed(format!("cannot go on: {pause}")));
             }
+
             let verdict = match &condition.cluster {
                 Some(_) if is_halting && !condition.tasks.is_empty() => {
                     Err(Obstacle::Transient("it is halting".into()))
@@ -211,6 +216,7 @@ impl<M: Machine> Turn<'_, M> {
             .cluster
             .as_ref()
             .is_some_and(|cluster| cluster.is_node_running());
+
         if is_running || is_halting {
             for risk in condition.cluster.iter().flat_map(|cluster| &cluster.risks) {
                 self.machine.say(&format!("warning: {risk}"));
@@ -296,6 +302,7 @@ impl<M: Machine> Turn<'_, M> {
                 |turn| turn.machine.act(Action::Command, &turn.progress).map(Ok),
             );
         }
+
         if let Err(State::Exited(_) | State::TimedOut(_)) = result {
             self.progress.failures += 1;
             self.enter(Phase::Command)?;
@@ -310,11 +317,13 @@ impl<M: Machine> Turn<'_, M> {
         self.wait(limit, "it has not returned", |turn| {
             turn.machine.look(Depth::Boot).map(Ok)
         })?;
+
         let prepared = self.wait(limit, IS_BUSY, |turn| {
             let condition = turn.machine.look(Depth::Upkeep)?;
             if condition.boot_id != turn.progress.boot_id || condition.is_stopping {
                 return Ok(Ok(true));
             }
+
             let is_due = turn.settings.when == When::Always || condition.reboot_needed != Some(false);
             let verdict = if is_due {
                 condition.can_reboot()
@@ -339,6 +348,7 @@ impl<M: Machine> Turn<'_, M> {
         if !self.prepare_reboot()? {
             return Ok(());
         }
+
         let mut is_requested = false;
         self.wait(self.settings.reboot_timeout, "it has not returned", |turn| {
             let condition = turn.machine.look(Depth::Boot)?;
@@ -353,6 +363,7 @@ impl<M: Machine> Turn<'_, M> {
                     ))),
                 });
             }
+
             if !is_requested && !condition.is_stopping {
                 // Since the command began, another node may have failed, or somebody may have started this one.
                 let condition = turn.take_out()?;
@@ -430,6 +441,7 @@ impl<M: Machine> Turn<'_, M> {
             .as_ref()
             .is_some_and(|cluster| cluster.is_node_halted());
         self.forget_temporary_mounts(&condition)?;
+
         let before = self.progress.baseline.clone().unwrap_or_default();
         self.progress.lost_mounts = condition.lost_mounts(&before);
         self.progress.lost_services = condition.lost_services(&before);
@@ -437,6 +449,7 @@ impl<M: Machine> Turn<'_, M> {
         if self.settings.health.is_some() {
             return self.attempt(Action::Check);
         }
+
         let problems = condition.problems(&before);
         Ok(if problems.is_empty() {
             Ok(())

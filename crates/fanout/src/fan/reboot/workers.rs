@@ -37,6 +37,7 @@ pub fn run_batch(
             has_answered: false,
         };
         remote.send(Event::Began);
+
         let turn = Turn {
             machine: &mut remote,
             settings: access.settings,
@@ -60,6 +61,7 @@ pub fn run_batch(
                 }
                 waiting.pop_front();
             }
+
             let first = receiver.recv_timeout(TICK);
             let events: Vec<_> = first.into_iter().chain(receiver.try_iter().take(QUEUE)).collect();
             running -= events

@@ -165,6 +165,7 @@ impl RelaySink<'_> {
         if left.is_empty() {
             return;
         }
+
         if end.state == State::Cancelled {
             for job in left {
                 let attempts = u32::from(self.begun[job]);
@@ -172,6 +173,7 @@ impl RelaySink<'_> {
             }
             return;
         }
+
         let share = &self.shares[gateway];
         let why = match (&end.state, share.said.trim()) {
             (State::Exited(_), said) if !said.is_empty() => said.to_str_lossy().into_owned(),
@@ -189,6 +191,7 @@ impl RelaySink<'_> {
             let cause = Cause::Lost;
             self.report(job, State::Unreachable(SshFailure { cause, said }), end.took, 1);
         }
+
         if !unbegun.is_empty() {
             let name = &self.names[gateway];
             let which = match unbegun.len() {

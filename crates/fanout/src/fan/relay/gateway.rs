@@ -50,6 +50,7 @@ pub fn serve(number: usize, all: usize, stop: &StopSignals) -> io::Result<()> {
         (Reads::Held, _) => Input::Held,
         _ => Input::Nothing,
     };
+
     let ssh = Arc::new(Ssh {
         connect_seconds: order.connect_seconds,
         user: order.user.clone(),
@@ -62,6 +63,7 @@ pub fn serve(number: usize, all: usize, stop: &StopSignals) -> io::Result<()> {
         .iter()
         .map(|(name, command)| Ok(Job::over(&ssh, host(name)?, &commands[*command], reads.clone())))
         .collect::<io::Result<Vec<Job>>>()?;
+
     let options = Options {
         window: order.window.clamp(1, widest_window()),
         command_timeout: order.command_timeout,
@@ -71,6 +73,7 @@ pub fn serve(number: usize, all: usize, stop: &StopSignals) -> io::Result<()> {
         own_commands: false,
         own_groups: false,
     };
+
     let mut teller = FrameWriter {
         out,
         first: range.start,

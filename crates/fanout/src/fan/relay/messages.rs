@@ -70,6 +70,7 @@ impl RelayRequest {
             }
             hosts.push((job.destination().to_string(), commands.len() - 1));
         }
+
         let (reads, size) = match jobs.first().map(|job| &job.input) {
             None | Some(Input::Nothing) => (Reads::Nothing, 0),
             Some(Input::Held) => (Reads::Held, 0),

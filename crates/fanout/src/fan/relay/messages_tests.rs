@@ -80,6 +80,7 @@ fn request_round_trip() {
     let jobs = [job("joe@a:22", b"--"), job("b", b"\xff\n'"), job("[::1]:7", b"\xff\n'")];
     let order = RelayRequest::of(&jobs, &ssh, &Options::default()).unwrap();
     assert_eq!(order.commands.len(), 2);
+
     let mut text = serde_json::to_vec(&order).unwrap();
     text.extend(b"\nrest");
     let mut input = &text[..];
@@ -89,6 +90,7 @@ fn request_round_trip() {
     assert_eq!(read.command(0), "-- x y");
     assert_eq!(read.command(1).as_bytes(), b"\xff\n' x y");
     assert_eq!(host(&read.hosts[2].0).unwrap(), jobs[2].host);
+
     let local = Job {
         start: crate::ssh::local(&["ls".into()]).into(),
         ..jobs[0].clone()

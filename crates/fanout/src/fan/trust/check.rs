@@ -95,6 +95,7 @@ impl Diagnosis {
                 }
                 continue;
             };
+
             let after = |start: &str| said.strip_prefix(start).map(str::to_string);
             if let Some(to) = after("Connecting to ") {
                 seen.address = to
@@ -124,6 +125,7 @@ impl Diagnosis {
                     .push(key.split_whitespace().next().unwrap_or_default().to_string());
             }
         }
+
         let text = String::from_utf8_lossy(out);
         match text.find(MARK) {
             Some(0) => seen.login = true,
@@ -194,6 +196,7 @@ impl Trust<'_> {
         } else {
             format!(" (the ssh configuration maps {} to it)", host.name)
         };
+
         if let Some((size, line)) = &seen.junk {
             seen.why.push(format!(
                 "its login prints {size} bytes before the output of every command: '{line}'; startup files must print only to terminals (see .bashrc, .profile, .cshrc there)"
@@ -202,6 +205,7 @@ impl Trust<'_> {
         if seen.login {
             return seen;
         }
+
         let said = seen
             .trouble
             .as_ref()
@@ -233,6 +237,7 @@ impl Trust<'_> {
             }
             (None, other) => other.to_string(),
         });
+
         if seen
             .trouble
             .as_ref()
@@ -300,6 +305,7 @@ impl Trust<'_> {
         if !answer.report.state.is_ok() {
             return Ok(Err(super::reason(&answer)));
         }
+
         let text = String::from_utf8_lossy(&answer.out).into_owned();
         Ok(Ok(text
             .lines()
@@ -315,6 +321,7 @@ impl Trust<'_> {
         ssh.options.splice(0..0, options.iter().cloned());
         let mut launch = ssh.launch(host, &["true".into()]);
         launch.mux = None;
+
         let mut best: Option<Cost> = None;
         for _ in 0..TIMES {
             let before = children()?;
@@ -327,6 +334,7 @@ impl Trust<'_> {
             if !self.run_here(&[job])?.iter().all(|answer| answer.report.state.is_ok()) {
                 return Ok(None);
             }
+
             let wall = begun.elapsed().as_secs_f64() * 1e3;
             let cpu = children()? - before;
             if best.is_none_or(|best| cpu < best.cpu) {
@@ -348,6 +356,7 @@ impl Trust<'_> {
         if key_location(effective) != KeyLocation::Default || size < LARGE {
             return Ok(None);
         }
+
         let mut text = String::new();
         for file in effective.known_files.iter().filter(|file| file.exists()) {
             let found = self.keygen_all(&[
@@ -365,6 +374,7 @@ impl Trust<'_> {
                     .map(|line| format!("{line}\n")),
             );
         }
+
         let mut spool = Spool::in_memory()?;
         io::Write::write_all(&mut spool, text.as_bytes())?;
         let option = format!("UserKnownHostsFile={}", spool.path().display());

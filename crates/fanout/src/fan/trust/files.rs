@@ -131,10 +131,12 @@ impl Trust<'_> {
         if verb == Verb::Add {
             std::fs::create_dir_all(&self.home)?;
         }
+
         let mut argv: Vec<OsString> = ["/bin/sh", "-c", SCRIPT, "dsau"].map(OsString::from).to_vec();
         for argument in self.arguments(&self.home, verb, group, "", &self.ssh.program) {
             argv.push(OsString::from_vec(ssh::encode(&argument)));
         }
+
         let job = Job {
             host: Host {
                 name: "localhost".into(),

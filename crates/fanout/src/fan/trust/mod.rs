@@ -151,6 +151,7 @@ impl Trust<'_> {
         let Err(error) = self.make_key(&wanted, kind) else {
             return Ok(wanted);
         };
+
         if self.key_type.is_none() && kind == TYPES[0] {
             let is_usual = wanted == dir.join(format!("id_{kind}"));
             for kind in &TYPES[1..] {
@@ -177,6 +178,7 @@ impl Trust<'_> {
         {
             return Vec::new();
         }
+
         let usable = |file: &&PathBuf| {
             file.exists() && public(file).is_some_and(|line| !is_ed25519(&line)) && !self.locked(file)
         };
@@ -298,6 +300,7 @@ impl Trust<'_> {
             let user = host.user.as_deref().or(self.ssh.user.as_deref()).unwrap_or("-");
             text.push_str(&format!("{port} {user} {}\n", host.name));
         }
+
         let input = Input::Spool(Arc::new(Spool::of(text.as_bytes())?));
         let answers = self.on_each(
             "testing all connections",
@@ -357,6 +360,7 @@ fn member(answer: &HostOutput) -> Result<Member, String> {
     if !answer.report.state.is_ok() {
         return Err(reason(answer));
     }
+
     let text = String::from_utf8_lossy(&answer.out).into_owned();
     let part = |what: &'static str| {
         text.lines()

@@ -61,16 +61,19 @@ pub fn helper(arguments: &[OsString]) -> Option<Result<Vec<u8>, ()>> {
     let pipe = std::env::var(PIPE).ok()?;
     let who = std::env::var(FOR).ok()?;
     let [_, question] = arguments else { return None };
+
     let inside = pipe.strip_prefix("/proc/").and_then(|rest| rest.split_once("/fd/"))?;
     let number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     if !number(inside.0) || !number(inside.1) {
         return None;
     }
+
     let question = question.to_string_lossy();
     let nameless = std::env::var_os(NAMELESS).is_some() && is_nameless(&question);
     if !nameless && !is_for(&question, &who) {
         return Some(Err(()));
     }
+
     let mut answer = Vec::new();
     let read = OpenOptions::new()
         .read(true)
@@ -191,12 +194,14 @@ impl Trust<'_> {
                 option("PreferredAuthentications=password,keyboard-interactive")
             }
         }
+
         // Each refused key would count against MaxAuthTries.
         option("PubkeyAuthentication=no");
         let mut launch = ssh.launch(&offer.host, command);
         let Some(password) = offer.password else {
             return Ok((launch, None));
         };
+
         let pipe = PasswordPipe::new(password)?;
         launch.env = pipe.environment(program, &offer.who(&self.ssh));
         // Without a proxy nobody else can ask.
@@ -229,10 +234,12 @@ impl Trust<'_> {
                 input: Input::Spool(Arc::clone(&input)),
             });
         }
+
         let mut options = self.options.clone();
         if serial {
             options.window = 1;
         }
+
         let answers = self.run("installing the key", &jobs, options)?;
         Ok(answers
             .iter()

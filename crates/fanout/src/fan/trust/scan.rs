@@ -90,6 +90,7 @@ impl Trust<'_> {
             });
             files.push(file);
         }
+
         self.run("fetching host keys", &jobs, self.options.clone())?;
         let read = |file: &Spool| {
             let mut text = String::new();

@@ -86,6 +86,7 @@ fn undo_restores_every_byte() {
         if let Some(text) = old {
             home.put("authorized_keys", text);
         }
+
         let before = home.all();
         let input = format!("key - ssh-ed25519 {KEY} root@a b\n");
         assert_eq!(home.run("add", "hosts", &input).count, 1, "{old:?}");
@@ -96,10 +97,12 @@ fn undo_restores_every_byte() {
             "{old:?}: {text}"
         );
         assert!(text.starts_with(old.unwrap_or_default()), "{old:?}: {text}");
+
         let mode = |name: &str| home.file(name).metadata().unwrap().mode() & 0o777;
         if old.is_none() {
             assert_eq!((mode("authorized_keys"), mode("")), (0o600, 0o700));
         }
+
         let told = home.run("undo", "hosts", &input);
         assert_eq!((told.count, told.left), (1, false), "{old:?}");
         assert_eq!(home.all(), before, "{old:?}");
@@ -156,6 +159,7 @@ fn group_file_comes_first_in_the_configuration() {
         home.read("dsau/known_hosts.d/web"),
         format!("n1 ssh-ed25519 {KEY}\n[10.0.0.2]:2222 ssh-ed25519 {KEY}\n")
     );
+
     let conf = home.read("dsau/config.d/web");
     assert!(
         conf.contains(
@@ -163,6 +167,7 @@ fn group_file_comes_first_in_the_configuration() {
         ),
         "{conf}"
     );
+
     let all = home.all();
     assert_eq!(home.run("add", "web", &input).count, 0);
     assert_eq!(home.all(), all);
@@ -185,6 +190,7 @@ fn pinned_key_moves_and_changed_key_is_refused() {
         "known_hosts",
         "n1,10.0.0.1 ssh-ed25519 OLD comment\nother ssh-rsa X\n[n1]:99 ssh-rsa P\n@revoked n1 ssh-rsa R\nn2 ssh-ed25519 TWO\n",
     );
+
     let hashed = Command::new("ssh-keygen")
         .args(["-H", "-f"])
         .arg(home.file("known_hosts"))
@@ -192,6 +198,7 @@ fn pinned_key_moves_and_changed_key_is_refused() {
         .stderr(Stdio::null())
         .status();
     assert!(hashed.unwrap().success(), "needs ssh-keygen");
+
     let text = home.read("known_hosts");
     assert!(text.contains("|1|"), "{text}");
     home.put("known_hosts", &format!("{text}[n1]:98 ssh-rsa Q\n"));
@@ -208,6 +215,7 @@ fn pinned_key_moves_and_changed_key_is_refused() {
         home.read("dsau/known_hosts.d/web"),
         "n2 ssh-ed25519 TWO\nn4 ssh-rsa R\n"
     );
+
     // The same key is no other, and what is revoked or stands at other ports goes along.
     let told = home.run("add", "web", "host n1 n1 ssh-ed25519 OLD\n");
     assert_eq!((told.changed.len(), told.took), (0, vec!["n1".into()]));
@@ -306,17 +314,20 @@ fn killed_script_leaves_whole_files() {
             if verb == "undo" {
                 home.run("add", "web", &input);
             }
+
             let text = if verb == "undo" { "all\n" } else { input.as_str() };
             let mut child = home.begin(verb, "web");
             child.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
             std::thread::sleep(std::time::Duration::from_millis(delay * 12));
             child.kill().unwrap();
             child.wait().unwrap();
+
             let keys = home.read("authorized_keys");
             assert!(
                 keys == old || keys.ends_with("AAAA39 x\n") && keys.lines().count() == 41,
                 "{verb} {delay}: {keys}"
             );
+
             let config = home.read("config");
             assert!(config == "Host x\n" || config == "Include dsau/config.d/*\nHost x\n");
             home.run("add", "web", &input);
@@ -342,6 +353,7 @@ fn user_key_is_made_once() {
     assert!(PublicKey::parse(&first[0][4..]).is_some_and(|key| key.kind == "ssh-ed25519"));
     assert_eq!(keys(&script(home.0.path(), COLLECT, &[b""])), first);
     std::fs::remove_file(home.file("id_ed25519.pub")).unwrap();
+
     let again = keys(&script(home.0.path(), COLLECT, &[b""]));
     assert_eq!(PublicKey::parse(&again[0][4..]), PublicKey::parse(&first[0][4..]));
     let other = keys(&script(home.0.path(), COLLECT, &[b"ecdsa"]));

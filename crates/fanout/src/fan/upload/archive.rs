@@ -72,10 +72,12 @@ impl ArchiveCache {
         for number in wanted {
             name.update(&number.to_be_bytes());
         }
+
         let name = (name.finish(), format);
         if let Some((_, plan)) = self.plans.iter().find(|(known, _)| *known == name) {
             return Ok(Arc::clone(plan));
         }
+
         let mut plan = Archive::default();
         let mut ranges: Vec<(u64, u64)> = Vec::new();
         let mut manifest = Vec::new();
@@ -99,10 +101,12 @@ impl ArchiveCache {
             if let Format::Plain { keep } = format {
                 attributes.add(entry, keep.then(|| self.owner(entry.uid, entry.gid)));
             }
+
             if entry.is_file() {
                 sha256sum::write_line(&mut manifest, &packed.digest, &[b"./", entry.path.as_bytes()].concat());
             }
         }
+
         let mut rest = Vec::new();
         attributes.write(&mut rest);
         let large: Vec<u8> = keys
@@ -120,6 +124,7 @@ impl ArchiveCache {
             Format::Tar => tar::end(&mut rest)?,
             Format::Plain { .. } => rest.extend_from_slice(plain_archive::END),
         }
+
         // In a file: there may be one archive for each host.
         ranges.push((self.append(&rest)?, rest.len() as u64));
         let spool = self.spool()?;
@@ -127,6 +132,7 @@ impl ArchiveCache {
             .into_iter()
             .map(|(at, size)| Piece::Part(Arc::clone(&spool), at, size))
             .collect();
+
         let plan = Arc::new(plan);
         self.plans.truncate(PLANS - 1);
         self.plans.push_front((name, Arc::clone(&plan)));
@@ -178,6 +184,7 @@ impl ArchiveCache {
             Format::Plain { .. } => plain_archive::header(entry, size),
         };
         self.append(&header)?;
+
         let mut digest = entry.digest;
         if let Some(file) = &mut file {
             let mut sum = Sha256::new();
@@ -200,6 +207,7 @@ impl ArchiveCache {
                 self.size = at;
                 return Ok(Err(why));
             }
+
             if format == Format::Tar {
                 let mut pad = Vec::new();
                 tar::pad(&mut pad, size)?;
@@ -207,6 +215,7 @@ impl ArchiveCache {
             }
             digest = sum.finish();
         }
+
         Ok(Ok(ArchivedEntry {
             at,
             size: self.size - at,
@@ -257,6 +266,7 @@ impl ArchiveCache {
             to.extend(plain_archive::file_header(name, bytes.len() as u64));
             return to.write_all(bytes);
         }
+
         let entry = tar::Header {
             path: name.as_bstr(),
             kind: b'0',

@@ -144,18 +144,21 @@ impl FileList {
         if self.sources.iter().any(|top| top.name == name) {
             return Err(format!("more than one source is named {name}"));
         }
+
         let own = own.as_bytes().as_bstr();
         let dir = Dir::open(parent).map_err(|e| error_text(&e))?;
         let meta = dir.meta(own).map_err(|e| error_text(&e))?;
         if meta.is_dir() && !recursive {
             return Err("a directory, not copied without -r".into());
         }
+
         let again = dir.try_clone().map_err(|e| error_text(&e))?;
         self.sources.push(FileSource {
             name: name.to_owned(),
             dir,
             own: own.to_owned(),
         });
+
         let before = self.entries.len();
         self.visit(&again, own, name, shown, &meta, 0);
         if self.entries.len() == before {
@@ -196,6 +199,7 @@ impl FileList {
         if depth >= DEPTH {
             return self.trouble(path, shown, &format!("more than {DEPTH} levels of directories"));
         }
+
         let opened = dir.dir(own).and_then(|dir| dir.names().map(|names| (dir, names)));
         let (inside, names) = match opened {
             Ok(opened) => opened,
@@ -307,6 +311,7 @@ fn pieces(file: &File, size: u64) -> io::Result<Vec<(u64, u64)>> {
             }
             at = end;
         }
+
         if found.len() <= MOST_PIECES {
             return Ok(found);
         }

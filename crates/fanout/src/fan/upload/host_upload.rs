@@ -246,6 +246,7 @@ impl HostUpload {
         if self.has_xargs {
             return list(verb, names, reply);
         }
+
         let names: Vec<&[u8]> = names.split(|&b| b == 0).filter(|name| !name.is_empty()).collect();
         for names in names.chunks(IN_LINE) {
             let mut line = format!("{verb} +").into_bytes();
@@ -286,9 +287,11 @@ impl HostUpload {
             let rest = fields.pop().unwrap_or_default();
             fields.extend(rest.splitn(count, |&b| b == separator));
         }
+
         let [mode, size, uid, gid, user, group, time, name] = fields.as_slice() else {
             return;
         };
+
         let number = |bytes: &[u8], radix| u64::from_str_radix(bytes.to_str().unwrap_or_default(), radix).ok();
         let Some(at) = self.find(&name.replace(b"\0", b"\n"), None) else {
             return;
@@ -298,6 +301,7 @@ impl HostUpload {
         else {
             return;
         };
+
         let seconds = time.split(|&b| b == b'.').next().unwrap_or_default();
         let seconds: Option<i128> = seconds.to_str().ok().and_then(|text| text.parse().ok());
         let upload = Arc::clone(&self.upload);
@@ -395,6 +399,7 @@ fn list(verb: &str, names: &Arc<[u8]>, reply: &mut Reply) {
         line.extend_from_slice(b"\nend\n");
         return reply.send_bytes(line);
     }
+
     if fit(MANY) && names.iter().all(|b| matches!(b, 0 | b' '..=b'~')) {
         reply.send_bytes(format!("{verb} ={}\n", names.len()));
         reply.send_bytes(names.replace(b"\0", b"\n"));
@@ -419,6 +424,7 @@ impl HostProtocol for HostUpload {
             bytes = self.take_read(&bytes[end + 1..], reply);
         }
         self.line.extend_from_slice(bytes);
+
         if self.line.len() > LINE {
             self.line.clear();
             if self.phase != Phase::Hello {

@@ -61,6 +61,7 @@ impl Attributes {
                 );
             }
         }
+
         if !matches!(entry.kind, FileKind::Link(_)) {
             // With fewer than five digits chmod(1) keeps the set-group-ID bit that a directory has inherited.
             set(2, format!("mode {:05o}", entry.mode).into_bytes());

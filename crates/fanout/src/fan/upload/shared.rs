@@ -80,6 +80,7 @@ impl Upload {
                 keys.insert(number, format!("{}.{twin}", hex(&entry.digest)));
             }
         }
+
         Arc::new(Upload {
             files,
             options,

@@ -59,6 +59,7 @@ fn deliver_on_path(files: FileList, options: UploadOptions, path: Option<OsStrin
         start: launch.into(),
         input: upload.input(0),
     };
+
     let mut output = OutputLog::default();
     let reports = fan::run(&[job], &Options::default(), None, &mut output).unwrap();
     Sent {
@@ -144,6 +145,7 @@ fn single_file_to_name_or_directory() {
     let file = from.path().join("a file\nwith 'odd' $name");
     fs::write(&file, "content").unwrap();
     fs::set_permissions(&file, PermissionsExt::from_mode(0o4751)).unwrap();
+
     let files = [file.clone()];
     let sent = send(&files, to.path(), false);
     ok(&sent);
@@ -151,6 +153,7 @@ fn single_file_to_name_or_directory() {
     let there = to.path().join(file.file_name().unwrap());
     assert_eq!(fs::read(&there).unwrap(), b"content");
     assert_eq!(there.metadata().unwrap().mode() & 0o7777, 0o4751);
+
     let other = to.path().join("-other !name \\ ");
     ok(&send(&files, &other, false));
     assert_eq!(fs::read(&other).unwrap(), b"content");
@@ -192,12 +195,14 @@ fn tree_arrives_unchanged() {
     symlink("l".repeat(150), tree.join("long link")).unwrap();
     symlink("new\nline", tree.join("long\nlink")).unwrap();
     nix::unistd::mkfifo(&tree.join("pipe"), nix::sys::stat::Mode::S_IRUSR).unwrap();
+
     let name = OsString::from_vec(b"not \xff utf8".to_vec());
     fs::write(tree.join(&name), "bytes").unwrap();
     let trees = [tree.clone()];
     let target = to.path().join("new");
     ok(&send(&trees, &target, false));
     same(&tree, &target);
+
     // Again: into the directory, which is there now; and again: merged with what is there.
     for round in 0..3 {
         let sent = send(&trees, &target, false);
@@ -209,6 +214,7 @@ fn tree_arrives_unchanged() {
     fs::write(target.join("tree/big"), "old").unwrap();
     fs::remove_file(target.join("tree/dangling")).unwrap();
     symlink("elsewhere", target.join("tree/dangling")).unwrap();
+
     let sent = send(&trees, &target, false);
     ok(&sent);
     assert_eq!((sent.outcome.sent, sent.outcome.same), (2, 4));
@@ -240,6 +246,7 @@ fn bad_target_changes_nothing() {
     let b = from.path().join("b");
     fs::write(&a, "a").unwrap();
     fs::write(&b, "b").unwrap();
+
     let one = vec![a.clone()];
     let two = vec![a, b];
     fs::write(to.path().join("file"), "old").unwrap();
@@ -252,6 +259,7 @@ fn bad_target_changes_nothing() {
     assert_eq!(said(&one, "no/where"), "no: no such directory");
     assert_eq!(said(&one, "gone/"), "gone/: no such directory");
     assert_eq!(said(&two, "gone"), "gone: no such directory");
+
     // Nobody makes a directory there.
     let denied = said(&one, "/sys/");
     assert!(
@@ -259,6 +267,7 @@ fn bad_target_changes_nothing() {
         "{denied}"
     );
     assert_eq!(said(&two, "file"), "file: not a directory");
+
     let refused = said(&one, "dir");
     assert!(refused.contains("cannot overwrite directory"), "{refused}");
     assert_eq!(fs::read(to.path().join("file")).unwrap(), b"old");
@@ -276,6 +285,7 @@ fn stream(paths: &[PathBuf], target: &Path) -> (Vec<u8>, usize, OsString) {
     if !upload.keys.is_empty() {
         talk.receive(b"dsau-ccp end\n", &mut reply);
     }
+
     let head = reply
         .queued()
         .iter()
@@ -330,6 +340,7 @@ fn broken_copy_leaves_the_old_file() {
         assert_eq!(content.len(), if complete { 300_000 } else { 3 }, "{cut} of {end}");
         assert_eq!(left(to.path()), [""; 0]);
     }
+
     // A byte that changed on the way is noticed.
     fs::write(&target, "old").unwrap();
     let mut damaged = whole.clone();
@@ -346,6 +357,7 @@ fn repeated_signals_leave_nothing_behind() {
     let to = tempfile::tempdir().unwrap();
     let file = from.path().join("f");
     fs::write(&file, vec![1; 300_000]).unwrap();
+
     let (whole, head, command) = stream(&[file], &to.path().join("f"));
     for _ in 0..10 {
         let mut child = Command::new("/bin/sh")
@@ -362,6 +374,7 @@ fn repeated_signals_leave_nothing_behind() {
             std::thread::sleep(std::time::Duration::from_millis(1));
         }
         drop(child.stdin.take());
+
         let pid = nix::unistd::Pid::from_raw(i32::try_from(child.id()).unwrap());
         while child.try_wait().unwrap().is_none() {
             let _ = kill(pid, Signal::SIGTERM);
@@ -379,16 +392,19 @@ fn large_file_is_resumed() {
     let content: Vec<u8> = (0..5_000_000u32).flat_map(u32::to_le_bytes).collect();
     fs::write(&file, &content).unwrap();
     fs::set_permissions(&file, PermissionsExt::from_mode(0o604)).unwrap();
+
     let target = to.path().join("f");
     let (whole, head, command) = stream(std::slice::from_ref(&file), &target);
     let (well, err) = receive(&command, &whole[..head + 12_000_000]);
     assert!(!well && err.contains("the copy arrived truncated"), "{err}");
     assert!(!target.exists());
+
     let parts = left(to.path());
     assert!(
         matches!(parts.as_slice(), [part] if part.starts_with(".ccp.part.")),
         "{parts:?}"
     );
+
     let sent = send(std::slice::from_ref(&file), &target, false);
     ok(&sent);
     assert!(fs::read(&target).unwrap() == content);
@@ -411,6 +427,7 @@ fn large_file_is_resumed() {
     assert!(fs::read(&target).unwrap() == content);
     fs::remove_file(&target).unwrap();
     fs::write(&part, "tampered").unwrap();
+
     let sent = send(std::slice::from_ref(&file), &target, false);
     assert!(sent.err.contains("the copy does not match what was sent"), "{sent:?}");
     assert!(!target.exists());
@@ -435,6 +452,7 @@ fn sparse_file_stays_sparse() {
             std::os::unix::fs::FileExt::write_all_at(&f, b"content", at).unwrap();
         }
         drop(f);
+
         let sent = send(std::slice::from_ref(&file), to.path(), true);
         ok(&sent);
         let there = to.path().join(name);
@@ -452,6 +470,7 @@ fn preserve_keeps_times_and_owners() {
     let file = from.path().join("f");
     fs::write(&file, "new").unwrap();
     set_time(&file, 1_000_000_000);
+
     let files = [file.clone()];
     let there = to.path().join("f");
     ok(&send(&files, to.path(), false));
@@ -464,6 +483,7 @@ fn preserve_keeps_times_and_owners() {
     std::os::unix::fs::chown(&there, Some(12345), Some(54321)).unwrap();
     fs::set_permissions(&file, PermissionsExt::from_mode(0o6750)).unwrap();
     ok(&send(&files, to.path(), false));
+
     let meta = there.metadata().unwrap();
     assert_eq!((meta.uid(), meta.gid(), meta.mode() & 0o7777), (12345, 54321, 0o6750));
     ok(&send(&files, to.path(), true));
@@ -478,6 +498,7 @@ fn preserve_updates_existing_directories() {
     fs::create_dir_all(tree.join("sub")).unwrap();
     fs::write(tree.join("sub/f"), "f").unwrap();
     fs::set_permissions(tree.join("sub"), PermissionsExt::from_mode(0o2710)).unwrap();
+
     let trees = [tree.clone()];
     ok(&send(&trees, to.path(), false));
     let there = to.path().join("tree");
@@ -492,6 +513,7 @@ fn preserve_updates_existing_directories() {
     set_time(&tree.join("sub"), 1_000_000_000);
     set_time(&tree, 1_100_000_000);
     ok(&send(&trees, to.path(), true));
+
     let meta = there.join("sub").metadata().unwrap();
     assert_eq!((meta.mode() & 0o7777, meta.mtime()), (0o2710, 1_000_000_000));
     assert_eq!(there.metadata().unwrap().mtime(), 1_100_000_000);
@@ -506,6 +528,7 @@ fn delete_removes_only_extra_files() {
     let tree = from.path().join("tree");
     fs::create_dir_all(tree.join("sub")).unwrap();
     fs::write(tree.join("sub/f"), "f").unwrap();
+
     let _socket = std::os::unix::net::UnixListener::bind(tree.join("socket")).unwrap();
     let there = to.path().join("tree");
     fs::create_dir_all(there.join("old dir/deep")).unwrap();
@@ -514,6 +537,7 @@ fn delete_removes_only_extra_files() {
         fs::write(there.join(name), "x").unwrap();
     }
     fs::write(to.path().join("beside"), "x").unwrap();
+
     let precious = from.path().join("precious");
     fs::create_dir(&precious).unwrap();
     fs::write(precious.join("p"), "p").unwrap();
@@ -526,6 +550,7 @@ fn delete_removes_only_extra_files() {
     let sent = deliver(pack(std::slice::from_ref(&tree)), with(true));
     let mut told: Vec<&str> = sent.out.lines().collect();
     told.sort_unstable();
+
     assert_eq!(
         told,
         [
@@ -538,6 +563,7 @@ fn delete_removes_only_extra_files() {
         ]
     );
     assert!(there.join("way").exists() && !there.join("sub/f").exists(), "only told");
+
     let sent = deliver(pack(std::slice::from_ref(&tree)), with(false));
     ok(&sent);
     assert_eq!(sent.outcome.removed, 4);
@@ -561,6 +587,7 @@ fn link_in_place_of_directory_is_refused() {
     fs::write(tree.join("sub/f"), "f").unwrap();
     fs::write(tree.join("sub/deep/g"), "g").unwrap();
     fs::write(tree.join("h"), "h").unwrap();
+
     let elsewhere = from.path().join("elsewhere");
     fs::create_dir_all(elsewhere.join("deep")).unwrap();
     fs::create_dir(to.path().join("tree")).unwrap();
@@ -591,6 +618,7 @@ fn unreadable_source_is_named() {
     files.add(&good, None, false);
     files.add(&good, None, false);
     files.add(&from.path().join("dir"), None, true);
+
     let shown = from.path().display();
     assert_eq!(
         files.troubles(),

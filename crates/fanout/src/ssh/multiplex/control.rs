@@ -18,6 +18,7 @@ pub fn exit_all(paths: &Paths) -> io::Result<usize> {
     let Some(dir) = socket_dir(paths) else {
         return Ok(0);
     };
+
     let entries = match dir.read_dir() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
         entries => {
@@ -31,6 +32,7 @@ pub fn exit_all(paths: &Paths) -> io::Result<usize> {
         if !entry.file_type()?.is_socket() {
             continue;
         }
+
         let path = entry.path();
         let exited = exit(&path).is_ok();
         count += usize::from(exited);
@@ -67,6 +69,7 @@ fn ask(socket: &Path, request: &[u8]) -> io::Result<Message> {
     stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
     stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
     stream.write_all(&[&protocol::hello(), request].concat())?;
+
     let mut reader = protocol::Reader::default();
     let mut buffer = [0; 512];
     loop {

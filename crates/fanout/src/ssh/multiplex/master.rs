@@ -191,6 +191,7 @@ mod tests {
             while accepts(&wanted) {
                 std::thread::yield_now();
             }
+
             let made: Vec<(UnixListener, PathBuf)> = (0..8)
                 .map(|n| dir.path().join(format!("made.{n}")))
                 .map(|path| (UnixListener::bind(&path).unwrap(), path))
@@ -204,6 +205,7 @@ mod tests {
                     });
                 }
             });
+
             let names = std::fs::read_dir(dir.path()).unwrap();
             let living = names.filter(|entry| accepts(&entry.as_ref().unwrap().path())).count();
             assert!(accepts(&wanted));

@@ -112,6 +112,7 @@ impl MultiplexOptions {
         if let (Some(own), false) = (&config.custom_multiplexing, forced) {
             return Err(NoMultiplexing::Configured(own.to_string()));
         }
+
         let dir = socket_dir(paths).ok_or(NoMultiplexing::NoRuntimeDir)?;
         make_private(&dir).map_err(|e| NoMultiplexing::Dir(dir.clone(), e))?;
         // ssh expands `%` and `~` in a ControlPath.
@@ -120,6 +121,7 @@ impl MultiplexOptions {
         if bytes.len() + 1 + NAME_LENGTH > PATH_LIMIT || !bytes.iter().all(plain) {
             return Err(NoMultiplexing::SocketPath(dir));
         }
+
         Ok(MultiplexOptions {
             dir,
             seconds: seconds.max(1),
@@ -137,6 +139,7 @@ impl MultiplexOptions {
         if text.is_empty() || request.len() > protocol::REQUEST_LIMIT {
             return None;
         }
+
         let socket = self.dir.join(socket_name(login, self.is_exclusive));
         let mut options = Vec::new();
         let mut option = |key: &str, value: &OsStr| {
@@ -147,6 +150,7 @@ impl MultiplexOptions {
         option("ControlMaster=", "auto".as_ref());
         option("ControlPersist=", self.seconds.to_string().as_ref());
         option("ControlPath=", socket.as_os_str());
+
         Some(MuxTarget {
             socket,
             options,
@@ -168,6 +172,7 @@ impl MultiplexOptions {
         {
             return None;
         }
+
         let mut argv = login.argv.to_vec();
         argv.extend(["-f", "-N", "-M", "-oProxyCommand=-"].map(OsString::from));
         argv.push(format!("-oControlPersist={}", self.seconds).into());
@@ -200,6 +205,7 @@ fn socket_name(login: &Login<'_>, is_exclusive: bool) -> String {
     if is_exclusive {
         add(&std::process::id().to_be_bytes());
     }
+
     let mut name = hex(&sha256(&text));
     name.truncate(NAME_LENGTH);
     name

@@ -207,6 +207,7 @@ mod tests {
                     got.push(message);
                 }
             }
+
             assert_eq!(
                 got,
                 [

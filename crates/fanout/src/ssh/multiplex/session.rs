@@ -58,6 +58,7 @@ impl Session {
         for fd in standard {
             send_fd(&socket, fd)?;
         }
+
         Ok(Session {
             path: target.socket.clone(),
             socket,

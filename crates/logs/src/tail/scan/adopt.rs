@@ -21,6 +21,7 @@ impl Scan<'_> {
             let Some(log) = current.log.as_ref().filter(|_| self.is_free(current)) else {
                 continue;
             };
+
             let is_later = |copy: &&Entry| {
                 let copy = &copy.metadata;
                 let current = &current.metadata;
@@ -52,6 +53,7 @@ impl Scan<'_> {
             .or(self.found.packed.get(&log.path))
             .map(|(_, setting)| setting);
         let began = setting.and_then(|setting| self.known.get(&setting.path));
+
         // A log on a shared disk may have been followed by another node before this one got the setting.
         let continues = |file: &Followed| file.progress.disk.is_some() && file.progress.log == *log;
         let new_setting = setting.filter(|_| began.is_none() && !self.files.iter().any(continues));
@@ -65,6 +67,7 @@ impl Scan<'_> {
             self.copies.extend(self.files.iter().any(is_read).then_some(key));
             return Ok(());
         }
+
         let modified = entry.metadata.modified().ok();
         let is_old = match began {
             Some(began) => modified < Some(*began) && !self.unread.contains(&log.path),
@@ -82,9 +85,11 @@ impl Scan<'_> {
             self.skip(entry, log, None);
             return Ok(());
         }
+
         let Some(mut content) = self.open(entry)? else {
             return Ok(());
         };
+
         let is_log = |name| self.found.logs.contains_key(&name);
         let is_new = modified
             .and_then(|time| time.elapsed().ok())
@@ -100,6 +105,7 @@ impl Scan<'_> {
             self.skip(entry, log, Some(content));
             return Ok(());
         }
+
         let mut file = Followed::unread(log);
         if entry.is_current() && new_setting.is_some_and(|setting| setting.from_end || self.skip_all) {
             file.progress.mark = content.end(true).map_err(|_| Changed)?;
@@ -126,6 +132,7 @@ impl Scan<'_> {
                     && file.progress.complete
             }
         };
+
         let files = self
             .files
             .iter()
@@ -147,6 +154,7 @@ impl Scan<'_> {
         let Some(mut content) = self.open(entry)? else {
             return Ok(Some(false));
         };
+
         let start = content.view(0, 0).map(|view| view.start).unwrap_or_default();
         let mut found = (start.is_empty() && !content.is_packed()).then_some(false);
         // After copytruncate, each file of a program that does not append begins with zero bytes.
@@ -159,6 +167,7 @@ impl Scan<'_> {
             if other != log && !(other.path.parent() == log.path.parent() && begins_alike) {
                 continue;
             }
+
             let original = file.content.as_mut().filter(|original| !original.is_packed());
             let has_it = |original: &mut Content| {
                 original.view(0, 0).is_ok_and(|view| view.start.starts_with(&start))
@@ -167,6 +176,7 @@ impl Scan<'_> {
             if !start.is_empty() && original.is_some_and(has_it) {
                 found = Some(file.is_read() && found != Some(false));
             }
+
             if file.close_if_replaced() {
                 return Err(Changed);
             }

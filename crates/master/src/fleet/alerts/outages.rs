@@ -81,6 +81,7 @@ impl Outages {
                 news.push((format!("logs of {hosts} {what}"), causes.collect()));
             }
         }
+
         let resumed: Vec<_> = self
             .logs
             .difference(&now.logs)
@@ -91,6 +92,7 @@ impl Outages {
             let subject = format!("logs of {} collected again", counted(resumed.len(), "host"));
             news.push((subject, vec![format!("logs collected again: {}", fold(&resumed))]));
         }
+
         if !now.cluster.is_subset(&self.cluster) {
             let reasons: Vec<_> = overview.cluster_notes().iter().map(|note| clean(note)).collect();
             news.push(("cluster degraded".into(), reasons));

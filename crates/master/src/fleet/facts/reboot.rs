@@ -140,6 +140,7 @@ pub(super) fn reasons(paths: &Paths, booted: i64, running: &str) -> Option<Vec<S
         .iter()
         .filter_map(|file| file.file_name()?.to_str()?.strip_prefix("vmlinuz-"));
     let newest = releases.clone().max_by_key(|release| numbers(release));
+
     // A kernel that is not in /boot comes from elsewhere, as that of a container does.
     let is_from_boot = releases.clone().any(|release| release == running);
     if kernels.iter().any(is_new) {
@@ -147,6 +148,7 @@ pub(super) fn reasons(paths: &Paths, booted: i64, running: &str) -> Option<Vec<S
     } else if let Some(newest) = newest.filter(|newest| is_from_boot && numbers(newest) > numbers(running)) {
         reasons.push(format!("the last boot did not start the newest kernel, {newest}"));
     }
+
     let microcode = ["intel-ucode", "amd-ucode"].map(|name| paths.at("/lib/firmware").join(name));
     reasons.extend(microcode.iter().any(is_new).then(|| "microcode was installed".into()));
     let multiarch = format!("/lib/{}-linux-gnu", std::env::consts::ARCH);
@@ -165,6 +167,7 @@ pub(super) fn reasons(paths: &Paths, booted: i64, running: &str) -> Option<Vec<S
         }
     });
     reasons.extend(survey.packages.iter().map(|name| format!("{name} was upgraded")));
+
     let services: BTreeMap<_, _> = survey
         .processes
         .iter()

@@ -171,6 +171,7 @@ pub(super) fn refresh(paths: &Paths) -> io::Result<()> {
     if stored(paths).is_some_and(|(known, _)| known == basis) {
         return Ok(());
     }
+
     let mut command = Command::new(&program);
     let output = child::output(command.args(manager.arguments).env("LC_ALL", "C"), TIMEOUT)?;
     if !manager.statuses.contains(&child::code(output.status)) {

@@ -72,6 +72,7 @@ fn state_tells_what_needs_attention() {
         average: 86_400.0,
         variance: 0.0,
     };
+
     let reports = vec![
         stored("good.x", "2", 60, 0),
         stored("", "bad", 60, 1),
@@ -83,6 +84,7 @@ fn state_tells_what_needs_attention() {
     let mut sources = site(&hosts, reports);
     sources.expected[2].target = revision(2);
     sources.expected[3].target = revision(11);
+
     let contact = Contact {
         at: NOW - 9,
         ..Contact::default()
@@ -214,11 +216,13 @@ fn report_of_the_other_mode_is_compared_with_the_tree() {
         sources.revisions = Revisions::of(&master.master);
         assert_eq!(states(&sources), state);
     }
+
     // With staging again, while a lock skips the copy that ran without it.
     sources.expected[0]
         .target
         .clone_from(&sources.reports[0].report.revision);
     assert_eq!(states(&sources), "c in sync");
+
     let unstaged = crate::fleet::SourceDigest::of(
         &tree.join("master_files"),
         &Default::default(),

@@ -28,6 +28,7 @@ impl Staging<'_> {
             if in_role.is_some_and(|path| !outline.uses_role(path.role)) {
                 continue;
             }
+
             if is_template || key.starts_with("inputs/") || is_part(RolePart::Rules) {
                 let text = contents.text(&object.digest, MAX_POLICY).unwrap_or_default();
                 named.extend(member_groups(&text, is_template));
@@ -40,6 +41,7 @@ impl Staging<'_> {
                 value_files.push(key);
             }
         }
+
         if !roles_with_groups.is_empty() {
             for layer in value_files.into_iter().filter_map(|key| tree.values_in(key, &contents)) {
                 named.extend(roles_with_groups.iter().flat_map(|role| layer.texts_below(role)));
@@ -65,6 +67,7 @@ impl Staging<'_> {
         if named.is_empty() {
             return Ok(None);
         }
+
         let site = Site::new(outline, &groups, &self.targets.registry);
         let mut members: BTreeMap<String, Vec<Member>> = named.iter().map(|name| (name.clone(), Vec::new())).collect();
         let mut doubt = None;
@@ -95,6 +98,7 @@ impl Staging<'_> {
                 false
             });
         }
+
         let batch = contents.batch(0)?;
         let content = batch.add(&mut members_file(&members).as_bytes())?;
         batch.commit()?;

@@ -31,6 +31,7 @@ pub(super) fn add_file(tree: &mut TreeState, working_tree: &Path, path: &Path, l
         .parent()
         .is_none_or(|dir| dir.as_os_str().is_empty() || is_dir(dir))
         && !is_dir(path);
+
     if fits && working_tree.join(path).is_file() {
         let object = TreeState::freeze_file(&working_tree.join(path), &log.contents)?;
         if tree

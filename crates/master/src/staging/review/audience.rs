@@ -270,6 +270,7 @@ impl<'a> Privacy<'a> {
         let class = canonify(directory);
         let lower = class_name(directory);
         let is_restricted = registry.private.contains(&lower);
+
         if directory == "all" {
             Owner::Public
         } else if groups.contains(&*class.to_str_lossy()) {
@@ -330,6 +331,7 @@ impl<'a> Privacy<'a> {
         if let Some(import) = outline.unread_imports().first() {
             return Err(Cause::UnreadImport(import.clone()));
         }
+
         let common: Vec<BString> = outline
             .common_sources()
             .filter_map(|source| {
@@ -347,6 +349,7 @@ impl<'a> Privacy<'a> {
         let Some(first) = files.first() else {
             return Ok(None);
         };
+
         // A class directory has no files at its top: they would be installed directly in `/`.
         let nested = files.iter().find(|file| file.find_iter("/").count() > 2);
         if nested.is_some() || !outline.class_dirs_map_to_root() || self.may_be_host_or_class(directory) {
@@ -390,12 +393,14 @@ impl<'a> Privacy<'a> {
                 }
             }
         }
+
         for host in self.site.registry.known_hosts() {
             let cause = match outline.unread_imports().first() {
                 _ if is_nameless(host) => Cause::NamelessHost(host.name.into()),
                 Some(import) => Cause::UnreadImport(import.clone()),
                 None => continue,
             };
+
             // Any name that the master cannot attribute may be a class of this host.
             let unattributed = |class: &BStr| {
                 let is_known =

@@ -35,6 +35,7 @@ impl Master {
             &listed,
             &Vec::from_iter(listed.keys().map(String::as_str)),
         );
+
         let unreadable = |source| StagingError::Read {
             path: self.tree().into(),
             source,
@@ -43,6 +44,7 @@ impl Master {
         let mut inputs = Inputs::unfrozen(&tree, self.tree());
         let outline = inputs.outline("cfagent.conf");
         registry.protect_directories(&tree, &outline);
+
         let groups = outline.groups();
         let privacy = Privacy::new(&tree, Site::new(&outline, &groups, &registry), &inputs);
         let stranger = privacy.site.access(KnownHost::default());
@@ -52,6 +54,7 @@ impl Master {
                 owners.entry(class).or_default().push(host);
             }
         }
+
         let directory = |finding: Finding| {
             let name = finding.directory.as_bstr();
             // Only its owners can be served the directory of a host.

@@ -150,6 +150,7 @@ pub(super) fn lost_secrets([old, new]: [&Side<'_>; 2], hosts: &[KnownHost<'_>]) 
             }
         }
     }
+
     let warning = |(file, hosts): (&BString, BTreeSet<String>)| Warning::KnownSecret {
         file: file.clone(),
         hosts: hosts.into_iter().collect(),

@@ -54,6 +54,7 @@ impl PrivateFiles {
             new.0.retain(|_, file| !file.is_only_ruled);
             new.0.values_mut().for_each(|file| file.needs_values = false);
         }
+
         let ruled = ruled.unwrap_or_default();
         // Nearly all files of a large tree are plainly readable, and nothing is recorded of them.
         let is_closed_directory = |object: &TreeObject| object.kind == ObjectKind::Dir && object.mode & 0o001 == 0;
@@ -68,6 +69,7 @@ impl PrivateFiles {
                 .filter(|(_, object)| is_closed_directory(object))
                 .map(|(key, _)| key.clone()),
         );
+
         let may_matter = |key: &str, object: &TreeObject| {
             let mut ends = key.match_indices('/').map(|(end, _)| end).chain([key.len()]);
             object.mode & 0o004 == 0
@@ -92,6 +94,7 @@ impl PrivateFiles {
                 new.0.remove(&key);
             }
         }
+
         if new != old {
             Store::open(master.records())?.update(FILE, |stored| *stored = new)?;
         }
@@ -165,6 +168,7 @@ impl Review {
             let objects = old.get(path).zip(new.get(path));
             path == RECIPIENTS || objects.is_some_and(|(old, new)| old.mode != new.mode)
         });
+
         // Unless a file is added, removed or of another type, only the known ones can then have opened.
         let has_same_files = changes
             .iter()
@@ -178,6 +182,7 @@ impl Review {
             .iter()
             .map(|(key, file)| (path_of(key), file.digest.as_str()))
             .collect();
+
         // Git also loses the mode of a file that was renamed, copied for another class, or made a template.
         let private = || before.iter().filter(|(path, _)| is_private(path));
         let ever = || private().chain(earlier.iter().map(|(path, digest)| (path, digest)));
@@ -204,6 +209,7 @@ impl Review {
                         && (directories.contains(directory_of(path)) || names.contains(name_of(path)))
             }
         };
+
         let may_have_opened = |path: &BString| has_new_modes || !before.contains_key(path) || known.has(path);
         let opened: Vec<_> = after
             .iter()
@@ -214,6 +220,7 @@ impl Review {
             })
             .map(|(path, _)| path.clone())
             .collect();
+
         let is_told = |path: &&BString| known.get(path).is_some_and(|file| file.is_readable_on_master);
         let ruled: HashSet<&str> = known
             .0
@@ -244,6 +251,7 @@ impl Review {
         if opened.is_empty() {
             return opened;
         }
+
         let told = std::mem::replace(&mut self.private_by_rule, stay_private(&opened).into_iter().collect());
         self.warnings.retain_mut(|warning| {
             let Some(path) = path(warning).filter(|path| self.private_by_rule.contains(path)) else {

@@ -54,6 +54,7 @@ impl Fleet {
             )
         };
         staging.targets.registry.identities = HOSTS.into_iter().map(identity).collect();
+
         let frozen = staging.freeze().unwrap();
         let review = staging.review(&frozen, hosts).unwrap();
         if review.refusals.is_empty() {
@@ -120,6 +121,7 @@ fn host_is_matched_in_every_spelling() {
     cases
         .iter()
         .for_each(|(name, _)| fleet.secret(&format!("{name}/etc/key")));
+
     let policy = "classes: by_name = ( db1.a.example. WEB1 ) by_address = ( ipv4_192_0_2_2 ) db = ( db1 )";
     assert_eq!(fleet.push(policy, &[]), Review::default());
     for (name, readers) in cases {
@@ -144,6 +146,7 @@ fn values_are_listed_for_their_readers() {
     for name in &names {
         fleet.0.write(&format!("values/{name}.toml"), "");
     }
+
     // Makes the listings long enough for the cache.
     (0..20).for_each(|number| fleet.0.write(&format!("values/.public/{number}"), ""));
     let select = dsau_transfer::fsx::Select {
@@ -214,6 +217,7 @@ fn groups_are_read_from_every_import() {
     fleet.link("dir", "real");
     fleet.link("absolute", fleet.0.master.tree().join("inputs/dir/../file"));
     fleet.secret("g/etc/key");
+
     for import in [
         "file",
         "dir/groups",
@@ -270,6 +274,7 @@ fn directory_without_owner_needs_a_declaration() {
     ] {
         assert_eq!(fleet.refused(policy), ["keys"], "{policy}");
     }
+
     assert_eq!(
         fleet.refused("control: PublicDirectories = ( keys ) classes: keys = ( db1 )"),
         ["keys"]

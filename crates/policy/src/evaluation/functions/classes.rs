@@ -140,6 +140,7 @@ pub(super) fn prep_module(call: &Call, env: &mut Env) -> Result<bool, String> {
     if call.args.is_empty() || call.args.len() > 2 {
         return Err("PrepModule takes a module name and an argument string".into());
     }
+
     let name = env.expand(&call.args[0]);
     let args = call.args.get(1).map(|args| env.expand(args)).unwrap_or_default();
     let classes = BString::from(bstr::join(":", env.context.classes()));
@@ -147,6 +148,7 @@ pub(super) fn prep_module(call: &Call, env: &mut Env) -> Result<bool, String> {
         let dir = env.context.expand(dir.as_ref());
         env.world.use_modules_in(dir.as_ref());
     }
+
     match env.world.run_module(name.as_ref(), args.as_ref(), classes.as_ref()) {
         None => {
             env.warn(format!("PrepModule found no module {name} in ModuleDirectory"));

@@ -165,12 +165,15 @@ fn array(call: &Call, variable: &BString, env: &mut Env, table: bool) -> Result<
             ));
         }
     };
+
     if args[2].is_empty() {
         return Err(format!("{} needs a separator", call.name));
     }
+
     let Some(text) = read(env, &args[0], &args[4], if table { "ReadTable" } else { "ReadArray" })? else {
         return Ok(());
     };
+
     let mut running = 0usize;
     for (row, line) in lines(&text, &args[3]).into_iter().enumerate() {
         let fields: Vec<BString> = line.split_str(&args[2]).map(|field| field.trim().into()).collect();
@@ -239,11 +242,13 @@ fn partition(call: &Call, env: &mut Env) -> Result<Group, String> {
             call.name, args[2]
         ));
     }
+
     let size = number(&args[3], "a partition")?.max(1) as usize;
     let limit = BString::from(MAX_BYTES.to_string());
     let text = read(env, &args[0], &limit, "SelectPartition")?.unwrap_or_default();
     let mut hosts = lines(&text, &args[1]);
     hosts.sort_by_cached_key(|host| (spread(host), host.clone()));
+
     let host = env.context.get("host").unwrap_or_default();
     let full = env.context.get("fqhost").unwrap_or_default();
     let is_self = |name: &BString| name.eq_ignore_ascii_case(&full) || name.eq_ignore_ascii_case(&host);

@@ -114,6 +114,7 @@ fn resolve_with<'k, 'l>(
                     key.is_used.set(true);
                     key.asked.borrow_mut().insert(word.clone());
                 }
+
                 let found: Vec<_> = keys.iter().filter_map(|key| key.child(word)).collect();
                 // The elements of an empty list may have any field.
                 if found.is_empty() && (!keys.is_empty() || is_typo(word, "this")) {

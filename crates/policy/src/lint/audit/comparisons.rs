@@ -33,6 +33,7 @@ fn misspelled_literal(comparison: &Comparison, side: usize, values: &BTreeSet<Sa
     let [Operand::Literal { text, .. }] = comparison.operands[side].as_slice() else {
         return None;
     };
+
     let is_word = text
         .rsplit(|c: char| !c.is_alphanumeric())
         .next()
@@ -40,6 +41,7 @@ fn misspelled_literal(comparison: &Comparison, side: usize, values: &BTreeSet<Sa
     if values.iter().any(|value| value.text == *text) {
         return None;
     }
+
     let is_host = comparison.operands[1 - side] == [Operand::Name(vec![Step::Key("host".into())])];
     let meant = values
         .iter()
@@ -57,6 +59,7 @@ fn missing_quotes(comparison: &Comparison, side: usize, sides: &[BTreeSet<Sample
         return None;
     };
     let Step::Key(word) = path.last()? else { return None };
+
     (sides[side].is_empty() && sides[1 - side].iter().any(|value| value.text == *word)).then(|| {
         let message = format!("{word} is taken for a name, not for a text");
         Finding::warning(
@@ -77,6 +80,7 @@ fn text_order(Comparison { helper, pos, .. }: &Comparison, sides: &[BTreeSet<Sam
             .is_some_and(|day| day.parse::<jiff::civil::Date>().is_ok());
         number(sample).is_none() && !is_date && versions::compare(&sample.text, "0").is_some()
     };
+
     let is_ambiguous = |(one, other): &(&Sample, &Sample)| {
         let orders = number(one)
             .zip(number(other))

@@ -89,6 +89,7 @@ impl<'l> Audit<'l> {
                 );
             }
         }
+
         let mut found = Vec::new();
         for (path, access, pos) in &usage.references {
             let keys = match self.role_of(pos) {
@@ -102,6 +103,7 @@ impl<'l> Audit<'l> {
                 (Ok(_), Access::Single) => {}
             }
         }
+
         for comparison in &usage.comparisons {
             let sides = comparison.operands.each_ref().map(|side| {
                 side.iter()
@@ -126,6 +128,7 @@ impl<'l> Audit<'l> {
         if lists.is_empty() || lists.contains(word) {
             return None;
         }
+
         let mut start: Vec<_> = self
             .root
             .descendants()
@@ -155,6 +158,7 @@ impl<'l> Audit<'l> {
                 })
                 .collect::<Vec<_>>()
         };
+
         match operand {
             Operand::Literal { text, is_number } => vec![sample(text.clone(), *is_number)],
             Operand::Name(path) => match resolve_name(start, path) {
@@ -186,16 +190,19 @@ impl<'l> Audit<'l> {
         if missing.is_first && (is_of_role || self.is_other_name(word)) {
             return None;
         }
+
         let names = missing
             .tables
             .iter()
             .map(|table| format!("{}.{word}", table.name).trim_start_matches('.').to_string());
         self.missing.borrow_mut().extend(names);
+
         // These two are also common names of optional fields.
         if is_helper(word) && !["default", "json"].contains(&word) {
             let message = format!("the helper '{word}' is taken for the name of a value");
             return Some(Finding::warning("helper-arguments", pos, message, None));
         }
+
         let suggest = |key: &Key<'_>| Some(format!("did you mean '{}' ({})?", key.name, key.nodes.first()?.place()));
         let mut hint = missing
             .tables
@@ -209,11 +216,13 @@ impl<'l> Audit<'l> {
                 .map(String::as_str)
                 .chain(hard_classes::well_known().map(|name| -> &str { name }))
         };
+
         if missing.is_first {
             let stem = word.trim_end_matches(|c: char| c.is_ascii_digit() || c == '_');
             let class = || others().find(|name| is_typo(word, name) || is_typo(stem, name) && name.len() > 4);
             let moved = || self.root.descendants().into_iter().find(|(name, _)| *name == word);
             let of_role = || self.root.children.get(self.role_of(pos)?)?.children.get(word);
+
             // The site has copied a template of a role.
             let local = || {
                 self.outline
@@ -253,6 +262,7 @@ impl<'l> Audit<'l> {
                 "in a loop, write @root.{word} for the name of the host, or this.{word} for a field"
             )));
         }
+
         let hint = hint.or_else(|| is_typo(word, "this").then(|| "did you mean 'this'?".into()));
         let message = format!("nothing sets '{word}'");
         let mut finding = match hint {
@@ -289,6 +299,7 @@ impl<'l> Audit<'l> {
                 }
             }
         }
+
         for (name, pos) in self.layers.iter().flat_map(|layer| &layer.unset) {
             let names = keys
                 .iter()

@@ -40,6 +40,7 @@ pub(super) fn find(
             }
         }
     }
+
     let meant = |table: &Key<'_>, word: &str, key: &Key<'_>| {
         let asked = table.asked.borrow();
         let is_new = !changes.former.contains(key.name.as_str());
@@ -48,6 +49,7 @@ pub(super) fn find(
             .map(String::as_str)
             .chain([UNSET])
             .find(|asked| is_typo(word, asked));
+
         // A file does not override its own keys.
         let is_overridden =
             |other: &&&Key<'_>| is_at_other_level(&key.name, &other.name) && files(key).is_disjoint(&files(other));
@@ -58,6 +60,7 @@ pub(super) fn find(
                 .map(String::as_str)
                 .find(|name| shares_words(word, name) || is_new && changes.former.contains(name))
         };
+
         // The site has left out the name of the role whose value is missing.
         let unprefixed = || {
             missing.iter().map(String::as_str).find(|name| {
@@ -70,6 +73,7 @@ pub(super) fn find(
             misspelled.or_else(unprefixed).or_else(misplaced).or_else(renamed)?
         ))
     };
+
     let mut found = Vec::new();
     for (at, (table, word, key)) in unused.into_iter().enumerate() {
         let stale = || {
@@ -92,6 +96,7 @@ pub(super) fn find(
             .flatten()
             .or_else(stale)
             .or_else(of_role);
+
         let effective: BTreeSet<_> = table
             .children
             .values()
@@ -156,6 +161,7 @@ pub(super) fn misspelled_elements(table: &Key<'_>) -> Vec<Finding> {
                 && is_typo(word, name)
                 && other.children.keys().any(is_lacking)
         })?;
+
         let message = format!("{} overrides nothing, and adds an element", key.name);
         Some(Finding::warning(
             "unknown-name",

@@ -88,6 +88,7 @@ pub fn has_private_key(text: &[u8]) -> bool {
         value.is_some_and(|value| is_base64(value.trim_start_with(|c| c == ' ' || c == '=')))
             || line.starts_with(b"PuTTY-User-Key-File-")
     };
+
     let words = ["PRIVATE KEY", "PrivateKey", "AGE-SECRET-KEY-", "PuTTY-User-Key-File-"];
     !text.contains(&0)
         && words.iter().any(|word| text.contains_str(word))

@@ -41,6 +41,7 @@ pub fn golden_files(
     check.directories(program, &definers, files, hosts);
     check.changed_classes(program, &definers, files);
     check.rules(program, files);
+
     for file in files {
         check.content(file);
         if program.is_survey {
@@ -85,6 +86,7 @@ impl Check<'_> {
             .filter(|file| !file.is_dir)
             .map(|file| file.parts().0)
             .collect();
+
         let is_about_tree = |name: &[u8]| name.starts_with(b".") || name.starts_with(b"README");
         let public = program.context.get(PUBLIC_DIRECTORIES).unwrap_or_default();
         let is_public = |name: &[u8]| public.split_str(":").any(|public| public.trim() == name);
@@ -96,6 +98,7 @@ impl Check<'_> {
                 && !site.is_source(file.path.as_bstr())
                 && !sources::is_source_of_rule(program, self.dir, &file.path)
         };
+
         for file in files.iter().filter(is_top) {
             let class = canonify(&file.path);
             if file.is_link {
@@ -130,6 +133,7 @@ impl Check<'_> {
                 asked.entry(name.into()).or_insert_with(|| pos.clone());
             }
         });
+
         for (class, pos) in asked {
             if class.ends_with(b"_changed")
                 && !made.contains(&class)
@@ -168,6 +172,7 @@ impl Check<'_> {
                 _ => continue,
             };
             let mut candidates = kept.get(&path).into_iter().flatten();
+
             if let Some(file) = candidates.rfind(|file| self.site.overlaps(file.parts().0, &rule.class)) {
                 let message = format!(
                     "{path} is changed here and restored from {}: both happen on every run",
@@ -178,6 +183,7 @@ impl Check<'_> {
                 } else {
                     "make the change in the golden file, or remove the golden file"
                 };
+
                 let check = if rule.section == Section::Disable {
                     "made-and-removed"
                 } else {

@@ -19,6 +19,7 @@ pub fn uncopied_golden_files(program: &Program, dir: &str) -> Option<Finding> {
     if is_copied {
         return None;
     }
+
     let pos = Pos {
         file: all.into(),
         line: 1,

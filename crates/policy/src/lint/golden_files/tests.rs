@@ -11,6 +11,7 @@ fn findings(policy: &str, files: &[(&str, u32, &str)]) -> Vec<String> {
     };
     let mut world = Table::default();
     world.files.insert("p".into(), policy.into());
+
     let program = load("p".into(), Phase::Main, &options, host(), &mut world).unwrap();
     let mut all: Vec<GoldenFile> = Vec::new();
     for (path, mode, text) in files {
@@ -25,6 +26,7 @@ fn findings(policy: &str, files: &[(&str, u32, &str)]) -> Vec<String> {
                 all.push(dir);
             }
         }
+
         all.push(GoldenFile {
             in_role: None,
             is_link: false,
@@ -34,6 +36,7 @@ fn findings(policy: &str, files: &[(&str, u32, &str)]) -> Vec<String> {
             text: (*text).into(),
         });
     }
+
     let hosts = ["db-1.example.org".to_string()];
     golden_files(&program, "M", &all, &hosts, &NoSite)
         .into_iter()
@@ -104,6 +107,7 @@ fn files_that_no_rule_copies_are_found() {
     let said = Some("no rule copies the files of all, so no host gets them".to_string());
     assert_eq!(found(POLICY), said);
     assert_eq!(found("copy:\n /m/etc/motd dest=/etc/motd\n /m/allies dest=/x\n"), said);
+
     for rule in [
         "/m dest=/ classdirs=true",
         "/m/all/etc dest=/etc",

@@ -89,6 +89,7 @@ impl<'v> Repeater<'v> {
             self.is_set |= matches!(self.attribute(attr, choices), Err(Stop::Choose(_)));
         }
         self.pos = &written.pos;
+
         rule.promiser = self.text(
             &written.promiser,
             self.promiser_syntax(),
@@ -101,6 +102,7 @@ impl<'v> Repeater<'v> {
             }
         }
         rule.body = self.body(choices)?;
+
         let mut attrs = Vec::new();
         for (attr, from) in rule.attrs.0.into_iter().zip(&written.attrs.0) {
             if REPEATABLE.contains(&attr.name) {
@@ -113,6 +115,7 @@ impl<'v> Repeater<'v> {
                 attrs.push(attr);
             }
         }
+
         rule.attrs.0 = attrs;
         let element = |choice: &Choice<'_>| {
             (
@@ -227,6 +230,7 @@ impl<'v> Repeater<'v> {
         for command in self.edit_commands().iter().filter(|command| !is_repeatable(command)) {
             self.edit_command(command, choices)?;
         }
+
         let mut all = Vec::new();
         for command in self.edit_commands() {
             let made = self.each(choices, &mut |this, choices| this.edit_command(command, choices))?;
@@ -277,6 +281,7 @@ impl<'v> Repeater<'v> {
                 out.extend_from_slice(piece);
                 continue;
             };
+
             let [before, after] = [out.as_slice(), &text[at..]].map(|text| self.context.expand(text.into()));
             let quoted = match found {
                 Found::Text(value) => {

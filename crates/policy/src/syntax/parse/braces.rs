@@ -19,11 +19,13 @@ impl<'a> Parser<'a> {
         if len == 0 || !self.opens(len) {
             return self.no_assignment(pos, len);
         }
+
         let name: BString = rest[..len].into();
         self.cursor.at += len;
         self.cursor.skip_blank();
         self.cursor.at += 1; // '='
         self.cursor.skip_blank();
+
         let open = self.pos();
         self.cursor.at += 1; // '('
         let values = self.values(&open, &name, groups);
@@ -70,11 +72,13 @@ impl<'a> Parser<'a> {
             self.cursor.skip_blank();
             self.cursor.at += 1; // '='
             self.cursor.skip_blank();
+
             let open = self.pos();
             self.cursor.at += 1; // '('
             let _ = self.values(&open, &name, false);
             return;
         }
+
         self.cursor.at += run.len();
         let line_end = self.cursor.rest().find_byte(b'\n').unwrap_or(self.cursor.rest().len());
         let line = &self.cursor.rest()[..line_end];
@@ -85,6 +89,7 @@ impl<'a> Parser<'a> {
         } else {
             format!("syntax error: '{word}' is not an assignment")
         };
+
         let hint = Some("variables and classes are set by 'name = ( value )'".into());
         if self.fresh_line(&pos) {
             self.error(pos, message, hint);
@@ -112,6 +117,7 @@ impl<'a> Parser<'a> {
                 self.unclosed(open, name);
                 return values;
             }
+
             if is_quote(byte) {
                 match self.quoted() {
                     Some(text) => values.push(Value::Text(text, pos)),
@@ -119,6 +125,7 @@ impl<'a> Parser<'a> {
                 }
                 continue;
             }
+
             // People write lists with commas.
             let is_separator = groups || matches!(values.last(), Some(Value::Call(_) | Value::Text(..)));
             if byte == b',' && is_separator {
@@ -137,6 +144,7 @@ impl<'a> Parser<'a> {
                 }
                 None => {}
             }
+
             match call::read(&mut self.cursor) {
                 Some(Ok(call)) => values.push(Value::Call(call)),
                 Some(Err(message)) => {
@@ -163,6 +171,7 @@ impl<'a> Parser<'a> {
         if !self.cursor.first_on_line() {
             return false;
         }
+
         let run = self.cursor.run();
         if run.ends_with(b"::")
             && run
@@ -197,6 +206,7 @@ impl<'a> Parser<'a> {
             self.muted = true;
             return;
         }
+
         self.muted = false;
         self.cursor.at += 1;
         self.cursor.skip_blank();
@@ -217,6 +227,7 @@ impl<'a> Parser<'a> {
             self.cursor.skip_line();
             return;
         };
+
         let body = match section {
             Section::EditFiles => self.edit_body(&open),
             Section::Acl => self.word_body(&open),
@@ -268,6 +279,7 @@ impl<'a> Parser<'a> {
                 }
             }
         }
+
         self.error(
             open.clone(),
             "syntax error: missing closing brace",
@@ -286,6 +298,7 @@ impl<'a> Parser<'a> {
                 self.edit_error(pos, "quoted text without an edit command".into(), None);
                 continue;
             }
+
             let word: BString = self.brace_word().into();
             if word.is_empty() {
                 self.cursor.at += 1;
@@ -316,6 +329,7 @@ impl<'a> Parser<'a> {
                 }
             }
         }
+
         // Structure errors may follow from errors above; report only the first kind.
         if self.late.is_empty() && self.out.errors.len() == errors_before {
             for (pos, message) in edit::check(&commands) {
@@ -354,6 +368,7 @@ impl<'a> Parser<'a> {
             self.cursor.at = at;
             return true;
         }
+
         let word = self.quoted().unwrap_or_default().to_ascii_lowercase();
         match word.as_slice() {
             b"true" | b"on" | b"yes" if edit::is_switch(name) => true,
@@ -383,6 +398,7 @@ impl<'a> Parser<'a> {
                 self.error(pos, "syntax error: expected a name before the quoted string", None);
                 continue;
             }
+
             let word = self.brace_word();
             let (key, glued) = match word.find_byte(b':') {
                 Some(at) => (BString::from(&word[..at]), BString::from(&word[at + 1..])),
@@ -393,6 +409,7 @@ impl<'a> Parser<'a> {
                 self.cursor.at += 1;
                 continue;
             }
+
             if no_colon {
                 self.cursor.skip_blank();
                 if self.cursor.peek() != Some(b':') {
@@ -402,6 +419,7 @@ impl<'a> Parser<'a> {
                 }
                 self.cursor.at += 1;
             }
+
             let value: Option<BString> = if glued.is_empty() {
                 self.cursor.skip_blank();
                 match self.cursor.peek() {

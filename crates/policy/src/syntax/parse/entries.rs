@@ -30,6 +30,7 @@ impl Parser<'_> {
             self.hold_back(before);
             return;
         }
+
         if self.cursor.peek().is_some_and(is_quote) {
             match self.quoted() {
                 Some(text) => self.object(section, text, true, pos),
@@ -40,6 +41,7 @@ impl Parser<'_> {
         if matches!(section, Section::Alerts | Section::Methods) {
             return self.call_entry(section, pos);
         }
+
         let word = self.cursor.run();
         self.cursor.at += word.len();
         if section == Section::Processes && word == b"restart" {
@@ -53,6 +55,7 @@ impl Parser<'_> {
             }
             return;
         }
+
         if word.ends_with(b":") {
             self.flush();
             self.muted = true;
@@ -159,6 +162,7 @@ impl Parser<'_> {
                 return;
             }
         };
+
         let len = self.cursor.run().len();
         self.cursor.at += len;
         let after = self.cursor.at;
@@ -175,6 +179,7 @@ impl Parser<'_> {
                 None
             }
         };
+
         match to {
             Some(to) => self.begin(from, quoted, Body::Link { to, children, force }, pos),
             None => {
@@ -205,6 +210,7 @@ impl Parser<'_> {
             let _ = self.option(Section::Import);
             return;
         }
+
         let name: Option<BString> = if self.cursor.peek().is_some_and(is_quote) {
             self.quoted()
         } else {
@@ -237,6 +243,7 @@ impl Parser<'_> {
         let (Some(part), true) = (part, self.class_valid) else {
             return;
         };
+
         match self.out.stmts.last_mut() {
             Some(Stmt::Access {
                 section: before,

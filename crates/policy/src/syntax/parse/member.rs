@@ -32,6 +32,7 @@ pub(super) fn expression(cursor: &mut Cursor) -> Option<Result<Value, String>> {
         if after_operand && !b".&|)!".contains(&byte) {
             break;
         }
+
         let len = match byte {
             b'(' => {
                 depth += 1;
@@ -62,16 +63,19 @@ pub(super) fn expression(cursor: &mut Cursor) -> Option<Result<Value, String>> {
         terms.push(Term::Text(cursor.rest()[..len].into()));
         cursor.at += len;
     }
+
     let is_single = |term: &Term| matches!(term, Term::Call(_)) || matches!(term, Term::Text(text) if text == "!");
     if calls.is_empty() || (!removes && terms.iter().all(is_single) && calls.len() == 1) {
         cursor.at = start;
         return None;
     }
+
     let written: BString = cursor.bytes()[start..cursor.at].into();
     let mut placeholder = "call".to_string();
     while written.contains_str(&placeholder) {
         placeholder.push('_');
     }
+
     let mut text = BString::default();
     let mut asked = BString::default();
     for term in &terms {
@@ -90,6 +94,7 @@ pub(super) fn expression(cursor: &mut Cursor) -> Option<Result<Value, String>> {
             }
         }
     }
+
     let classes = ClassExpr::parse(&text).and_then(|class| Ok((class, ClassExpr::parse(&asked)?)));
     Some(match classes {
         Ok((class, asked)) => Ok(Value::Expression(Expression {

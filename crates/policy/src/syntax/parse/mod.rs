@@ -137,6 +137,7 @@ impl<'a> Parser<'a> {
             if self.keyword() || self.skip_unjudged() || self.predicate() {
                 continue;
             }
+
             match self.section {
                 None => {
                     let pos = self.pos();
@@ -156,6 +157,7 @@ impl<'a> Parser<'a> {
                 Some(section) => self.entry(section),
             }
         }
+
         self.flush();
         // A role may consist of files alone.
         let is_of_role =
@@ -171,6 +173,7 @@ impl<'a> Parser<'a> {
         let Some(word) = self.cursor.keyword() else {
             return false;
         };
+
         let pos = self.pos();
         match Section::from_keyword(word) {
             Some(section) => {
@@ -238,6 +241,7 @@ impl<'a> Parser<'a> {
                         Some("write it as one word: 'linux.!debian::'".into()),
                     );
                 }
+
                 self.class_valid = true;
                 match self.cache.get(text.as_bstr()) {
                     Some(class) => self.class = class.clone(),
@@ -255,6 +259,7 @@ impl<'a> Parser<'a> {
                         }
                     },
                 }
+
                 if self.class_valid {
                     let class = self.class.clone();
                     let section = self.section;
@@ -324,6 +329,7 @@ impl<'a> Parser<'a> {
                     self.error(pos, "syntax error: unterminated string", hint);
                     return None;
                 }
+
                 if self.spans_lines.is_none() && text.contains(&b'\n') {
                     self.spans_lines = Some(pos.line);
                 }
@@ -358,6 +364,7 @@ impl<'a> Parser<'a> {
             self.error(pos, text, None);
             return None;
         }
+
         match attr::find(section, name) {
             AttrLookup::Name(name) => Some(Attr { name, value, pos }),
             AttrLookup::OtherSection(full) => {

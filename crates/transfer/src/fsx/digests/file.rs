@@ -52,6 +52,7 @@ impl DigestFile {
         if blake3::hash(head).as_bytes() != sum {
             return None;
         }
+
         let (clock, count) = head.strip_prefix(MAGIC)?.split_at_checked(Moment::SIZE)?;
         let count = usize::try_from(u64::from_be_bytes(count.try_into().ok()?)).ok()?;
         (count <= most).then_some(())?;
@@ -86,6 +87,7 @@ impl DigestFile {
                 low = middle;
             }
         }
+
         let count = self.count_in(low);
         let block = self.load(low)?;
         let records = &records_of(block.bytes.as_ref()?)[..count];
@@ -272,6 +274,7 @@ mod tests {
             [2, 3, 7].map(changed).into_iter(),
             [1, 3, 5, 8, 9].map(record).into_iter(),
         );
+
         let expected = [
             record(1),
             changed(2),
@@ -299,6 +302,7 @@ mod tests {
             let kept = DigestFile::open(file(&bytes), MAX_DIGESTS);
             assert_eq!(kept.map(|kept| kept.all(false).count()), left, "byte {at}");
         }
+
         let cut = DigestFile::open(file(&whole[..2 * BLOCK + 5]), MAX_DIGESTS).unwrap();
         assert_eq!(cut.all(false).count(), EACH);
         assert!(DigestFile::open(file(&whole), 199).is_none());

@@ -85,6 +85,7 @@ impl Learned {
         }
         self.slots[slot] = self.all.len() as u32;
         self.all.push(known);
+
         if 2 * self.all.len() > self.slots.len() {
             self.slots = vec![FREE; 2 * self.slots.len()];
             for number in 0..self.all.len() {

@@ -32,6 +32,7 @@ fn changed_stamp_drops_the_digest() {
     // Size and mtime stay the same; only ctime tells.
     let times = std::fs::metadata(&path).unwrap().modified().unwrap();
     std::fs::write(&path, "two").unwrap();
+
     let file = File::options().write(true).open(&path).unwrap();
     file.set_times(FileTimes::new().set_modified(times)).unwrap();
     let two = Digested {
@@ -40,6 +41,7 @@ fn changed_stamp_drops_the_digest() {
     };
     assert_eq!(digests.known(&top.meta("f".into()).unwrap()), None);
     assert_eq!(of(&digests, &top), two);
+
     // Anybody can set an mtime in the future.
     let later = SystemTime::now() + Duration::from_secs(10_000);
     file.set_times(FileTimes::new().set_modified(later)).unwrap();
@@ -79,6 +81,7 @@ fn installed_file_is_not_read_again() {
     let meta = top.meta("f".into()).unwrap();
     assert_eq!(digests.known(&meta), Some(dsau_base::digest::blake3(b"one")));
     std::thread::sleep(Duration::from_millis(20));
+
     let later = Digests::from_files(file(&all(&digests)), None);
     assert_eq!(later.known(&meta), Some(dsau_base::digest::blake3(b"one")));
     // Others can write to this one, and set its times back.
@@ -87,6 +90,7 @@ fn installed_file_is_not_read_again() {
         std::os::unix::fs::PermissionsExt::from_mode(0o664),
     )
     .unwrap();
+
     let digests = Digests::default();
     let meta = top.meta("f".into()).unwrap();
     digests.learn_installed(&meta, [1; 32]);
@@ -109,6 +113,7 @@ fn change_right_after_the_install_is_noticed() {
         if round % 2 == 0 {
             changed.set_times(FileTimes::new().set_modified(times)).unwrap();
         }
+
         if let Some((true, bytes)) = saved {
             let later = Digests::from_files(file(&bytes), None);
             assert_eq!(later.known(&top.meta("f".into()).unwrap()), None, "{round}");
@@ -178,6 +183,7 @@ fn new_digests_go_to_the_second_file_until_it_is_large() {
     for inode in [7, 300, 5, 1 << 40] {
         first.learn((1, inode), stamp(inode), [1; 32]);
     }
+
     let base = all(&first);
     let second = Digests::from_files(file(&base), None);
     second.learn((1, 300), stamp(300), [2; 32]);
@@ -200,6 +206,7 @@ fn new_digests_go_to_the_second_file_until_it_is_large() {
     for inode in 0..MAX_RECENT as u64 {
         third.learn((3, inode), stamp(inode), [5; 32]);
     }
+
     let fourth = Digests::from_files(file(&all(&third)), None);
     check(&fourth);
     assert_eq!(count(&fourth), wanted.len() + 1 + MAX_RECENT);
@@ -216,6 +223,7 @@ fn unused_digests_are_dropped_first() {
     for inode in 0..MAX_DIGESTS as u64 {
         first.learn((1, inode), stamp, [1; 32]);
     }
+
     let second = Digests::from_files(file(&all(&first)), None);
     for inode in 0..100 {
         assert!(second.lock().find((1, inode), &stamp).is_some());
@@ -223,6 +231,7 @@ fn unused_digests_are_dropped_first() {
     for inode in 0..MAX_DIGESTS as u64 / 2 {
         second.learn((2, inode), stamp, [2; 32]);
     }
+
     assert_eq!(
         count(&Digests::from_files(file(&all(&second)), None)),
         MAX_DIGESTS / 2 + 100
@@ -249,6 +258,7 @@ fn spilled_digests_are_found_and_saved() {
                 first.learn((1, inode), stamp(version.into()), [version; 32]);
             }
         }
+
         assert_eq!(first.lock().spilled.len(), files);
         assert_eq!(top.path().read_dir().unwrap().count(), 0);
         let second = Digests::from_files(file(&all(&first)), None);

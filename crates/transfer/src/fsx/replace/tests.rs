@@ -76,11 +76,13 @@ fn verified_content_is_not_digested() {
         assert_eq!(fresh.digest(), None);
         fresh
     };
+
     let asks = Wanted {
         digest: Some(*blake3::hash(b"new").as_bytes()),
         ..Wanted::default()
     };
     assert!(begin().commit("f".into(), &asks, None).is_err());
+
     let size = Wanted {
         size: Some(4),
         ..Wanted::default()
@@ -115,6 +117,7 @@ fn large_part_survives_a_broken_transfer() {
         drop(fresh);
         assert_eq!(super::super::parts(&dir, "f".into()).len(), left, "{len}");
     }
+
     let part = &super::super::parts(&dir, "f".into())[0];
     assert_eq!(part.metadata().unwrap().len(), 1_500_000);
     assert!(super::super::parts(&dir, "g".into()).is_empty());
@@ -122,6 +125,7 @@ fn large_part_survives_a_broken_transfer() {
     let mut fresh = StagedFile::new(&dir).unwrap();
     assert!(fresh.fill(&mut BrokenReader(2_000_000)).is_err());
     drop(fresh);
+
     let mut fresh = StagedFile::in_parts(&dir, "f".into()).unwrap();
     fresh.fill(&mut &vec![1; 2_000_000][..]).unwrap();
     let wanted = Wanted {

@@ -231,6 +231,7 @@ fn changed_basis_file_ends_in_refetch() {
         } else {
             olds[0].0.lock().unwrap()[2_500_000] ^= 1
         }
+
         let mut assembly = Assembly::new(plan, &olds, blake3(&old), Whole::new(&old, 1000));
         let error = if verified_by_writer {
             let mut staged = StagedFile::new(&dir).unwrap().vouched();
@@ -338,6 +339,7 @@ fn wrong_amount_of_bytes_is_refused() {
             Ok(vec![1; self.0])
         }
     }
+
     let new = noise(1, 100_000);
     for bad in [0, 100_001] {
         let olds: [Vec<u8>; 0] = [];

@@ -108,6 +108,7 @@ fn incompressible_data_is_tried_less_often() {
             tried.push(turn);
         }
     }
+
     assert_eq!(tried, [0, 1, 2, 4, 7, 12, 21, 38, 71, 104, 137, 170]);
     let turns = (0..50).find(|_| packed(&mut packer, &text).1 == 1).unwrap();
     assert!(turns <= MAX_SKIPPED as usize, "{turns}");
@@ -121,6 +122,7 @@ fn wrong_packed_length_is_refused() {
     let (header, payload) = frame(text.len(), &text, 0);
     assert_eq!(unpack(header, &payload, &mut frames), Ok(()));
     assert_eq!(frames, text);
+
     let bad = WireError::Value("a packed piece");
     for size in [0, 1, text.len() - 1, text.len() + 1, MAX_UNPACKED] {
         assert_eq!(refused(frame(size, &text, 0)), bad, "{size}");
@@ -128,6 +130,7 @@ fn wrong_packed_length_is_refused() {
     for size in [MAX_UNPACKED + 1, u32::MAX as usize] {
         assert!(matches!(refused(frame(size, &text, 0)), WireError::Limit { .. }));
     }
+
     let (mut header, mut payload) = frame(text.len(), &text, 0);
     payload.pop();
     header.len -= 1;
@@ -136,6 +139,7 @@ fn wrong_packed_length_is_refused() {
     payload.push(0);
     header.len += 1;
     assert_eq!(refused((header, payload)), bad);
+
     for len in 0..4 {
         let header = Header {
             len,
@@ -156,6 +160,7 @@ fn partial_or_nested_packed_frames_are_refused() {
         let more = [&text[..], &text[..cut]].concat();
         assert_eq!(refused(frame(more.len(), &more, 0)), bad, "{cut}");
     }
+
     let (again, _) = packed(&mut Packer::default(), &text);
     assert_eq!(refused(frame(again.len(), &again, 0)), bad);
     let hidden = [&text[..], &again].concat();
@@ -166,6 +171,7 @@ fn partial_or_nested_packed_frames_are_refused() {
         refused(frame(text.len(), &text, 1)),
         WireError::Value("the ID of a packed frame")
     );
+
     let (header, payload) = frame(text.len(), &text, 0);
     assert_eq!(
         refused((Header { kind: 0x86, ..header }, payload)),

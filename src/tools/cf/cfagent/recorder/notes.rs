@@ -89,6 +89,7 @@ impl Notes {
             let note = PromiseNote::new(rule.unwrap_or_default(), promise.trim_start(), text);
             note.about(&finding.object, text, output.to_vec())
         };
+
         match &finding.what {
             // The report names a new policy by its ID.
             What::Change(_) if finding.in_update_phase => {}
@@ -117,6 +118,7 @@ impl Notes {
             self.open_revision = Some(ReportedRevision { number, id });
             return;
         }
+
         let classes: Option<Vec<String>> = listing
             .classes
             .map(|classes| classes.iter().map(ToString::to_string).collect());
@@ -189,6 +191,7 @@ impl Notes {
         if let Some(revision) = self.open_revision.take() {
             self.results.revisions.insert(name.into(), revision);
         }
+
         // One failed object does not keep others of a promise from being changed.
         let has_changed =
             promise.outcome == PromiseOutcome::Repaired || promise.objects.is_some_and(|objects| objects.repaired > 0);
@@ -204,6 +207,7 @@ impl Notes {
             let note = PromiseNote::new(rule, format!("{} {object}", promise.action), "");
             self.report.add_change(|| note);
         }
+
         if promise.outcome == PromiseOutcome::Failed {
             self.failure(promise, name);
         }
@@ -223,6 +227,7 @@ impl Notes {
             let has_note = |error: &str| own_notes.iter().any(|found| names(error, &found.object));
             note = note.with_errors(promise.errors.iter().filter(|error| !has_note(error)), more);
         }
+
         let own = open.iter().position(|found| found.object == object);
         if let Some(at) = own.or_else(|| open.iter().position(|found| found.rule == note.rule)) {
             let found = open.remove(at);
@@ -247,12 +252,14 @@ impl Notes {
                 self.report.add_owed(note.clone());
             }
         }
+
         if let Some(revision) = self.earlier.revisions.get(stored) {
             self.results.revisions.insert(name.into(), revision.clone());
             if !self.locked_revisions.contains(revision) {
                 self.locked_revisions.push(revision.clone());
             }
         }
+
         if let Some(sources) = self.earlier.sources.get(stored) {
             if sources.iter().any(|source| source.class_dirs) {
                 self.report.classes.extend(self.earlier.classes.iter().cloned());
@@ -302,6 +309,7 @@ impl Notes {
         for note in std::mem::take(&mut self.open_failures) {
             self.report.add_failure(note);
         }
+
         let report = &mut self.report;
         let is_failing = |object: &str| !object.is_empty() && report.failures.iter().any(|note| note.object == object);
         report.owed.retain(|owed| !is_failing(&owed.object));
@@ -309,6 +317,7 @@ impl Notes {
         report.classes.sort();
         report.classes.dedup();
         self.results.classes.clone_from(&report.classes);
+
         // A copy that its lock skipped still has the files of the revision that it ran with.
         let is_new = |revision: &&ReportedRevision| !self.earlier.revisions.values().any(|old| old == *revision);
         report.revision = self
@@ -317,6 +326,7 @@ impl Notes {
             .values()
             .min_by_key(|revision| (is_new(revision), revision.number))
             .cloned();
+
         let locked = self.locked_revisions.drain(..);
         report.locked_revisions = locked
             .filter(|locked| Some(locked) != report.revision.as_ref())

@@ -142,6 +142,7 @@ impl Results {
             .take(if is_whole_run { MAX_UNMET } else { usize::MAX })
             .cloned()
             .collect();
+
         let mut all = self.clone();
         all.failures.retain(|name, _| met.contains(name));
         all.further_failures.retain(|(name, _)| met.contains(name));
@@ -154,6 +155,7 @@ impl Results {
                 all.sources.insert(name.clone(), sources.clone());
             }
         }
+
         for (name, note) in earlier.further_failures.iter().filter(|(name, _)| unmet.contains(name)) {
             all.add_further_failure(name, note);
         }
@@ -164,6 +166,7 @@ impl Results {
         if all.classes.is_empty() && all.sources.values().flatten().any(|source| source.class_dirs) {
             all.classes.clone_from(&earlier.classes);
         }
+
         if is_whole_run {
             all.unmet = unmet;
         } else {

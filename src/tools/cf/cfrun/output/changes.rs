@@ -46,6 +46,7 @@ pub(super) fn blocks(lines: &[BString], is_real: bool, is_private: &dyn Fn(&str)
             None => reader.line(line),
         }
     }
+
     reader.end_diff();
     let mut blocks = reader.blocks;
     // A real run prints its diffs only as text, in which it hides private content.
@@ -64,6 +65,7 @@ pub(super) fn blocks(lines: &[BString], is_real: bool, is_private: &dyn Fn(&str)
             block.lines.clone_from(lines);
         }
     }
+
     let unclaimed = reader
         .diffs
         .into_iter()
@@ -74,6 +76,7 @@ pub(super) fn blocks(lines: &[BString], is_real: bool, is_private: &dyn Fn(&str)
             lines: if is_private(&path) { vec![HIDDEN.into()] } else { lines },
         });
     }
+
     // Without events there are only the messages.
     if !reader.has_events && !reader.messages.is_empty() {
         blocks.push(Block {

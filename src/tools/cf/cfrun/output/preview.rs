@@ -87,6 +87,7 @@ impl Preview {
             seen.numbers.dedup();
             groups.entry(seen.numbers).or_default().push((seen.position, block));
         }
+
         let mut groups = Vec::from_iter(groups);
         groups.sort_by_key(|(numbers, _)| std::cmp::Reverse(numbers.len()));
         let mut out = Vec::new();
@@ -131,6 +132,7 @@ fn merged(changes: HashMap<Block, Seen>, hosts: &[&CfrunHost]) -> HashMap<Block,
         };
         alike.entry(marked).or_default().push((block, seen));
     }
+
     let mut variants: HashMap<String, Vec<(Block, Seen)>> = HashMap::new();
     for (marked, all) in alike {
         if all.len() == 1 {
@@ -140,6 +142,7 @@ fn merged(changes: HashMap<Block, Seen>, hosts: &[&CfrunHost]) -> HashMap<Block,
                 .for_each(|(_, seen)| insert(&mut changes, marked.clone(), &seen.numbers, seen.position));
         }
     }
+
     for (title, all) in variants
         .into_iter()
         .flat_map(|(title, all)| by_turn(all).into_iter().map(move |all| (title.clone(), all)))
@@ -152,6 +155,7 @@ fn merged(changes: HashMap<Block, Seen>, hosts: &[&CfrunHost]) -> HashMap<Block,
             let lines = [note.into()].into_iter().chain(block.lines.iter().cloned()).collect();
             sample = Some(Block { title, lines });
         }
+
         for (block, seen) in all {
             insert(
                 &mut changes,
@@ -257,6 +261,7 @@ mod tests {
             changes.extend((number == 7).then(|| change("/own", "+c7")));
             changes.concat()
         });
+
         let expected = "\
 c[1-200] would change:
   /allow: content updated

@@ -89,6 +89,7 @@ fn send_heartbeat(paths: &Paths, settings: &Settings) -> Result<(), Fail> {
     let Ok(master) = Master::find(paths) else {
         return Ok(());
     };
+
     let withheld = || Fail::new(Exit::Failed, "FleetHeartbeatCommand was not run");
     if site::is_server_down(&master) {
         return Err(withheld()

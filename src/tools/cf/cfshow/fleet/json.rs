@@ -39,6 +39,7 @@ pub(super) fn line(host: &HostView, overview: &Overview, with_runs: bool) -> Str
         "changed": host.last_change.as_ref().and_then(|last| time(last.at)),
         "changes": host.last_change.as_ref().map(|last| &last.changes),
     });
+
     let run = |run: &PastRun| {
         json!({
             "at": time(run.at),

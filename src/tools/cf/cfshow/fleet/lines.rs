@@ -49,6 +49,7 @@ pub(super) fn summary(overview: &Overview) -> Vec<String> {
             lines.push(format!("       {}: {}{seen}", names(&problem.hosts), problem.cause));
         }
     }
+
     let revisions = overview.revisions();
     for (number, hosts) in &revisions {
         lines.push(format!("revision {number}: {}", folded(hosts)));
@@ -59,6 +60,7 @@ pub(super) fn summary(overview: &Overview) -> Vec<String> {
         lines.push(format!("logs of {}: {problem}", folded(&hosts)));
     }
     lines.extend(overview.cluster_notes());
+
     let leftovers = overview.leftovers();
     lines.extend(
         leftovers
@@ -72,6 +74,7 @@ pub(super) fn summary(overview: &Overview) -> Vec<String> {
             leftovers.len() - MAX_LEFTOVERS
         ));
     }
+
     if !leftovers.is_empty() {
         lines.push(
             "  hint: a service, package or account may belong to the system, so remove only what nothing else uses"
@@ -97,6 +100,7 @@ fn last_changes(hosts: &[HostView], by_revision: bool, now: i64) -> Vec<String> 
             group.1.push(host);
         }
     }
+
     let mut changes = Vec::from_iter(changes);
     changes.sort_by_key(|(_, (at, _))| std::cmp::Reverse(*at));
     if !changes.is_empty() {
@@ -146,6 +150,7 @@ pub(super) fn history(host: &HostView, overview: &Overview) -> Vec<String> {
     if let Some(logs) = overview.logs.hosts.get(&host.name) {
         lines.extend(logs.problems.iter().map(|problem| format!("  logs: {problem}")));
     }
+
     let is_same = |one: &PastRun, other: &PastRun| {
         (one.outcome, one.is_paused, one.revision, &one.changes, &one.failures)
             == (
@@ -156,10 +161,12 @@ pub(super) fn history(host: &HostView, overview: &Overview) -> Vec<String> {
                 &other.failures,
             )
     };
+
     for runs in host.runs.chunk_by(is_same).rev() {
         let (Some(first), Some(run)) = (runs.first(), runs.last()) else {
             continue;
         };
+
         let mut line = format!("{}  ", local_time(run.at));
         line += match run.outcome {
             RunOutcome::Unchanged if run.is_paused => "paused",

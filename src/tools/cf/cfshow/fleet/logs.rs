@@ -52,12 +52,14 @@ impl Collector {
         let is_required = is_clog_enabled(master.paths());
         let applied = Applied::read(&paths.at("/etc/cmcluster/cmclconfig")).ok().flatten();
         let is_package = applied.is_some_and(|applied| applied.packages.contains_key("clog"));
+
         // Invalid settings stop the collector, and are reported below.
         let is_server = Settings::load(&paths).map_or(true, |settings| settings.server);
         let is_beside_master = master.is_package() && log_store(&paths).is_some();
         if !is_required && !is_package && !is_server && !is_beside_master {
             return None;
         }
+
         let ask = move || match read_store(&paths) {
             Err(dsau_logs::Error::NoStore(_)) if is_package => ask_members(&paths),
             answer => answer.map_err(|error| plain(&error.to_string())),
@@ -91,6 +93,7 @@ impl Collector {
             faults: Vec::from_iter(fault.map(String::from)),
             is_planned: false,
         };
+
         let logs_of = |summary: &HostSummary| logs_of(summary, answer.rebooting.contains(&summary.host));
         let namesakes = Namesakes::among(site.iter().map(|host| &host.name));
         let mut hosts = BTreeMap::new();
@@ -119,6 +122,7 @@ impl Collector {
                 hosts.insert(host.name.clone(), missing.clone());
             }
         }
+
         for other in answer.hosts.iter().filter(|one| !taken.contains(&one.host)) {
             hosts.entry(other.host.clone()).or_insert_with(|| logs_of(other));
         }

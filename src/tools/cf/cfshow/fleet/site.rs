@@ -43,6 +43,7 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
     let records = master.records();
     let mut reports = Archive::below(&state).all().map_err(cannot_read(&state))?;
     reports.extend(Archive::below(records).all().map_err(cannot_read(records))?);
+
     let seen: Option<Hosts> = Store::peek(&state.join(Hosts::FILE)).map_err(cannot_read(&state))?;
     let contacts = seen
         .unwrap_or_default()
@@ -63,6 +64,7 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
         .filter(is_foreign)
         .map(|stored| &*stored.receiver)
         .collect();
+
     let last_foreign = reports.iter().filter(is_foreign).map(|stored| stored.received).max();
     let former_owners = Vec::from_iter(former_owners).join(", ");
     let now = jiff::Timestamp::now();
@@ -85,6 +87,7 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
         .as_ref()
         .map(|targets| targets.unfinished_departures(master))
         .unwrap_or_default();
+
     for host in &mut hosts {
         if host.role == HostRole::Master && is_down {
             (host.state, host.why) = (
@@ -103,6 +106,7 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
             (host.state, host.why) = (HostState::Behind, why);
         }
     }
+
     let inherited = hosts
         .iter()
         .filter(|host| host.seen > 0 && last_foreign.is_some_and(|at| host.seen <= at));
@@ -117,6 +121,7 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
     notes.extend(copied);
     notes.extend(master.misnamed_hosts(hosts.iter().map(|host| (&*host.name, &*host.own_name))));
     notes.extend(collector.iter().flat_map(Collector::notes));
+
     let pushes = master
         .push_log()
         .and_then(|log| log.pushes())
@@ -229,12 +234,14 @@ fn expected(
             target: target(name),
         }
     };
+
     let own = HostName::new(&machine.name);
     let own_names: Vec<_> = listed
         .iter()
         .filter(|name| own.is_alike(name) && HostName::new(name).is_this_machine(machine))
         .collect();
     let listed_name = own_names.first().copied().unwrap_or(&machine.name);
+
     // Beside a namesake, its calls are found only by the name under which they were recorded.
     let has_namesake = listed
         .iter()
@@ -249,6 +256,7 @@ fn expected(
         role: HostRole::Master,
         target: target(listed_name),
     }];
+
     let cluster = dsau_cluster::here(master.paths());
     for member in cluster.iter().flat_map(|cluster| cluster.members()) {
         let name = find_listed(member, listed).or_else(|| find_listed(&format!("{member}.{}", own.domain()?), listed));
@@ -257,6 +265,7 @@ fn expected(
             hosts.push(host(name.map_or(member, |name| name), HostRole::ClusterMember));
         }
     }
+
     let special = hosts.len();
     let mut seen = HashSet::new();
     for name in listed {

@@ -44,6 +44,7 @@ pub(super) fn overview(paths: &Paths) -> Result<Overview, Fail> {
         )
         .hint(format!("run this as root, or have a line added to sudoers: {rule}")));
     }
+
     let cannot = || Fail::new(Exit::Failed, "cannot get the overview through sudo");
     let output = sudo(&["-n"])
         .stderr(Stdio::inherit())

@@ -47,6 +47,7 @@ pub fn check_retry(options: &super::Options, matches: &ArgMatches, earlier: &Run
     {
         return Err(Fail::usage("the run of this report had no --upgrade"));
     }
+
     if let Some(name) = CONFLICTS.into_iter().find(is_given) {
         return Err(Fail::usage(format!(
             "a run with --reboot cannot continue with --{}",
@@ -70,6 +71,7 @@ pub fn check_command(words: &[OsString]) -> Result<(), Fail> {
     if matches!(&**first, "needed" | "always") {
         return Err(Fail::usage(format!("'{first}' would be the command")).hint(format!("write --reboot={first}")));
     }
+
     match rest
         .iter()
         .find(|word| *word == "--plan" || word.starts_with('-') && first.contains(' '))
@@ -96,12 +98,14 @@ pub fn run(
     {
         return Err(Fail::usage("with --reboot, a script must not contain binary data"));
     }
+
     let mut earlier = retried
         .map(|retried| OpenReport::reopen(&retried.path).map_err(cannot_record))
         .transpose()?;
     earlier
         .iter_mut()
         .for_each(|report| unfinished::catch_up(report, &invocation.reports_dir));
+
     let earlier_run = earlier.as_ref().map(|report| &report.run);
     let earlier_settings = earlier_run.and_then(|run| run.rolling.reboot.as_ref());
     let settings = options
@@ -114,12 +118,14 @@ pub fn run(
     targets.choose_logins(&[], stop, SudoUse::of(invocation.wrap.sudo.as_deref()))?;
     let mut ssh = Arc::clone(&targets.ssh);
     Arc::make_mut(&mut ssh).options.push("ControlPath=none".into());
+
     let fan_options = targets.options.clone();
     let mut wrapper = invocation.wrap.clone();
     if settings.upgrade {
         wrapper.script = Some(upgrade_script(settings.reboot_timeout));
         wrapper.audit = Audit::Task("cexec --upgrade".into());
     }
+
     let access = Access {
         run_id: started.chars().filter(char::is_ascii_digit).collect(),
         ssh,
@@ -129,6 +135,7 @@ pub fn run(
         wrapper: &wrapper,
         words,
     };
+
     let mut entries = entries(&targets, earlier_run, options.targets.user.is_some());
     if earlier.is_none() {
         unfinished::take_over(&mut entries, &invocation.reports_dir)?;
@@ -137,11 +144,13 @@ pub fn run(
     if let Some(code) = stop.code() {
         return Ok(Exit::Code(code));
     }
+
     let aliases = Entry::remove_aliases(&mut entries);
     for (alias, host) in &aliases {
         stderr_line(&format!("cexec: {alias} is another name of {host}, and is left out"));
     }
     targets.hosts = entries.iter().map(|entry| entry.host.clone()).collect();
+
     let all = earlier_run.and_then(|run| run.select(HostFilter::All).ok());
     let sizes = options.batch.clone().unwrap_or_else(|| BatchSizes::of(1));
     let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").map_err(cannot_run)?;
@@ -227,6 +236,7 @@ fn entries(targets: &Targets, earlier: Option<&RunReport>, has_new_user: bool) -
         if has_new_user || !progress.phase.is_open() {
             progress.login = Some(targets.login(host));
         }
+
         Entry {
             host: host.clone(),
             rank: targets.rank(place),

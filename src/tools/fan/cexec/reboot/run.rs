@@ -72,6 +72,7 @@ impl<'a> Run<'a> {
                 self.update_record(at, &not_started(&self.entries[at].host));
             }
         }
+
         // A turn that was interrupted is finished first, whatever is wrong with other hosts.
         let open = plan
             .batches
@@ -97,6 +98,7 @@ impl<'a> Run<'a> {
         if let Err(error) = self.save() {
             self.sink.notice(&error);
         }
+
         let mut shown = self.sink.finish();
         let gathers = self.gathers_output();
         // It holds the lock on standard output.
@@ -112,6 +114,7 @@ impl<'a> Run<'a> {
             self.report.path(),
         );
         shown.map_err(cannot_write)?;
+
         let worst = worst_status(&self.results, self.invocation.status_rule);
         let is_old = |entry: &Entry| entry.progress.still_needed.is_some() && self.settings.when != When::Never;
         let is_unfinished = self.endings.contains(&None) || self.entries.iter().any(is_old);
@@ -140,11 +143,13 @@ impl<'a> Run<'a> {
             .zip(&self.endings)
             .filter(|(_, ending)| matches!(ending, Some(Ending::Failed(_))))
             .collect();
+
         let mut batch: Vec<_> = batch.iter().map(|at| (*at, self.entries[*at].clone())).collect();
         batch.retain(|(_, entry)| !failed.iter().any(|(other, _)| other.conflicts_with(entry)));
         if self.is_over() || batch.is_empty() {
             return Ok(());
         }
+
         let names = hosts::fold(batch.iter().map(|(_, entry)| &entry.host));
         self.sink.notice(&format!("batch {} of {count}: {names}", index + 1));
         run_batch(access, &batch, &mut |events| self.observe(events)).map_err(cannot_run)
@@ -185,6 +190,7 @@ impl<'a> Run<'a> {
                 Event::Ended(ending, took) => self.end(at, ending, took),
             }
         }
+
         if has_changed {
             // One write serves all turns that are waiting.
             let saved = self.save();
@@ -230,6 +236,7 @@ impl<'a> Run<'a> {
                 (false, false) => "no reboot needed",
                 (false, true) => "not rebooted",
             };
+
             // A turn that was continued after its command has not seen the output.
             let count = Some(self.upgraded.count(at))
                 .filter(|count| *count > 0 || self.settings.upgrade && entry.survey.is_some());
@@ -240,6 +247,7 @@ impl<'a> Run<'a> {
             self.sink
                 .host_notice(at, &format!("{packages}{reboot}, healthy ({took})"));
         }
+
         let result = Report {
             host: entry.host.clone(),
             state,

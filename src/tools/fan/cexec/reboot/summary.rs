@@ -42,6 +42,7 @@ pub(super) fn warn(entries: &[Entry], plan: &Plan, settings: &Settings) {
         }
         old.extend(condition.has_old_agent.then_some(host));
     }
+
     if !old.is_empty() {
         stderr_line(&format!(
             "cexec: warning: the dsau of {} is too old to check the services of its policy",
@@ -54,6 +55,7 @@ fn steps(entry: &Entry, access: &Access<'_>) -> String {
     let Some(condition) = entry.condition() else {
         return format!("continue in the phase '{}'", entry.progress.phase.name());
     };
+
     let halt = condition
         .running_cluster()
         .map(|cluster| match condition.packages().join(" ") {
@@ -65,6 +67,7 @@ fn steps(entry: &Entry, access: &Access<'_>) -> String {
         (When::Needed, Some(false)) => Some("reboot if then needed"),
         _ => Some("reboot"),
     };
+
     let command = access
         .has_command()
         .then_some(if access.settings.upgrade { "upgrade" } else { "command" });
@@ -91,6 +94,7 @@ pub(super) fn print_plan(entries: &[Entry], plan: &Plan, access: &Access<'_>, as
                 .map(|at| (Some(number), *at, "planned", steps(&entries[*at], access))),
         );
     }
+
     for (at, ending) in &plan.excluded {
         rows.extend(reason_to_skip(ending).map(|reason| (None, *at, "skipped", reason.into())));
         if let Ending::Failed(state) = ending {
@@ -98,6 +102,7 @@ pub(super) fn print_plan(entries: &[Entry], plan: &Plan, access: &Access<'_>, as
             status = status.max(state.code());
         }
     }
+
     let mut table = Table::new(&[("BATCH", Align::Left), ("HOST", Align::Left), ("STEPS", Align::Left)]);
     let mut out = Out::stdout();
     let mut upgrades = BTreeMap::<&str, Vec<_>>::new();
@@ -122,6 +127,7 @@ pub(super) fn print_plan(entries: &[Entry], plan: &Plan, access: &Access<'_>, as
             ]);
         }
     }
+
     if !as_json {
         table.print(&mut out).map_err(cannot_write)?;
         for (command, hosts) in upgrades {
@@ -162,6 +168,7 @@ pub(super) fn print_end(
             },
             Some(Ending::Failed(_)) => failed.push(host),
         }
+
         if progress.is_halted {
             notes.push(format!(
                 "{} is out of its cluster until the run continues, or until 'cmrunnode'",
@@ -169,6 +176,7 @@ pub(super) fn print_end(
             ));
         }
     }
+
     let is_stopped = !failed.is_empty() || !untouched.is_empty() || invocation.stop.signal().is_some();
     let prefix = if is_stopped { "stopped: " } else { "" };
     stderr_line(&format!(
@@ -181,6 +189,7 @@ pub(super) fn print_end(
         }
     }
     notes.iter().for_each(|note| stderr_line(&format!("cexec: {note}")));
+
     if is_stopped || !notes.is_empty() {
         let newest = history::list(&invocation.reports_dir, invocation.prog).unwrap_or_default();
         let is_newest = newest
@@ -192,6 +201,7 @@ pub(super) fn print_end(
         } else {
             format!(" --report {}", quoted(report))
         };
+
         let exclude = if failed.is_empty() {
             ""
         } else {
@@ -206,6 +216,7 @@ pub(super) fn print_end(
             "  hint: 'cexec {option} --retry unfinished{choice}' continues the run{exclude}"
         ));
     }
+
     if let Some(host) = own
         && !is_stopped
     {
@@ -222,6 +233,7 @@ pub(super) fn print_end(
             ));
             return;
         }
+
         stderr_line(&format!(
             "cexec: {} is this machine, and is left for you; type as root:",
             host.name
@@ -243,6 +255,7 @@ fn warn_of_leftovers(Entry { host, progress, .. }: &Entry) {
         let points = progress.lost_mounts.join(", ");
         stderr_line(&format!("cexec: warning: no longer mounted on {}: {points}", host.name));
     }
+
     if !progress.failed_jobs.is_empty() {
         let jobs = progress.failed_jobs.join(", ");
         stderr_line(&format!(
@@ -253,6 +266,7 @@ fn warn_of_leftovers(Entry { host, progress, .. }: &Entry) {
     if let Some(reason) = &progress.still_needed {
         stderr_line(&format!("cexec: warning: {} still needs a reboot: {reason}", host.name));
     }
+
     if progress.stays_halted {
         stderr_line(&format!(
             "cexec: warning: {} was halted before the run, and stays out until 'cmrunnode'",
@@ -277,6 +291,7 @@ fn own_command(invocation: &Invocation<'_>, access: &Access<'_>, is_node: bool) 
     let wrap = &invocation.wrap;
     words.extend(wrap.dir.iter().map(|dir| format!("--chdir {}", quoted(dir))));
     words.extend(wrap.env.iter().map(|(name, _)| format!("--env {}", quoted(name))));
+
     words.extend(
         invocation
             .script
@@ -285,6 +300,7 @@ fn own_command(invocation: &Invocation<'_>, access: &Access<'_>, is_node: bool) 
     );
     words.extend(access.words.iter().map(quoted));
     words.extend(access.settings.upgrade.then(|| "--upgrade".into()));
+
     let command = if wrap.dir.is_none() && wrap.env.is_empty() && access.wrapper.script.is_none() {
         format!("$SHELL -c {}", quoted(access.words.join(OsStr::new(" "))))
     } else {
@@ -297,6 +313,7 @@ fn own_command(invocation: &Invocation<'_>, access: &Access<'_>, is_node: bool) 
     } else {
         format!("cexec --wait-idle --reboot-timeout {limit}")
     };
+
     let mut steps = Vec::new();
     if is_node || access.has_command() {
         steps.push(wait.clone());
@@ -307,6 +324,7 @@ fn own_command(invocation: &Invocation<'_>, access: &Access<'_>, is_node: bool) 
     if access.has_command() {
         steps.push(command);
     }
+
     // Other work may have begun during the command.
     let reboot = format!("{wait} && reboot");
     let is_current = "cfagent --facts | grep -x 'reboot needed: no'";

@@ -31,6 +31,7 @@ impl Upgraded {
                 .or_default()
                 .push(line);
         }
+
         let mut out = Out::stdout();
         for ((_, hosts), lines) in groups {
             out.line(format!(

@@ -108,6 +108,7 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
     let settings = Settings::read(spelling.name, &command.values("-O"), mode.as_deref(), conf.as_deref())?;
     let groups = GroupsOf::ClusterShell(command.value("--groupsconf").map(PathBuf::from));
     limits(&mut command, &settings)?;
+
     let options = settings.get("ssh_options").map(str::to_string).into_iter();
     for text in options.chain(command.values("-o")) {
         for option in ssh_args::translate("-o", &text)? {
@@ -115,11 +116,13 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
         }
     }
     targets(&mut command, &groups)?;
+
     let sudo = command.has("--sudo") || settings.is("password_prompt", false)?;
     let ssh_program = settings.get("ssh_path").map(PathBuf::from);
     if copies {
         return copy(command, sudo, &groups);
     }
+
     let worst = command.has("-S") || settings.is("maxrc", false)?;
     let quiet = command.has("-q") || settings.get("verbosity") == Some("0");
     let headers = Headers {
@@ -135,6 +138,7 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
     if worst && quiet {
         command.push("--quiet");
     }
+
     match (sudo, settings.get("command_prefix")) {
         (true, Some(prefix)) if !prefix.contains("sudo") => {
             return Err(Fail::usage(format!("'{prefix}' cannot be given a password")).hint("only sudo is supported"));
@@ -143,6 +147,7 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
         (false, Some(prefix)) if !command.words.is_empty() => command.words.insert(0, prefix.into()),
         (false, _) => {}
     }
+
     if worker(&command)? {
         command.push("--local");
         command.push("--subst");
@@ -154,6 +159,7 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
         wait_for_input(spelling.name);
         command.push("--stdin");
     }
+
     let status_rule = if worst {
         StatusRule::Command {
             unreachable: 255,
@@ -201,6 +207,7 @@ fn limits(command: &mut CommandLine, settings: &Settings) -> Result<(), Fail> {
             command.push_value(ours, format!("{:.0}", number.ceil()));
         }
     }
+
     if let Some(user) = command
         .value("-l")
         .or_else(|| settings.get("ssh_user").map(str::to_string))
@@ -220,6 +227,7 @@ fn output(command: &mut CommandLine, settings: &Settings, hidden: bool) -> Resul
             command.push(*ours);
         }
     }
+
     let color = command
         .value("--color")
         .or_else(|| settings.get("color").map(str::to_string));
@@ -245,6 +253,7 @@ fn targets(command: &mut CommandLine, groups: &GroupsOf) -> Result<(), Fail> {
         let known = SystemSources::new(groups).groups.prefer(source);
         known.map_err(|e| unusable_list(Some("-s"), &e))?;
     }
+
     let group = |names: &str| match &source {
         Some(source) => format!("@{source}:{names}"),
         None => format!("@{names}"),
@@ -257,6 +266,7 @@ fn targets(command: &mut CommandLine, groups: &GroupsOf) -> Result<(), Fail> {
             .collect::<Vec<_>>()
             .join(",")
     };
+
     let of_source = |list: &String| of_source(list, source.as_deref());
     let named = command.values("-w");
     let mut lists: Vec<String> = named.iter().map(of_source).collect();
@@ -274,6 +284,7 @@ fn targets(command: &mut CommandLine, groups: &GroupsOf) -> Result<(), Fail> {
     for names in command.values("-X") {
         command.push_value("--exclude", all(&names));
     }
+
     // An operator in one list changes that list alone, as on a line of a file.
     command.push_value("--hosts", lists.join("\n"));
     if !command.has("-q") {
@@ -295,6 +306,7 @@ fn of_source(list: &str, source: Option<&str>) -> String {
     let Some(source) = source else {
         return list.to_string();
     };
+
     let mut out = String::new();
     let mut rest = list;
     while let Some(at) = rest.find('@') {
@@ -335,6 +347,7 @@ fn parameters(word: &OsString) -> Result<OsString, Fail> {
             out.push(byte);
             continue;
         }
+
         let known: [(&[u8], &[u8]); 6] = [
             (b"hosts", b"%H"),
             (b"host", b"%h"),
@@ -376,14 +389,17 @@ fn copy(mut command: CommandLine, sudo: bool, groups: &GroupsOf) -> Result<Exit,
     if command.has("-c") && back {
         return Err(Fail::usage("--copy and --rcopy are mutually exclusive"));
     }
+
     let Some(first) = command.words.first() else {
         return Err(Fail::usage("no files to copy"));
     };
+
     if worker(&command)? || sudo {
         return Err(
             Fail::usage("files are copied over ssh as the login user").hint("use -l for another user, or 'ccp --sudo'")
         );
     }
+
     // Without --dest each file goes to its own path, and copies from hosts to the directory of the first file.
     let dest = match command.value("--dest") {
         Some(dest) => Some(dest.into()),

@@ -53,6 +53,7 @@ impl Settings {
                 stderr_line(&format!("{prog}: -O {key}: unknown setting"));
             }
         }
+
         let dirs = config_dirs(&Paths::from_env());
         let files = match file {
             Some(file) => vec![PathBuf::from(file)],
@@ -62,11 +63,13 @@ impl Settings {
                 .filter(|file| file.is_file())
                 .collect(),
         };
+
         let unusable = |e| Fail::new(Exit::Failed, "cannot use the clush configuration").because(e);
         let mut found: Vec<Section> = Vec::new();
         for file in files {
             found.extend(sections(&file).map_err(unusable)?);
         }
+
         let is_main = |section: &&Section| section.name.eq_ignore_ascii_case("main");
         if let Some(mode) = mode {
             let top = dirs.first().cloned().unwrap_or_default();
@@ -78,6 +81,7 @@ impl Settings {
                 .collect();
             settings.add_mode(mode, &more.join(" "))?;
         }
+
         for main in found.iter().filter(is_main) {
             settings.add(main);
         }
@@ -107,6 +111,7 @@ impl Settings {
             .collect();
         files.retain(|file| file.extension().is_some_and(|ending| ending == "conf"));
         files.sort();
+
         // Files that this user cannot read define modes for other users.
         let sections = files.iter().filter_map(|file| sections(file).ok()).flatten();
         let wanted = format!("mode:{name}");

@@ -122,6 +122,7 @@ fn pdsh(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
     if command.has("-L") {
         return modules();
     }
+
     let local = common_options(&mut command, true)?;
     if command.has("-q") {
         return settings::print(spelling.name, command, local);
@@ -136,6 +137,7 @@ fn pdsh(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
     } else if let Some(path) = variable("DSHPATH") {
         command.push_value("--env", format!("PATH={path}"));
     }
+
     let status_rule = match command.has("-S") {
         true => StatusRule::Command {
             unreachable: 255,
@@ -151,6 +153,7 @@ fn pdsh(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
         groups: GroupsOf::Pdsh,
         ..CompatProfile::own(spelling.name)
     };
+
     if command.words.is_empty() {
         command.push(super::interactive_option()?);
     }
@@ -168,6 +171,7 @@ fn copy(spelling: &Spelling, items: Vec<ParsedArg>, more: &[&str]) -> Result<Exi
     if command.has("-q") {
         return settings::print(spelling.name, command, false);
     }
+
     if command.words.len() < 2 {
         return Err(Fail::new(
             Exit::Failed,
@@ -193,6 +197,7 @@ fn common_options(command: &mut CommandLine, commands: bool) -> Result<bool, Fai
             command.push_value(ours, number);
         }
     }
+
     let lists = command.values("-w");
     let mut words = lists.iter().flat_map(|list| list.split(','));
     // `exec:` before each host is another way to write -R exec.
@@ -211,6 +216,7 @@ fn common_options(command: &mut CommandLine, commands: bool) -> Result<bool, Fai
             );
         }
     };
+
     for name in ["PDSH_SSH_ARGS_APPEND", "PDSH_SSH_ARGS"] {
         if let Some(text) = variable(name)
             && !local
@@ -235,6 +241,7 @@ fn targets(command: &mut CommandLine, all_exec: bool) -> Result<(), Fail> {
                 .hint("use one list: -w 'n[1-9]&@web' for the intersection, -w 'n[1-9],@web' for the union"),
         );
     }
+
     for list in &lists {
         let list = if all_exec {
             list.replace("exec:", "")
@@ -243,6 +250,7 @@ fn targets(command: &mut CommandLine, all_exec: bool) -> Result<(), Fail> {
         };
         command.push_value("--hosts", list);
     }
+
     for group in &groups {
         command.push_value("--hosts", group_list("@", group)?);
     }

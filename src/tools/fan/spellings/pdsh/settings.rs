@@ -20,6 +20,7 @@ pub fn print(prog: &str, command: CommandLine, local: bool) -> Result<Exit, Fail
         .iter()
         .map(|word| word.to_string_lossy().into_owned())
         .collect();
+
     // Only the options that choose hosts, which are those of cexec too.
     let is_of_targets = |arg: &OsString| {
         !["--recursive", "--preserve", "--no-prefix"]
@@ -94,6 +95,7 @@ fn folded(names: &[String]) -> String {
             parts.push((name, Vec::new()));
             continue;
         };
+
         match parts
             .last_mut()
             .filter(|(last, ranges)| *last == text && !ranges.is_empty())
@@ -106,6 +108,7 @@ fn folded(names: &[String]) -> String {
             None => parts.push((text, vec![(number, number, width_of(digits))])),
         }
     }
+
     let part = |(text, ranges): &(&str, Vec<(u64, u64, usize)>)| {
         let range = |&(first, last, width): &(u64, u64, usize)| {
             if first == last {

@@ -52,6 +52,7 @@ pub fn decide(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> io:
         special::make_link(run, copy, item, target.as_bstr())?;
         return Ok(None);
     }
+
     if let Some(why) = copy.options.wrong_size(item.entry.size) {
         run.effects.report.inform(format_args!(
             "Source file {} {why} in copy (omitting)",
@@ -64,6 +65,7 @@ pub fn decide(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> io:
     {
         promise.copied_early.insert(shown());
     }
+
     let single = &copy.options.single;
     let once =
         |path: &Path| any_matches(single, name) || any_matches(single, path.as_os_str().as_encoded_bytes().into());
@@ -74,9 +76,11 @@ pub fn decide(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> io:
         ));
         return Ok(None);
     }
+
     let Some((dir, name)) = copy.parent_of(rel)? else {
         return fetch(run, copy, item, None);
     };
+
     let services = &run.effects.state.services;
     let is_reverted = services.has_rejections() && services.has_reverted_below(&shown());
     let compare = if is_reverted { Compare::Content } else { copy.compare };
@@ -176,6 +180,7 @@ fn fetch(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, old: Option
     if !is_update {
         copy.note_created(item);
     }
+
     if let Some(old) = old
         && item.is_member()
         && !is_as_released(run, &path)
@@ -186,10 +191,12 @@ fn fetch(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, old: Option
             .downloads
             .note_local_file(&path.to_string_lossy(), old.mode() & 0o004 == 0);
     }
+
     copy.auto_define(run, &path);
     if copy.dry && !copy.validates_preview(run) {
         report_needed(run, copy, item, is_update);
     }
+
     let is_read = |run: &Run<'_>| {
         copy.shows_diff(run, item)
             || copy.reports_digests(run, item)
@@ -201,6 +208,7 @@ fn fetch(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, old: Option
     if copy.dry && !is_read(run) {
         return preview::plan_file(run, copy, item, None, Default::default()).map(|()| None);
     }
+
     Ok(Some(Fetch {
         item: item.number as u32,
         link_to: None,
@@ -222,6 +230,7 @@ pub fn report_needed(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>,
     } else {
         missing(&path)
     };
+
     if !copy.options.warn {
         // It counts as repaired once it is planned.
         run.effects.say_about(&path, Notice::NeededBare(text));

@@ -41,6 +41,7 @@ pub(super) fn plan(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) -> 
             held::is_held(run, copy, item);
             continue;
         }
+
         let before = (wanted.len(), run.effects.activity.failures);
         let result = match item.entry.kind {
             Kind::Dir => directory(run, copy, item, items).map(|state| match state {
@@ -108,6 +109,7 @@ fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, items: 
         copy.report_missing(run, item, &copy.target_path(item.rel));
         return Ok(Directory::Open);
     };
+
     let dir = &place.dir;
     let name = place.name();
     let desired = copy.desired_perms(&item.entry);
@@ -146,6 +148,7 @@ fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, items: 
             } else {
                 copy.note_created(item);
             }
+
             let mode = desired.mode_for(item.entry.mode, true);
             copy.make_directory(run, &place, mode)?;
             let meta = copy.files.look_at(&place)?.ok_or(io::ErrorKind::NotFound)?;

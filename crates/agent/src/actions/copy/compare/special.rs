@@ -45,21 +45,25 @@ pub fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, tar
     if !copy.options.warn && run.effects.is_held(&shown, Intent::Link(target)) {
         return Ok(());
     }
+
     let old_target = old_target.map(|old| format!("old link {old}"));
     run.effects
         .show(&shown, old_target.into_iter().chain([format!("new link {target}")]));
     if old.is_none() {
         copy.note_created(item);
     }
+
     let needed = format!("Need to link {} -> {target}", shown.display());
     let (Some(place), false) = (place, copy.options.warn) else {
         copy.report_needed(run, &needed);
         return Ok(());
     };
+
     run.effects.say_about(&shown, Notice::NeededBare(needed));
     if old.is_some_and(|old| !old.is_link()) {
         type_change::make_way(run, copy, item, &place)?;
     }
+
     let desired = copy.options.desired_perms(&item.entry);
     let choose = |allowed: &[u32], own: u32| allowed.iter().find(|id| **id == own).or(allowed.first()).copied();
     // A planned directory is found by its path, but a real one may be too deep for that.
@@ -71,6 +75,7 @@ pub fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, tar
         uid: choose(&desired.owners, nix::unistd::geteuid().as_raw()),
         gid: choose(&desired.groups, default_group(&parent)),
     };
+
     let at = At::of(&place);
     let done = format!("Linking files {} -> {target}", shown.display());
     run.effects
@@ -88,6 +93,7 @@ pub fn node(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, node: No
     let Some(place) = copy.place_of(item.rel)? else {
         return Ok(());
     };
+
     let dir = &place.dir;
     let name = place.name();
     let desired = copy.options.desired_perms(&item.entry);
@@ -111,28 +117,33 @@ pub fn node(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, node: No
             copy.record_kept(run);
             return Ok(());
         }
+
         if !type_change::is_allowed(run, copy, item, &meta)? {
             return Ok(());
         }
         if held::is_held(run, copy, item) {
             return Ok(());
         }
+
         if !copy.options.warn {
             type_change::make_way(run, copy, item, &place)?;
         }
     } else if held::is_held(run, copy, item) {
         return Ok(());
     }
+
     let source = copy.source_path(item);
     if copy.options.warn {
         copy.report_missing(run, item, &shown);
         return Ok(());
     }
+
     let at = At::of(&place);
     let mode = desired.mode_for(item.entry.mode, false);
     let done = Notice::Done(format!("Copying from {}:{}", copy.host, source.display()));
     run.effects
         .change(creation(Operation::Special { at, node, mode }).before(done))?;
+
     let meta = copy.files.look_at(&place)?.ok_or(nix::Error::ENOENT)?;
     check_object(
         &mut run.effects,

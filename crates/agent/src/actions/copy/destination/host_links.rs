@@ -36,13 +36,16 @@ impl HostLinks {
         if rel.is_empty() || self.is_behind_other_link(rel) || self.found.iter().any(|(link, _)| link == rel) {
             return Ok(());
         }
+
         let path = self.destination.join(rel.as_path());
         if self.files.is_empty() && !path.is_symlink() {
             return Ok(());
         }
+
         let Some(link) = self.files.node(&path).ok().flatten().filter(|node| node.meta.is_link()) else {
             return Ok(());
         };
+
         let parent = self.files.meta(path.parent().unwrap_or(&path))?;
         let is_trusted = |uid| uid == 0 || uid == nix::unistd::geteuid().as_raw();
         let is_protected = is_trusted(link.meta.uid())
@@ -52,6 +55,7 @@ impl HostLinks {
             .ledger
             .get(&path)?
             .is_some_and(|entry| entry.has_target(&link.target));
+
         let top = self.files.follow(&self.destination)?.0;
         let target = self
             .files

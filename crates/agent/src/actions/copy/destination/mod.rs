@@ -88,6 +88,7 @@ impl OpenDirs {
         let Some(end) = rel.rfind_byte(b'/') else {
             return Ok((Arc::clone(&self.top), rel));
         };
+
         let parent = &rel[..end];
         let name = rel[end + 1..].as_bstr();
         let mut open = self.open.borrow_mut();
@@ -99,6 +100,7 @@ impl OpenDirs {
         while open.last().is_some_and(|(path, _)| !leads(path)) {
             open.pop();
         }
+
         loop {
             let (done, dir) = match open.last() {
                 Some((path, dir)) => (path.len() + 1, dir),
@@ -157,10 +159,12 @@ fn read_part<'p>(top: &Dir, paths: impl Iterator<Item = &'p BStr>) -> io::Result
         if parent == closed {
             continue;
         }
+
         let Ok(meta) = dirs.parent_of(path).and_then(|(dir, name)| dir.look(name)) else {
             closed = parent;
             continue;
         };
+
         let start = bytes.len();
         let [low, high] = (path.len() as u16).to_le_bytes();
         bytes.extend_from_slice(&[low, high, 0]);
@@ -225,6 +229,7 @@ mod tests {
         for name in ["a", "bb", "dddd"] {
             fs::write(top.path().join(name), name).unwrap();
         }
+
         let entries = ["", "a", "bb", "c", "dddd"].map(|path| dsau_transfer::fsx::Entry::bare(path, Kind::File));
         let prefetched = EarlyTop::open(top.path())
             .unwrap()
@@ -246,6 +251,7 @@ mod tests {
             fs::write(top.path().join(path), path).unwrap();
         }
         std::os::unix::fs::symlink("a", top.path().join("l")).unwrap();
+
         let dirs = OpenDirs::new(Dir::open(top.path()).unwrap());
         for path in ["a/b/c/x", "a/y", "ab/z", "w", "ab/z", "a/b/c/x"] {
             let (dir, name) = dirs.parent_of(path.into()).unwrap();

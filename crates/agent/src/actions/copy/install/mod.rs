@@ -49,6 +49,7 @@ pub(super) fn install(
         if fetches.is_empty() {
             continue;
         }
+
         let entry = |number: usize| item_of(fetches[number]).entry;
         let entries = FileList::new(fetches.len(), &entry);
         let mut at = 0;
@@ -67,6 +68,7 @@ pub(super) fn install(
             if receive(run, copy, &item_of(fetch), fetch.is_update, content, &mut batch) {
                 at += 1;
             }
+
             if batch.is_full() {
                 batch.commit(run, copy.job)
             } else {
@@ -81,6 +83,7 @@ pub(super) fn install(
             return Err(error);
         }
     }
+
     batch.commit(run, copy.job)?;
     for fetch in wanted {
         if let Some(first) = fetch.link_to
@@ -131,6 +134,7 @@ fn receive(
         }
         Err(error) => Err(io::Error::other(error.to_string())),
     };
+
     match result {
         Ok(()) => {}
         Err(error) if RefetchWhole::is(&error) => return false,
@@ -176,15 +180,18 @@ fn stage(
         report_needed(run, copy, item, is_update);
         return preview(run, copy, item, place.as_ref(), &shown, &mut content);
     }
+
     if copy.dry {
         return preview(run, copy, item, place.as_ref(), &shown, reader);
     }
+
     let Some(place) = place else { return Ok(()) };
     let dir = &place.dir;
     let name = place.name();
     if copy.last_swept.insert(dir) {
         run.effects.remove_stale_temporaries(dir);
     }
+
     // A name that was free when the copy was planned is not looked up again. A file that has it by now is backed up when
     // the batch is installed.
     let old = if is_update { dir.look(name)? } else { None };
@@ -210,6 +217,7 @@ fn stage(
             if is_verified {
                 staged = staged.vouched();
             }
+
             if copy.shows_diff(run, item) && item.entry.size <= diff::MAX_SIZE {
                 let mut new = Vec::new();
                 reader.take(diff::MAX_SIZE + 1).read_to_end(&mut new)?;
@@ -229,9 +237,11 @@ fn stage(
         Received::Written(staged) => staged.digest(),
         Received::InMemory(_) => None,
     };
+
     if copy.is_secret(item) {
         run.effects.state.trial.note_secret(&place.path);
     }
+
     let digests = digest
         .filter(|_| copy.reports_digests(run, item))
         .map(|digest| (old_digest(Some(&place)), Digest(digest)));
@@ -239,6 +249,7 @@ fn stage(
         Some(old) => run.effects.show(&shown, diff::mode(old.mode(), mode)),
         None => run.effects.show(&shown, [format!("new file mode {mode:o}")]),
     }
+
     let is_dir = old.is_some_and(|old| old.is_dir());
     let temp = match received {
         Received::InMemory(content) => batch.write(&place, content, wanted.clone())?,
@@ -259,6 +270,7 @@ fn stage(
     if is_dir {
         type_change::make_way(run, copy, item, &place).inspect_err(|_| drop(dir.unlink(temp.as_bstr())))?;
     }
+
     let backup = copy
         .backup_of(run, &shown)
         .filter(|_| !is_update || old.is_some_and(|old| !old.is_dir()));
@@ -276,6 +288,7 @@ fn stage(
         } else {
             format!("Copying from {from}")
         });
+
         // cfengine 2 writes a file with mode 600 and then corrects the mode. Here no file ever has the wrong mode, but tools
         // look for the message. It is omitted in runs that cfrun(8) started, because cfengine 2 did not print it there.
         if mode != 0o600 && !run.query.options.pushed {
@@ -283,6 +296,7 @@ fn stage(
             messages.push(text);
         }
     }
+
     let new_digest = item.entry.digest.or(digest);
     let report = InstallReport {
         source: from,
@@ -321,6 +335,7 @@ fn wanted(
         }
         None => None,
     };
+
     let is_verified = copy.is_verified && !copy.reports_digests(run, item);
     Ok(Wanted {
         mode,
@@ -348,6 +363,7 @@ fn hard_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, first: 
         }
         return Ok(());
     };
+
     let old = copy.files.look_at(&to)?;
     if old.is_some_and(|old| old.is_same_file(&first)) {
         if run.effects.awaits_held(&from.path) {
@@ -356,6 +372,7 @@ fn hard_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, first: 
         copy.record_kept(run);
         return Ok(());
     }
+
     if old.is_some_and(|old| !old.is_file()) {
         copy.report_type_mismatch(run, item, &to.path, None);
         return Ok(());
@@ -367,6 +384,7 @@ fn hard_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, first: 
         copy.report_missing(run, item, &to.path);
         return Ok(());
     }
+
     let done = format!("Hardlinking files {} -> {}", to.path.display(), from.path.display());
     let change = creation(Operation::HardLink {
         place: &to,

@@ -55,6 +55,7 @@ fn enter(path: &Path, content: &mut impl Read) -> io::Result<()> {
     fs::create_dir_all(file.parent().unwrap_or(&upper))?;
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(file)?;
     io::copy(content, &mut file)?;
+
     // The overlay takes the owner and mode of its root from the upper layer.
     let meta = lower.metadata()?;
     chown(&upper, Some(meta.uid()), Some(meta.gid()))?;

@@ -48,6 +48,7 @@ pub fn preview(
             ..Wanted::default()
         },
     )?;
+
     let command = validator(copy);
     let result = check(command, &path.join(temp.as_path()), shown).or_else(|failed| {
         if !is_verdict(&failed) {
@@ -62,6 +63,7 @@ pub fn preview(
             _ => Err(failed),
         }
     });
+
     let file = dir.read(temp.as_bstr());
     dir.unlink(temp.as_bstr())?;
     match result {
@@ -115,6 +117,7 @@ fn report(run: &mut Run<'_>, copy: &CopyContext<'_>, path: &Path, failed: &Faile
     if run.effects.report.redaction.has_file(path) {
         failed.output = vec!["the output is not shown, because the file has a secret".into()];
     }
+
     let path = path.display();
     run.effects
         .report

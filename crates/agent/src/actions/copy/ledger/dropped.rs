@@ -76,6 +76,7 @@ impl Answers {
             };
             self.names.insert(dir.into(), names);
         }
+
         Ok(self.names[dir]
             .as_ref()
             .is_some_and(|names| !names.contains(name.as_bytes())))
@@ -115,9 +116,11 @@ impl Listed<'_> {
         let Some(revision) = &provider.revision else {
             return Ok(());
         };
+
         if provider.is_current || self.options.warn {
             return Ok(());
         }
+
         let unlisted = removal::select(&ledger, |path, entry| {
             entry.provider == provider.name && self.lacks(path)
         })?;
@@ -129,6 +132,7 @@ impl Listed<'_> {
         {
             return Ok(());
         }
+
         let mut answers = Answers::default();
         let fates = unlisted
             .iter()
@@ -156,6 +160,7 @@ impl Listed<'_> {
                 }
             }
         }
+
         if !self.options.only_prerequisites {
             ledger
                 .progress()
@@ -198,6 +203,7 @@ impl Listed<'_> {
         if self.taken.is_covered(rel) {
             return Ok(Fate::Dropped { is_covered: true });
         }
+
         let class = BString::from(Vec::unescape_bytes(&entry.from));
         let directory = class_paths::directory(self.job.path(), &class);
         let group = RolePath::of(&class).map_or_else(|| canonify(&class), |path| path.role.into());
@@ -212,6 +218,7 @@ impl Listed<'_> {
                 return Ok(Fate::Unwanted);
             }
         }
+
         let at_source = directory.join(rel.as_path());
         let is_dropped = if entry.is_member {
             self.replaced.contains(rel) || answers.lacks_member(source, &at_source)?

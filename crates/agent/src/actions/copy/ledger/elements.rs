@@ -17,6 +17,7 @@ pub fn remove_dropped(run: &mut Run<'_>, job: &Job) {
     let Some(provider) = name_of_set(&job.rule).filter(|_| run.effects.state.store().is_some()) else {
         return;
     };
+
     let rules = run.query.rules(Section::Copy);
     let wanted: HashSet<_> = rules
         .iter()

@@ -66,6 +66,7 @@ impl Provider {
         {
             return Ok(());
         }
+
         let from = if is_class_dirs {
             key_of(class_paths::name(copy.job.path(), &copy.roots[0]))
         } else {
@@ -76,9 +77,11 @@ impl Provider {
                 && (!item.rel.is_empty() || item.entry.kind != Kind::Dir)
                 && !refused.iter().any(|top| item.rel.as_path().starts_with(top.as_path()))
         };
+
         if self.revision.is_some() {
             ledger.observed.borrow_mut().provided.reserve(items.len());
         }
+
         let mut has_changed = false;
         for item in items.iter().filter(is_recorded) {
             let path = copy.target_path(item.rel);
@@ -96,6 +99,7 @@ impl Provider {
                 ledger.observed.borrow_mut().provided.insert(path);
                 continue;
             }
+
             let old = ledger.get(&path)?;
             let digest = match item.entry.kind {
                 Kind::File => item.entry.digest,
@@ -103,6 +107,7 @@ impl Provider {
                 Kind::Dir if is_new || old.is_some() || item.is_member() => None,
                 _ => continue,
             };
+
             // Without staging, a link is recorded to tell it from those of the host, and any path to take it from its provider.
             let is_wanted = self.revision.is_some()
                 || is_set && item.rel.is_empty()
@@ -125,11 +130,13 @@ impl Provider {
                 observed.provided.insert(path);
             }
         }
+
         if let Some(revision) = self.revision.as_ref()
             && !is_class_dirs
         {
             ledger.progress().of(revision).set_settled(&self.name, true);
         }
+
         // After a crash, a file of another copy would only be listed instead of removed.
         if has_changed && (has_work || !created.is_empty()) && (is_class_dirs || is_set) && !run.effects.dry {
             // Outside of a trial the copy goes on. The end of the phase tries again, and reports an error.

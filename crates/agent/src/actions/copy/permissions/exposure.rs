@@ -33,6 +33,7 @@ pub fn check(run: &mut Run<'_>, copy: &CopyContext<'_>, rules: &FileRules, items
     if !is_open.values().any(|is_open| *is_open) {
         return;
     }
+
     for item in items
         .iter()
         .filter(|item| item.entry.kind == Kind::File && item.entry.mode & 0o004 != 0)
@@ -42,11 +43,13 @@ pub fn check(run: &mut Run<'_>, copy: &CopyContext<'_>, rules: &FileRules, items
             .rel
             .rfind_iter("/")
             .find_map(|end| is_open.get_key_value(item.rel[..end].as_bstr()));
+
         // A rule such as `mode=go-w` neither closes the file nor says that all may read it.
         let is_readable = |mode| copy.options.desired.mode_for(rules.mode_for(&path, mode, false), false) & 0o004 != 0;
         let Some((dir, true)) = innermost.filter(|_| is_readable(item.entry.mode) && !is_readable(0o600)) else {
             continue;
         };
+
         let why = format!(
             "readable by every user, because {} is private only on the master; set a mode in 'files:' or 'directories:'",
             copy.target_path(dir).display()

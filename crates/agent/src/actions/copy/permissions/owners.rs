@@ -140,6 +140,7 @@ pub fn assign(
         if is_roots && !may_obstruct && file_rules.is_empty() {
             continue;
         }
+
         let path = copy.target_path(rel);
         let has_rules = is_dir || entry.kind == Kind::File;
         let rules = Vec::from_iter(file_rules.naming(&path, is_dir).filter(|_| has_rules));
@@ -148,6 +149,7 @@ pub fn assign(
             let dir = path.parent().filter(|_| !is_dir).unwrap_or(&path);
             resident = homes.get_or_insert_with(|| Homes::new(run)).owner_of(dir);
         }
+
         if is_roots && resident[0] != 0 && !is_private {
             (entry.uid, entry.gid) = (PERSON, PERSON);
         } else if is_roots && resident[0] != 0 && !accounts[0].is_set(&rules) {
@@ -164,6 +166,7 @@ pub fn assign(
             }
             entry.mode &= !0o6000;
         }
+
         // The owner of a link means nothing, and a class directory does not change an existing directory.
         let is_kept = || {
             is_dir
@@ -198,6 +201,7 @@ pub fn assign(
             };
             *id = accounts.apply(&rules, local);
         }
+
         if !rules.is_empty() {
             entry.mode = file_rules.mode_for(&path, entry.mode, is_dir);
         }

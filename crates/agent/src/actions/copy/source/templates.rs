@@ -76,6 +76,7 @@ impl<'s> Rendered<'s> {
                 }
             }
         }
+
         Rendered {
             origin: job.rule.origin.clone(),
             is_single: true,
@@ -127,6 +128,7 @@ impl Source for Rendered<'_> {
                     entry.path.ends_with(TEMPLATE_SUFFIX)
                 }
         };
+
         let mut templates = Vec::new();
         entries.retain(|entry| {
             if is_template(&entry) && (self.is_needed)(entry.path) {
@@ -137,11 +139,13 @@ impl Source for Rendered<'_> {
         if templates.is_empty() {
             return Ok(entries);
         }
+
         let rendered: HashSet<_> = templates
             .iter()
             .filter_map(|entry| entry.path.strip_suffix(TEMPLATE_SUFFIX))
             .collect();
         entries.retain(|entry| entry.kind == Kind::Dir || !rendered.contains(entry.path.as_bytes()));
+
         let mut texts: Vec<(Entry, Result<Vec<u8>, String>)> = Vec::new();
         let wanted: Vec<&Entry> = templates.iter().collect();
         self.source.fetch(root, &wanted, &mut |entry, content| {
@@ -157,6 +161,7 @@ impl Source for Rendered<'_> {
             texts.push((entry.clone(), text));
             Ok(())
         })?;
+
         let mut files = Vec::new();
         for (mut entry, text) in texts {
             let name = join(root, entry.path.as_bstr()).display().to_string();
@@ -239,6 +244,7 @@ mod tests {
         std::fs::write(top.path().join("etc/a"), "plain").unwrap();
         std::fs::write(top.path().join("etc/motd"), "left over").unwrap();
         std::fs::write(top.path().join("etc/motd.cftemplate"), text).unwrap();
+
         let mut local = Local::new(false);
         let mut source = Rendered::new(&mut local, context());
         let select = Select {

@@ -26,6 +26,7 @@ impl Promise<'_, '_> {
                 watch.belongs_to_caller() && watch.has_changes(),
             )
         };
+
         let mut earlier = watch.journal.earlier_paths()?;
         let owes_restart = watch.record.owed.is_some() && !watch.record.is_reload_enough;
         let restart = spec.restart && (owes_restart || watch.has_held() || spec.restarts_for(&(&paths | &earlier)));
@@ -33,6 +34,7 @@ impl Promise<'_, '_> {
         if watch.inherited != Inherited::Journal {
             earlier.clear();
         }
+
         let mut others = self.run.effects.state.services.by_key.values();
         let facts = Facts {
             change: self.change_of(&paths),

@@ -49,6 +49,7 @@ impl Promise<'_, '_> {
             );
             self.run.effects.report.error(text);
         }
+
         let can_revert = !self.changed.is_empty();
         Assessment {
             can_revert,
@@ -139,6 +140,7 @@ impl Promise<'_, '_> {
                 .iter()
                 .find_map(|(key, other)| withholds(other).then(|| key.clone()))
         })?;
+
         let is_missing = || {
             services::manager_of(self.spec, query.paths)
                 .status()
@@ -153,6 +155,7 @@ impl Promise<'_, '_> {
         let is_resumed = self.watch.inherited == Inherited::Journal;
         let spared = users::managed_files(self.run, &self.watch.journal);
         self.run.effects.drain_before_revert(&self.changed);
+
         let undo = self.run.effects.undo();
         undo.set_secrets(self.run.effects.report.redaction.files().clone());
         let removed = || {
@@ -160,6 +163,7 @@ impl Promise<'_, '_> {
             NetChange::new_files(&changes)
         };
         undo.set_renewal(shellcommands::renewal(self.run, &self.changed, removed, is_resumed));
+
         let reverted = self.watch.journal.revert(&undo, &spared);
         undo.set_renewal(Renewal::default());
         undo.set_secrets(BTreeSet::new());
@@ -171,6 +175,7 @@ impl Promise<'_, '_> {
                 format_args!("Service {name}: reverted {}", list(&reverted.restored)),
             );
         }
+
         for path in &reverted.restored {
             effects.changed(path.display(), ChangeKind::Reverted, "");
         }
@@ -181,6 +186,7 @@ impl Promise<'_, '_> {
             ));
             effects.failed(path.display(), format_args!("cannot revert: {error}"), &[] as &[&str]);
         }
+
         self.abort_sharers(&reverted.restored);
         let owed = sharing::owe_reverted(self.run, self.watch, &reverted.restored);
         let recorded = self.watch.spare_directories(&self.changed, &spared);

@@ -90,10 +90,12 @@ impl Acl {
         if u32::from_le_bytes(*version) != VERSION {
             return Err("unsupported access list version");
         }
+
         let (entries, rest) = entries.as_chunks::<8>();
         if !rest.is_empty() {
             return Err("truncated access list");
         }
+
         let mut acl = Acl::default();
         let mut last = (0, 0);
         let mut tags = 0;
@@ -112,6 +114,7 @@ impl Acl {
             }
             last = place;
             tags |= tag;
+
             match tag {
                 USER_OBJ => acl.user = perms,
                 USER => drop(acl.users.insert(id, perms)),
@@ -122,6 +125,7 @@ impl Acl {
                 _ => return Err("unknown entry type in access list"),
             }
         }
+
         if tags & (USER_OBJ | GROUP_OBJ | OTHER) != USER_OBJ | GROUP_OBJ | OTHER {
             return Err("the access list is missing a required entry");
         }

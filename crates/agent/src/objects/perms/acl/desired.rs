@@ -78,6 +78,7 @@ impl DesiredAcl {
         let [kind, name, perms] = parts.as_slice() else {
             return Err(form());
         };
+
         let name = name.as_bstr();
         let nobody = name.is_empty() || name == "*";
         let tag = match kind.to_ascii_lowercase().as_slice() {
@@ -90,6 +91,7 @@ impl DesiredAcl {
             b"mask" | b"other" => return Err(format!("{word}: this type of entry takes no name; use *")),
             _ => return Err(form()),
         };
+
         let change = change(perms).ok_or_else(|| {
             format!("{word}: permissions must be a combination of r, w and x (with an optional +, - or =), 'noaccess', or 'default'")
         })?;
@@ -123,6 +125,7 @@ impl DesiredAcl {
         if self.default.is_empty() {
             return now.filter(|_| !self.overwrite).cloned();
         }
+
         let mut acl = match now.filter(|_| !self.overwrite) {
             Some(now) => now.clone(),
             None => Acl {
@@ -150,6 +153,7 @@ fn apply(entries: &[AclEntry], acl: &mut Acl) -> Option<u8> {
             }
             continue;
         };
+
         let mut mask = acl.mask.unwrap_or_else(|| acl.union());
         let perms = match entry.tag {
             AclTag::Owner => &mut acl.user,
@@ -183,6 +187,7 @@ fn change(text: &[u8]) -> Option<PermChange> {
         b"" => return None,
         _ => {}
     }
+
     let mut set = 0;
     let mut clear = 0;
     for part in text.split(|byte| *byte == b',') {
@@ -204,6 +209,7 @@ fn change(text: &[u8]) -> Option<PermChange> {
                 _ => return None,
             };
         }
+
         match sign {
             b'+' => (set, clear) = (set | bits, clear & !bits),
             b'-' => (set, clear) = (set & !bits, clear | bits),

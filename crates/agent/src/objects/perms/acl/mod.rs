@@ -79,6 +79,7 @@ pub(super) fn check_acl(
     let list = |attribute| held.map_or(Ok(None), |held| read(held, attribute));
     let mut now = list(ACCESS)?.unwrap_or_else(|| Acl::from_mode(mode));
     now.set_mode(mode);
+
     let wanted = acl.access(&now, &|mode| desired.mode_for(mode, is_dir));
     let mut differs = acl_differs(effects, path, "access list", Some(&now), Some(&wanted), enforcement);
     let repair = |effects: &mut Effects<'_>, name, list: Option<&Acl>| {
@@ -97,6 +98,7 @@ pub(super) fn check_acl(
     if differs {
         repair(effects, ACCESS, Some(&wanted))?;
     }
+
     if is_dir {
         let now = list(DEFAULT)?;
         let wanted = acl.inherited(now.as_ref(), &wanted);
@@ -126,6 +128,7 @@ fn acl_differs(
     if now == wanted {
         return false;
     }
+
     let text = |acl: Option<&Acl>| acl.map_or("none".into(), shown);
     let path = path.display();
     let now = text(now);

@@ -87,6 +87,7 @@ impl Systemd {
                 (target.file_name() == Some(&name) || needs_alias && is_named(&name)).then(|| (target, entry.path()))
             })
             .collect();
+
         let socket = self.family.socket.iter().filter(|_| !self.spec.has_socket_rule);
         let result = self.systemctl("disable", socket.chain([main]));
         links.retain(|(_, path)| !path.is_symlink());
@@ -96,6 +97,7 @@ impl Systemd {
                 output: vec![format!("cannot restore {}: {error}", path.display())],
             })?;
         }
+
         if links.is_empty() {
             result
         } else {
@@ -115,11 +117,13 @@ impl Systemd {
             "disabled" | "enabled-runtime" | "linked" | "linked-runtime" | "masked" | "masked-runtime" => Some(false),
             _ => None,
         };
+
         let loaded = unit.text("UnitFileState");
         // For a start script, systemctl asks the SysV tools.
         if meaning(loaded).is_none() && loaded != "generated" {
             return None;
         }
+
         let lines = family::systemctl("is-enabled", &[unit.id()], self.timeout).unwrap_or_else(|failed| failed.output);
         let is_enabled = lines.iter().find_map(|line| meaning(line)).or(meaning(loaded))?;
         Some(is_enabled && !self.has_only_alias(unit))

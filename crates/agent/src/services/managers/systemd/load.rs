@@ -33,10 +33,12 @@ impl Systemd {
         if service.stores_descriptors() && service.is_active() {
             return self.restart_with(&sockets, &[service]);
         }
+
         let daemon = Some(service).filter(|unit| unit.exists() || !unit.is_stopped());
         if !sockets.is_empty() {
             self.restart_triggers(&sockets, daemon.as_slice())?;
         }
+
         // Only a start shows whether a service that has failed works again.
         if service.state() == State::Inactive || service.id().is_empty() {
             return Ok(());
@@ -49,6 +51,7 @@ impl Systemd {
         let Some(before) = &self.before_reload else {
             return BTreeSet::new();
         };
+
         let is_pending = |socket: &Unit| self.history.sockets.contains(socket.id());
         let has_changed = |socket: &&Unit| {
             let old = before.iter().find(|old| old.id() == socket.id());
@@ -67,6 +70,7 @@ impl Systemd {
                 || self.spec.changes_unit(&self.paths, socket.id())
                 || socket.names(&["FragmentPath", "DropInPaths"]).iter().any(is_newer)
         };
+
         let is_used = |socket: &&Unit| {
             socket.is_active() || socket.is_enabled() || socket.state() == State::Failed && is_pending(socket)
         };
@@ -128,6 +132,7 @@ impl Systemd {
                 self.systemctl("start", triggers.iter().copied())
             });
         }
+
         // The daemons do not stay down because of a socket.
         let restarted = self.restart_triggers(triggers, daemons);
         restarted.and(daemons.iter().try_for_each(|daemon| self.start("start", daemon)))
@@ -156,12 +161,14 @@ impl Systemd {
             let _ = self.systemctl("reset-failed", self.needed_parts());
             self.start(step.verb(), main)?;
         }
+
         if main.kind() == Kind::Oneshot {
             self.history.has_run = Some(true);
         }
         if self.history.parts.is_empty() {
             return Ok(());
         }
+
         // A group that is active already does not start its parts.
         self.status()?;
         for part in self.needed_parts().filter(|part| !part.is_active()) {
@@ -171,6 +178,7 @@ impl Systemd {
             family::systemctl("start", &[part], self.timeout)?;
         }
         self.await_parts()?;
+
         // A restart does not reach a part that has only `ReloadPropagatedFrom=`.
         let is_missed = |part: &&Unit| {
             let is_same = !part.invocation().is_empty() && invocations.contains(part.invocation());

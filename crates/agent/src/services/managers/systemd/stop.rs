@@ -30,6 +30,7 @@ impl Systemd {
         {
             return Ok(());
         }
+
         Err(Failed {
             exit: Exit::Status(1),
             output: vec!["its stop command has failed; name the files that it needs with watch=".into()],
@@ -66,6 +67,7 @@ impl Systemd {
         else {
             return Ok(());
         };
+
         std::thread::sleep(Duration::from_millis(500));
         if family::show(&[main.id().into()], self.timeout)?
             .iter()
@@ -73,6 +75,7 @@ impl Systemd {
         {
             return Ok(());
         }
+
         Err(Failed {
             exit: Exit::Status(1),
             output: vec![format!("{path} has started it again; stop that unit first")],

@@ -30,11 +30,13 @@ pub(super) fn check_versions(nodes: &ClusterNodes, change: &Change, absent: &[St
     };
     check_feature(nodes, change, absent, &NodeRequest::Version, modular)?;
     check_feature(nodes, change, absent, &NodeRequest::HealthChecks, health_check)?;
+
     let validator = |it: &Configuration| {
         let package = it.packages.iter().find(|package| package.validator().is_some())?;
         Some(format!("the validate_cmd of package {}", package.name))
     };
     check_feature(nodes, change, absent, &NodeRequest::Features, validator)?;
+
     let tls = |_: &Configuration| {
         Some("TLS with the quorum server".to_string()).filter(|_| change.after.0.certificate.is_some())
     };
@@ -53,6 +55,7 @@ fn check_feature(
     let Some(what) = usage(after) else {
         return Ok(());
     };
+
     let was_checked = change.before.iter().any(|(_, before)| usage(before).is_some());
     if let Some(node) = absent.first()
         && !was_checked
@@ -97,6 +100,7 @@ pub(super) fn validate(
         }
         Ok(Ok(lacking))
     };
+
     let mut lacking = Vec::new();
     for checked in nodes.for_each(check) {
         lacking.extend(checked??);
@@ -124,6 +128,7 @@ pub(super) fn check_readiness(
         let own = own.filter(|package| nodes.members.iter().any(|one| is_concerned(package, &one.name)));
         let packages = (!is_applied).then(|| own.clone().map(file).collect());
         let fence_time = plan::fence_query_time(&after.cluster);
+
         match member.ask(&Request::Readiness { packages, fence_time }) {
             Ok(Reply::Readiness(check)) => Ok((node, *check)),
             Err(error) if !error.is_unknown_request() => Err(error),
@@ -145,6 +150,7 @@ pub(super) fn check_readiness(
     let checks: BTreeMap<String, Check> = nodes.for_each(check).into_iter().collect::<Result<_, _>>()?;
     let checks: BTreeMap<_, _> = checks.iter().map(|(node, check)| (node.as_str(), check)).collect();
     let mut lacking = Vec::new();
+
     for package in &after.packages {
         let owners = state.map(|state| running_on(state, &package.name)).unwrap_or_default();
         lacking.extend(
@@ -204,6 +210,7 @@ fn check_watchable(
         .filter(|applied| package.has_health_check() || !applied.has_health_check())
         .flat_map(units)
         .collect();
+
     let file = change.after.0.packages.get(&*package.name).cloned().unwrap_or_default();
     for unit in units(package) {
         let is_applied = applied.contains(&unit);
@@ -236,12 +243,14 @@ fn needs_halt(old: &PackageConfig, new: &PackageConfig) -> Option<String> {
     if before.storage.vgchange != after.storage.vgchange && !before.volume_groups.is_empty() {
         return Some("vgchange_cmd".to_string());
     }
+
     let before = old.parts(None);
     let after = new.parts(None);
     let only_in = |one: &[Part], other: &[Part]| -> Vec<Part> {
         let missing = |part: &&Part| !other.iter().any(|other| other.continues_as(part));
         one.iter().filter(missing).cloned().collect()
     };
+
     // A file system cannot come or go at or above the mount point of one that is needed before and after.
     let directories = |parts: &[Part]| -> Vec<String> {
         let directory = |part: &Part| match part {
@@ -252,6 +261,7 @@ fn needs_halt(old: &PackageConfig, new: &PackageConfig) -> Option<String> {
     };
     let mut needed = directories(&before);
     needed.retain(|directory| directories(&after).contains(directory));
+
     // Nor at or above the source of a bind mount that stays.
     needed.extend(before.iter().filter_map(|part| match part {
         Part::FileSystem(fs) if after.iter().any(|other| other.continues_as(part)) => {
@@ -259,6 +269,7 @@ fn needs_halt(old: &PackageConfig, new: &PackageConfig) -> Option<String> {
         }
         _ => None,
     }));
+
     let changing = directories(&[only_in(&before, &after), only_in(&after, &before)].concat());
     let covers = |directory: &String| {
         needed
@@ -282,6 +293,7 @@ pub(super) fn check_online(change: &Change, state: &EngineState, warn: Progress<
                 halt: format!("cmhaltpkg {}", old.name),
             });
         }
+
         let kept = new.parts(None);
         for part in old.parts(None) {
             if !kept.iter().any(|other| part.continues_as(other)) {
@@ -302,6 +314,7 @@ pub(super) fn await_online(nodes: &ClusterNodes, change: &Change, say: Progress<
     let Some((_, state)) = any_modular.then(|| nodes.running()).flatten() else {
         return Vec::new();
     };
+
     let mut failed = Vec::new();
     for (config, _) in changed(change, &state) {
         let name = || config.name.to_string();
@@ -312,6 +325,7 @@ pub(super) fn await_online(nodes: &ClusterNodes, change: &Change, say: Progress<
             );
             continue;
         }
+
         let owners = running_on(&state, &config.name);
         for member in nodes.members.iter().filter(|member| owners.contains(&member.name)) {
             say(&format!("Changing package {} on node {}.", name(), member.name));

@@ -55,6 +55,7 @@ fn ask_server(server: &str, cluster: &str, authority: &str) -> (String, Option<S
             .map_err(|error| error.to_string())?
             .ok_or_else(|| "timed out".to_string())
     };
+
     match run() {
         Ok(output) if output.status == 0 => (output.stdout, None),
         Ok(output) => {
@@ -80,12 +81,14 @@ pub(super) fn prepare(nodes: &ClusterNodes, survey: &Survey, change: &mut Change
     let Some(server) = server_of(after).map(String::from) else {
         return Ok(());
     };
+
     let cluster = after.cluster.name.to_string();
     let known = applied.certificate.as_ref().map_or("", |old| &old.authority);
     let (output, failure) = ask_server(&server, &cluster, known);
     if is_new && output.lines().any(|line| line == "taken") && survey.nodes.iter().all(|info| !info.corosync) {
         return Err(ControlError::NameTaken { server, cluster });
     }
+
     let is_capable = |member: &Member| {
         let action = NodeRequest::Features;
         member.ask(&Request::Package { action }).is_ok()
@@ -95,6 +98,7 @@ pub(super) fn prepare(nodes: &ClusterNodes, survey: &Survey, change: &mut Change
         .nodes
         .iter()
         .find(|node| applied.certificate.is_none() && !nodes.member(&node.name).is_some_and(is_capable));
+
     let has_vote = |member: &Member| Engine::new(member).server_connection().is_some_and(|now| now.is_voting);
     let value = |key: &str| Some(output.lines().find_map(|line| line.strip_prefix(key))?.to_string());
     match (failure, incapable, value("authority ").zip(value("bundle "))) {
@@ -148,6 +152,7 @@ pub(super) fn await_vote(
     let Some(server) = server_of(configuration) else {
         return Ok(());
     };
+
     say(&format!("Waiting for the vote of the quorum server {server}."));
     let lacks_vote = |member: &&Member| {
         let connection = || Engine::new(*member).server_connection();

@@ -79,6 +79,7 @@ fn hostile_plain_archive_is_contained() {
             assert_eq!(names(&place), [""; 0]);
         }
     }
+
     let sums = format!("{} *./f\n", hex(&sha256(b"x")));
     assert_eq!(answer_of("8ded 1 -5|./f||x", &sums, 1), [""; 0]);
     assert_eq!(place.join("f.h").metadata().unwrap().mode() & 0o7777, 0o755);

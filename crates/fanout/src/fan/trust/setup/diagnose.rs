@@ -48,6 +48,7 @@ impl Setup<'_> {
             {
                 continue;
             }
+
             let said = seen
                 .trouble
                 .as_ref()
@@ -65,6 +66,7 @@ impl Setup<'_> {
                 };
                 known.insert(user.clone(), answer);
             }
+
             let password = known
                 .get(&user)
                 .filter(|password| !password.is_empty() && takes_password(seen));
@@ -78,6 +80,7 @@ impl Setup<'_> {
                 },
                 password: password.map(Vec::as_slice),
             };
+
             match self.trust.inside(&offer, Path::new(&program))? {
                 Ok(why) if why.is_empty() => seen
                     .notes
@@ -113,6 +116,7 @@ impl Setup<'_> {
             let Some(cost) = self.trust.cost(host, &[])? else {
                 continue;
             };
+
             if cost.cpu > small.cpu * 1.2 {
                 seen.notes.push(format!(
                     "known_hosts ({} KiB) is read on each connection, which takes {:.1} ms of CPU; with a separate \
@@ -135,6 +139,7 @@ impl Setup<'_> {
                 groups.entry(kex).or_default().push(index);
             }
         }
+
         let mut exchanges = Vec::new();
         for (name, which) in groups {
             let first = which[0];
@@ -154,6 +159,7 @@ impl Setup<'_> {
                 {
                     continue;
                 }
+
                 let option = format!("KexAlgorithms={other}");
                 if let (Some(now), Some(then)) = (cost, self.trust.cost(host, &[option])?)
                     && then.cpu < now.cpu * 0.9
@@ -161,6 +167,7 @@ impl Setup<'_> {
                     cheaper.push((other.to_string(), then, resists));
                 }
             }
+
             exchanges.push(ExchangeCost {
                 name: name.to_string(),
                 hosts: self.hosts_at(&which),

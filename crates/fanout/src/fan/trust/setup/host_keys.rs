@@ -22,6 +22,7 @@ impl Setup<'_> {
                 scanned[n] = keys;
             }
         }
+
         let pinned = self.pinned_keys();
         let mut taken = Vec::new();
         let mut asked = Vec::new();
@@ -51,6 +52,7 @@ impl Setup<'_> {
                 asked.push((index, keys));
             }
         }
+
         let why = if asked.is_empty() {
             None
         } else {
@@ -91,6 +93,7 @@ impl Setup<'_> {
             self.replaced
                 .extend(taken.iter().map(|(index, _)| self.hosts[*index].name.clone()));
         }
+
         // A host that is already in a group file stays there.
         let mut texts: BTreeMap<String, String> = BTreeMap::new();
         let mut groups = Vec::new();
@@ -111,11 +114,13 @@ impl Setup<'_> {
             }
             groups.push(group);
         }
+
         let mut told = BTreeMap::new();
         for (group, text) in texts {
             let answer = self.trust.here(Verb::Add, &group, &text)?;
             told.insert(group, answer);
         }
+
         let mut pinned = Vec::new();
         for ((index, _), group) in taken.into_iter().zip(groups) {
             match &told[&group] {
@@ -155,6 +160,7 @@ impl Setup<'_> {
                 self.dialog.warn(None, &text)?;
             }
         }
+
         let names: BTreeSet<&str> = text.lines().filter_map(|line| line.split(' ').nth(2)).collect();
         let usual = ["known_hosts", "known_hosts2"].map(|name| self.trust.home.join(".ssh").join(name));
         let named = self.effective.iter().flat_map(|effective| &effective.known_files);
@@ -181,6 +187,7 @@ impl Setup<'_> {
         if text.is_empty() {
             return Ok(());
         }
+
         let group = self.trust.group.clone();
         let told = match self.trust.here(Verb::Add, &group, &text)? {
             Ok(told) => told,
@@ -198,6 +205,7 @@ impl Setup<'_> {
             // An interrupted test proves nothing, and the new file is complete.
             return Ok(());
         }
+
         let mut back = String::new();
         for (&index, state) in moved.iter().zip(states) {
             match state.is_ok() {
@@ -214,6 +222,7 @@ impl Setup<'_> {
                 }
             }
         }
+
         if !back.is_empty()
             && let Err(why) = self.trust.here(Verb::Undo, &group, &back)?
         {

@@ -16,6 +16,7 @@ impl Setup<'_> {
                 self.results[index] = Some(SetupOutcome::Already);
             }
         }
+
         let with_cause = |states: &[State], wanted: Cause| -> Vec<usize> {
             all.iter()
                 .copied()
@@ -27,6 +28,7 @@ impl Setup<'_> {
             let pinned = self.take_from_other_names(&unknown)?;
             self.check_pinned(&pinned, &mut states)?;
         }
+
         let mut asked = with_cause(&states, Cause::HostKeyUnknown);
         if self.options.replace_keys {
             asked.extend(with_cause(&states, Cause::HostKeyChanged));
@@ -36,6 +38,7 @@ impl Setup<'_> {
             let pinned = self.pin(&asked)?;
             self.check_pinned(&pinned, &mut states)?;
         }
+
         let mut refused = Vec::new();
         for (&index, state) in all.iter().zip(&states) {
             if self.results[index].is_some() {
@@ -50,6 +53,7 @@ impl Setup<'_> {
                 (_, other) => Some(SetupOutcome::Failed(other.to_string())),
             };
         }
+
         self.install(refused)?;
         if self.options.small_files && !self.cancelled {
             self.move_keys()?;
@@ -59,6 +63,7 @@ impl Setup<'_> {
             let good: Vec<usize> = all.iter().copied().filter(good).collect();
             self.pin_other_names(&good)?;
         }
+
         for index in all {
             match self.results[index].clone() {
                 Some(SetupOutcome::Failed(why)) => self.failure(index, &why)?,

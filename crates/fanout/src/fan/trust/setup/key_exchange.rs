@@ -22,6 +22,7 @@ impl Setup<'_> {
         let Some(wanted) = self.options.key_exchange.clone().filter(|kex| kex != "default") else {
             return Ok(self.options.key_exchange.clone());
         };
+
         let mut allowed: Option<Vec<String>> = None;
         for (host, effective) in self.hosts.iter().zip(&self.effective) {
             if !effective.exchanges.contains(&wanted) {
@@ -37,6 +38,7 @@ impl Setup<'_> {
                 Some(list) => list.into_iter().filter(both).collect(),
             });
         }
+
         let rest = allowed.unwrap_or_default().into_iter().filter(|found| *found != wanted);
         let order: Vec<String> = std::iter::once(wanted.clone()).chain(rest).collect();
         Ok(Some(order.join(",")))

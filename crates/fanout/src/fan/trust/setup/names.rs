@@ -85,6 +85,7 @@ impl Setup<'_> {
             if !is_same || pinned.by_name.contains_key(&effective.known_as) {
                 continue;
             }
+
             let name = &other.name;
             let known = &effective.known_as;
             let (group, head) = match self.location(&effective) {
@@ -100,6 +101,7 @@ impl Setup<'_> {
                 text.push_str(&format!("{head} {key}\n"));
             }
         }
+
         for (group, text) in texts {
             if let Err(why) = self.trust.here(Verb::Add, &group, &text)? {
                 let text = format!("host keys are pinned under one name only: {why}");
@@ -124,6 +126,7 @@ impl Setup<'_> {
                 taken.push((index, keys.clone()));
             }
         }
+
         if taken.is_empty() {
             Ok(Vec::new())
         } else {

@@ -60,6 +60,7 @@ impl Setup<'_> {
                 }
             }
         }
+
         for (key, refused) in by_key {
             if self.cancelled {
                 refused
@@ -86,9 +87,11 @@ impl Setup<'_> {
                 way => rows.push((index, way)),
             }
         }
+
         if rows.is_empty() {
             return Ok(());
         }
+
         let mut serial = false;
         let program = match choose_prompt(ssh::version(&self.trust.ssh.program)) {
             Asker::Terminal(program) => program,
@@ -108,12 +111,15 @@ impl Setup<'_> {
                 return Ok(());
             }
         };
+
         if serial {
             return self.offer(&rows, &BTreeMap::new(), key, None, true).map(drop);
         }
+
         let Some(passwords) = self.ask_together(&rows)? else {
             return self.cancel(&rows);
         };
+
         let (with, mut alone): (Vec<_>, Vec<_>) = rows.iter().partition(|(index, _)| passwords.contains_key(index));
         let mut again = self.offer(&with, &passwords, key, Some(&program), false)?;
         // Before the same password is typed again.
@@ -121,6 +127,7 @@ impl Setup<'_> {
             self.dialog
                 .warn(None, &format!("the password of root was rejected{hint}"))?;
         }
+
         let mut tries = 1;
         if again.len() > 1 {
             // A password that several hosts refuse was mistyped, or these have another one in common.
@@ -132,6 +139,7 @@ impl Setup<'_> {
             alone.extend(without);
             tries += 1;
         }
+
         again.extend(alone);
         for _ in tries..TRIES {
             again.sort_by_key(|(index, _)| *index);
@@ -162,6 +170,7 @@ impl Setup<'_> {
             let user = login(&self.hosts[*index], &self.effective[*index], &self.trust.ssh);
             users.entry(user).or_default().push(*index);
         }
+
         let mut passwords = BTreeMap::new();
         for (user, which) in users {
             let refused = if which.iter().any(|index| self.results[*index].is_some()) {
@@ -204,6 +213,7 @@ impl Setup<'_> {
             let Some(answer) = self.dialog.ask_password(&question)? else {
                 return Ok(None);
             };
+
             if answer.is_empty() {
                 self.results[*index].get_or_insert(SetupOutcome::Failed("skipped: no password was given".into()));
             } else {
@@ -242,6 +252,7 @@ impl Setup<'_> {
                 .or_default()
                 .push(row);
         }
+
         for (identities, mut rows) in by_identities {
             for file in self.trust.substitutes(key, &identities) {
                 if rows.is_empty() || self.stopped() {
@@ -281,6 +292,7 @@ impl Setup<'_> {
                 password: passwords.get(&index).map(Vec::as_slice),
             })
             .collect();
+
         let nothing = PathBuf::new();
         let program = program.unwrap_or(&nothing);
         let mut installed = self.trust.install(&offers, key, program, serial)?;
@@ -292,6 +304,7 @@ impl Setup<'_> {
                 installed[n] = result;
             }
         }
+
         let mut fine = Vec::new();
         let mut refusals = Refusals::default();
         for (&(index, way), installed) in rows.iter().zip(installed) {
@@ -315,6 +328,7 @@ impl Setup<'_> {
                 }
             }
         }
+
         let which: Vec<usize> = fine.iter().map(|(index, ..)| *index).collect();
         for ((index, way, notes), state) in fine.into_iter().zip(self.check(&which)?) {
             if notes.is_empty() && cause(&state) == Some(Cause::Auth) {

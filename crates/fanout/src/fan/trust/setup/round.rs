@@ -49,6 +49,7 @@ impl Setup<'_> {
                         )?;
                         continue;
                     }
+
                     for (name, known) in self.aliases(index, &pinned) {
                         alias_pins.extend(
                             member
@@ -63,6 +64,7 @@ impl Setup<'_> {
                 Err(why) => self.failure(index, &format!("cannot collect its keys: {why}"))?,
             }
         }
+
         let with_ed25519: Vec<usize> = whole
             .iter()
             .zip(&members)
@@ -82,6 +84,7 @@ impl Setup<'_> {
         if let Some(kex) = &self.options.key_exchange {
             text.push_str(&format!("kex {kex}\n"));
         }
+
         let given = self.distribute(&whole, &text)?;
         let mut reached = Vec::new();
         for (&index, given) in whole.iter().zip(given) {
@@ -101,6 +104,7 @@ impl Setup<'_> {
                 Err(why) => self.failure(index, &format!("cannot install the keys of the other hosts: {why}"))?,
             }
         }
+
         let rows = self.test_connections(&reached, &with_ed25519)?;
         let mut bad = Vec::new();
         for (&index, row) in reached.iter().zip(rows) {
@@ -135,10 +139,12 @@ impl Setup<'_> {
                 changed.extend(told.changed.iter().cloned());
             }
         }
+
         let reinstalled = &changed | &self.replaced;
         if reinstalled.is_empty() || !self.options.replace_keys {
             return Ok(given);
         }
+
         let pins: String = changed.iter().map(|name| format!("host {name}\n")).collect();
         let former = keys
             .lines()
@@ -146,6 +152,7 @@ impl Setup<'_> {
                 ["key", name, _, blob, ..] if reinstalled.contains(name) => Some(format!("former {name} {blob}\n")),
                 _ => None,
             });
+
         // A member that keeps an old host key says so again.
         self.trust.there(&outdated, Verb::Undo, "", &pins)?;
         let undone = self.trust.there(&hosts, Verb::Undo, "", &String::from_iter(former))?;
@@ -188,6 +195,7 @@ impl Setup<'_> {
         if reached.len() > 24 || bad.iter().flatten().all(Vec::is_empty) && bad.iter().all(Option::is_some) {
             return Ok(());
         }
+
         let names: Vec<String> = self.hosts_at(reached).iter().map(|host| host.name.clone()).collect();
         let width = names.iter().map(String::len).max().unwrap_or(0);
         let head: String = (1..=names.len()).map(|n| format!(" {n:>2}")).collect();
@@ -218,6 +226,7 @@ impl Setup<'_> {
                     .map(|(name, _)| format!("stay {name}\n")),
             );
         }
+
         let good: Vec<usize> = (0..self.hosts.len())
             .filter(|&index| self.results[index].as_ref().is_some_and(SetupOutcome::is_good))
             .collect();
@@ -231,6 +240,7 @@ impl Setup<'_> {
                 Err(why) => self.failure(index, &format!("cannot remove the keys of former members: {why}"))?,
             }
         }
+
         let group = self.trust.group.clone();
         match self.trust.here(Verb::Prune, &group, &text)? {
             Ok(told) => gone.extend(told.went),
@@ -240,6 +250,7 @@ impl Setup<'_> {
                 self.dialog.warn(None, &text)?;
             }
         }
+
         for name in once_each(&Vec::from_iter(gone)) {
             let text = format!(
                 "{name}: no longer a member; removed from {}",

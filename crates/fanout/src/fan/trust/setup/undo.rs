@@ -19,6 +19,7 @@ impl Setup<'_> {
         if round {
             text.push_str("all\n");
         }
+
         let mark = self.trust.mark()?;
         let told = self.trust.there(&self.hosts, Verb::Undo, &mark.token, &text)?;
         drop(mark);
@@ -56,6 +57,7 @@ impl Setup<'_> {
                 }
             }
         }
+
         if this {
             local.push_str(&text.replace("all\n", "keys\n"));
         }

@@ -23,6 +23,7 @@ impl HostUpload {
         if self.besides.is_empty() {
             return Vec::new();
         }
+
         let upload = &self.upload;
         let known: HashSet<BString> = (0..self.has.len())
             .map(|number| upload.far(number, self.renamed))
@@ -39,6 +40,7 @@ impl HostUpload {
                     .split(|&b| b == b'/')
                     .skip(1)
                     .all(|part| !part.is_empty() && part != b".." && part != b"." && !part.starts_with(b".ccp."));
+
             // What could not be read or copied here is not missing: neither it nor what is below it may be removed.
             let kept = left_out.iter().any(|path| {
                 let far = match (self.renamed, path.find_byte(b'/')) {
@@ -48,6 +50,7 @@ impl HostUpload {
                 name.strip_prefix(far.as_slice())
                     .is_some_and(|rest| rest.is_empty() || rest.starts_with(b"/"))
             });
+
             let inside = known.contains(&BString::from(parent(name.as_bstr()))) || extra.last().is_some_and(below);
             if safe && !kept && inside && !known.contains(name) && !extra.last().is_some_and(below) {
                 extra.push(name.clone());
@@ -62,6 +65,7 @@ impl HostUpload {
         let mut wanted: BTreeSet<usize> = (0..entries.len()).filter(|&n| self.has[n] != Remote::Same).collect();
         let extra = self.extra();
         let sent = wanted.len();
+
         // The archive needs the directories above each entry. Those that get or lose an entry need their time set again.
         let dirs: HashMap<&BStr, usize> = entries
             .iter()
@@ -83,6 +87,7 @@ impl HostUpload {
                 path = entries[dir].parent();
             }
         }
+
         if upload.options.keep && !extra.is_empty() {
             let places: HashSet<&BStr> = extra.iter().map(|name| parent(name.as_bstr())).collect();
             let touched = dirs
@@ -91,6 +96,7 @@ impl HostUpload {
             self.dirs.extend(touched);
         }
         self.late.retain(|&number| self.has[number] == Remote::Same);
+
         let same = (0..entries.len()).filter(|&n| self.has[n] == Remote::Same && entries[n].is_file());
         let outcome = UploadStats {
             sent,
@@ -103,6 +109,7 @@ impl HostUpload {
         if upload.options.dry {
             self.preview(&extra, reply);
         }
+
         let nothing = wanted.is_empty() && self.late.is_empty() && self.dirs.is_empty() && extra.is_empty();
         if nothing || upload.options.dry {
             self.phase = Phase::Done;
@@ -111,6 +118,7 @@ impl HostUpload {
         }
         self.wanted = wanted.into_iter().collect();
         self.besides = extra;
+
         let large: Vec<&String> = self.wanted.iter().filter_map(|n| upload.keys.get(n)).collect();
         if large.is_empty() {
             return self.send(reply);
@@ -134,6 +142,7 @@ impl HostUpload {
                 Remote::Same => {}
             }
         }
+
         for name in extra {
             reply.show(line("would remove ", name));
         }
@@ -157,6 +166,7 @@ impl HostUpload {
                 text.extend_from_slice(format!(" {uid}:{gid} {:o}\n", entry.mode).as_bytes());
             }
         }
+
         for name in &self.besides {
             text.extend_from_slice(b"gone ");
             text.extend_from_slice(&encode(&name[2..]));
@@ -172,6 +182,7 @@ impl HostUpload {
                 text.extend_from_slice(format!(" @{seconds}\n").as_bytes());
                 continue;
             }
+
             let uid = entry.uid;
             let gid = entry.gid;
             let (user, group) = upload.pack().owner(uid, gid);
@@ -217,12 +228,14 @@ impl HostUpload {
             }
         };
         self.troubles.extend(plan.troubles.iter().cloned());
+
         let mut outcome = upload.outcome(self.job);
         for (number, key) in &large {
             let entry = self.entry(*number);
             let FileKind::Large(spool, pieces) = &entry.kind else {
                 continue;
             };
+
             let there = self
                 .parts
                 .get(key)
@@ -237,16 +250,19 @@ impl HostUpload {
                 reply.send(Piece::Part(Arc::clone(spool), from, count));
                 outcome.bytes += count;
             }
+
             let end = pieces.last().map_or(0, |(at, size)| at + size);
             if end != entry.size || there != self.parts.get(key).copied().unwrap_or(0) {
                 reply.send_bytes(format!("size {key} {}\n", entry.size));
             }
         }
+
         let besides = self.metadata_lines();
         if !besides.is_empty() {
             reply.send_bytes(format!("do {}\n", besides.len()));
             reply.send_bytes(besides);
         }
+
         let size: u64 = self.wanted.iter().map(|&number| self.entry(number).size).sum();
         outcome.bytes += plan.pieces.iter().map(Piece::size).sum::<u64>();
         self.archive.clone_from(&plan.pieces);

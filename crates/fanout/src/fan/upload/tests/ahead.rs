@@ -15,6 +15,7 @@ fn send_window_follows_the_reports_of_tar() {
     let upload = Upload::new(pack(&[file]), options("/there"));
     let mut talk = upload.talk();
     let mut reply = Reply::default();
+
     // A file takes all that is written: what is not allowed is not written.
     let mut sink = tempfile::tempfile().unwrap();
     let mut buffer = vec![0; 64 * 1024];
@@ -23,6 +24,7 @@ fn send_window_follows_the_reports_of_tar() {
         reply.write(&mut sink, &mut buffer).unwrap();
         sink.metadata().unwrap().len() - before
     };
+
     talk.start(&mut reply);
     for said in ["ready 0:0 \n", "end\n"] {
         talk.receive(format!("dsau-ccp {said}").as_bytes(), &mut reply);
@@ -35,6 +37,7 @@ fn send_window_follows_the_reports_of_tar() {
     assert_eq!(given(&mut reply), 128 << 10);
     talk.receive(b"..", &mut reply);
     assert_eq!(given(&mut reply), 256 << 10);
+
     // What is no such word is for the user, also right behind one.
     talk.receive(b".something\n.", &mut reply);
     assert_eq!(reply.take_shown(), [b"something"]);
@@ -53,12 +56,14 @@ fn slow_tar_is_not_sent_everything() {
     fs::write(&file, vec![b'x'; 3_000_000]).unwrap();
     let upload = Upload::new(pack(std::slice::from_ref(&file)), options(to.path()));
     let mut launch = ssh::local(&upload.command());
+
     // It begins late, and says so.
     let tar = from.path().join("tar");
     let script = "#!/bin/sh\nsleep 1; : >ready\nexec /bin/tar \"$@\"\n";
     let text = script.replace("ready", &from.path().join("ready").to_string_lossy());
     program(&tar, &text);
     launch.env.push(("PATH".into(), path_with(from.path())));
+
     let job = Job {
         host: Host::parse("here").unwrap(),
         start: launch.into(),

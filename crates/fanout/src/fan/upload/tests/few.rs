@@ -33,6 +33,7 @@ fn few_files_with_odd_names_arrive() {
         assert_eq!(sent.outcome.sent, 1, "{name}");
         same(&tree, &there);
     }
+
     // A name that is not a plain word, a new file, and more than a few.
     for number in 0..20 {
         fs::write(tree.join("sub").join(format!("new\\{number}\n")), "new").unwrap();
@@ -56,17 +57,20 @@ fn few_files_do_not_follow_new_links() {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, name).unwrap();
     }
+
     let script = "cd d && sha256sum -b ./tree/f ./tree/sub/g ./tree/own/h >../m && cd .. && tar -cf - d m";
     let packed = Command::new("sh").args(["-c", script]).current_dir(stage).output();
     let archive = packed.unwrap().stdout;
     let elsewhere = from.path().join("elsewhere");
     fs::create_dir(&elsewhere).unwrap();
+
     let there = to.path().join("tree");
     fs::create_dir_all(there.join("own/h")).unwrap();
     symlink(&elsewhere, there.join("sub")).unwrap();
     let upload = Upload::new(pack(&[stage.join("d/tree")]), options(to.path()));
     let mut reply = fan::protocol::Reply::default();
     upload.talk().start(&mut reply);
+
     let said = [&reply.queued().concat(), &b"put few\n"[..], &archive].concat();
     let (well, err) = receive(&upload.command()[0], &said);
     assert!(!well);
@@ -97,9 +101,11 @@ fn question_form_fits_the_names() {
         let kind: String = line.chars().filter(|c| !c.is_ascii_digit()).collect();
         (kind, said.find_iter(b"\0").count(), said.len())
     };
+
     for number in 0..300 {
         fs::write(tree.join(format!("{number:0>200}")), "").unwrap();
     }
+
     let (kind, nuls, size) = asked();
     assert_eq!((kind.as_str(), nuls), ("look =", 0));
     assert!(size > 300 * 200);
@@ -109,6 +115,7 @@ fn question_form_fits_the_names() {
         assert_eq!((kind.as_str(), nuls), ("look ", 302), "{odd:?}");
         fs::remove_file(tree.join(odd)).unwrap();
     }
+
     for number in 0..100 {
         fs::write(tree.join(format!("more {number:0>200}")), "").unwrap();
     }
@@ -123,6 +130,7 @@ fn copied_files_are_synced() {
     // Writes down the directories it is to sync.
     let script = "#!/bin/sh\nfor f do (cd -P -- \"$f/\" 2>/dev/null && pwd) >>\"$0.list\"; done\n";
     program(&tools.path().join("sync"), script);
+
     let tree = tree(from.path());
     let synced = |path: &Path| {
         let log = tools.path().join("sync.list");
@@ -132,6 +140,7 @@ fn copied_files_are_synced() {
             options(to.path()),
             Some(tools.path()),
         ));
+
         let text = fs::read_to_string(&log).unwrap_or_default();
         let top = to.path().canonicalize().unwrap();
         let mut dirs: Vec<String> = text

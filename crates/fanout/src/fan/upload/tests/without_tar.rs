@@ -15,6 +15,7 @@ fn result_is_the_same_as_with_tar() {
         let tree = odd_tree(dir.path());
         // New directories inherit this bit.
         shell(dir.path(), "mkdir -m 2755 usual bare");
+
         let to = |name: &str| UploadOptions {
             keep,
             delete: true,
@@ -32,6 +33,7 @@ fn result_is_the_same_as_with_tar() {
             let [usual, bare] = ["usual/tree", "bare/tree"].map(|name| listing(&dir.path().join(name), keep));
             assert_eq!(usual, bare, "{also}: {change}");
         }
+
         let again = send_on(programs.path(), &tree, to("bare"));
         assert_eq!((again.outcome.sent, again.outcome.removed), (0, 0), "{also}");
         assert!(dir.path().join("bare/tree/holes").metadata().unwrap().blocks() < 1000);
@@ -76,6 +78,7 @@ fn missing_program_is_named() {
         dir.path(),
         "mkdir tree to; echo x >tree/f; ln -s f tree/l; mkfifo tree/p",
     );
+
     let tree = dir.path().join("tree");
     let to = dir.path().join("to");
     for name in "chmod dd head ln mkdir mkfifo mv rm sha256sum stat tr tar".split(' ') {
@@ -86,6 +89,7 @@ fn missing_program_is_named() {
         } else {
             fs::remove_file(programs.path().join(name)).unwrap();
         }
+
         let sent = send_on(programs.path(), &tree, options(&to));
         assert_eq!(sent.state, State::Exited(1), "{name}");
         assert!(
@@ -104,11 +108,13 @@ fn broken_plain_archive_leaves_the_old_file() {
     let file = dir.path().join("f");
     let target = dir.path().join("g");
     fs::write(&file, vec![1; 300]).unwrap();
+
     let upload = Upload::new(pack(&[file]), options(&target));
     let mut talk = upload.talk();
     let mut reply = fan::protocol::Reply::default();
     talk.start(&mut reply);
     talk.receive(b"dsau-ccp ready 0:0 as no-tar no-xargs\ndsau-ccp end\n", &mut reply);
+
     let whole = reply.queued().concat();
     let mut command = OsString::from(format!("PATH={} ", programs.path().display()));
     command.push(&upload.command()[0]);
@@ -118,6 +124,7 @@ fn broken_plain_archive_leaves_the_old_file() {
         let (well, err) = receive(&command, &whole[..cut]);
         assert_eq!((well, err.as_str()), (false, "the copy arrived truncated\n"), "{cut}");
     }
+
     let mut damaged = whole.clone();
     damaged[start + 100] ^= 2;
     assert!(
