@@ -120,7 +120,7 @@ pub fn session(input: &[u8]) {
             if known && user == "root" {
                 Ok(())
             } else {
-                Err(dsau::serve::Refusal::identity("a reason for the log"))
+                Err(dsau::serve::RequestRefusal::identity("a reason for the log"))
             }
         });
         assert_eq!(asked_who, usize::from(!welcomed && matches!(asked, Request::Hello(_))));

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use dsau_transfer::fsx::{Dir, Wanted, write_whole};
+use dsau_transfer::fsx::{Dir, FileAttributes, write_whole};
 
 /// The form of the file that this version writes. It reads no later one.
 const FORMAT: u32 = 1;
@@ -143,9 +143,9 @@ impl Applied {
         let replace = || {
             let name = path.file_name().map(OsStr::as_bytes).unwrap_or_default().into();
             let dir = Dir::open(path.parent().unwrap_or(Path::new("/")))?;
-            let wanted = Wanted {
+            let wanted = FileAttributes {
                 mode: 0o600,
-                ..Wanted::default()
+                ..FileAttributes::default()
             };
             write_whole(&dir, name, &self.to_bytes(), &wanted, None).map(drop)
         };

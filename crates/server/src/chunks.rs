@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::files::{changed, failed};
-use super::session::Refusal;
+use super::session::RequestRefusal;
 use super::single_flight::{Capacity, Lookup, SingleFlightCache};
 use dsau_base::digest::{Blake3, Chunk, Chunker, MAX_CHUNKED_SIZE, MAX_FILE_CHUNKS, parallel};
 use dsau_base::sys::at::file_meta;
@@ -56,10 +56,10 @@ impl ChunkCache {
         want: &FileRequest,
         digests: &Digests,
         tick: &mut dyn FnMut() -> io::Result<()>,
-    ) -> io::Result<Result<Arc<ChunkList>, Refusal>> {
+    ) -> io::Result<Result<Arc<ChunkList>, RequestRefusal>> {
         if want.size > MAX_CHUNKED_SIZE {
             let text = format!("{} is too large for delta transfer", want.path);
-            return Ok(Err(Refusal::request(Code::Limit, text.clone(), text)));
+            return Ok(Err(RequestRefusal::request(Code::Limit, text.clone(), text)));
         }
 
         let meta = file_meta(file)?;
@@ -134,7 +134,7 @@ pub fn copy_ranges(
     ranges: &[ByteRange],
     buffer: &mut [u8],
     piece: &mut dyn FnMut(&[u8]) -> io::Result<()>,
-) -> io::Result<Result<[u8; 32], Refusal>> {
+) -> io::Result<Result<[u8; 32], RequestRefusal>> {
     let mut hasher = Blake3::new();
     for range in ranges {
         let mut done = 0;

@@ -26,7 +26,7 @@ use super::privsep::{self, ClientChannel, ProxiedClient};
 use super::reject::log_failed_handshake;
 use super::rules::{Peer, grants};
 use super::session::is_agent_user;
-use super::session::{Refusal, Session, SessionAction};
+use super::session::{RequestRefusal, Session, SessionAction};
 use super::timeouts::{LINGER, REJECT};
 use dsau_base::sys::{Paths, clock};
 use dsau_master::fleet::{Archive, ReportedRevision, RunReport};
@@ -235,7 +235,7 @@ impl Connection<'_> {
                 Some(named) => identify_named(config, &context.keys, peer, named, now),
                 None => identify(config, &context.keys, peer, user, key),
             };
-            recognized = Some(client.map_err(|error| Refusal::identity(error.to_string()))?);
+            recognized = Some(client.map_err(|error| RequestRefusal::identity(error.to_string()))?);
             Ok(())
         });
 
@@ -330,13 +330,16 @@ impl Connection<'_> {
         let is_exempt = grants(&config.multiple, &self.peer) || (self.session.is_monitor() && self.has_own_key());
         if !is_exempt && !self.slot.claim(client, self.context.timeouts.slot) {
             let why = ConnectionRefusal::Repeated.to_string();
-            self.refuse(id, Refusal::request(Code::Refused, wire::REPEATED_CONNECTION, why))?;
+            self.refuse(
+                id,
+                RequestRefusal::request(Code::Refused, wire::REPEATED_CONNECTION, why),
+            )?;
             return Ok(false);
         }
 
         if !self.slot.authenticate(config.max_connections) {
             let text = "Server is currently too busy -- increase MaxConnections or Splaytime?";
-            let refusal = Refusal::request(Code::Busy, text, text);
+            let refusal = RequestRefusal::request(Code::Busy, text, text);
             if !self.session.fleet() {
                 self.refuse(id, refusal)?;
                 return Ok(false);
@@ -415,7 +418,7 @@ impl Connection<'_> {
     }
 
     /// Refuses a request: the client gets the short text, the log the full reason.
-    fn refuse(&mut self, id: u32, refusal: Refusal) -> io::Result<()> {
+    fn refuse(&mut self, id: u32, refusal: RequestRefusal) -> io::Result<()> {
         self.log_refusal(&refusal);
         let reply = Reply::Error {
             code: refusal.code,
@@ -424,7 +427,7 @@ impl Connection<'_> {
         self.reply(id, &reply)
     }
 
-    fn log_refusal(&self, refusal: &Refusal) {
+    fn log_refusal(&self, refusal: &RequestRefusal) {
         match refusal.code {
             Code::Missing | Code::Changed => ::log::debug!("{}: {}", self.client, refusal.log),
             _ => ::log::warn!("{}: refused: {}", self.client, refusal.log),
@@ -432,12 +435,12 @@ impl Connection<'_> {
     }
 
     /// Refuses one file of a request.
-    fn refuse_file(&mut self, id: u32, refusal: &Refusal) -> io::Result<()> {
+    fn refuse_file(&mut self, id: u32, refusal: &RequestRefusal) -> io::Result<()> {
         self.log_refusal(refusal);
         self.send_file_error(id, refusal)
     }
 
-    fn send_file_error(&mut self, id: u32, refusal: &Refusal) -> io::Result<()> {
+    fn send_file_error(&mut self, id: u32, refusal: &RequestRefusal) -> io::Result<()> {
         let reply = Reply::FileError {
             code: refusal.code,
             text: truncate(refusal.text.clone()),

@@ -19,7 +19,7 @@ use nix::unistd::User;
 
 use super::config::Config;
 use super::rules::{AccessRules, Decision, Peer, ResolvedPaths, covers};
-use super::session::{Refusal, denied};
+use super::session::{RequestRefusal, denied};
 use super::trees::{self, TreeCache, TreeSnapshot};
 use dsau_master::staging::RevisionView;
 use dsau_transfer::fsx::WORK_FILES;
@@ -123,7 +123,7 @@ impl<'a> AccessView<'a> {
         }
     }
 
-    fn granted(&self, path: &BStr, asked: &BStr) -> Result<(&BStr, bool), Refusal> {
+    fn granted(&self, path: &BStr, asked: &BStr) -> Result<(&BStr, bool), RequestRefusal> {
         match self.access.decide(&self.resolved, path, self.peer) {
             Decision::Granted { base, .. }
                 if self.exclude_work_files && path[base.len().min(path.len())..].split_str("/").any(is_work_file) =>
@@ -143,7 +143,7 @@ impl<'a> AccessView<'a> {
     }
 
     /// Opens the root of a tree. `asked` is normalized by the session.
-    pub fn open(&self, asked: &BStr) -> Result<Root, Refusal> {
+    pub fn open(&self, asked: &BStr) -> Result<Root, RequestRefusal> {
         let root = match self.revision {
             Some(revision) => self.open_staged(revision, asked)?,
             None => Root::Live(self.open_live(asked)?),
@@ -153,14 +153,14 @@ impl<'a> AccessView<'a> {
     }
 
     /// Refuses what staging withholds, by whatever path it was reached.
-    fn check_served(&self, root: &Root, real: &BStr) -> Result<(), Refusal> {
+    fn check_served(&self, root: &Root, real: &BStr) -> Result<(), RequestRefusal> {
         if matches!(root, Root::Live(_)) && self.is_withheld(real) {
             return Err(refused(real, format!("{real}: only revisions are served")));
         }
         Ok(())
     }
 
-    fn open_live(&self, asked: &BStr) -> Result<OpenedPath, Refusal> {
+    fn open_live(&self, asked: &BStr) -> Result<OpenedPath, RequestRefusal> {
         let follow = asked.ends_with(b"/");
         let path = match asked.strip_suffix(b"/") {
             Some(b"") | None => asked,
@@ -209,14 +209,14 @@ impl<'a> AccessView<'a> {
 
     /// The refusal for a path whose directory cannot be resolved. "Not found" is the answer only if no link was
     /// followed: otherwise links that lead out of the tree would reveal what exists outside.
-    fn absent(&self, base: &BStr, parent: &BStr, asked: &BStr, error: &io::Error) -> Refusal {
+    fn absent(&self, base: &BStr, parent: &BStr, asked: &BStr, error: &io::Error) -> RequestRefusal {
         if covers(base, parent)
             && error.kind() == io::ErrorKind::NotFound
             && beneath(base, parent).is_err_and(|e| e.kind() == io::ErrorKind::NotFound)
         {
             return missing(asked);
         }
-        Refusal::request(
+        RequestRefusal::request(
             Code::Refused,
             denied(asked),
             format!("{asked}: cannot resolve a parent directory: {error}"),
@@ -231,7 +231,7 @@ impl<'a> AccessView<'a> {
         select: &Select,
         (trees, digests): (&TreeCache, &Digests),
         tick: &mut dyn FnMut() -> io::Result<()>,
-    ) -> Result<ClientManifest, Refusal> {
+    ) -> Result<ClientManifest, RequestRefusal> {
         let mut select = select.clone();
         let tree = match (root, self.revision) {
             (Root::Staged { path, .. }, Some(revision)) => {
@@ -267,7 +267,7 @@ impl<'a> AccessView<'a> {
     }
 
     /// The visible part of a tree.
-    fn part(&self, root: &Root, asked: &BStr, tree: &TreeSnapshot) -> Result<VisiblePart, Refusal> {
+    fn part(&self, root: &Root, asked: &BStr, tree: &TreeSnapshot) -> Result<VisiblePart, RequestRefusal> {
         let mut hidden: Option<BString> = None;
         let mut visible = |path: &BStr| {
             if hidden.as_ref().is_some_and(|top| covers(top.as_ref(), path)) {
@@ -312,7 +312,7 @@ impl<'a> AccessView<'a> {
     }
 
     /// Opens one file for reading. Size and modification time must still be those of the manifest.
-    pub fn file<'w>(&self, root: &mut TreeReader, want: &'w FileRequest) -> Result<OpenedFile<'w>, Refusal> {
+    pub fn file<'w>(&self, root: &mut TreeReader, want: &'w FileRequest) -> Result<OpenedFile<'w>, RequestRefusal> {
         let whole = join(root.top.real(), want.path.as_ref());
         let whole = whole.as_bstr();
         if !dsau_transfer::wire::relative(want.path.as_ref()) {
@@ -342,7 +342,7 @@ impl<'a> AccessView<'a> {
         })
     }
 
-    fn check_readable(&self, path: &BStr, map_root: bool, mode: u32, uid: u32) -> Result<(), Refusal> {
+    fn check_readable(&self, path: &BStr, map_root: bool, mode: u32, uid: u32) -> Result<(), RequestRefusal> {
         if self.readable(map_root, mode, uid) {
             return Ok(());
         }
@@ -447,28 +447,28 @@ fn beneath(base: &BStr, path: &BStr) -> io::Result<Dir> {
     top.dir_beneath(rest.trim_start_with(|c| c == '/').as_bstr())
 }
 
-fn refused(path: &BStr, log: String) -> Refusal {
-    Refusal::request(Code::Refused, denied(path), log)
+fn refused(path: &BStr, log: String) -> RequestRefusal {
+    RequestRefusal::request(Code::Refused, denied(path), log)
 }
 
-fn missing(path: &BStr) -> Refusal {
-    Refusal::request(
+fn missing(path: &BStr) -> RequestRefusal {
+    RequestRefusal::request(
         Code::Missing,
         format!("{path}: no such file or directory"),
         format!("{path} does not exist"),
     )
 }
 
-pub(super) fn changed(path: &BStr) -> Refusal {
-    Refusal::request(
+pub(super) fn changed(path: &BStr) -> RequestRefusal {
+    RequestRefusal::request(
         Code::Changed,
         format!("{path} has changed since it was listed"),
         format!("{path} has changed since it was listed"),
     )
 }
 
-pub(super) fn failed(path: &BStr, error: &io::Error) -> Refusal {
-    Refusal::request(
+pub(super) fn failed(path: &BStr, error: &io::Error) -> RequestRefusal {
+    RequestRefusal::request(
         Code::Failed,
         format!("{path} cannot be read on the server"),
         format!("{path}: {error}"),

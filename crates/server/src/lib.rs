@@ -69,7 +69,7 @@ mod trees;
 pub use config::{AgentRefusal, Config, ConnectionRefusal};
 pub use exec::changes_task;
 pub use rules::Peer;
-pub use session::{Refusal, Session, SessionAction};
+pub use session::{RequestRefusal, Session, SessionAction};
 
 pub use config::load;
 pub use privsep::{NETWORK_PROCESS_ARG, UnprivilegedUser, main as network_process};

@@ -90,13 +90,13 @@ pub enum SessionAction {
     Machine(Machine),
     /// None of the classes that cfrun(8) asked for is defined here: say so and do nothing.
     Irrelevant,
-    Refuse(Refusal),
+    Refuse(RequestRefusal),
 }
 
 /// Why a request is refused. The client gets the short text, which says nothing about files it may not see; the log
 /// gets the full reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct RequestRefusal {
     /// The code of the reply.
     pub code: Code,
     /// For the client.
@@ -107,10 +107,10 @@ pub struct Refusal {
     pub close: bool,
 }
 
-impl Refusal {
+impl RequestRefusal {
     /// Refuses one request; the connection stays open.
     pub fn request(code: Code, text: impl Into<String>, log: impl Into<String>) -> Self {
-        Refusal {
+        RequestRefusal {
             code,
             text: text.into(),
             log: log.into(),
@@ -120,13 +120,13 @@ impl Refusal {
 
     /// Refuses the key of a client. Only the log has the reason.
     pub fn identity(log: impl Into<String>) -> Self {
-        Refusal::fatal(Code::Identity, KEY_NOT_ACCEPTED, log)
+        RequestRefusal::fatal(Code::Identity, KEY_NOT_ACCEPTED, log)
     }
 
     fn fatal(code: Code, text: impl Into<String>, log: impl Into<String>) -> Self {
-        Refusal {
+        RequestRefusal {
             close: true,
-            ..Refusal::request(code, text, log)
+            ..RequestRefusal::request(code, text, log)
         }
     }
 }
@@ -201,7 +201,7 @@ impl Session {
         now: i64,
         id: u32,
         request: Request,
-        identify: &mut dyn FnMut(&str) -> Result<(), Refusal>,
+        identify: &mut dyn FnMut(&str) -> Result<(), RequestRefusal>,
     ) -> SessionAction {
         match (&self.state, request) {
             (SessionState::Greeting, Request::Hello(hello)) => match self.greet(config, now, &hello, identify) {
@@ -226,7 +226,7 @@ impl Session {
                     SessionAction::Wait
                 }
                 // WANT requests may follow already, and without a fetch there is no reply that fits them.
-                None => SessionAction::Refuse(Refusal {
+                None => SessionAction::Refuse(RequestRefusal {
                     close: true,
                     ..refuse_path(root.as_ref())
                 }),
@@ -260,7 +260,7 @@ impl Session {
                 SessionAction::Machine(Machine(digest))
             }
             (SessionState::Ready, Request::Exec { args, classes }) => self.exec(config, &args, &classes),
-            (state, request) => SessionAction::Refuse(Refusal::fatal(
+            (state, request) => SessionAction::Refuse(RequestRefusal::fatal(
                 Code::Protocol,
                 "unexpected request",
                 format!("it sent {} when {}", describe(&request), expected(state)),
@@ -273,8 +273,8 @@ impl Session {
         config: &Config,
         now: i64,
         hello: &Hello,
-        identify: &mut dyn FnMut(&str) -> Result<(), Refusal>,
-    ) -> Result<u16, Refusal> {
+        identify: &mut dyn FnMut(&str) -> Result<(), RequestRefusal>,
+    ) -> Result<u16, RequestRefusal> {
         let user = hello.user.to_str_lossy();
         identify(&user)?;
         let (low, high) = hello.versions;
@@ -284,7 +284,7 @@ impl Session {
                 "no common protocol version: {low} to {high} offered, {} to {} supported",
                 VERSIONS.0, VERSIONS.1
             );
-            return Err(Refusal::fatal(Code::Protocol, text.clone(), text));
+            return Err(RequestRefusal::fatal(Code::Protocol, text.clone(), text));
         }
 
         if config.deny_bad_clocks && now.abs_diff(hello.time) > MAX_CLOCK_SKEW {
@@ -293,7 +293,7 @@ impl Session {
                 hello.time,
                 skew(now, hello.time)
             );
-            return Err(Refusal::fatal(
+            return Err(RequestRefusal::fatal(
                 Code::Refused,
                 text.clone(),
                 format!("{text} (DenyBadClocks)"),
@@ -305,7 +305,7 @@ impl Session {
     }
 
     fn exec(&self, config: &Config, args: &[BString], classes: &[BString]) -> SessionAction {
-        let refuse = |log: String| SessionAction::Refuse(Refusal::request(Code::Refused, exec::REFUSED, log));
+        let refuse = |log: String| SessionAction::Refuse(RequestRefusal::request(Code::Refused, exec::REFUSED, log));
         if let Some(reason) = config.refuses_agent(&self.user) {
             return refuse(reason.to_string());
         }
@@ -370,8 +370,8 @@ pub fn denied(path: &BStr) -> String {
     format!("access to {path} denied")
 }
 
-fn refuse_path(path: &BStr) -> Refusal {
-    Refusal::request(
+fn refuse_path(path: &BStr) -> RequestRefusal {
+    RequestRefusal::request(
         Code::Refused,
         denied(path),
         format!("{path} must be an absolute path without '..'"),

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::session::Refusal;
+use super::session::RequestRefusal;
 use super::single_flight::{Capacity, Lookup, SingleFlightCache};
 use dsau_base::sys::clock::Moment;
 use dsau_transfer::fsx::{Dir, EntryRef, Kind, Manifest, Meta, Select, Stamp};
@@ -196,9 +196,9 @@ impl TreeCache {
     pub fn fixed(
         &self,
         (key, select): (BString, &Select),
-        list: impl FnOnce() -> Result<TreeSnapshot, Refusal>,
+        list: impl FnOnce() -> Result<TreeSnapshot, RequestRefusal>,
         tick: &mut dyn FnMut() -> std::io::Result<()>,
-    ) -> Result<Arc<TreeSnapshot>, Refusal> {
+    ) -> Result<Arc<TreeSnapshot>, RequestRefusal> {
         match self.0.get((key, select.clone()), MAX_WAIT, |_| true, tick) {
             Ok(Lookup::Hit(cached)) => Ok(Arc::clone(&cached.tree)),
             Ok(Lookup::Compute(guard, _)) => {
@@ -222,9 +222,9 @@ impl TreeCache {
         root: &BStr,
         select: &Select,
         is_current: impl FnOnce(&TreeSnapshot) -> bool,
-        walk: impl FnOnce() -> Result<TreeSnapshot, Refusal>,
+        walk: impl FnOnce() -> Result<TreeSnapshot, RequestRefusal>,
         tick: &mut dyn FnMut() -> std::io::Result<()>,
-    ) -> Result<Arc<TreeSnapshot>, Refusal> {
+    ) -> Result<Arc<TreeSnapshot>, RequestRefusal> {
         let asked = Instant::now();
         let found = self.0.get(
             (root.to_owned(), select.clone()),

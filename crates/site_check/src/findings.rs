@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::allow::Allowance;
 use crate::host::Host;
-use crate::problem::{Problem, possible_error, site_error};
+use crate::problem::{SiteFinding, possible_error, site_error};
 use crate::purpose::Purpose;
 use crate::roles::UNUSED_ROLE;
 use crate::{Site, unusable};
@@ -29,13 +29,13 @@ const OVERLAPPING: &[&str] = &[
 
 /// Equal findings of several hosts are one.
 #[derive(Default)]
-struct Problems(BTreeMap<(Pos, &'static str, String), Problem>);
+struct Problems(BTreeMap<(Pos, &'static str, String), SiteFinding>);
 
 impl Problems {
     fn add(&mut self, findings: impl IntoIterator<Item = Finding>, hosts: &[String]) {
         for finding in findings {
             let key = (finding.what.pos.clone(), finding.check, finding.what.message.clone());
-            let problem = self.0.entry(key).or_insert(Problem {
+            let problem = self.0.entry(key).or_insert(SiteFinding {
                 finding,
                 hosts: Vec::new(),
             });
@@ -46,7 +46,7 @@ impl Problems {
 
 impl Site {
     /// Errors first, and otherwise in the order of their places.
-    pub fn findings(&self, purpose: Purpose<'_>) -> Vec<Problem> {
+    pub fn findings(&self, purpose: Purpose<'_>) -> Vec<SiteFinding> {
         let mut all = Problems::default();
         all.add(
             self.tree
@@ -84,7 +84,7 @@ impl Site {
         let mut all = without_repeats(all);
         let refuses_warnings =
             self.outline.site_rules().refuses_likely_mistakes && !matches!(purpose, Purpose::Rollback);
-        for Problem { finding, hosts } in &mut all {
+        for SiteFinding { finding, hosts } in &mut all {
             if refuses_warnings && finding.severity == Severity::Warning && !self.stays_warning(finding) {
                 finding.severity = Severity::Error;
             }
@@ -175,8 +175,8 @@ impl Site {
 }
 
 /// Keeps one of the [`OVERLAPPING`] checks for each place. The error of a template takes the hint of the check that knows its cause.
-fn without_repeats(mut all: Vec<Problem>) -> Vec<Problem> {
-    let rank = |one: &Problem| {
+fn without_repeats(mut all: Vec<SiteFinding>) -> Vec<SiteFinding> {
+    let rank = |one: &SiteFinding| {
         Some((
             one.finding.severity,
             OVERLAPPING.iter().position(|check| *check == one.finding.check)?,

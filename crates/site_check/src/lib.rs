@@ -59,7 +59,7 @@ use dsau_transfer::fsx::Kind;
 pub use golden_files::{check_golden_files, check_uncopied_golden_files};
 use host::Host;
 use policy::Policies;
-pub use problem::Problem;
+pub use problem::SiteFinding;
 pub use purpose::{Former, Purpose, Visitor};
 use tree::Tree;
 

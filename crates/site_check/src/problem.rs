@@ -3,12 +3,12 @@
 use dsau_policy::{Finding, PolicyError, Severity};
 
 /// A finding, and the hosts that it concerns. None: the site as a whole.
-pub struct Problem {
+pub struct SiteFinding {
     pub finding: Finding,
     pub hosts: Vec<String>,
 }
 
-impl Problem {
+impl SiteFinding {
     /// False for an error that an agent or the master would report too.
     pub fn can_be_allowed(&self) -> bool {
         self.finding.check != "site-error"

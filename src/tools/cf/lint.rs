@@ -7,11 +7,11 @@ use bstr::ByteSlice;
 use super::site;
 use dsau_base::sys::Paths;
 use dsau_policy::{self as policy, Finding, NoSite, Pos, Program, Severity, SiteNames};
-use dsau_site_check::{Problem, Purpose, Site, check_golden_files, check_uncopied_golden_files};
+use dsau_site_check::{Purpose, Site, SiteFinding, check_golden_files, check_uncopied_golden_files};
 
 /// Also returns whether they are a failure: an error of the site, or a warning about what this machine reads.
-pub fn findings(programs: &[Program], hosts: &[String]) -> (Vec<Problem>, bool) {
-    let problem = |finding| Problem {
+pub fn findings(programs: &[Program], hosts: &[String]) -> (Vec<SiteFinding>, bool) {
+    let problem = |finding| SiteFinding {
         finding,
         hosts: Vec::new(),
     };
@@ -35,7 +35,7 @@ pub fn findings(programs: &[Program], hosts: &[String]) -> (Vec<Problem>, bool) 
         }
         has_failed |= !finding.is_advisory();
 
-        let is_same = |one: &&mut Problem| {
+        let is_same = |one: &&mut SiteFinding| {
             one.finding.what.pos == pos && (one.finding.check == finding.check || !one.can_be_allowed())
         };
         if let Some(same) = all.iter_mut().find(is_same) {

@@ -8,7 +8,7 @@ use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
 use dsau_base::hosts::CfrunHosts;
 use dsau_base::text::counted;
 use dsau_policy::{PolicyError, Severity, format_error};
-use dsau_site_check::{Problem, Site};
+use dsau_site_check::{Site, SiteFinding};
 
 /// The hosts of the `cfrun.hosts` of a site; none without that file.
 pub fn listed_hosts(dir: &Path) -> Result<Vec<String>, Fail> {
@@ -27,7 +27,7 @@ pub fn read(dir: &Path, hosts: Vec<String>) -> Result<Site, Fail> {
 }
 
 /// `FILE:LINE:COL: MESSAGE [CHECK]`, and the hint. `warning` is the label of a warning.
-pub fn text(problem: &Problem, warning: &str, has_excerpt: bool) -> String {
+pub fn text(problem: &SiteFinding, warning: &str, has_excerpt: bool) -> String {
     let finding = &problem.finding;
     let label = match finding.severity {
         Severity::Error => "",
@@ -46,7 +46,7 @@ pub fn text(problem: &Problem, warning: &str, has_excerpt: bool) -> String {
     format_error(&what, has_excerpt)
 }
 
-fn message(Problem { finding, hosts }: &Problem) -> String {
+fn message(SiteFinding { finding, hosts }: &SiteFinding) -> String {
     if hosts.is_empty() {
         return finding.what.message.clone();
     }
@@ -57,7 +57,7 @@ fn message(Problem { finding, hosts }: &Problem) -> String {
     )
 }
 
-pub fn json(problem: &Problem) -> serde_json::Value {
+pub fn json(problem: &SiteFinding) -> serde_json::Value {
     let finding = &problem.finding;
     let pos = &problem.finding.what.pos;
     let (severity, tone) = match finding.severity {
@@ -80,7 +80,7 @@ pub fn json(problem: &Problem) -> serde_json::Value {
 }
 
 /// To standard error.
-pub fn print(problems: &[Problem]) {
+pub fn print(problems: &[SiteFinding]) {
     for problem in problems {
         for line in text(problem, "warning: ", std::io::stderr().is_terminal()).lines() {
             stderr_line(&String::from_utf8_lossy(&harmless(line.as_bytes())));
@@ -102,7 +102,7 @@ pub fn print_json(mut objects: impl Iterator<Item = serde_json::Value>) -> Resul
 }
 
 /// Fails with this status if there are errors.
-pub fn conclude(problems: &[Problem], dir: &Path, exit: Exit) -> Result<(), Fail> {
+pub fn conclude(problems: &[SiteFinding], dir: &Path, exit: Exit) -> Result<(), Fail> {
     let errors: Vec<_> = problems
         .iter()
         .filter(|one| one.finding.severity == Severity::Error)
@@ -116,7 +116,7 @@ pub fn conclude(problems: &[Problem], dir: &Path, exit: Exit) -> Result<(), Fail
         format!("the site in {} has {}", dir.display(), counted(errors.len(), "error")),
     );
     // An agent refuses an unknown name whatever the comments say.
-    Err(errors.iter().find(|one| one.can_be_allowed() && one.finding.check != "unset-variable").map(|Problem { finding, .. }| {
+    Err(errors.iter().find(|one| one.can_be_allowed() && one.finding.check != "unset-variable").map(|SiteFinding { finding, .. }| {
         let check = finding.check;
 let file = &finding.what.pos.file;
         format!("if a finding is intended, a comment in the policy allows it, such as '# dsau: allow {check} in {file}'; see cfcheck(7)")

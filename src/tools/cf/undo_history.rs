@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::tools::cf::policy_check;
 use dsau_agent::last_good::{MAIN, PolicySnapshot};
 use dsau_agent::undo::describe::{changed_properties, counts, described, json_of, name, shown};
-use dsau_agent::undo::{ObjectChange, Progress, Refusal, UndoError, UndoStore, undo_run};
+use dsau_agent::undo::{ObjectChange, Progress, UndoError, UndoRefusal, UndoStore, undo_run};
 use dsau_base::diag::{Exit, Fail, Out, harmless, plain, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_base::text::iso_time;
@@ -317,10 +317,10 @@ fn warn_of_master(paths: &Paths) {
     ));
 }
 
-fn refusal(path: &str, why: &Refusal) -> String {
+fn refusal(path: &str, why: &UndoRefusal) -> String {
     plain(&match why {
-        Refusal::Changed(how) => format!("{path} was changed since: {how}"),
-        Refusal::Lost(why) => format!("{path} cannot be restored: {why}"),
-        Refusal::Io(error) => format!("{path} cannot be restored: {error}"),
+        UndoRefusal::Changed(how) => format!("{path} was changed since: {how}"),
+        UndoRefusal::Lost(why) => format!("{path} cannot be restored: {why}"),
+        UndoRefusal::Io(error) => format!("{path} cannot be restored: {error}"),
     })
 }

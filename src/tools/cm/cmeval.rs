@@ -9,7 +9,7 @@ use super::preview::{Prediction, errors};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::text::{FileError, read_file, read_lines};
-use dsau_cluster::control::scenario::{self, Change};
+use dsau_cluster::control::scenario::{self, Assumption};
 use dsau_cluster::status::{self, Selection};
 
 pub static TOOL: Tool = Tool {
@@ -40,7 +40,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     options.fail.iter().try_for_each(|node| site.check_node(node))?;
     let member = site.running_member()?;
     let view = super::view::View::of(&site, true)?;
-    let mut changes: Vec<Change> = options.fail.into_iter().map(Change::NodeFails).collect();
+    let mut changes: Vec<Assumption> = options.fail.into_iter().map(Assumption::NodeFails).collect();
     if let Some(path) = &options.file {
         let failed = |error| Fail::new(Exit::Failed, error);
         let bytes = read_file(path).map_err(failed)?;
@@ -70,7 +70,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         errors([scenario::evaluate(simulation, packages, &votes, &changes)])
     })?;
     let failing = changes.iter().filter_map(|change| match change {
-        Change::NodeFails(node) => Some(node.as_str()),
+        Assumption::NodeFails(node) => Some(node.as_str()),
         _ => None,
     });
     prediction.warn_of(&TOOL, &view.troubles, &Vec::from_iter(failing));

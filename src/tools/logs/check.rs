@@ -12,7 +12,7 @@ use super::selection::Selection;
 use dsau_base::diag::{Exit, Fail, Out, stderr_line};
 use dsau_base::hosts::{self, Host};
 use dsau_base::sys::Paths;
-use dsau_logs::query::check::{HostStatus, Problem, Scope, incomplete, server_problems, settled_statuses};
+use dsau_logs::query::check::{HostStatus, LogProblem, Scope, incomplete, server_problems, settled_statuses};
 use dsau_logs::store::{MissingHost, Store};
 use dsau_wizard::{LogCoverage, log_coverage};
 
@@ -69,7 +69,7 @@ pub(super) fn check(store: &Store, selection: &Selection, zone: &TimeZone, json:
         delay: 0,
         connected: false,
         text_logs: None,
-        problems: vec![Problem::Interrupted(host.reason)],
+        problems: vec![LogProblem::Interrupted(host.reason)],
     }));
 
     let width = hosts.iter().map(|host| host.name.len()).fold(4, usize::max);
@@ -123,7 +123,7 @@ pub(super) struct Warner<'a> {
     store: &'a Store,
     scope: Scope<'a>,
     zone: TimeZone,
-    known: HashSet<(String, Discriminant<Problem>)>,
+    known: HashSet<(String, Discriminant<LogProblem>)>,
     /// When to look again; `None`: never.
     due: Option<Instant>,
 }
@@ -171,7 +171,7 @@ impl<'a> Warner<'a> {
             for problem in &host.problems {
                 let key = (host.name.clone(), discriminant(problem));
                 if !known.contains(&key) {
-                    let is_of_host = !matches!(problem, Problem::Server(_));
+                    let is_of_host = !matches!(problem, LogProblem::Server(_));
                     causes.entry((is_of_host, problem.to_string())).or_default().push(host);
                 }
                 self.known.insert(key);

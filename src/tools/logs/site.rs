@@ -8,7 +8,7 @@ use crate::tools::fan::targets::{SystemSources, policy_groups};
 use dsau_base::diag::stderr_line;
 use dsau_base::hosts::{self, HostName};
 use dsau_base::sys::Paths;
-use dsau_logs::query::check::{Problem, host_status};
+use dsau_logs::query::check::{LogProblem, host_status};
 use dsau_logs::settings::DROP_INS;
 use dsau_logs::setup::{SetupError, Wizard};
 use dsau_logs::store::{Site, Store};
@@ -59,7 +59,7 @@ pub(in crate::tools) fn refresh_with(program: &str, paths: &Paths, remote: &dyn 
         let problems = host_status(&store, &name, true, jiff::Timestamp::now()).problems;
         if let Some(problem) = problems
             .iter()
-            .find(|problem| matches!(problem, Problem::DropInsIgnored))
+            .find(|problem| matches!(problem, LogProblem::DropInsIgnored))
         {
             stderr_line(&format!("{program}: warning: {name}: {problem}"));
         }

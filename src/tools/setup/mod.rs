@@ -19,7 +19,7 @@ use super::{InstallDir, Tool, all};
 use dsau_base::diag::{Exit, Fail, Out};
 use dsau_base::sys::{Paths, child, replace_link};
 use dsau_base::text::counted;
-use dsau_transfer::fsx::{self, Wanted};
+use dsau_transfer::fsx::{self, FileAttributes};
 
 /// Tells an installation of this command from one of a package.
 const MARK: &str = "/opt/dsau/share/installed-by-dsau-setup";
@@ -175,9 +175,9 @@ fn install(paths: &Paths, entry: &Entry) -> io::Result<()> {
 
     let write = |content: &[u8]| {
         let place = fsx::Place::of(&path)?;
-        let wanted = Wanted {
+        let wanted = FileAttributes {
             mode: entry.mode,
-            ..Wanted::default()
+            ..FileAttributes::default()
         };
         fsx::write_whole(&place.dir, place.name(), content, &wanted, None).map(|_| ())
     };

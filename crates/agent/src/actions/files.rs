@@ -19,7 +19,7 @@ use crate::run::FileChange;
 use crate::services::Intent;
 use crate::{Action, BadAttr, BytesPath, Job, Level, Outcome, Run, Work};
 use dsau_policy::Section;
-use dsau_transfer::fsx::{Dir, Meta, Place, Wanted, any_matches};
+use dsau_transfer::fsx::{Dir, FileAttributes, Meta, Place, any_matches};
 
 pub static ACTION: Action = Action {
     name: "files",
@@ -319,12 +319,12 @@ fn absent(run: &mut Run<'_>, job: &Job, path: &Path, as_dir: bool, check: &mut F
     let gid = check.desired.groups.first().copied();
     let at = At::of(&place);
     let owner = Owner { uid, gid };
-    let wanted = Wanted {
+    let wanted = FileAttributes {
         mode,
         uid,
         gid,
         carry: false,
-        ..Wanted::default()
+        ..FileAttributes::default()
     };
 
     run.effects.remove_stale_temporaries(at.dir);

@@ -11,7 +11,7 @@ use crate::reporting::notice::Notice;
 use crate::run::{FileChange, Planned};
 use crate::{Action, Job, Outcome, Promises, Run, Work};
 use dsau_policy::Section;
-use dsau_transfer::fsx::{Place, Wanted};
+use dsau_transfer::fsx::{FileAttributes, Place};
 
 pub static ACTION: Action = Action {
     name: "resolve",
@@ -80,9 +80,9 @@ fn rewrite(run: &mut Run<'_>, jobs: &[Job]) -> io::Result<Outcome> {
     }
 
     let shown = path.display();
-    let wanted = Wanted {
+    let wanted = FileAttributes {
         mode: 0o644,
-        ..Wanted::default()
+        ..FileAttributes::default()
     };
     let change = FileChange::new(Operation::write(At::of(&place), &new, &wanted, None)).saying(
         format!("Saving edit changes to file {shown}"),

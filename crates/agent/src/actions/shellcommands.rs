@@ -15,7 +15,7 @@ use crate::quiet_command::{self, Exit, Failed, why_not_started};
 use crate::records::triggers::changed_classes;
 use crate::reporting::event::{ChangeKind, program_of};
 use crate::rules::path_text::absolute_paths;
-use crate::services::Change;
+use crate::services::ConfigChange;
 use crate::{Action, BytesPath, Job, Level, Outcome, Query, Run, Work};
 use dsau_base::sys::process::{Argv, Command, run_until};
 use dsau_policy::data::Secret;
@@ -291,7 +291,7 @@ fn owe_loads(run: &mut Run<'_>, rule: &Rule) {
     let sources = run.effects.ledger.sources_of(&classes);
     for (key, watch) in &mut run.effects.state.services.by_key {
         if sources.iter().any(|path| watch.journal.scope().contains(path))
-            && let Err(error) = watch.add_owed(Some(Change::Files))
+            && let Err(error) = watch.add_owed(Some(ConfigChange::Files))
         {
             let text = format_args!("Service {key}: cannot update its state: {error}");
             run.effects.report.error(text);

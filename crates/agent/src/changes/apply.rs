@@ -7,7 +7,7 @@ use bstr::ByteSlice;
 use super::operation::{At, Operation, Owner};
 use super::rotation;
 use super::undo::{PendingChange, Perms, Undo};
-use dsau_transfer::fsx::{self, Meta, Object, Saved, StagedFile, Wanted};
+use dsau_transfer::fsx::{self, FileAttributes, Meta, Object, Saved, StagedFile};
 
 impl Operation<'_> {
     /// Opens and checks the object of a rename. This precedes [`Operation::record`], whose logs add hard links to it.
@@ -110,9 +110,9 @@ impl Operation<'_> {
             Self::Duplicate { at, original } => {
                 let mut staged = StagedFile::new(at.dir)?;
                 staged.fill(&mut original.dir.read(original.name())?)?;
-                let wanted = Wanted {
+                let wanted = FileAttributes {
                     carry: false,
-                    ..Wanted::default()
+                    ..FileAttributes::default()
                 };
                 staged.commit(at.name, &wanted, None)?;
             }

@@ -6,7 +6,7 @@ use bstr::BStr;
 
 use super::undo::Perms;
 use crate::rules::promise::BytesPath;
-use dsau_transfer::fsx::{self, Backup, Dir, Meta, Object, Place, Wanted};
+use dsau_transfer::fsx::{self, Backup, Dir, FileAttributes, Meta, Object, Place};
 
 /// A name in an open directory, and the path of both.
 #[derive(Clone, Copy)]
@@ -44,7 +44,7 @@ pub enum Operation<'a> {
     Write {
         at: At<'a>,
         content: &'a [u8],
-        wanted: &'a Wanted,
+        wanted: &'a FileAttributes,
         backup: Option<&'a Backup>,
     },
     /// Makes a private copy of a file.
@@ -128,7 +128,7 @@ pub enum Operation<'a> {
 }
 
 impl<'a> Operation<'a> {
-    pub fn write(at: At<'a>, content: &'a [u8], wanted: &'a Wanted, backup: Option<&'a Backup>) -> Self {
+    pub fn write(at: At<'a>, content: &'a [u8], wanted: &'a FileAttributes, backup: Option<&'a Backup>) -> Self {
         Self::Write {
             at,
             content,

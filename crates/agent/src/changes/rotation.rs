@@ -4,16 +4,16 @@ use std::io;
 
 use bstr::{BStr, ByteSlice};
 
-use dsau_transfer::fsx::{Dir, Meta, Place, StagedFile, Wanted};
+use dsau_transfer::fsx::{Dir, FileAttributes, Meta, Place, StagedFile};
 
 /// Mode and owner for the copy of a file.
-fn like(meta: &Meta) -> Wanted {
+fn like(meta: &Meta) -> FileAttributes {
     let root = nix::unistd::geteuid().is_root();
-    Wanted {
+    FileAttributes {
         mode: meta.mode(),
         uid: root.then(|| meta.uid()),
         gid: root.then(|| meta.gid()),
-        ..Wanted::default()
+        ..FileAttributes::default()
     }
 }
 

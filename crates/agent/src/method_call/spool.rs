@@ -7,7 +7,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::bundle::{Call, LIMIT, Reply};
 use crate::reporting::report::Report;
-use dsau_transfer::fsx::{Dir, Place, Wanted, write_whole};
+use dsau_transfer::fsx::{Dir, FileAttributes, Place, write_whole};
 
 /// Seconds after which an unreadable file is removed: 7 days.
 const EXPIRE_UNREADABLE: i64 = 7 * 24 * 3600;
@@ -74,9 +74,9 @@ impl SpoolDir {
 
     /// Atomic, and readable by nobody else.
     pub(crate) fn put(&self, name: &BStr, bytes: &[u8]) -> Result<(), String> {
-        let wanted = Wanted {
+        let wanted = FileAttributes {
             carry: false,
-            ..Wanted::default()
+            ..FileAttributes::default()
         };
         write_whole(&self.dir, name, bytes, &wanted, None)
             .map(|_| ())

@@ -7,7 +7,7 @@ use bstr::BString;
 use super::{AgentRun, messages};
 use crate::changes::undo;
 use crate::records::leftovers::Leftover;
-use crate::reporting::event::{Finding, What};
+use crate::reporting::event::{ActionFinding, What};
 use crate::reporting::outcome::Counts;
 use crate::revisions::trial::RevisionOutcome;
 use crate::run::statistics;
@@ -113,7 +113,7 @@ impl AgentRun<'_> {
         let has_gaps = undo.has_gaps() || finished.is_err() && undo.changes() > 0;
         if has_gaps && counts.failed == 0 {
             // A log has failed after the last change, so no other finding explains the failure.
-            let finding = Finding {
+            let finding = ActionFinding {
                 in_update_phase: false,
                 action: Default::default(),
                 rule: None,

@@ -9,7 +9,7 @@ use super::{AgentRun, EarlyExit, Setup};
 use crate::Query;
 use crate::options::RunOptions;
 use crate::records::ledger::Ledger;
-use crate::reporting::event::{Change, ChangeKind, Finding, What, program_of};
+use crate::reporting::event::{ActionFinding, Change, ChangeKind, What, program_of};
 use crate::reporting::report::{Level, Levels, Report, Sink};
 use crate::revisions::trial::{self, Promised, Shortcut, Way, Withdrawal};
 use dsau_policy::{Context, Section};
@@ -43,7 +43,7 @@ pub(super) fn add_policy(promised: &mut Promised, query: &Query<'_>, ledger: &Le
 }
 
 fn found(report: &mut Report<'_>, object: &str, what: What, is_shown: bool) {
-    let finding = Finding {
+    let finding = ActionFinding {
         in_update_phase: false,
         action: "",
         rule: None,

@@ -2,7 +2,7 @@
 //!
 //! The lines are made from findings, without their diffs and outputs. So they have no content of a file and no argument of a command.
 
-use super::event::{Finding, What};
+use super::event::{ActionFinding, What};
 
 /// After this many messages, findings share one. By default journald drops what a service logs beyond 10,000 in 30 seconds.
 const SINGLE_MESSAGES: usize = 1000;
@@ -18,7 +18,7 @@ pub(super) struct ChangeLog {
 
 impl ChangeLog {
     /// Returns whether a message is due.
-    pub fn add(&mut self, finding: &Finding) -> bool {
+    pub fn add(&mut self, finding: &ActionFinding) -> bool {
         let what = match &finding.what {
             What::Change(change) => change.to_string(),
             What::Failure { cause, .. } => {
@@ -58,7 +58,7 @@ mod tests {
         let mut log = ChangeLog::default();
         let mut messages = Vec::new();
         for number in 0..20_000 {
-            let finding = Finding {
+            let finding = ActionFinding {
                 in_update_phase: false,
                 action: "copy",
                 rule: Some(("/inputs/cf.main".into(), 7)),

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 
-use super::event::{ChangeKind, Finding, What};
+use super::event::{ActionFinding, ChangeKind, What};
 use dsau_transfer::state::Store;
 
 const FILE: &str = "downloads";
@@ -28,7 +28,7 @@ pub struct Downloads {
 }
 
 struct Summary {
-    first: Finding,
+    first: ActionFinding,
     is_shown: bool,
     kind: ChangeKind,
     counts: BTreeMap<&'static str, usize>,
@@ -37,7 +37,7 @@ struct Summary {
 }
 
 /// The kind of a change of a file, and its word in a summary.
-pub(super) fn file_change(finding: &Finding) -> Option<(ChangeKind, &'static str)> {
+pub(super) fn file_change(finding: &ActionFinding) -> Option<(ChangeKind, &'static str)> {
     let What::Change(change) = &finding.what else {
         return None;
     };
@@ -108,7 +108,7 @@ impl Downloads {
     }
 
     /// Returns whether the finding has become part of a summary.
-    pub(super) fn absorb(&mut self, finding: &Finding, is_shown: bool) -> bool {
+    pub(super) fn absorb(&mut self, finding: &ActionFinding, is_shown: bool) -> bool {
         let Some((top, (kind, word))) = self.covering(finding.action, &finding.object).zip(file_change(finding)) else {
             return false;
         };
@@ -133,7 +133,7 @@ impl Downloads {
     }
 
     /// Each with whether it is shown. A single changed file is named, so that drift can be traced.
-    pub(super) fn take_summaries(&mut self) -> Vec<(Finding, bool)> {
+    pub(super) fn take_summaries(&mut self) -> Vec<(ActionFinding, bool)> {
         let finding = |(top, mut summary): (String, Summary)| {
             if let What::Change(change) = &mut summary.first.what
                 && let Some(name) = summary.last_object.get(top.len() + 1..)
@@ -154,7 +154,7 @@ impl Downloads {
             }
 
             (
-                Finding {
+                ActionFinding {
                     object: top,
                     ..summary.first
                 },

@@ -7,7 +7,7 @@ use bstr::BString;
 
 use super::change_log::ChangeLog;
 use super::downloads::{Downloads, file_change};
-use super::event::{Digest, Event, Finding, PolicyFault, PromiseEvent, PromiseLog, What};
+use super::event::{ActionFinding, Digest, Event, PolicyFault, PromiseEvent, PromiseLog, What};
 use super::outcome::Tally;
 use super::redaction::Redaction;
 use crate::BytesPath;
@@ -58,9 +58,9 @@ pub trait Sink {
     /// reads events.
     fn dependent(&mut self, _promise: &PromiseEvent, _is_locked: bool) {}
     /// A change, a failure or owed work. Called only if somebody reads events.
-    fn finding(&mut self, _finding: &Finding) {}
+    fn finding(&mut self, _finding: &ActionFinding) {}
     /// With `--diff`: the same change once more, to be shown.
-    fn shown_change(&mut self, _finding: &Finding) {}
+    fn shown_change(&mut self, _finding: &ActionFinding) {}
     /// The files that the policy of a phase was read from; one without content is missing. An update phase that has fetched new
     /// files is named again with those. Called only if somebody reads events.
     fn policy_files(&mut self, _phase: Phase, _files: &[PolicyFile]) {}
@@ -365,7 +365,7 @@ impl<'a> Report<'a> {
         }
     }
 
-    pub(crate) fn finding(&mut self, finding: &Finding, is_shown: bool) {
+    pub(crate) fn finding(&mut self, finding: &ActionFinding, is_shown: bool) {
         if self.downloads.absorb(finding, is_shown) {
             return;
         }
@@ -409,7 +409,7 @@ impl<'a> Report<'a> {
         }
     }
 
-    fn send(&mut self, finding: &Finding, is_shown: bool) {
+    fn send(&mut self, finding: &ActionFinding, is_shown: bool) {
         if self.levels.syslog_changes && self.rule.syslog != Some(false) && self.change_log.add(finding) {
             self.flush_change_log();
         }

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
     use crate::reporting::report::Levels;
     use crate::reporting::report::testing::Lines;
-    use dsau_transfer::fsx::{StagedFile, Wanted};
+    use dsau_transfer::fsx::{FileAttributes, StagedFile};
 
     #[test]
     fn interrupted_update_is_completed() {
@@ -130,7 +130,7 @@ mod tests {
             std::fs::write(inputs.join(name), "old").unwrap();
             let mut staged = StagedFile::new(&dir).unwrap();
             staged.write_all(b"new").unwrap();
-            let temp = staged.stage(name.into(), &Wanted::default()).unwrap();
+            let temp = staged.stage(name.into(), &FileAttributes::default()).unwrap();
             renames.push(Rename::new(&inputs, temp.as_bstr(), name.into()));
         }
 

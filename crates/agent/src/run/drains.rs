@@ -10,7 +10,7 @@ use crate::changes::Operation;
 use crate::reporting::event::ChangeKind;
 use crate::reporting::report::Level;
 use crate::services::drain::{Drainer, Record, needs_drain};
-use crate::services::{Change, Failure, Files, Spec};
+use crate::services::{ConfigChange, Failure, Files, Spec};
 use dsau_base::sys::Paths;
 
 impl Effects<'_> {
@@ -68,7 +68,7 @@ impl Effects<'_> {
         &mut self,
         spec: &Spec,
         paths: &Paths,
-        change: Option<Change>,
+        change: Option<ConfigChange>,
         files: Files,
     ) -> Result<(), Failure> {
         let drainers = Rc::clone(&self.state.drainers);

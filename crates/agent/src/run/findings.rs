@@ -9,7 +9,7 @@ use super::Effects;
 use crate::changes::planned::Node;
 use crate::changes::undo::Perms;
 use crate::reporting::diff;
-use crate::reporting::event::{Change, ChangeKind, Finding, What};
+use crate::reporting::event::{ActionFinding, Change, ChangeKind, What};
 use crate::reporting::report::Level;
 use crate::rules::owner::{group_name, user_name};
 use dsau_transfer::fsx::Meta;
@@ -209,7 +209,7 @@ impl Effects<'_> {
             What::Owed(_) | What::AwaitsOwner(_) => {}
         }
 
-        let finding = Finding {
+        let finding = ActionFinding {
             in_update_phase: self.in_update_phase,
             action: self.report.action().unwrap_or_default(),
             rule: self.conflicts.rule().map(|pos| (pos.file.to_string(), pos.line)),

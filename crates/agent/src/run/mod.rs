@@ -40,7 +40,7 @@ use dsau_base::sys::Paths;
 use dsau_policy::data::ElementSet;
 use dsau_policy::facts::Machine;
 use dsau_policy::{Context, Phase, Program};
-use dsau_transfer::fsx::{BackupsMade, Place, Source, SourceError, Sync, Wanted};
+use dsau_transfer::fsx::{BackupsMade, FileAttributes, Place, Source, SourceError, Sync};
 use dsau_transfer::sync::Compress;
 use resources::Resources;
 use state::RunState;
@@ -252,9 +252,9 @@ impl<'a> Run<'a> {
             return true;
         };
 
-        let wanted = Wanted {
+        let wanted = FileAttributes {
             carry: false,
-            ..Wanted::default()
+            ..FileAttributes::default()
         };
         for (path, content) in called.outdated_files(&self.query.context) {
             let written = Place::of(path.as_path()).and_then(|place| {

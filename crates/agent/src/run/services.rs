@@ -7,7 +7,7 @@ use super::Effects;
 use crate::changes::undo::Scope;
 use crate::services::Intent;
 use crate::services::links::with_links;
-use crate::services::{self, Activated, Change, Failure, Files, Retiring, Spec, Status, Step};
+use crate::services::{self, Activated, ConfigChange, Failure, Files, Retiring, Spec, Status, Step};
 use dsau_base::sys::Paths;
 
 /// Promises of these actions may be open while others run, and must not run twice.
@@ -60,7 +60,13 @@ impl Effects<'_> {
     }
 
     /// In a dry run, returns what would happen.
-    pub(crate) fn activate(&mut self, spec: &Spec, paths: &Paths, change: Option<Change>, files: Files) -> Activated {
+    pub(crate) fn activate(
+        &mut self,
+        spec: &Spec,
+        paths: &Paths,
+        change: Option<ConfigChange>,
+        files: Files,
+    ) -> Activated {
         if let Err(failure) = self.drain_before_steps(spec, paths, change, files) {
             return Activated {
                 failure: Some(failure),

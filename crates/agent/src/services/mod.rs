@@ -38,7 +38,7 @@ pub use activation::verify::{check_health, still_holds};
 pub use decisions::failure::Failure;
 pub use decisions::machine;
 pub use decisions::outcome::Activated;
-pub use decisions::plan::{Change, Files, plan};
+pub use decisions::plan::{ConfigChange, Files, plan};
 pub use decisions::round::{Member, PromiseId, run_round};
 pub use decisions::spec::{HEALTH_TIMEOUT, PathRules, Spec, TIMEOUT, key_of_name};
 pub use decisions::status::{Status, Step};

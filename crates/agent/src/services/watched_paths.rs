@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use super::decisions::plan::{Change, interrupts};
+use super::decisions::plan::{ConfigChange, interrupts};
 use super::decisions::spec::Spec;
 use super::decisions::status::Status;
 use super::links::{has_any, with_future_links, with_links};
@@ -148,7 +148,7 @@ impl RestartScope {
             restart: false,
             ..spec.clone()
         };
-        let can_reload = !interrupts(&reloading, status, Some(Change::Files));
+        let can_reload = !interrupts(&reloading, status, Some(ConfigChange::Files));
         let below = |tops: &Vec<PathBuf>| Scope::below(with_future_links(tops));
         RestartScope {
             units: Scope::below(units.into_iter().chain(environment)),
@@ -164,9 +164,15 @@ impl RestartScope {
     }
 }
 
-impl Change {
-    pub fn of(spec: &Spec, paths: &Paths, changed: &BTreeSet<PathBuf>) -> Option<Change> {
+impl ConfigChange {
+    pub fn of(spec: &Spec, paths: &Paths, changed: &BTreeSet<PathBuf>) -> Option<ConfigChange> {
         let has_unit = || spec.has_unit_file(paths, changed);
-        (!changed.is_empty()).then(|| if has_unit() { Change::Unit } else { Change::Files })
+        (!changed.is_empty()).then(|| {
+            if has_unit() {
+                ConfigChange::Unit
+            } else {
+                ConfigChange::Files
+            }
+        })
     }
 }

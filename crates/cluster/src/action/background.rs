@@ -29,7 +29,7 @@ use crate::history::{Observation, Recorder};
 use crate::model::{DependencyLocation, PackageConfig};
 use crate::node::fetch_history;
 use crate::obstacle::ClusterView;
-use crate::package::{Parameters, Refusal, Status};
+use crate::package::{ActionFailure, Parameters, Status};
 use crate::plan::attributes;
 use dsau_base::sys::session::{self, ProcessId};
 use dsau_base::sys::{Paths, wait};
@@ -77,8 +77,8 @@ pub(super) struct Start<'a> {
     phase: Mutex<Phase>,
 }
 
-fn failed(why: String) -> Refusal {
-    Refusal {
+fn failed(why: String) -> ActionFailure {
+    ActionFailure {
         status: Status::Generic,
         why,
     }
@@ -112,7 +112,7 @@ impl<'a> Start<'a> {
     }
 
     /// The result of `monitor` during a start in the background, or after its failure.
-    pub fn status(&self) -> Option<Result<(), Refusal>> {
+    pub fn status(&self) -> Option<Result<(), ActionFailure>> {
         let progress = self.read().filter(|progress| progress.background)?;
         match progress.failure {
             Some(why) => Some(Err(failed(why))),
@@ -149,7 +149,7 @@ impl<'a> Start<'a> {
     }
 
     /// Runs this program again as the worker, and waits for its result.
-    pub fn spawn_worker(&self) -> Result<(), Refusal> {
+    pub fn spawn_worker(&self) -> Result<(), ActionFailure> {
         let run = || -> io::Result<String> {
             let mut command = Command::new(std::env::current_exe()?);
             std::os::unix::process::CommandExt::arg0(&mut command, crate::package::PROGRAM);
@@ -173,7 +173,7 @@ impl<'a> Start<'a> {
         let known = [Status::Success, Status::Configured];
         match known.into_iter().find(|status| *status as u8 == code) {
             Some(Status::Success) => Ok(()),
-            Some(status) => Err(Refusal { status, why }),
+            Some(status) => Err(ActionFailure { status, why }),
             None => Err(failed(why)),
         }
     }
@@ -186,10 +186,10 @@ impl<'a> Start<'a> {
     pub fn work(
         &self,
         configuration: &Configuration,
-        agent: impl FnOnce() -> Result<(), Refusal>,
+        agent: impl FnOnce() -> Result<(), ActionFailure>,
         recorder: &Recorder<'_>,
         state: &RecentState,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ActionFailure> {
         // A new DC repeats a start that is in progress.
         self.await_previous_worker();
         let package = configuration.package(&self.parameters.package);
@@ -222,7 +222,7 @@ impl<'a> Start<'a> {
         }
     }
 
-    fn finish(&self, result: &Result<(), Refusal>) {
+    fn finish(&self, result: &Result<(), ActionFailure>) {
         let phase = std::mem::replace(&mut *self.phase(), Phase::Finished);
         match (phase, result) {
             (Phase::Background, Ok(())) => self.clear(),
@@ -330,7 +330,7 @@ fn is_running(process: ProcessId) -> bool {
 }
 
 /// Passes the result to the agent, which may have been killed.
-fn send(result: &Result<(), Refusal>) {
+fn send(result: &Result<(), ActionFailure>) {
     let outcome: Outcome = match result {
         Ok(()) => (Status::Success as u8, String::new()),
         Err(refusal) => (refusal.status as u8, refusal.why.clone()),

@@ -7,7 +7,7 @@ use crate::configuration::Configuration;
 use crate::control;
 use crate::engine::RecentState;
 use crate::history::{Observation, Recorder};
-use crate::package::{ClusterChecks, Parameters, Refusal};
+use crate::package::{ActionFailure, ClusterChecks, Parameters};
 use background::Start;
 use dsau_base::sys::Paths;
 
@@ -19,8 +19,8 @@ pub fn run(
         paths,
         state,
     }: &Checks<'_>,
-    agent: impl FnOnce() -> Result<(), Refusal>,
-) -> Result<(), Refusal> {
+    agent: impl FnOnce() -> Result<(), ActionFailure>,
+) -> Result<(), ActionFailure> {
     let start = Start::new(parameters, paths);
     if action == "monitor" {
         return start.status().unwrap_or_else(agent);
@@ -58,7 +58,7 @@ pub fn run(
     start.work(&configuration, agent, &recorder, state)
 }
 
-fn reason(result: &Result<(), Refusal>) -> Option<&str> {
+fn reason(result: &Result<(), ActionFailure>) -> Option<&str> {
     result.as_ref().err().map(|refusal| refusal.why.as_str())
 }
 

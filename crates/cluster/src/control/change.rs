@@ -5,7 +5,7 @@ use crate::applied::Applied;
 use crate::configuration::Configuration;
 
 /// A configuration and the one before.
-pub struct Change {
+pub struct Reconfiguration {
     /// What was in force; none for a new cluster.
     pub before: Option<(Applied, Configuration)>,
     /// What shall be.
@@ -25,7 +25,7 @@ pub(super) fn is_vouched_for(survey: &Survey, count: usize, size: usize) -> bool
     !may_miss_a_change(count, size) || survey.is_quorate()
 }
 
-impl Change {
+impl Reconfiguration {
     pub(super) fn names(configuration: &Configuration) -> Vec<&str> {
         configuration
             .cluster
@@ -40,18 +40,18 @@ impl Change {
         let before = self
             .before
             .as_ref()
-            .map(|(_, before)| Change::names(before))
+            .map(|(_, before)| Reconfiguration::names(before))
             .unwrap_or_default();
         let new = |name: &&str| !before.contains(name);
-        Change::names(&self.after.1).into_iter().filter(new).collect()
+        Reconfiguration::names(&self.after.1).into_iter().filter(new).collect()
     }
 
     /// Nodes that are in the cluster no more.
     pub fn removed(&self) -> Vec<&str> {
-        let after = Change::names(&self.after.1);
+        let after = Reconfiguration::names(&self.after.1);
         self.before
             .as_ref()
-            .map(|(_, before)| Change::names(before))
+            .map(|(_, before)| Reconfiguration::names(before))
             .unwrap_or_default()
             .into_iter()
             .filter(|name| !after.contains(name))
@@ -65,7 +65,7 @@ impl Change {
         let mut silent: Vec<_> = self
             .before
             .iter()
-            .flat_map(|(_, before)| Change::names(before))
+            .flat_map(|(_, before)| Reconfiguration::names(before))
             .collect();
         silent.retain(|name| is_changed && survey.node(name).is_none());
         silent.retain(|name| !gone.iter().any(|one| one == name));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::change::Change;
+use super::change::Reconfiguration;
 use super::error::ControlError;
 use super::survey::{Presence, Running, Survey};
 use crate::config_files::ConfigKind;
@@ -60,7 +60,7 @@ impl Survey {
     }
 }
 
-impl Change {
+impl Reconfiguration {
     /// The silent members that may be running the cluster while none of the connected nodes does, without those in `gone`. They
     /// would get a change that nothing has checked against their packages, or run them beside a cluster that has removed them.
     pub(super) fn in_doubt(&self, survey: &Survey, gone: &[String], paths: &Paths) -> Vec<&Node> {

@@ -10,7 +10,7 @@ use crate::plan::subnet_attributes;
 
 /// One assumption.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum Assumption {
     /// The node is lost and gets fenced.
     NodeFails(String),
     /// As `cmhaltnode -f`.
@@ -41,15 +41,15 @@ pub enum Change {
     },
 }
 
-impl fmt::Display for Change {
+impl fmt::Display for Assumption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Change::NodeFails(node) => write!(f, "node {node} fails"),
-            Change::NodeHalts(node) => write!(f, "node {node} is halted"),
-            Change::NodeJoins(node) => write!(f, "node {node} joins"),
-            Change::PackageFails(package) => write!(f, "package {package} fails"),
-            Change::PackageHalts(package) => write!(f, "package {package} is halted"),
-            Change::Switching { package, node, enabled } => {
+            Assumption::NodeFails(node) => write!(f, "node {node} fails"),
+            Assumption::NodeHalts(node) => write!(f, "node {node} is halted"),
+            Assumption::NodeJoins(node) => write!(f, "node {node} joins"),
+            Assumption::PackageFails(package) => write!(f, "package {package} fails"),
+            Assumption::PackageHalts(package) => write!(f, "package {package} is halted"),
+            Assumption::Switching { package, node, enabled } => {
                 write!(
                     f,
                     "package {package} is {}",
@@ -57,7 +57,7 @@ impl fmt::Display for Change {
                 )?;
                 node.iter().try_for_each(|node| write!(f, " on {node}"))
             }
-            Change::Subnet { subnet, node, up } => {
+            Assumption::Subnet { subnet, node, up } => {
                 write!(f, "subnet {subnet} is {} on {node}", if *up { "up" } else { "down" })
             }
         }
@@ -77,7 +77,7 @@ pub struct ScenarioError {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Scenario {
     /// In the order of the file.
-    pub changes: Vec<Change>,
+    pub changes: Vec<Assumption>,
     /// The lines that differ in an attribute that has no effect on placement.
     pub ignored: Vec<usize>,
 }
@@ -109,32 +109,36 @@ pub fn parse(assumed: &str, current: &str) -> Result<Scenario, ScenarioError> {
             .collect();
         let change = match (&parts[..], value) {
             ([("node", node), ("status", _)], "down") | ([("node", node), ("state", _)], "failed") => {
-                Change::NodeFails(node.to_string())
+                Assumption::NodeFails(node.to_string())
             }
-            ([("node", node), ("state", _)], "halted") => Change::NodeHalts(node.to_string()),
-            ([("node", node), ("status" | "state", _)], "up" | "running") => Change::NodeJoins(node.to_string()),
+            ([("node", node), ("state", _)], "halted") => Assumption::NodeHalts(node.to_string()),
+            ([("node", node), ("status" | "state", _)], "up" | "running") => Assumption::NodeJoins(node.to_string()),
             ([("package", package), ("state", _)], "failed")
             | ([("package", package), ("service", _), ("status", _)], "down") => {
-                Change::PackageFails(package.to_string())
+                Assumption::PackageFails(package.to_string())
             }
             ([("package", package), ("status" | "state", _)], "down" | "halted") => {
-                Change::PackageHalts(package.to_string())
+                Assumption::PackageHalts(package.to_string())
             }
-            ([("package", package), ("autorun", _)], "enabled" | "disabled") => Change::Switching {
+            ([("package", package), ("autorun", _)], "enabled" | "disabled") => Assumption::Switching {
                 package: package.to_string(),
                 node: None,
                 enabled: value == "enabled",
             },
-            ([("package", package), ("node", node), ("switching", _)], "enabled" | "disabled") => Change::Switching {
-                package: package.to_string(),
-                node: Some(node.to_string()),
-                enabled: value == "enabled",
-            },
-            ([("package", _), ("node", node), ("subnet", subnet), ("status", _)], "up" | "down") => Change::Subnet {
-                subnet: subnet.to_string(),
-                node: node.to_string(),
-                up: value == "up",
-            },
+            ([("package", package), ("node", node), ("switching", _)], "enabled" | "disabled") => {
+                Assumption::Switching {
+                    package: package.to_string(),
+                    node: Some(node.to_string()),
+                    enabled: value == "enabled",
+                }
+            }
+            ([("package", _), ("node", node), ("subnet", subnet), ("status", _)], "up" | "down") => {
+                Assumption::Subnet {
+                    subnet: subnet.to_string(),
+                    node: node.to_string(),
+                    up: value == "up",
+                }
+            }
             ([.., ("status" | "state" | "autorun" | "switching" | "owner", _)], _) => {
                 return Err(error(format!("cannot evaluate '{key}={value}'; see cmeval(8)")));
             }
@@ -151,8 +155,8 @@ pub fn parse(assumed: &str, current: &str) -> Result<Scenario, ScenarioError> {
     // `status=down` says nothing of the cause; the `state` beside it does.
     let all = scenario.changes.clone();
     scenario.changes.retain(|change| match change {
-        Change::NodeFails(node) => !all.contains(&Change::NodeHalts(node.clone())),
-        Change::PackageHalts(package) => !all.contains(&Change::PackageFails(package.clone())),
+        Assumption::NodeFails(node) => !all.contains(&Assumption::NodeHalts(node.clone())),
+        Assumption::PackageHalts(package) => !all.contains(&Assumption::PackageFails(package.clone())),
         _ => true,
     });
     Ok(scenario)
@@ -163,7 +167,7 @@ pub fn evaluate(
     simulation: &Simulation,
     packages: &Packages<'_>,
     votes: &Votes,
-    changes: &[Change],
+    changes: &[Assumption],
 ) -> Result<(), ControlError> {
     let engine = &packages.engine;
     let named =
@@ -171,21 +175,21 @@ pub fn evaluate(
     let mut failing = Vec::new();
     for change in changes {
         match change {
-            Change::NodeFails(node) => failing.push((node.as_str(), NodeEvent::Fail)),
-            Change::NodeHalts(node) => engine.set_standby(node, true)?,
-            Change::NodeJoins(node) => preview_start(simulation, &[node])?,
-            Change::PackageFails(package) => {
+            Assumption::NodeFails(node) => failing.push((node.as_str(), NodeEvent::Fail)),
+            Assumption::NodeHalts(node) => engine.set_standby(node, true)?,
+            Assumption::NodeJoins(node) => preview_start(simulation, &[node])?,
+            Assumption::PackageFails(package) => {
                 for node in running_on(&engine.state()?, package) {
                     simulation.fail_package(package, &node)?;
                 }
             }
-            Change::PackageHalts(name) => named(name).iter().try_for_each(|package| packages.halt(package, &[]))?,
-            Change::Switching { package, node, enabled } => {
+            Assumption::PackageHalts(name) => named(name).iter().try_for_each(|package| packages.halt(package, &[]))?,
+            Assumption::Switching { package, node, enabled } => {
                 named(package)
                     .into_iter()
                     .try_for_each(|package| packages.switch(package, node.as_slice(), *enabled))?;
             }
-            Change::Subnet { subnet, node, up } => {
+            Assumption::Subnet { subnet, node, up } => {
                 let found = packages
                     .packages
                     .iter()

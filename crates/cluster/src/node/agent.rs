@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, SystemTime};
 
-use super::config::Change;
+use super::config::StagedConfig;
 use super::protocol::{HALTED_MEANWHILE, MAX_LINE, MemberEvent, NOT_UNDERSTOOD, NodeInfo, Reply, Request, VERSION};
 use super::readiness;
 use super::remote::{Remote, root_ssh};
@@ -42,7 +42,7 @@ pub struct NodeAgent {
     paths: Paths,
     lock: Option<File>,
     alert_lock: Option<File>,
-    change: Change,
+    change: StagedConfig,
     /// The node was in no cluster before this session.
     taken_over: bool,
     /// The last halt that this session knows of. A start must not undo a later one.
@@ -57,7 +57,7 @@ impl NodeAgent {
             paths,
             lock: None,
             alert_lock: None,
-            change: Change::default(),
+            change: StagedConfig::default(),
             taken_over: false,
         }
     }
@@ -208,7 +208,7 @@ impl NodeAgent {
             return Err("another command is changing the configuration".to_string());
         }
         self.lock = Some(file);
-        Change::recover(&self.paths)
+        StagedConfig::recover(&self.paths)
     }
 
     /// A node that cannot create the lock still answers: the worst result is a second alert.
@@ -334,8 +334,8 @@ impl NodeAgent {
     fn forget(&mut self) -> Result<(), String> {
         daemons::stop_pacemaker()?;
         daemons::stop_corosync()?;
-        self.change = Change::default();
-        Change::erase(&self.paths)?;
+        self.change = StagedConfig::default();
+        StagedConfig::erase(&self.paths)?;
         certificate::install(&self.paths, None)?;
         self.stay_out(false)?;
         roles::apply(&self.paths, None, "");

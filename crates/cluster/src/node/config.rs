@@ -10,10 +10,10 @@ use dsau_base::sys::{Paths, replace};
 
 /// What an agent has staged and committed for the command it works for.
 #[derive(Debug, Default)]
-pub(super) struct Change {
+pub(super) struct StagedConfig {
     staged: Vec<PathBuf>,
     committed: Vec<PathBuf>,
-    /// The commit is rolled back if the command ends without [`Change::keep`].
+    /// The commit is rolled back if the command ends without [`StagedConfig::keep`].
     provisional: bool,
 }
 
@@ -29,7 +29,7 @@ fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-impl Change {
+impl StagedConfig {
     /// Writes the files beside those in force.
     pub(super) fn stage(&mut self, paths: &Paths, files: &[ConfigFile]) -> Result<(), String> {
         for file in files {
@@ -52,7 +52,7 @@ impl Change {
         Ok(())
     }
 
-    /// Puts the staged files in force, all or none. `provisional`: until [`Change::keep`].
+    /// Puts the staged files in force, all or none. `provisional`: until [`StagedConfig::keep`].
     pub(super) fn commit(&mut self, provisional: bool) -> Result<(), String> {
         let staged = std::mem::take(&mut self.staged);
         self.keep();
@@ -170,7 +170,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let paths = Paths::under(root.path());
         let applied = ConfigKind::Applied.path(&paths);
-        let mut change = Change::default();
+        let mut change = StagedConfig::default();
         change.stage(&paths, &[file(ConfigKind::Applied, "one")]).unwrap();
         assert!(!applied.exists());
         change.commit(true).unwrap();
@@ -193,7 +193,7 @@ mod tests {
         let paths = Paths::under(root.path());
         let path = ConfigKind::Applied.path(&paths);
         for (provisional, text, left) in [(false, "one", "one"), (true, "two", "one")] {
-            let mut change = Change::default();
+            let mut change = StagedConfig::default();
             change.stage(&paths, &[file(ConfigKind::Applied, text)]).unwrap();
             change.commit(provisional).unwrap();
             change.finish();
@@ -201,12 +201,12 @@ mod tests {
         }
 
         // A power cut: nobody could finish. Until then others hear of what was in force.
-        let mut change = Change::default();
+        let mut change = StagedConfig::default();
         change.stage(&paths, &[file(ConfigKind::Applied, "three")]).unwrap();
         change.commit(true).unwrap();
         assert_eq!(ConfigKind::Applied.read(&paths).unwrap(), b"one");
         std::mem::forget(change);
-        Change::recover(&paths).unwrap();
+        StagedConfig::recover(&paths).unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "one");
     }
 
@@ -215,7 +215,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let paths = Paths::under(root.path());
         fs::write(root.path().join("etc"), "").unwrap();
-        let error = Change::default()
+        let error = StagedConfig::default()
             .stage(&paths, &[file(ConfigKind::AuthKey, "k")])
             .unwrap_err();
         assert!(error.starts_with("cannot write "), "{error}");

@@ -51,7 +51,7 @@ mod watch;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub use agent::{Agent, ClusterChecks, Refusal, Status};
+pub use agent::{ActionFailure, Agent, ClusterChecks, Status};
 pub use holdings::{Holdings, holdings, mount_points};
 pub use inspect::{Inspection, inspect};
 pub use layout::is_shared_mount;

@@ -33,7 +33,7 @@ pub enum ServerProblem {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum Problem {
+pub enum LogProblem {
     #[error(transparent)]
     Server(ServerProblem),
     #[error("clogd is not responding, or cannot write")]
@@ -68,27 +68,27 @@ pub enum Problem {
     NoLabels,
 }
 
-impl Problem {
+impl LogProblem {
     /// Whether it keeps all new entries from arriving.
     fn is_outage(&self) -> bool {
         match self {
-            Problem::Reported(text) => stops_journal(text),
-            Problem::DropInsIgnored => false,
+            LogProblem::Reported(text) => stops_journal(text),
+            LogProblem::DropInsIgnored => false,
             _ => self.fault().is_some(),
         }
     }
 
     /// The kind of a problem that lasts until it is repaired. A host that is down fails in several ways in turn, which are one kind.
     fn fault(&self) -> Option<&str> {
-        use Problem::{Clock, Expired, Missing, NoLabels, Suppressed, TextLost};
+        use LogProblem::{Clock, Expired, Missing, NoLabels, Suppressed, TextLost};
         Some(match self {
-            Problem::Server(ServerProblem::NotRunning) | Problem::Stalled => "collector",
-            Problem::Server(_) | Problem::Unreadable(_) => "store",
-            Problem::Interrupted(text) if text.contains(REFUSAL_HINT) => "login",
-            Problem::Interrupted(_) | Problem::NotConnected | Problem::Unlisted => "connection",
-            Problem::Behind(_) => "delay",
-            Problem::DropInsIgnored => "version",
-            Problem::Reported(text) => text,
+            LogProblem::Server(ServerProblem::NotRunning) | LogProblem::Stalled => "collector",
+            LogProblem::Server(_) | LogProblem::Unreadable(_) => "store",
+            LogProblem::Interrupted(text) if text.contains(REFUSAL_HINT) => "login",
+            LogProblem::Interrupted(_) | LogProblem::NotConnected | LogProblem::Unlisted => "connection",
+            LogProblem::Behind(_) => "delay",
+            LogProblem::DropInsIgnored => "version",
+            LogProblem::Reported(text) => text,
             Clock(_) | Expired(_) | Missing(_) | NoLabels | Suppressed(_) | TextLost(_) => return None,
         })
     }
@@ -112,7 +112,7 @@ pub struct HostStatus {
     /// The first of the text logs that the host follows. `None`: it has not said, as version 0.3.0 never does.
     pub text_logs: Option<Vec<String>>,
     /// Losses are listed for a day.
-    pub problems: Vec<Problem>,
+    pub problems: Vec<LogProblem>,
 }
 
 /// A line of `clog --check --json`.
@@ -138,14 +138,14 @@ impl HostStatus {
             host: self.name.clone(),
             ok: self.problems.is_empty(),
             connected: self.connected,
-            collected: Some(!self.problems.iter().any(Problem::is_outage)),
+            collected: Some(!self.problems.iter().any(LogProblem::is_outage)),
             newest: self.newest.map(|time| time.to_string()),
             delay: self.delay,
             problems: Vec::from_iter(self.problems.iter().map(|problem| plain(&problem.to_string()))),
             faults: self
                 .problems
                 .iter()
-                .filter_map(Problem::fault)
+                .filter_map(LogProblem::fault)
                 .map(String::from)
                 .collect(),
             text_logs: self.text_logs.clone(),
@@ -176,7 +176,7 @@ pub fn settled_statuses(store: &Store, is_selected: &dyn Fn(&str) -> bool) -> Re
         let status = |name| host_status(store, name, is_collecting, Timestamp::now());
         Ok(hosts.iter().map(|host| status(&host.name)).collect())
     };
-    let is_logging_in = |host: &HostStatus| matches!(host.problems.first(), Some(Problem::NotConnected));
+    let is_logging_in = |host: &HostStatus| matches!(host.problems.first(), Some(LogProblem::NotConnected));
     let is_final = |hosts: &Result<Vec<_>, _>| !hosts.iter().flatten().any(is_logging_in);
     wait::poll(LOGIN_TIME, Duration::from_millis(200), look, is_final)
 }
@@ -211,7 +211,7 @@ pub fn incomplete(store: &Store, scope: &Scope<'_>, now: Timestamp) -> Result<Ve
         let mut host = status_since(store, name, is_collecting, start, now);
         if !listed.contains(name) {
             host.problems.retain(|problem| problem.fault().is_none());
-            host.problems.extend(scope.names_hosts.then_some(Problem::Unlisted));
+            host.problems.extend(scope.names_hosts.then_some(LogProblem::Unlisted));
         }
         if until.zip(host.newest).is_some_and(|(until, newest)| until < newest) {
             host.problems.retain(|problem| !problem.is_outage());
@@ -224,14 +224,14 @@ pub fn incomplete(store: &Store, scope: &Scope<'_>, now: Timestamp) -> Result<Ve
                 .flatten()
                 .is_some_and(|state| state.is_old_host())
         {
-            host.problems.push(Problem::NoLabels);
+            host.problems.push(LogProblem::NoLabels);
         }
 
         if let Some(earliest) = since.or(until) {
             host.problems
-                .extend(expired.filter(|day| day_of(earliest) <= *day).map(Problem::Expired));
+                .extend(expired.filter(|day| day_of(earliest) <= *day).map(LogProblem::Expired));
         } else {
-            host.problems.retain(|problem| !matches!(problem, Problem::Clock(_)));
+            host.problems.retain(|problem| !matches!(problem, LogProblem::Clock(_)));
         }
 
         if !host.problems.is_empty() {
@@ -251,47 +251,47 @@ fn status_since(store: &Store, name: &str, is_collecting: bool, since: i64, now:
     let dir = store.host_dir(name);
     let mut problems = Vec::new();
     let state = State::load(&dir)
-        .map_err(|error| problems.push(Problem::Unreadable(error)))
+        .map_err(|error| problems.push(LogProblem::Unreadable(error)))
         .ok()
         .flatten()
         .unwrap_or_default();
     let is_stale = |confirmed: i64| now.as_second().saturating_sub(confirmed) > MAX_SILENCE;
     if !is_collecting {
-        problems.push(Problem::Server(ServerProblem::NotRunning));
+        problems.push(LogProblem::Server(ServerProblem::NotRunning));
     } else if store.space().is_ok_and(|space| space.is_full()) {
-        problems.push(Problem::Server(ServerProblem::DiskFull));
+        problems.push(LogProblem::Server(ServerProblem::DiskFull));
     } else if !state.connected && problems.is_empty() {
         let error = state.error.as_deref().map(dsau_base::log::clean);
-        problems.push(error.map_or(Problem::NotConnected, Problem::Interrupted));
+        problems.push(error.map_or(LogProblem::NotConnected, LogProblem::Interrupted));
     } else if state.heartbeat && State::confirmed(&dir).is_some_and(is_stale) {
-        problems.push(Problem::Stalled);
+        problems.push(LogProblem::Stalled);
     }
 
     let connected = problems.is_empty();
     let newest = state.newest.and_then(|time| Timestamp::from_microsecond(time).ok());
     if connected && state.delay > TOLERANCE {
-        problems.push(Problem::Behind(state.delay));
+        problems.push(LogProblem::Behind(state.delay));
     }
     if state.clock_offset.saturating_abs() > TOLERANCE {
-        problems.push(Problem::Clock(state.clock_offset));
+        problems.push(LogProblem::Clock(state.clock_offset));
     }
     if state.is_old_host() && store.site().with_drop_ins.contains(name) {
-        problems.push(Problem::DropInsIgnored);
+        problems.push(LogProblem::DropInsIgnored);
     }
 
     let recent = |gap: Option<Gap>| Some(gap.filter(|gap| gap.noticed >= since)?.entries);
-    problems.extend(recent(state.missing).map(Problem::Missing));
-    problems.extend(recent(state.suppressed).map(Problem::Suppressed));
+    problems.extend(recent(state.missing).map(LogProblem::Missing));
+    problems.extend(recent(state.suppressed).map(LogProblem::Suppressed));
     let losses = state.text_losses.into_iter();
     problems.extend(
         losses
             .filter(|(noticed, _)| *noticed >= since)
-            .map(|(_, message)| Problem::TextLost(message)),
+            .map(|(_, message)| LogProblem::TextLost(message)),
     );
 
     let report = state.report.filter(|_| connected);
     let (text_logs, reported) = report.map(|report| (report.text_logs, report.problems)).unzip();
-    problems.extend(reported.into_iter().flatten().map(Problem::Reported));
+    problems.extend(reported.into_iter().flatten().map(LogProblem::Reported));
     HostStatus {
         text_logs,
         name: name.to_string(),

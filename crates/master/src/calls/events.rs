@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "lowercase")]
 pub enum AgentEvent {
-    Change(Change),
+    Change(ReportedChange),
     /// A piece of the diff of the last change.
     Diff {
         #[serde(default)]
@@ -20,7 +20,7 @@ pub enum AgentEvent {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Change {
+pub struct ReportedChange {
     pub phase: String,
     pub action: String,
     pub object: String,

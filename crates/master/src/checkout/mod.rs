@@ -70,7 +70,7 @@ pub(crate) struct Checkout {
 
 /// Why a checkout is not pushed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum CheckoutError {
     #[error("cannot ask git about {}: {}", .0.display(), .1)]
     Git(PathBuf, GitError),
     #[error("the checkout in {} is incomplete: {}", .0.display(), Gap::summary(.1))]
@@ -80,14 +80,14 @@ pub enum Refusal {
 impl Checkout {
     /// The rule for `--from`: git must be able to answer, and must find the directory complete. `dir` is canonical, and may be a
     /// subdirectory of its repository.
-    pub fn complete(dir: &Path) -> Result<Checkout, Refusal> {
+    pub fn complete(dir: &Path) -> Result<Checkout, CheckoutError> {
         let around = dir.ancestors().find(|dir| is_repository(dir));
-        let checkout = Checkout::inspect(dir, around).map_err(|error| Refusal::Git(dir.into(), error))?;
+        let checkout = Checkout::inspect(dir, around).map_err(|error| CheckoutError::Git(dir.into(), error))?;
         if !checkout.gaps.is_empty() {
-            return Err(Refusal::Incomplete(dir.into(), checkout.gaps));
+            return Err(CheckoutError::Incomplete(dir.into(), checkout.gaps));
         }
         match checkout.unread {
-            Some(error) => Err(Refusal::Git(dir.into(), error)),
+            Some(error) => Err(CheckoutError::Git(dir.into(), error)),
             None => Ok(checkout),
         }
     }

@@ -51,7 +51,7 @@ pub use master_tree::MasterTree;
 pub use metrics::openmetrics;
 pub use newest::NewestReports;
 pub use note::PromiseNote;
-pub use overview::{ExpectedHost, HostRole, HostView, Overview, Problem, Sources, problems};
+pub use overview::{ExpectedHost, HostProblem, HostRole, HostView, Overview, Sources, problems};
 pub use page::{PageError, page};
 pub use report::{Leftover, MAX_NOTES, MAX_REPORT, PolicyCopy, ReportedRevision, RunReport, file_digest};
 pub use revisions::Revisions;

@@ -9,7 +9,7 @@ use super::health::{ClusterHealth, Collection};
 use super::history::{self, PastRun, RunOutcome};
 use super::newest::last_run;
 use super::sequence::position;
-use super::state::{Evidence, Wanted};
+use super::state::{Evidence, TargetState};
 use super::{Facts, HostState, LastChange, MasterTree, PromiseNote, ReportedRevision, Revisions, StoredReport};
 use crate::attempts::{Attempt, Attempts};
 use crate::history::Push;
@@ -193,13 +193,13 @@ impl Overview {
 
 /// Hosts that are not in sync for one reason.
 #[derive(Clone, Debug)]
-pub struct Problem<'a> {
+pub struct HostProblem<'a> {
     pub state: HostState,
     pub cause: String,
     pub hosts: Vec<&'a HostView>,
 }
 
-impl Problem<'_> {
+impl HostProblem<'_> {
     pub fn names(&self) -> Vec<&str> {
         self.hosts.iter().map(|host| host.name.as_str()).collect()
     }
@@ -209,7 +209,7 @@ impl Problem<'_> {
 pub fn problems<'a>(
     hosts: impl IntoIterator<Item = &'a HostView>,
     describe: impl Fn(&PromiseNote) -> String,
-) -> Vec<Problem<'a>> {
+) -> Vec<HostProblem<'a>> {
     let mut causes: BTreeMap<(HostState, String), Vec<&HostView>> = BTreeMap::new();
     for host in hosts {
         let failures = host.failures.iter().filter(|_| host.state == HostState::Failing);
@@ -222,8 +222,8 @@ pub fn problems<'a>(
         }
     }
 
-    let problem = |((state, cause), hosts)| Problem { state, cause, hosts };
-    let mut problems: Vec<Problem<'_>> = causes.into_iter().map(problem).collect();
+    let problem = |((state, cause), hosts)| HostProblem { state, cause, hosts };
+    let mut problems: Vec<HostProblem<'_>> = causes.into_iter().map(problem).collect();
     problems.sort_by_key(|problem| (problem.state, std::cmp::Reverse(problem.hosts.len())));
     problems
 }
@@ -379,7 +379,10 @@ impl Sources {
             interval: interval.map_or(0.0, |interval| interval.average),
             contact,
             attempt: index.attempt(&host.name),
-            wanted: host.target.as_ref().map_or(Wanted::Tree(&self.tree), Wanted::Revision),
+            wanted: host
+                .target
+                .as_ref()
+                .map_or(TargetState::Tree(&self.tree), TargetState::Revision),
             revisions: &self.revisions,
             has_moved: self.has_moved,
             now: self.now,

@@ -56,7 +56,7 @@ impl HostState {
 
 /// What a host should have.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Wanted<'a> {
+pub(super) enum TargetState<'a> {
     /// With staging.
     Revision(&'a ReportedRevision),
     Tree(&'a MasterTree),
@@ -73,7 +73,7 @@ pub(super) struct Evidence<'a> {
     pub contact: Option<&'a Contact>,
     /// The last call of cfrun.
     pub attempt: Option<&'a Attempt>,
-    pub wanted: Wanted<'a>,
+    pub wanted: TargetState<'a>,
     pub revisions: &'a Revisions,
     /// Another member of the cluster may have received reports that this one has not got.
     pub has_moved: bool,
@@ -143,7 +143,7 @@ impl Evidence<'_> {
         let behind = match self.wanted {
             _ if report.awaits_owner.is_some() => report.awaits_owner.as_deref().map(dsau_base::log::clean),
             _ if report.unapplied => Some("DryRun in its policy keeps it from making changes".into()),
-            Wanted::Revision(wanted) => match self.lacks_revision(wanted, report) {
+            TargetState::Revision(wanted) => match self.lacks_revision(wanted, report) {
                 Ok(why) => why,
                 Err(error) => {
                     return (
@@ -152,7 +152,7 @@ impl Evidence<'_> {
                     );
                 }
             },
-            Wanted::Tree(tree) => self.lacks_tree(tree, stored),
+            TargetState::Tree(tree) => self.lacks_tree(tree, stored),
         };
         match behind {
             Some(why) => (HostState::Behind, why),

@@ -3,7 +3,7 @@
 use bstr::BString;
 
 use super::content::Contents;
-use super::tree::{Change, ObjectKind, TreeObject, TreeState};
+use super::tree::{ObjectKind, TreeChange, TreeObject, TreeState};
 use dsau_base::diff;
 
 /// The largest file that is shown line by line.
@@ -42,7 +42,7 @@ pub(super) fn diff(old: &TreeState, new: &TreeState, contents: &Contents, show_p
             continue;
         }
 
-        let name = |side: &str, absent: Change| {
+        let name = |side: &str, absent: TreeChange| {
             if change == absent {
                 "/dev/null".to_string()
             } else {
@@ -51,7 +51,12 @@ pub(super) fn diff(old: &TreeState, new: &TreeState, contents: &Contents, show_p
         };
         match (text(before), text(after)) {
             (Some(old), Some(new)) if !old.contains(&0) && !new.contains(&0) => {
-                let hunks = diff::unified(&name("a", Change::Added), &name("b", Change::Removed), &old, &new);
+                let hunks = diff::unified(
+                    &name("a", TreeChange::Added),
+                    &name("b", TreeChange::Removed),
+                    &old,
+                    &new,
+                );
                 if hunks.is_empty() {
                     lines.push(summary.into())
                 } else {

@@ -14,7 +14,7 @@ use super::inputs::outline_in;
 use super::outcome::Outcome;
 use super::recent::RecentTrees;
 use super::restore::{keep_site, restore};
-use super::tree::{Change, MASTER_ONLY, MEMBERS, TreeState};
+use super::tree::{MASTER_ONLY, MEMBERS, TreeChange, TreeState};
 use dsau_base::hosts::{self, Host};
 use dsau_base::sys::lock;
 use dsau_transfer::fsx::{Dir, Revision};
@@ -231,7 +231,7 @@ impl PushLog {
         let numbers = pushes.iter().map(|push| push.number).chain(self.trees()?);
         let number = numbers.max().unwrap_or_default() + 1;
         let mut differences = BTreeMap::new();
-        let mut changes_since = |tree: u64| -> (bool, Vec<(BString, Change)>) {
+        let mut changes_since = |tree: u64| -> (bool, Vec<(BString, TreeChange)>) {
             let compare = || {
                 let before = self.tree(tree).ok().flatten();
                 (before.is_some(), before.unwrap_or_default().changes(frozen))
@@ -254,7 +254,7 @@ impl PushLog {
 
                 let has_changes = !paths.is_empty();
                 // Between a checkout and the working tree the owners of all files differ, which no host sees.
-                let is_seen = |(path, _): &(BString, Change)| {
+                let is_seen = |(path, _): &(BString, TreeChange)| {
                     old.get(path)
                         .zip(new.get(path))
                         .filter(|_| has_checkouts)

@@ -50,4 +50,4 @@ pub use log::{HostMove, Push, PushLog};
 pub use outcome::Outcome;
 pub use paths::PathChange;
 pub(crate) use snapshot::Snapshot;
-pub use tree::{Change, TreeState};
+pub use tree::{TreeChange, TreeState};

@@ -9,7 +9,7 @@ use bstr::BString;
 use super::influences::{Influences, influences};
 use super::log::{HostMove, Push, PushLog};
 use super::outcome::Outcome;
-use super::tree::{Change, TreeState, path_of, place_of};
+use super::tree::{TreeChange, TreeState, path_of, place_of};
 use dsau_policy::download::served_path;
 use dsau_transfer::state::key_of;
 
@@ -161,7 +161,11 @@ impl Search<'_> {
             // A file can come to matter without a change of its own; its cause is among the others.
             changes.retain(|(_, key)| files.contains(key));
             if changes.is_empty() {
-                changes.extend(files.into_iter().map(|file| (Change::Changed.letter(), file.clone())));
+                changes.extend(
+                    files
+                        .into_iter()
+                        .map(|file| (TreeChange::Changed.letter(), file.clone())),
+                );
             }
         }
         changes

@@ -8,11 +8,13 @@ use std::sync::Arc;
 use bstr::{BStr, BString, ByteSlice, ByteVec};
 
 use super::content::Contents;
-use super::tree::{Change, MAX_POLICY, ObjectKind, TreeObject, TreeState};
+use super::tree::{MAX_POLICY, ObjectKind, TreeChange, TreeObject, TreeState};
 use dsau_base::sys::names::addresses_of;
 use dsau_base::sys::threads::{FILES_PER_PART, map_parts};
 use dsau_policy::Outline;
-use dsau_transfer::fsx::{Dir, ReadyFile, StagedFile, Wanted, batch_len, make_ready, place_symlink, remove_tree};
+use dsau_transfer::fsx::{
+    Dir, FileAttributes, ReadyFile, StagedFile, batch_len, make_ready, place_symlink, remove_tree,
+};
 use dsau_transfer::state::key_of;
 
 /// Keeps what connects the master and its clients in a tree that is about to be restored or pushed: the name of the master, and the domains
@@ -94,12 +96,16 @@ pub(super) fn restore(
 
     let top = Dir::open(tree)?;
     // What is in a directory goes before the directory itself.
-    for (path, _) in changes.iter().rev().filter(|(_, change)| *change == Change::Removed) {
+    for (path, _) in changes
+        .iter()
+        .rev()
+        .filter(|(_, change)| *change == TreeChange::Removed)
+    {
         remove(&top, path.as_bstr())?;
     }
 
     let mut files = Vec::new();
-    for (path, _) in changes.iter().filter(|(_, change)| *change != Change::Removed) {
+    for (path, _) in changes.iter().filter(|(_, change)| *change != TreeChange::Removed) {
         if let Some(object) = wanted.objects.get(&key_of(path)) {
             let now = now.objects.get(&key_of(path));
             if now.is_some_and(|now| now.kind != object.kind) {
@@ -197,14 +203,14 @@ fn put_files(top: &Dir, files: &[(&BStr, &TreeObject)], contents: &Contents) -> 
         |object, dir| {
             let mut staged = StagedFile::new(dir)?;
             staged.fill(&mut File::open(contents.path(&object.digest))?)?;
-            let wanted = Wanted {
+            let wanted = FileAttributes {
                 mode: object.mode,
                 uid: Some(object.uid),
                 gid: Some(object.gid),
                 times: Some((object.mtime.into(), object.mtime.into())),
                 digest: Some(blake3::Hash::from_hex(&object.digest).map_err(io::Error::other)?.into()),
                 carry: true,
-                ..Wanted::default()
+                ..FileAttributes::default()
             };
             Ok((staged, wanted))
         },

@@ -111,7 +111,7 @@ fn work_files_are_not_recorded() {
 
     let pushed = site.master.push_log().unwrap().newest().unwrap();
     let unpushed = pushed.changes(&TreeState::read(site.master.tree(), &pushed).unwrap());
-    assert_eq!(unpushed, [(".profile".into(), Change::Added)]);
+    assert_eq!(unpushed, [(".profile".into(), TreeChange::Added)]);
 }
 
 #[test]

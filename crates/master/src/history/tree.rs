@@ -71,7 +71,7 @@ pub(crate) struct TreeObject {
 
 /// What is different about one object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum TreeChange {
     /// It is new.
     Added,
     /// It is gone.
@@ -80,13 +80,13 @@ pub enum Change {
     Changed,
 }
 
-impl Change {
+impl TreeChange {
     /// One letter, as git has it.
     pub fn letter(self) -> char {
         match self {
-            Change::Added => 'A',
-            Change::Removed => 'D',
-            Change::Changed => 'M',
+            TreeChange::Added => 'A',
+            TreeChange::Removed => 'D',
+            TreeChange::Changed => 'M',
         }
     }
 }
@@ -328,20 +328,20 @@ impl TreeState {
     }
 
     /// The paths that differ, and how `newer` differs there.
-    pub fn changes(&self, newer: &TreeState) -> Vec<(BString, Change)> {
+    pub fn changes(&self, newer: &TreeState) -> Vec<(BString, TreeChange)> {
         let mut all = Vec::new();
         let mut older = self.objects.iter().peekable();
         for (key, object) in &newer.objects {
             while let Some((gone, _)) = older.next_if(|(old, _)| *old < key) {
-                all.push((path_of(gone), Change::Removed));
+                all.push((path_of(gone), TreeChange::Removed));
             }
             match older.next_if(|(old, _)| *old == key) {
-                None => all.push((path_of(key), Change::Added)),
-                Some((_, old)) if !old.equals(object) => all.push((path_of(key), Change::Changed)),
+                None => all.push((path_of(key), TreeChange::Added)),
+                Some((_, old)) if !old.equals(object) => all.push((path_of(key), TreeChange::Changed)),
                 Some(_) => {}
             }
         }
-        all.extend(older.map(|(gone, _)| (path_of(gone), Change::Removed)));
+        all.extend(older.map(|(gone, _)| (path_of(gone), TreeChange::Removed)));
         all.sort_by(|(a, _), (b, _)| a.cmp(b));
         all
     }

@@ -7,7 +7,7 @@ use bstr::{BString, ByteSlice};
 
 use crate::fleet::NewestReports;
 use crate::history::{TreeState, place_of};
-use crate::staging::changes::{Change, Changes, Evidence, covering, name_of_rule};
+use crate::staging::changes::{Changes, Evidence, SiteChange, covering, name_of_rule};
 use crate::staging::{Plan, Staging};
 use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_policy::{Outline, Rule, Section, may_be_within};
@@ -81,7 +81,7 @@ impl Causes {
         }
     }
 
-    fn has(&self, change: &Change) -> bool {
+    fn has(&self, change: &SiteChange) -> bool {
         match &change.evidence {
             Evidence::Object(path) => self.has_unknown_path || is_unit_file(path, &self.service),
             _ if change.is_indirect() => self.has_derived_file || self.has_unknown_path,

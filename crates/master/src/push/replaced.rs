@@ -8,7 +8,7 @@ use bstr::BString;
 
 use super::{Kind, Origin, Request, Source};
 use crate::Master;
-use crate::history::{Change, Outcome, Snapshot, TreeState, place_of};
+use crate::history::{Outcome, Snapshot, TreeChange, TreeState, place_of};
 use crate::staging::Staging;
 use dsau_policy::data::ValueNames;
 
@@ -42,9 +42,11 @@ impl<'a> Replaced<'a> {
         let revisions = staging.targets().revisions_before_push(request.hosts);
         let mut replaced = Replaced::read(staging.master(), request, revisions)?;
         for (path, change) in replaced.trees.iter().flat_map(|tree| tree.changes(frozen)) {
-            replaced
-                .removed
-                .extend(place_of(&path).filter(|_| change == Change::Removed).map(BString::from));
+            replaced.removed.extend(
+                place_of(&path)
+                    .filter(|_| change == TreeChange::Removed)
+                    .map(BString::from),
+            );
         }
         if request.kind != Kind::Push || matches!(source.origin(), Origin::Revision(_)) {
             replaced.trees.clear();

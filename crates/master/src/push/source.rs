@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use bstr::{BString, ByteSlice};
 
 use crate::Master;
-use crate::checkout::{Ancestry, Checkout, Commit, Gap, GitError, Refusal};
+use crate::checkout::{Ancestry, Checkout, CheckoutError, Commit, Gap, GitError};
 use crate::groups::Groups;
 use crate::history::{MAX_PATHS, Push, PushLog, Snapshot, TreeState};
 use crate::staging::assembly::{self, CopyOf};
@@ -22,7 +22,7 @@ pub enum SourceError {
     #[error("cannot freeze {}: {}", .0.display(), .1)]
     Freeze(PathBuf, #[source] io::Error),
     #[error(transparent)]
-    Checkout(#[from] Refusal),
+    Checkout(#[from] CheckoutError),
     #[error("cannot read revision {0}: {1}")]
     Revision(u64, #[source] io::Error),
 }
@@ -44,7 +44,7 @@ pub struct Source {
     /// See [`Push::from`].
     from: String,
     /// The push fails with this once it has its turn, so that a rollback knows that it was refused.
-    refusal: Option<Refusal>,
+    refusal: Option<CheckoutError>,
 }
 
 impl Source {
@@ -156,7 +156,7 @@ impl Source {
     }
 
     /// Why this checkout must not be pushed.
-    pub fn refusal(&self) -> Option<&Refusal> {
+    pub fn refusal(&self) -> Option<&CheckoutError> {
         self.refusal.as_ref()
     }
 

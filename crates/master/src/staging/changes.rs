@@ -32,7 +32,7 @@ pub(crate) enum Evidence {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Change {
+pub(crate) struct SiteChange {
     /// For messages.
     pub name: String,
     pub evidence: Evidence,
@@ -44,7 +44,7 @@ pub(crate) struct Change {
     groups: String,
 }
 
-impl Change {
+impl SiteChange {
     /// Whether any rule or template may use it, as they may a value, a secret, a variable or the members of a group.
     pub fn is_indirect(&self) -> bool {
         !self.groups.is_empty()
@@ -93,8 +93,8 @@ pub(crate) struct Changes<'a> {
     /// The changes that a report can name.
     max_named: usize,
     differences: HashMap<(u64, u64), Difference>,
-    numbers: HashMap<Change, usize>,
-    pub all: Vec<Change>,
+    numbers: HashMap<SiteChange, usize>,
+    pub all: Vec<SiteChange>,
     kind_numbers: HashMap<Vec<usize>, usize>,
     /// For each kind: the numbers of its changes, in order.
     pub kinds: Vec<Vec<usize>>,
@@ -176,7 +176,7 @@ fn place_of_rule(rule: &Rule) -> String {
     format!("{}:{}", short_policy_name(&rule.pos.file), rule.pos.line)
 }
 
-/// [`Change::name`] for a rule.
+/// [`SiteChange::name`] for a rule.
 pub(crate) fn name_of_rule(rule: &Rule) -> String {
     format!("the rule at {}", place_of_rule(rule))
 }
@@ -441,7 +441,7 @@ impl<'a> Changes<'a> {
             &sides,
             self.max_named,
             &mut |name, evidence, applies, depends_on_groups| {
-                let change = Change {
+                let change = SiteChange {
                     name,
                     evidence,
                     is_certain: applies == Membership::Yes,

@@ -103,7 +103,7 @@ pub enum StagingError {
     #[error("the revision for this run is no longer available to this host")]
     Withdrawn,
     #[error("{0}")]
-    Privacy(review::Refusal),
+    Privacy(review::AudienceRefusal),
     #[error(transparent)]
     Conflict(Conflict),
     #[error("{0}")]

@@ -31,7 +31,7 @@ use dsau_policy::data::{Layer, TEMPLATE_SUFFIX};
 use dsau_policy::download::DOWNLOAD_SUFFIX;
 use dsau_policy::role_paths::RolePath;
 pub use modes::PrivateFiles;
-pub use refusal::Refusal;
+pub use refusal::AudienceRefusal;
 
 /// A push that deletes more than half of the golden files needs a confirmation if they are at least this many.
 const MANY_DELETIONS: usize = 10;
@@ -125,7 +125,7 @@ impl fmt::Display for Warning {
 pub struct Review {
     pub warnings: Vec<Warning>,
     /// Doubts about who may read a directory. With any, the tree must be neither pushed nor previewed.
-    pub refusals: Vec<Refusal>,
+    pub refusals: Vec<AudienceRefusal>,
     /// How many golden files are deleted, and of how many, if they are all or most. Of several revisions, the one that loses most.
     pub mass_deletion: Option<(usize, usize)>,
     /// The tree is not strict, and replaces a revision that is.

@@ -10,7 +10,7 @@ use super::{ALIVE_INTERVAL, Connection};
 use crate::config::Config;
 use crate::exec::{self, AgentEvent, RunName};
 use crate::files::AccessView;
-use crate::session::Refusal;
+use crate::session::RequestRefusal;
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::PUSHED;
 use dsau_master::fleet::MAX_REPORT;
@@ -37,7 +37,7 @@ impl Connection<'_> {
         };
         if let Err(refusal) = admitted {
             let log = format!("cfrunCommand {}", refusal.log);
-            return self.refuse(id, Refusal::request(Code::Refused, exec::REFUSED, log));
+            return self.refuse(id, RequestRefusal::request(Code::Refused, exec::REFUSED, log));
         }
 
         let state = Paths::from_env().state();
@@ -116,7 +116,7 @@ impl Connection<'_> {
     }
 
     fn refuse_start(&mut self, id: u32, program: &BStr, error: &io::Error) -> io::Result<()> {
-        let refusal = Refusal::request(
+        let refusal = RequestRefusal::request(
             Code::Failed,
             "the agent cannot be started",
             format!("cfrunCommand {program}: {error}"),
@@ -127,7 +127,7 @@ impl Connection<'_> {
     fn refuse_resume(&mut self, id: u32, why: &'static str) -> io::Result<()> {
         self.refuse(
             id,
-            Refusal::request(Code::Failed, why, format!("cannot resume a run: {why}")),
+            RequestRefusal::request(Code::Failed, why, format!("cannot resume a run: {why}")),
         )
     }
 

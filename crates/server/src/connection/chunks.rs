@@ -8,7 +8,7 @@ use super::{Connection, KeepAlive};
 use crate::chunks::copy_ranges;
 use crate::config::Config;
 use crate::files::{AccessView, OpenedFile, TreeReader};
-use crate::session::Refusal;
+use crate::session::RequestRefusal;
 use dsau_transfer::wire::{self, ByteRange, FileRequest, Reply};
 
 impl Connection<'_> {
@@ -76,7 +76,7 @@ impl Connection<'_> {
         config: &Config,
         root: &BStr,
         want: &'w FileRequest,
-    ) -> Result<OpenedFile<'w>, Refusal> {
+    ) -> Result<OpenedFile<'w>, RequestRefusal> {
         let revision = self.revision_view()?;
         let view = AccessView::new(config, &self.peer, self.session.user(), revision.as_deref());
         let opened = view.open(root)?;

@@ -8,7 +8,7 @@ use bstr::{BStr, ByteSlice};
 use super::{Connection, is_agent_user, record_refusal};
 use crate::config::Config;
 use crate::files::{AccessView, ClientManifest};
-use crate::session::Refusal;
+use crate::session::RequestRefusal;
 use dsau_base::sys::Paths;
 use dsau_master::staging::{Assignment, Client, RevisionView, StagingError};
 use dsau_transfer::fsx::{Manifest, Revision, Select};
@@ -30,7 +30,7 @@ pub(super) enum Served {
     /// The view is made for the first request of files.
     Revision(Box<Assignment>, Option<Arc<RevisionView>>),
     /// No file is served: the working tree is never a substitute.
-    Nothing(Refusal),
+    Nothing(RequestRefusal),
     /// The key is that of a host on another machine. No file is served.
     Clone,
 }
@@ -44,12 +44,12 @@ impl Served {
     }
 }
 
-fn unavailable(error: &StagingError) -> Refusal {
+fn unavailable(error: &StagingError) -> RequestRefusal {
     let text = match error {
         StagingError::Withdrawn => error.to_string(),
         _ => "the revision for this host cannot be read on the server".to_string(),
     };
-    Refusal::request(Code::Failed, text, error.to_string())
+    RequestRefusal::request(Code::Failed, text, error.to_string())
 }
 
 impl Connection<'_> {
@@ -111,7 +111,7 @@ impl Connection<'_> {
     }
 
     /// The revision for a request of files; `None` without staging.
-    pub(super) fn revision_view(&mut self) -> Result<Option<Arc<RevisionView>>, Refusal> {
+    pub(super) fn revision_view(&mut self) -> Result<Option<Arc<RevisionView>>, RequestRefusal> {
         // Staging may have been switched on, or the package may have come here, since the greeting.
         if matches!(self.served, Served::WorkingTree) {
             self.assign_revision();
@@ -121,7 +121,7 @@ impl Connection<'_> {
         match &mut self.served {
             Served::WorkingTree => Ok(None),
             Served::Nothing(refusal) => Err(refusal.clone()),
-            Served::Clone => Err(Refusal::request(Code::Refused, CLONE, CLONE)),
+            Served::Clone => Err(RequestRefusal::request(Code::Refused, CLONE, CLONE)),
             Served::Revision(_, Some(view)) => Ok(Some(Arc::clone(view))),
             Served::Revision(assignment, cached) => {
                 let view = self
@@ -130,16 +130,16 @@ impl Connection<'_> {
                     .view(assignment, !self.session.revisions())
                     .map_err(|error| unavailable(&error))?;
                 if view.site_rules().serves_only_listed && assignment.host().is_none() && !has_own_key {
-                    return Err(Refusal::request(Code::Refused, UNLISTED, UNLISTED));
+                    return Err(RequestRefusal::request(Code::Refused, UNLISTED, UNLISTED));
                 }
 
                 // It would remove the files that have moved from the site into its roles.
                 if !self.session.roles() && view.needs_roles() {
-                    return Err(Refusal::request(Code::Refused, TOO_OLD, TOO_OLD));
+                    return Err(RequestRefusal::request(Code::Refused, TOO_OLD, TOO_OLD));
                 }
                 if !self.session.roles() && view.replaces_download() {
                     let why = "this host gets two downloads for one path, and its dsau is too old for that";
-                    return Err(Refusal::request(Code::Refused, why, why));
+                    return Err(RequestRefusal::request(Code::Refused, why, why));
                 }
 
                 let view = if self.session.strict() {

@@ -8,7 +8,7 @@ use bstr::BStr;
 use super::{Connection, KeepAlive};
 use crate::config::Config;
 use crate::files::{AccessView, TreeReader, check_sent, copy_checked};
-use crate::session::Refusal;
+use crate::session::RequestRefusal;
 use crate::trees::unread_reply;
 use dsau_transfer::fsx::{Manifest, Select};
 use dsau_transfer::wire::{self, Code, FileRequest, Reply};
@@ -52,7 +52,7 @@ impl Connection<'_> {
             Ok(digest) => digest,
             Err(error) => {
                 let text = format!("{root} cannot be listed: {error}");
-                return self.refuse(id, Refusal::request(Code::Limit, text.clone(), text));
+                return self.refuse(id, RequestRefusal::request(Code::Limit, text.clone(), text));
             }
         };
         if known == Some(digest) {

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bstr::{BStr, BString, ByteSlice};
 
 use super::{OpenedPath, failed, missing, split};
-use crate::session::Refusal;
+use crate::session::RequestRefusal;
 use crate::trees::{TreeCache, TreeSnapshot};
 use dsau_base::sys::clock::Moment;
 use dsau_base::sys::threads::{Tick, for_each};
@@ -32,7 +32,7 @@ impl OpenedPath {
         select: &Select,
         (trees, digests): (&TreeCache, &Digests),
         tick: &mut dyn FnMut() -> io::Result<()>,
-    ) -> Result<Arc<TreeSnapshot>, Refusal> {
+    ) -> Result<Arc<TreeSnapshot>, RequestRefusal> {
         let name = self.name.as_ref().map(|name| name.as_bstr());
         // With a trailing slash the target of a link was asked for, without one the link itself.
         let mut key = self.real.clone();
@@ -58,7 +58,7 @@ impl OpenedPath {
         select: &Select,
         digests: &Digests,
         tick: &mut dyn FnMut() -> io::Result<()>,
-    ) -> Result<TreeSnapshot, Refusal> {
+    ) -> Result<TreeSnapshot, RequestRefusal> {
         digests.invalidate_if_clock_stepped_back();
         let clock = Moment::now();
         let mut unread: Vec<(BString, String)> = Vec::new();

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 
 use super::{changed, failed};
-use crate::session::Refusal;
+use crate::session::RequestRefusal;
 use dsau_transfer::fsx::{Digests, Meta, Stamp};
 use dsau_transfer::wire::FileRequest;
 
@@ -16,7 +16,7 @@ pub fn copy_checked(
     digests: &Digests,
     buffer: &mut [u8],
     piece: &mut dyn FnMut(&[u8]) -> io::Result<()>,
-) -> io::Result<Result<[u8; 32], Refusal>> {
+) -> io::Result<Result<[u8; 32], RequestRefusal>> {
     let before = dsau_base::sys::at::file_meta(file)?;
     let known = digests.known(&before);
     let mut hasher = dsau_base::digest::Blake3::new();
@@ -54,7 +54,7 @@ pub fn check_sent(
     want: &FileRequest,
     digests: &Digests,
     send: &mut dyn FnMut(bool) -> io::Result<(u64, [u8; 32])>,
-) -> io::Result<Result<[u8; 32], Refusal>> {
+) -> io::Result<Result<[u8; 32], RequestRefusal>> {
     let before = dsau_base::sys::at::file_meta(file)?;
     let known = digests.known(&before);
     let (sent, digest) = send(known.is_none())?;

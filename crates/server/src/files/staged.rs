@@ -8,14 +8,14 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::{AccessView, OpenedFile, Root, changed, failed, join, missing, parent, refused};
 use crate::rules::{Decision, covers, resolve_links};
-use crate::session::Refusal;
+use crate::session::RequestRefusal;
 use crate::trees::TreeSnapshot;
 use dsau_base::sys::clock::Moment;
 use dsau_master::staging::{LookupError, Resolved, RevisionView};
 use dsau_transfer::fsx::Select;
 use dsau_transfer::wire::FileRequest;
 
-fn refusal(path: &BStr, error: LookupError) -> Refusal {
+fn refusal(path: &BStr, error: LookupError) -> RequestRefusal {
     match error {
         LookupError::Missing => missing(path),
         LookupError::Private => refused(path, format!("{path}: {error}")),
@@ -24,7 +24,7 @@ fn refusal(path: &BStr, error: LookupError) -> Refusal {
 }
 
 impl AccessView<'_> {
-    pub(super) fn open_staged(&self, revision: &RevisionView, asked: &BStr) -> Result<Root, Refusal> {
+    pub(super) fn open_staged(&self, revision: &RevisionView, asked: &BStr) -> Result<Root, RequestRefusal> {
         let decision = self.access.decide(&self.resolved, asked, self.peer);
         if decision != Decision::NotAdmitted {
             self.granted(asked, asked)?;
@@ -79,7 +79,7 @@ impl AccessView<'_> {
         whole: &BStr,
         want: &'w FileRequest,
         map_root: bool,
-    ) -> Result<OpenedFile<'w>, Refusal> {
+    ) -> Result<OpenedFile<'w>, RequestRefusal> {
         let opened = revision.open(root, want.path.as_bstr());
         let (file, entry) = opened.map_err(|error| refusal(whole, error))?;
         self.check_readable(whole, map_root, entry.mode, entry.uid)?;
@@ -110,7 +110,10 @@ pub(super) fn listing<'a>(
     revision: &'a RevisionView,
     (root, asked): (&'a BStr, &'a BStr),
     select: &'a Select,
-) -> (Option<BString>, impl FnOnce() -> Result<TreeSnapshot, Refusal> + 'a) {
+) -> (
+    Option<BString>,
+    impl FnOnce() -> Result<TreeSnapshot, RequestRefusal> + 'a,
+) {
     let list = move || {
         let (entries, unread) = revision.list(root, select).map_err(|error| failed(asked, &error))?;
         Ok(TreeSnapshot::new(entries, unread, select, Moment::now(), true))

@@ -45,11 +45,14 @@ fn requests_before_hello_are_refused() {
         },
     ] {
         let action = handle(&mut Session::default(), &config, 1, request);
-        assert!(matches!(action, SessionAction::Refuse(Refusal { close: true, .. })));
+        assert!(matches!(
+            action,
+            SessionAction::Refuse(RequestRefusal { close: true, .. })
+        ));
     }
 
     let mut session = Session::default();
-    let action = session.handle(&config, 0, 1, hello(0), &mut |_| Err(Refusal::identity("why")));
+    let action = session.handle(&config, 0, 1, hello(0), &mut |_| Err(RequestRefusal::identity("why")));
     let SessionAction::Refuse(refusal) = action else {
         panic!()
     };
@@ -68,7 +71,10 @@ fn unexpected_hello_or_want_closes() {
         },
     ] {
         let action = handle(&mut ready(&config), &config, 2, request);
-        assert!(matches!(action, SessionAction::Refuse(Refusal { close: true, .. })));
+        assert!(matches!(
+            action,
+            SessionAction::Refuse(RequestRefusal { close: true, .. })
+        ));
     }
 }
 
@@ -171,7 +177,10 @@ fn chunk_requests_need_the_feature() {
     };
     for request in [cut("/srv"), ranges()] {
         let action = handle(&mut ready(&config), &config, 2, request);
-        assert!(matches!(action, SessionAction::Refuse(Refusal { close: true, .. })));
+        assert!(matches!(
+            action,
+            SessionAction::Refuse(RequestRefusal { close: true, .. })
+        ));
     }
 
     let mut session = Session::default();
@@ -192,12 +201,12 @@ fn chunk_requests_need_the_feature() {
     );
     assert!(matches!(
         handle(&mut session, &config, 4, cut("/srv/../etc")),
-        SessionAction::Refuse(Refusal { close: false, .. })
+        SessionAction::Refuse(RequestRefusal { close: false, .. })
     ));
     handle(&mut session, &config, 5, Request::Fetch { root: "/srv".into() });
     assert!(matches!(
         handle(&mut session, &config, 5, ranges()),
-        SessionAction::Refuse(Refusal { close: true, .. })
+        SessionAction::Refuse(RequestRefusal { close: true, .. })
     ));
 }
 
@@ -211,7 +220,10 @@ fn policy_message_needs_the_feature() {
         })
     };
     let action = handle(&mut ready(&config), &config, 2, policy());
-    assert!(matches!(action, SessionAction::Refuse(Refusal { close: true, .. })));
+    assert!(matches!(
+        action,
+        SessionAction::Refuse(RequestRefusal { close: true, .. })
+    ));
 
     let mut session = Session::default();
     let Request::Hello(mut hello) = hello(0) else { panic!() };

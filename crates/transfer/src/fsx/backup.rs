@@ -10,7 +10,7 @@ use std::rc::Rc;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::{Place, StagedFile, Wanted, temp_files};
+use super::{FileAttributes, Place, StagedFile, temp_files};
 use dsau_base::sys::at::Dir;
 
 /// The backups one run has made. When two rules change the same file, the backup stays what was there before the run.
@@ -181,11 +181,11 @@ fn copy_privately(dir: &Dir, name: &BStr, second: &BStr) -> io::Result<()> {
     let mut fresh = StagedFile::new(dir)?;
     fresh.fill(&mut dir.read(name)?)?;
     fresh.flush()?;
-    let wanted = Wanted {
+    let wanted = FileAttributes {
         mode: 0o600,
         uid: Some(nix::unistd::geteuid().as_raw()),
         carry: false,
-        ..Wanted::default()
+        ..FileAttributes::default()
     };
     fresh.commit(second, &wanted, None).map(drop)
 }
@@ -257,13 +257,13 @@ fn copy(from: &Dir, name: &BStr, to: &Dir, second: &BStr) -> io::Result<()> {
     fresh.fill(&mut from.read(name)?)?;
     fresh.flush()?;
     let root = nix::unistd::geteuid().is_root();
-    let wanted = Wanted {
+    let wanted = FileAttributes {
         mode: meta.mode() & !0o6000,
         uid: root.then(|| meta.uid()),
         gid: root.then(|| meta.gid()),
         times: Some((meta.atime(), meta.mtime())),
         carry: false,
-        ..Wanted::default()
+        ..FileAttributes::default()
     };
     fresh.commit(second, &wanted, None).map(|_| ())
 }
@@ -271,7 +271,7 @@ fn copy(from: &Dir, name: &BStr, to: &Dir, second: &BStr) -> io::Result<()> {
 impl StagedFile<'_> {
     /// Checks the content, makes a backup if one is wanted, and renames the new file over the old one, durably. After an
     /// error the old file is unchanged.
-    pub fn commit(mut self, name: &BStr, wanted: &Wanted, keep: Option<&Backup>) -> io::Result<Option<Saved>> {
+    pub fn commit(mut self, name: &BStr, wanted: &FileAttributes, keep: Option<&Backup>) -> io::Result<Option<Saved>> {
         let old = self.finish(name, wanted)?;
         self.file().sync_all()?;
         let saved = match (old, keep) {
@@ -297,7 +297,7 @@ pub fn write_whole(
     dir: &Dir,
     name: &BStr,
     content: &[u8],
-    wanted: &Wanted,
+    wanted: &FileAttributes,
     keep: Option<&Backup>,
 ) -> io::Result<Option<Saved>> {
     let mut fresh = StagedFile::new(dir)?;
@@ -319,7 +319,14 @@ mod tests {
         for (content, kept) in [("one", None), ("two", Some("one")), ("three", Some("two"))] {
             // Each in a run of its own.
             let keep = Backup::beside(&path);
-            let saved = write_whole(&dir, "f".into(), content.as_bytes(), &Wanted::default(), Some(&keep)).unwrap();
+            let saved = write_whole(
+                &dir,
+                "f".into(),
+                content.as_bytes(),
+                &FileAttributes::default(),
+                Some(&keep),
+            )
+            .unwrap();
             assert_eq!(saved.is_some(), kept.is_some());
             assert_eq!(fs::read_to_string(&path).unwrap(), content);
             assert_eq!(fs::read_to_string(top.path().join("f.cfsaved")).ok().as_deref(), kept);
@@ -347,7 +354,14 @@ mod tests {
         let dir = Dir::open(top.path()).unwrap();
         let keep = Backup::beside(&path);
         for content in ["one", "two"] {
-            write_whole(&dir, "f".into(), content.as_bytes(), &Wanted::default(), Some(&keep)).unwrap();
+            write_whole(
+                &dir,
+                "f".into(),
+                content.as_bytes(),
+                &FileAttributes::default(),
+                Some(&keep),
+            )
+            .unwrap();
         }
         assert_eq!(fs::read_to_string(top.path().join("f.cfsaved")).unwrap(), "mine");
         assert_eq!(fs::read_to_string(&path).unwrap(), "two");

@@ -48,7 +48,7 @@ pub use manifest::{Manifest, manifest_order};
 pub use place::Place;
 pub use ready::{ReadyFile, batch_len, make_ready, split_name};
 pub use remove::remove_tree;
-pub use replace::{StagedFile, Sync, Wanted, rename_or_overwrite, sync_staged, write_staged};
+pub use replace::{FileAttributes, StagedFile, Sync, rename_or_overwrite, sync_staged, write_staged};
 pub use scan::{Bounds, DigestOf, WORK_FILES, digest_of, is_work_file, scan, scan_encoded, scan_in};
 pub use source::{
     BasisFiles, ContentReader, Deliver, FileList, LARGE, OwnerNames, RefetchWhole, Revision, Select, Source,

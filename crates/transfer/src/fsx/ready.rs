@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::{Dir, StagedFile, Wanted, rename_or_overwrite, sweep, sync_staged};
+use super::{Dir, FileAttributes, StagedFile, rename_or_overwrite, sweep, sync_staged};
 use dsau_base::sys::threads::map_parts;
 
 /// A batch ends when it has this many files,
@@ -80,7 +80,7 @@ pub fn batch_len<'p>(files: impl Iterator<Item = (&'p BStr, u64)>) -> usize {
 pub fn make_ready<T: Sync>(
     files: &[(&BStr, T)],
     open: impl Fn(&BStr) -> io::Result<Dir> + Sync,
-    write: impl for<'d> Fn(&T, &'d Dir) -> io::Result<(StagedFile<'d>, Wanted)> + Sync,
+    write: impl for<'d> Fn(&T, &'d Dir) -> io::Result<(StagedFile<'d>, FileAttributes)> + Sync,
 ) -> io::Result<Vec<ReadyFile>> {
     // By directory: two threads in the same one would wait for its lock.
     let groups = files.chunk_by(|one, next| split_name(one.0).0 == split_name(next.0).0);

@@ -17,7 +17,7 @@ use dsau_base::sys::selinux::{self, Label};
 
 /// The metadata of the new file, and what its content must be.
 #[derive(Clone, Debug)]
-pub struct Wanted {
+pub struct FileAttributes {
     /// Permission bits.
     pub mode: u32,
     /// `None`: the effective user.
@@ -40,9 +40,9 @@ pub struct Wanted {
     pub attribute: Option<(&'static str, Vec<u8>)>,
 }
 
-impl Default for Wanted {
+impl Default for FileAttributes {
     fn default() -> Self {
-        Wanted {
+        FileAttributes {
             mode: 0o600,
             uid: None,
             gid: None,
@@ -100,7 +100,7 @@ impl<'a> StagedFile<'a> {
         }
     }
 
-    /// The source has verified the content: it is not digested here, and [`Wanted::digest`] is an error.
+    /// The source has verified the content: it is not digested here, and [`FileAttributes::digest`] is an error.
     pub fn vouched(mut self) -> Self {
         self.hasher = None;
         self
@@ -226,7 +226,7 @@ impl<'a> StagedFile<'a> {
     }
 
     /// As [`StagedFile::commit`], without a backup, and only as durable as `sync` says.
-    pub fn install(mut self, name: &BStr, wanted: &Wanted, sync: Sync) -> io::Result<()> {
+    pub fn install(mut self, name: &BStr, wanted: &FileAttributes, sync: Sync) -> io::Result<()> {
         self.finish(name, wanted)?;
         if sync != Sync::Off {
             self.file.sync_all()?;
@@ -238,7 +238,7 @@ impl<'a> StagedFile<'a> {
 
     /// Checks the content and sets the metadata, but keeps the temporary name, which is returned. The caller syncs several
     /// files together ([`sync_staged`]) and renames or removes them.
-    pub fn stage(mut self, name: &BStr, wanted: &Wanted) -> io::Result<BString> {
+    pub fn stage(mut self, name: &BStr, wanted: &FileAttributes) -> io::Result<BString> {
         self.finish(name, wanted)?;
         self.live = false;
         Ok(std::mem::take(&mut self.temp))
@@ -252,7 +252,7 @@ impl<'a> StagedFile<'a> {
     }
 
     /// All steps but sync and rename. Gives the metadata of what has the name now.
-    pub(super) fn finish(&mut self, name: &BStr, wanted: &Wanted) -> io::Result<Option<Meta>> {
+    pub(super) fn finish(&mut self, name: &BStr, wanted: &FileAttributes) -> io::Result<Option<Meta>> {
         self.check(wanted)?;
         let old = if wanted.fresh { None } else { self.dir.look(name)? };
         if old.is_some_and(|old| old.is_dir()) {
@@ -280,7 +280,7 @@ impl<'a> StagedFile<'a> {
         Ok(old)
     }
 
-    fn check(&self, wanted: &Wanted) -> io::Result<()> {
+    fn check(&self, wanted: &FileAttributes) -> io::Result<()> {
         let wrong = |what: String| Err(io::Error::new(io::ErrorKind::InvalidData, what));
         if let Some(size) = wanted.size
             && size != self.written
@@ -296,7 +296,7 @@ impl<'a> StagedFile<'a> {
     /// Copies extended attributes. What cannot be read or set is left out: the content matters more. Capabilities and
     /// integrity signatures belong to the old content. Nothing is copied from a file of another user: an access list could
     /// let them read the new one. Returns whether the SELinux label was copied.
-    fn carry_over(&self, name: &BStr, wanted: &Wanted) -> bool {
+    fn carry_over(&self, name: &BStr, wanted: &FileAttributes) -> bool {
         let Ok(old) = self.dir.read(name) else { return false };
         let Ok(owner) = at::file_meta(&old).map(|meta| meta.uid()) else {
             return false;
@@ -438,7 +438,7 @@ pub fn sync_staged<'f>(files: impl IntoIterator<Item = (&'f Dir, &'f BStr)>) -> 
 
 /// Writes a small file under a name that [`super::temp_name`] gave, to be renamed to `name` by the caller.
 /// The content is not digested.
-pub fn write_staged(dir: &Dir, temp: &BStr, name: &BStr, content: &[u8], wanted: &Wanted) -> io::Result<()> {
+pub fn write_staged(dir: &Dir, temp: &BStr, name: &BStr, content: &[u8], wanted: &FileAttributes) -> io::Result<()> {
     let file = temp_files::create_named(dir, temp)?;
     let mut fresh = StagedFile::with_file(dir, (temp.to_owned(), file)).vouched();
     fresh.write_all(content)?;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bstr::{BStr, ByteSlice};
 
-use crate::fsx::{Dir, StagedFile, Sync, Wanted, sweep};
+use crate::fsx::{Dir, FileAttributes, StagedFile, Sync, sweep};
 use dsau_base::sys::clock;
 
 /// The largest state file; a larger one counts as damaged.
@@ -105,7 +105,7 @@ pub(super) fn install_with(
     let _ = sweep(dir);
     let staged = StagedFile::new(dir)?.vouched();
     fill(staged.file())?;
-    staged.install(name, &Wanted::default(), sync)
+    staged.install(name, &FileAttributes::default(), sync)
 }
 
 fn remove_if_present(path: &Path) -> io::Result<()> {

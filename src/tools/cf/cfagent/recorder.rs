@@ -9,7 +9,7 @@ use std::time::Instant;
 use bstr::ByteSlice;
 
 use dsau_agent::drain::{self, DrainState};
-use dsau_agent::event::{Finding, PromiseEvent};
+use dsau_agent::event::{ActionFinding, PromiseEvent};
 use dsau_agent::report::Listing;
 use dsau_agent::report::PolicyFile;
 use dsau_agent::{Ending, Event, RunOptions, Servers};
@@ -91,7 +91,7 @@ impl Recorder {
         self.notes.dependent(promise, is_locked);
     }
 
-    pub fn finding(&mut self, finding: &Finding) {
+    pub fn finding(&mut self, finding: &ActionFinding) {
         self.notes.finding(finding);
     }
 

@@ -9,12 +9,12 @@ use nix::syslog::Facility;
 use serde::Serialize;
 
 use super::recorder::Recorder;
-use dsau_agent::event::{Finding, PromiseEvent, What};
+use dsau_agent::event::{ActionFinding, PromiseEvent, What};
 use dsau_agent::report::ListingObserver;
 use dsau_agent::report::PolicyFile;
 use dsau_agent::{Event, Sink};
 use dsau_base::diag::{Exit, Fail, harmless};
-use dsau_master::calls::events::{AgentEvent, Change};
+use dsau_master::calls::events::{AgentEvent, ReportedChange};
 use dsau_policy::Phase;
 
 /// Bytes of a diff in one event. Escaped, they still fit into the lines that cfservd reads whole.
@@ -153,10 +153,10 @@ impl Sink for Terminal {
     fn dependent(&mut self, promise: &PromiseEvent, is_locked: bool) {
         self.record(|recorder| recorder.dependent(promise, is_locked));
     }
-    fn finding(&mut self, finding: &Finding) {
+    fn finding(&mut self, finding: &ActionFinding) {
         self.record(|recorder| recorder.finding(finding));
     }
-    fn shown_change(&mut self, finding: &Finding) {
+    fn shown_change(&mut self, finding: &ActionFinding) {
         let (true, What::Change(change)) = (self.json, &finding.what) else {
             return;
         };
@@ -164,7 +164,7 @@ impl Sink for Terminal {
         let private = change.private;
         // A JSON value has its keys in alphabetical order, as in earlier versions.
         let print = |event: AgentEvent| self.json(&serde_json::json!(event));
-        print(AgentEvent::Change(Change {
+        print(AgentEvent::Change(ReportedChange {
             phase: if finding.in_update_phase { "update" } else { "main" }.into(),
             action: finding.action.into(),
             object: finding.object.clone(),

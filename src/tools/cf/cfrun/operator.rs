@@ -15,7 +15,7 @@ use crate::tools::cf::site;
 use dsau_base::diag::{Exit, Fail, harmless, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_master::Master;
-use dsau_master::checkout::{Gap, GitError, Refusal, git_repository};
+use dsau_master::checkout::{CheckoutError, Gap, GitError, git_repository};
 use dsau_master::fleet::NewestReports;
 use dsau_master::push::{
     ClosedByRules, Doubt, Move, Notice, Operator, Pace, PushError, Replaced, Request, SourceError,
@@ -142,13 +142,13 @@ pub fn failed(error: PushError) -> Fail {
     Fail::new(Exit::Failed, error).hint(hint)
 }
 
-fn remedy(refusal: &Refusal) -> String {
+fn remedy(refusal: &CheckoutError) -> String {
     match refusal {
-        Refusal::Git(_, GitError::NotInstalled) => "install git here".into(),
-        Refusal::Git(_, GitError::Failed { user, .. }) => {
+        CheckoutError::Git(_, GitError::NotInstalled) => "install git here".into(),
+        CheckoutError::Git(_, GitError::Failed { user, .. }) => {
             format!("git ran as {user}, the owner of the repository, who must be able to read all of it")
         }
-        Refusal::Incomplete(_, gaps) => gaps.first().map(Gap::hint).unwrap_or_default(),
+        CheckoutError::Incomplete(_, gaps) => gaps.first().map(Gap::hint).unwrap_or_default(),
     }
 }
 

@@ -22,7 +22,7 @@ use dsau_base::sys::Paths;
 use dsau_base::text::same_host;
 use dsau_master::fleet::{self, Archive, HostView, Overview};
 use dsau_master::{Master, NotMaster, attempts};
-use dsau_transfer::fsx::{Dir, Wanted, write_whole};
+use dsau_transfer::fsx::{Dir, FileAttributes, write_whole};
 
 #[derive(clap::Args)]
 pub struct FleetOptions {
@@ -186,9 +186,9 @@ fn write_file(file: &Path, text: &str) -> Result<(), Fail> {
         Some(dir) if dir != Path::new("") => dir,
         _ => Path::new("."),
     };
-    let wanted = Wanted {
+    let wanted = FileAttributes {
         mode: 0o644,
-        ..Wanted::default()
+        ..FileAttributes::default()
     };
     let written = match file.file_name() {
         Some(name) => {

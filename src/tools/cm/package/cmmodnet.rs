@@ -23,7 +23,7 @@ pub static TOOL: Tool = Tool {
 #[derive(clap::Args)]
 struct Options {
     #[command(flatten)]
-    change: Change,
+    change: AddressAction,
     /// Print a line when it is done
     #[arg(short)]
     verbose: bool,
@@ -36,7 +36,7 @@ struct Options {
 
 #[derive(clap::Args)]
 #[group(required = true, multiple = false)]
-struct Change {
+struct AddressAction {
     /// Add the address to this node
     #[arg(short)]
     add: bool,

@@ -14,7 +14,7 @@ use dsau_cluster::action::{Checks, record_restart};
 use dsau_cluster::control;
 use dsau_cluster::node::readiness;
 use dsau_cluster::package::{
-    Agent, Parameters, Refusal, Status, WatchError, WatchedService, keeper, metadata, supervisor, text_logs,
+    ActionFailure, Agent, Parameters, Status, WatchError, WatchedService, keeper, metadata, supervisor, text_logs,
 };
 
 pub static TOOL: Tool = Tool {
@@ -195,7 +195,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     });
     Ok(match result {
         Ok(()) => Exit::Done,
-        Err(Refusal { status, why }) => refused(status, &why),
+        Err(ActionFailure { status, why }) => refused(status, &why),
     })
 }
 

@@ -18,7 +18,7 @@ use crate::run::{FileChange, ShownDiff};
 use crate::{BytesPath, Level, Run};
 use dsau_base::sys::process::{Argv, Command};
 use dsau_policy::{ClassExpr, Section};
-use dsau_transfer::fsx::{Backup, Meta, Place, Wanted};
+use dsau_transfer::fsx::{Backup, FileAttributes, Meta, Place};
 
 /// Bytes of the largest file that is read.
 pub const MAX_BYTES: u64 = 256 * 1024 * 1024;
@@ -40,10 +40,10 @@ pub fn define_list(run: &mut Run<'_>, list: &BStr) {
 
 /// For `AutoCreate`.
 pub fn create(run: &mut Run<'_>, place: &Place, mode: u32) -> io::Result<()> {
-    let wanted = Wanted {
+    let wanted = FileAttributes {
         mode,
         carry: false,
-        ..Wanted::default()
+        ..FileAttributes::default()
     };
     let write = Operation::write(At::of(place), b"", &wanted, None);
     run.effects.change(FileChange::step(write)).map(drop)
@@ -125,11 +125,11 @@ impl OnDisk<'_> {
     fn write(&self, run: &mut Run<'_>, options: &EditOptions, content: &[u8], diff: ShownDiff) -> io::Result<()> {
         let old = run.effects.files.look_at(self.place)?;
         let root = nix::unistd::geteuid().is_root();
-        let wanted = Wanted {
+        let wanted = FileAttributes {
             mode: self.new_mode(old.unwrap_or(self.meta).mode()),
             uid: old.filter(|_| root).map(|old| old.uid()),
             gid: old.filter(|_| root).map(|old| old.gid()),
-            ..Wanted::default()
+            ..FileAttributes::default()
         };
 
         if old.is_some_and(|old| old.nlink() > 1) {

@@ -12,7 +12,7 @@ use crate::changes::{At, Operation};
 use crate::reporting::diff;
 use crate::run::FileChange;
 use crate::{BytesPath, Query, Run};
-use dsau_transfer::fsx::{Backup, Wanted};
+use dsau_transfer::fsx::{Backup, FileAttributes};
 
 /// Bytes of the largest table that is read.
 const MAX_BYTES: u64 = 1024 * 1024;
@@ -81,11 +81,11 @@ impl FstabFile {
         let place = run.effects.place_with_parents(&self.path)?;
         let meta = run.effects.files.look_at(&place)?;
         let root = nix::unistd::geteuid().is_root();
-        let wanted = Wanted {
+        let wanted = FileAttributes {
             mode: meta.map_or(0o644, |meta| meta.mode()),
             uid: meta.filter(|_| root).map(|meta| meta.uid()),
             gid: meta.filter(|_| root).map(|meta| meta.gid()),
-            ..Wanted::default()
+            ..FileAttributes::default()
         };
 
         let keep = self.old.is_some().then(|| Backup {

@@ -12,7 +12,7 @@ use super::lock::LockWait;
 use super::program::{capture, words};
 use super::tool::Tool;
 use crate::Run;
-use dsau_transfer::fsx::{Place, StagedFile, Wanted};
+use dsau_transfer::fsx::{FileAttributes, Place, StagedFile};
 
 const APT_MARK: &str = "/usr/bin/apt-mark";
 /// It is read directly, because apt-mark(8) would load all package lists in every run.
@@ -158,9 +158,9 @@ fn remove_line(path: &Path, unwanted: &[u8]) -> io::Result<()> {
     let new = bstr::concat(old.lines_with_terminator().filter(|line| line.trim() != unwanted));
     let mut staged = StagedFile::new(&place.dir)?;
     staged.fill(&mut new.as_slice())?;
-    let wanted = Wanted {
+    let wanted = FileAttributes {
         mode: 0o644,
-        ..Wanted::default()
+        ..FileAttributes::default()
     };
     staged.commit(place.name(), &wanted, None).map(drop)
 }

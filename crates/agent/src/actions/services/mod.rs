@@ -20,8 +20,8 @@ use super::users;
 use crate::reporting::report::RuleSwitches;
 use crate::services::machine::Turn;
 use crate::services::{
-    Change, Failure, Inherited, Member, OtherRules, Spec, Watch, commit, forget_states, key_of_name, manager_of, plan,
-    run_round,
+    ConfigChange, Failure, Inherited, Member, OtherRules, Spec, Watch, commit, forget_states, key_of_name, manager_of,
+    plan, run_round,
 };
 use crate::{Action, Job, Outcome, Promises, Run, Work};
 use dsau_policy::{Phase, Section};
@@ -315,7 +315,7 @@ fn owe_unwatched(run: &mut Run<'_>, job: &Job) {
     let key = job.object.to_str().ok().and_then(key_of_name).filter(|_| has_changes);
     if let Some(watch) = key.and_then(|key| run.effects.state.services.by_key.get_mut(key))
         && !watch.has_changes()
-        && let Err(error) = watch.update(|record| record.owed = Some(Change::Files))
+        && let Err(error) = watch.update(|record| record.owed = Some(ConfigChange::Files))
     {
         let text = format_args!("Service {}: cannot update its state: {error}", job.object);
         run.effects.report.error(text);

@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 use super::{other_rules, rules, watch};
 use crate::changes::undo::{Scope, expand};
 use crate::method_call::AgentId;
-use crate::services::{Change, Inherited, OtherRules, Spec, Watch, state_dirs};
+use crate::services::{ConfigChange, Inherited, OtherRules, Spec, Watch, state_dirs};
 use crate::{Outcome, Run};
 
 /// Whether this agent keeps its rules in the state directory, for the others to read.
@@ -111,7 +111,7 @@ pub(super) fn owe_reverted(run: &Run<'_>, reverter: &Watch, restored: &BTreeSet<
         let change_of = |spec: Spec| {
             let scope = spec.scope(paths);
             let is_loaded = restored.iter().any(|path| scope.contains(path) && !has_seen(path));
-            is_loaded.then(|| Change::of(&spec, paths, restored))?
+            is_loaded.then(|| ConfigChange::of(&spec, paths, restored))?
         };
         let owed = OtherRules::new(&dir, &own)
             .all()
@@ -152,10 +152,10 @@ pub fn watch_after_method(run: &mut Run<'_>, start: SystemTime) {
             .iter()
             .any(|file| has_changed(file, &(start..SystemTime::now())))
         {
-            Some(Change::Unit)
+            Some(ConfigChange::Unit)
         } else {
             let is_missed = watched.iter().any(|top| has_changed(top, &(run_start..start)));
-            is_missed.then_some(Change::Files)
+            is_missed.then_some(ConfigChange::Files)
         };
         if owed > watch.record.owed {
             watch.journal.set_early_load(None);

@@ -14,7 +14,7 @@ use crate::run::{FileChange, Planned};
 use crate::services::Intent;
 use crate::{BytesPath, Job, Outcome, Run};
 use dsau_base::sys::{at, process, unix_sockets};
-use dsau_transfer::fsx::{Dir, Meta, Wanted, any_matches, matches, write_whole};
+use dsau_transfer::fsx::{Dir, FileAttributes, Meta, any_matches, matches, write_whole};
 
 /// Levels of directories that are entered; each holds a descriptor.
 const MAX_DEPTH: usize = 250;
@@ -51,11 +51,11 @@ fn append_log(home: &Path, deleted: &[BString], now: &jiff::Zoned) -> io::Result
         content.push(b'\n');
     }
 
-    let wanted = Wanted {
+    let wanted = FileAttributes {
         mode: 0o600,
         uid: Some(owner.uid()),
         gid: Some(owner.gid()),
-        ..Wanted::default()
+        ..FileAttributes::default()
     };
     write_whole(&dir, LOG.into(), &content, &wanted, None).map(|_| ())
 }

@@ -14,7 +14,7 @@ use dsau_base::sys::Paths;
 use dsau_base::sys::accounts::{LOGIN_DEFS, setting};
 use dsau_base::sys::selinux::{Kind, Label};
 use dsau_policy::{Rule, Section};
-use dsau_transfer::fsx::{self, Dir, Place, StagedFile, Wanted};
+use dsau_transfer::fsx::{self, Dir, FileAttributes, Place, StagedFile};
 
 /// Whether `home` is missing, and unknown to the SELinux policy as a home.
 pub(super) fn is_unexpected(home: &Path) -> io::Result<bool> {
@@ -116,11 +116,11 @@ fn copy_tree(from: Option<&Dir>, parent: &Dir, name: &BStr, mode: u32, owner: (u
             } else if meta.is_file() {
                 let mut file = StagedFile::new(&to)?;
                 file.fill(&mut from.read(name)?)?;
-                let wanted = Wanted {
+                let wanted = FileAttributes {
                     mode,
                     uid,
                     gid,
-                    ..Wanted::default()
+                    ..FileAttributes::default()
                 };
                 file.commit(name, &wanted, None)?;
             }

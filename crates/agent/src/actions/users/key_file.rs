@@ -15,7 +15,7 @@ use crate::changes::{At, Operation};
 use crate::run::FileChange;
 use dsau_base::sys::selinux::{self, Label};
 use dsau_base::sys::{Paths, at};
-use dsau_transfer::fsx::{self, Dir, Meta, Object, Wanted};
+use dsau_transfer::fsx::{self, Dir, FileAttributes, Meta, Object};
 
 pub(super) struct KeyFile<'a> {
     pub path: PathBuf,
@@ -207,11 +207,11 @@ impl<'a> KeyFile<'a> {
             None if self.is_in_home => (self.directory(true)?, 0o600, self.account.uid, self.account.gid),
             None => (self.directory(true)?, 0o644, 0, 0),
         };
-        let wanted = Wanted {
+        let wanted = FileAttributes {
             mode,
             uid: Some(uid),
             gid: Some(gid),
-            ..Wanted::default()
+            ..FileAttributes::default()
         };
 
         let dir = &dir;

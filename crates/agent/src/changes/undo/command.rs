@@ -13,11 +13,11 @@ pub enum Progress {
     Restored,
     /// A directory that the run created has other files by now, and stays.
     NotEmpty,
-    Refused(Refusal),
+    Refused(UndoRefusal),
 }
 
 #[derive(Debug)]
-pub enum Refusal {
+pub enum UndoRefusal {
     /// See [`Verdict`].
     Changed(String),
     Lost(String),
@@ -67,13 +67,13 @@ pub fn undo_run(
     for change in restore.changes() {
         let refusal = match restore.look(change) {
             Ok(Verdict::Already) => continue,
-            Ok(Verdict::Changed(how)) if !force => Refusal::Changed(how),
+            Ok(Verdict::Changed(how)) if !force => UndoRefusal::Changed(how),
             Ok(Verdict::Can | Verdict::Changed(_)) => {
                 wanted.push(change);
                 continue;
             }
-            Ok(Verdict::Lost(why)) => Refusal::Lost(why),
-            Err(error) => Refusal::Io(error),
+            Ok(Verdict::Lost(why)) => UndoRefusal::Lost(why),
+            Err(error) => UndoRefusal::Io(error),
         };
         failed += 1;
         report(change, Progress::Refused(refusal));
@@ -93,7 +93,7 @@ pub fn undo_run(
             Some(Ok(Restored::Stays)) => Progress::NotEmpty,
             Some(Err(error)) => {
                 failed += 1;
-                Progress::Refused(Refusal::Io(error))
+                Progress::Refused(UndoRefusal::Io(error))
             }
         };
         report(change, progress);

@@ -10,7 +10,7 @@ use xattr::FileExt;
 
 use super::record::{FileState, Perms};
 use dsau_base::sys::at;
-use dsau_transfer::fsx::{Digests, Dir, Meta, Place, StagedFile, Wanted, place_hard_link};
+use dsau_transfer::fsx::{Digests, Dir, FileAttributes, Meta, Place, StagedFile, place_hard_link};
 
 /// Bytes of the largest file that is kept by a hard link. It takes this room once the file itself is gone.
 const MAX_LINKED: u64 = 64 << 20;
@@ -175,13 +175,13 @@ pub(super) fn fresh<'d>(run: &Dir, number: u32, was: &FileState, to: &'d Dir) ->
 }
 
 /// The owner is not among these: it was set before the attributes, which a new owner would clear.
-pub(super) fn wanted(was: &FileState, time: i128) -> Wanted {
-    Wanted {
+pub(super) fn wanted(was: &FileState, time: i128) -> FileAttributes {
+    FileAttributes {
         mode: was.rights.mode,
         times: Some((time, time)),
         size: Some(was.size),
         carry: false,
-        ..Wanted::default()
+        ..FileAttributes::default()
     }
 }
 

@@ -51,7 +51,7 @@ use log::OpenLog;
 use record::LogLine;
 
 pub use batch::RestoreBatch;
-pub use command::{Progress, Refusal, UndoError, Undone, undo_run};
+pub use command::{Progress, UndoError, UndoRefusal, Undone, undo_run};
 pub use compare::Verdict;
 pub use content::Xattrs;
 pub use journal::{EarlyLoad, Journal, Reverted};

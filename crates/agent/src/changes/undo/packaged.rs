@@ -15,7 +15,7 @@ use super::{FileState, ObjectChange, ObjectState, Restore, Restored, Undo, path_
 use crate::rules::promise::BytesPath;
 use dsau_base::sys::at;
 use dsau_base::sys::process::{self, Argv, Command};
-use dsau_transfer::fsx::{Place, StagedFile, Wanted};
+use dsau_transfer::fsx::{FileAttributes, Place, StagedFile};
 
 /// What dpkg(1), ucf(1) and rpm(8) append to the name of their version of a file that exists already.
 const DEFAULT_SUFFIXES: [&str; 3] = [".dpkg-dist", ".ucf-dist", ".rpmnew"];
@@ -194,13 +194,13 @@ impl DefaultFile {
         let place = Place::of(&self.path.with_extension(""))?;
         let mut source = self.open()?;
         let meta = at::file_meta(&source)?;
-        let wanted = Wanted {
+        let wanted = FileAttributes {
             mode: meta.mode(),
             uid: Some(meta.uid()),
             gid: Some(meta.gid()),
             times: Some((meta.mtime(), meta.mtime())),
             carry: false,
-            ..Wanted::default()
+            ..FileAttributes::default()
         };
 
         let mut staged = StagedFile::new(&place.dir)?;

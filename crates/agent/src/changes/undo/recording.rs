@@ -12,7 +12,7 @@ use super::content::{self, KeepMethod};
 use super::log::OpenLog;
 use super::record::LogLine;
 use super::{ExpectedFile, FileState, Journal, ObjectState, OldContent, Perms, Scope, Undo, hex};
-use dsau_transfer::fsx::{Backup, Dir, Meta, Place, Wanted};
+use dsau_transfer::fsx::{Backup, Dir, FileAttributes, Meta, Place};
 use dsau_transfer::state::key_of;
 
 /// A change that was logged and is about to be made.
@@ -405,7 +405,7 @@ impl Undo {
 
 impl ExpectedFile {
     /// The mode is unknown where an access list sets it.
-    pub fn of(wanted: &Wanted, digest: &[u8; 32]) -> ExpectedFile {
+    pub fn of(wanted: &FileAttributes, digest: &[u8; 32]) -> ExpectedFile {
         ExpectedFile {
             mode: wanted.attribute.is_none().then_some(wanted.mode),
             uid: wanted.uid,

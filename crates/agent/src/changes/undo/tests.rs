@@ -1,7 +1,7 @@
 use super::super::compare::UNFINISHED;
 use super::super::{ExpectedFile, Limits};
 use super::*;
-use dsau_transfer::fsx::{Wanted, write_whole};
+use dsau_transfer::fsx::{FileAttributes, write_whole};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
@@ -37,9 +37,9 @@ impl UndoFixture {
     fn replace(&self, undo: &Undo, name: &str, text: &str) {
         let dir = self.dir();
         let begun = undo.record_replacement(&dir, name.into(), &self.path(name));
-        let wanted = Wanted {
+        let wanted = FileAttributes {
             mode: 0o600,
-            ..Wanted::default()
+            ..FileAttributes::default()
         };
         write_whole(&dir, name.into(), text.as_bytes(), &wanted, None).unwrap();
         undo.finish(
@@ -210,7 +210,7 @@ fn killed_run_can_be_undone() {
 
     // Done, without an end in the log.
     let _ = undo.record_replacement(&dir, "c".into(), &fixture.path("c"));
-    let wanted = Wanted::default();
+    let wanted = FileAttributes::default();
     write_whole(&dir, "c".into(), b"interrupted", &wanted, None).unwrap();
     undo.flush();
 
@@ -227,9 +227,9 @@ fn batch_is_logged_before_its_first_file() {
     fixture.put("a", "old", 0o640);
     let dir = fixture.dir();
     let undo = fixture.pen();
-    let wanted = Wanted {
+    let wanted = FileAttributes {
         mode: 0o600,
-        ..Wanted::default()
+        ..FileAttributes::default()
     };
     for name in ["a", "b"] {
         let will = ExpectedFile::of(&wanted, blake3::hash(b"new").as_bytes());

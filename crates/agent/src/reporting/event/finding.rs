@@ -6,7 +6,7 @@ use bstr::BString;
 
 /// Something that an action reports about one object.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finding {
+pub struct ActionFinding {
     /// It was made in the phase of `update.conf`.
     pub in_update_phase: bool,
     /// The word in `actionsequence`; empty outside of an action.

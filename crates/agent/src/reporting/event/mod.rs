@@ -16,7 +16,7 @@ use super::outcome::PromiseOutcome;
 use dsau_policy::PolicyError;
 use dsau_transfer::state::RunSummary;
 
-pub use finding::{Change, ChangeKind, Finding, What, program_of};
+pub use finding::{ActionFinding, Change, ChangeKind, What, program_of};
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(tag = "event", rename_all = "lowercase")]

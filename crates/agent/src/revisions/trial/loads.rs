@@ -7,15 +7,15 @@ use std::path::PathBuf;
 use super::goals::Goal;
 use super::record::{Record, SavedCommand, classes_of};
 use crate::changes::undo::{NetChange, Scope, Verdict};
-use crate::services::{Change, Watch};
+use crate::services::{ConfigChange, Watch};
 use dsau_base::sys::Paths;
 
 #[derive(Default)]
 pub(super) struct Loads {
     /// What each service has to load, by its key.
-    pub services: BTreeMap<String, Change>,
+    pub services: BTreeMap<String, ConfigChange>,
     /// The same for those that have done so, in case that a command of the earlier policy changes what they depend on.
-    pub recovered: BTreeMap<String, Change>,
+    pub recovered: BTreeMap<String, ConfigChange>,
     /// The lines of the commands that have run with the restored files.
     pub repeated: BTreeSet<Vec<u8>>,
 }
@@ -28,11 +28,11 @@ fn has_recovered(paths: &Paths, key: &str) -> bool {
 }
 
 /// What reverting these changes means for a service. One that was reloaded may have any version of the files.
-fn change_for(paths: &Paths, goal: &Goal, changes: &[&NetChange]) -> Option<Change> {
+fn change_for(paths: &Paths, goal: &Goal, changes: &[&NetChange]) -> Option<ConfigChange> {
     let service = &goal.service;
     let all = changes.iter().map(|change| change.path()).collect();
     if service.spec.has_unit_file(paths, &all) {
-        return Some(Change::Unit);
+        return Some(ConfigChange::Unit);
     }
 
     let scope = service.spec.scope(paths);
@@ -42,7 +42,7 @@ fn change_for(paths: &Paths, goal: &Goal, changes: &[&NetChange]) -> Option<Chan
         .iter()
         .filter(|change| scope.contains(&change.path()))
         .any(may_be_loaded)
-        .then_some(Change::Files)
+        .then_some(ConfigChange::Files)
 }
 
 /// The classes that the changes of these paths have defined, by their names or through `define=`.

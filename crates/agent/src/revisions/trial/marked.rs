@@ -10,7 +10,7 @@ use super::stack::{Generation, Generations, Stack};
 use super::state::State;
 use crate::changes::undo::{NetChange, Undo};
 use crate::records::leftovers::Remnant;
-use crate::services::{Change, Neighbours};
+use crate::services::{ConfigChange, Neighbours};
 
 /// The marked generations, the latest first, and their services.
 pub(super) struct Marked {
@@ -74,7 +74,7 @@ impl Marked {
     }
 
     /// The services that may work with their restored files only after commands of the earlier policy, with what they have to load.
-    pub fn awaiting_commands(&self) -> BTreeMap<String, Change> {
+    pub fn awaiting_commands(&self) -> BTreeMap<String, ConfigChange> {
         if !self.generations.iter().any(|(_, record)| record.needs_earlier_commands) {
             return BTreeMap::new();
         }
@@ -91,7 +91,7 @@ impl Marked {
     }
 
     /// The services that need a step or a reload.
-    pub fn services(&self) -> impl Iterator<Item = (&Goal, Option<Change>)> {
+    pub fn services(&self) -> impl Iterator<Item = (&Goal, Option<ConfigChange>)> {
         self.goals.iter().filter_map(|(key, goal)| {
             let change = self
                 .reverted()

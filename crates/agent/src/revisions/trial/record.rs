@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::records::leftovers::Remnant;
 use crate::records::triggers::changed_classes;
 use crate::reporting::event::program_of;
-use crate::services::{Change, Neighbours, Spec};
+use crate::services::{ConfigChange, Neighbours, Spec};
 use dsau_base::sys::process::{Argv, Command};
 use dsau_transfer::state::key_of;
 
@@ -82,10 +82,10 @@ pub(super) struct Reverted {
     /// What was not undone.
     pub remains: Vec<Remnant>,
     /// What has changed for each service.
-    pub services: BTreeMap<String, Change>,
+    pub services: BTreeMap<String, ConfigChange>,
     /// The same for the services that have reverted and loaded their files by themselves.
     #[serde(default)]
-    pub recovered: BTreeMap<String, Change>,
+    pub recovered: BTreeMap<String, ConfigChange>,
     /// The lines of the commands that these have repeated.
     #[serde(default)]
     pub repeated: BTreeSet<Vec<u8>>,

@@ -9,7 +9,7 @@ use super::withdrawal::Withdrawal;
 use crate::quiet_command::Failed;
 use crate::records::leftovers::Remnant;
 use crate::services::machine::{self, Action, Event, Load, Report, State, Write};
-use crate::services::{self, AcceptedChecks, Change, Failure, Neighbours, Restored, Spec, Survey, Watch};
+use crate::services::{self, AcceptedChecks, ConfigChange, Failure, Neighbours, Restored, Spec, Survey, Watch};
 use dsau_base::sys::Paths;
 
 pub(super) struct Restorer<'a> {
@@ -68,7 +68,7 @@ impl<'a> Restorer<'a> {
 
     pub fn restore_all<'g>(
         &mut self,
-        services: impl Iterator<Item = (&'g Goal, Option<Change>)>,
+        services: impl Iterator<Item = (&'g Goal, Option<ConfigChange>)>,
         reverted: &BTreeSet<PathBuf>,
         out: &mut Withdrawal,
     ) -> io::Result<()> {
@@ -104,7 +104,7 @@ impl<'a> Restorer<'a> {
     fn restore(
         &mut self,
         goal: &Goal,
-        change: Option<Change>,
+        change: Option<ConfigChange>,
         reverted: &BTreeSet<PathBuf>,
         out: &mut Withdrawal,
     ) -> Option<Failure> {
@@ -140,7 +140,13 @@ impl<'a> Restorer<'a> {
     }
 
     /// A reload that fails stays owed.
-    fn activate(&mut self, goal: &Goal, spec: &Spec, change: Option<Change>, out: &mut Withdrawal) -> Option<Failure> {
+    fn activate(
+        &mut self,
+        goal: &Goal,
+        spec: &Spec,
+        change: Option<ConfigChange>,
+        out: &mut Withdrawal,
+    ) -> Option<Failure> {
         let paths = self.paths;
         let mut survey = None;
         let mut failure = None;

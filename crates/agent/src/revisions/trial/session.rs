@@ -14,7 +14,7 @@ use super::stack::{Generations, Leftovers};
 use crate::changes::undo::{MissingJournal, Undo};
 use crate::options::RunOptions;
 use crate::quiet_command::Failed;
-use crate::services::{Change, Neighbours, Spec, Status, Survey, manager_of};
+use crate::services::{ConfigChange, Neighbours, Spec, Status, Survey, manager_of};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::Command;
 use dsau_transfer::fsx::Revision;
@@ -236,7 +236,7 @@ impl Trial {
     }
 
     /// Takes [`super::stack::FollowUp::reloads`], if this phase watches services.
-    pub fn take_reloads(&mut self) -> BTreeMap<String, Change> {
+    pub fn take_reloads(&mut self) -> BTreeMap<String, ConfigChange> {
         let open = self.open.as_mut().filter(|_| !self.watched.is_empty());
         let follow_up = open.and_then(|open| open.follow_up.as_mut());
         follow_up

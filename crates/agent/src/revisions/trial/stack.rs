@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::record::{Record, UNWRITTEN};
 use super::state::{Event, State};
 use crate::changes::undo::{Journal, Scope};
-use crate::services::Change;
+use crate::services::ConfigChange;
 use dsau_transfer::fsx::{Dir, Place, Revision, remove_tree};
 use dsau_transfer::state::{Durability, Store};
 
@@ -79,7 +79,7 @@ pub(super) struct FollowUp {
     pub commands: BTreeSet<Vec<u8>>,
     /// What services must load again if that run executes a further command; by their keys.
     #[serde(default)]
-    pub reloads: BTreeMap<String, Change>,
+    pub reloads: BTreeMap<String, ConfigChange>,
 }
 
 /// A master of version 0.3 names no generations, and a later one uses the number for those that it took over.

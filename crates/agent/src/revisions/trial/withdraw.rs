@@ -12,7 +12,7 @@ use super::state::State;
 use super::withdrawal::Withdrawal;
 use crate::changes::undo::{Scope, Undo};
 use crate::records::{leftovers, rewrites};
-use crate::services::{Change, Watch, key_of_name};
+use crate::services::{ConfigChange, Watch, key_of_name};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::Revision;
 
@@ -114,7 +114,11 @@ fn revert(
 }
 
 /// Takes the drained services out of `reloads`, and leaves their restarts to the next run. Returns their keys.
-fn owe_drained(paths: &Paths, reloads: &mut BTreeMap<String, Change>, withdrawal: &Withdrawal) -> BTreeSet<String> {
+fn owe_drained(
+    paths: &Paths,
+    reloads: &mut BTreeMap<String, ConfigChange>,
+    withdrawal: &Withdrawal,
+) -> BTreeSet<String> {
     let mut deferred = BTreeSet::new();
     for (key, change) in reloads.iter().filter(|(key, _)| withdrawal.drains.has_drained(key)) {
         // Without room for the record, it is restarted at once.

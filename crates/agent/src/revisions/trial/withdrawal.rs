@@ -19,7 +19,7 @@ use crate::records::ledger::{DIR as LEDGERS, Ledger};
 use crate::records::leftovers::Remnant;
 use crate::reporting::event::ChangeKind;
 use crate::services::drain::{Drains, needs_drain};
-use crate::services::{Change, Spec, Step, Watch};
+use crate::services::{ConfigChange, Spec, Step, Watch};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Dir, remove_tree};
 
@@ -139,7 +139,7 @@ impl Withdrawal {
     }
 
     /// Drains a service if this change interrupts it. A failure does not hold up the way back.
-    pub(super) fn drain(&mut self, spec: &Spec, paths: &Paths, change: Option<Change>, is_dry: bool) {
+    pub(super) fn drain(&mut self, spec: &Spec, paths: &Paths, change: Option<ConfigChange>, is_dry: bool) {
         if !needs_drain(spec, paths, change) {
             return;
         }

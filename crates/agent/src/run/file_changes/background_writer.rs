@@ -8,7 +8,7 @@ use std::thread::{self, JoinHandle};
 
 use bstr::{BString, ByteSlice};
 
-use dsau_transfer::fsx::{Dir, Wanted, write_staged};
+use dsau_transfer::fsx::{Dir, FileAttributes, write_staged};
 
 /// Files that are sent to the thread together: a wake-up costs as much as writing one.
 const TOGETHER: usize = 32;
@@ -26,7 +26,7 @@ pub struct WriteJob {
     /// The final name.
     pub name: BString,
     pub content: Vec<u8>,
-    pub wanted: Wanted,
+    pub wanted: FileAttributes,
 }
 
 /// Files that could not be written, by their numbers.
@@ -141,9 +141,9 @@ mod tests {
                     temp: format!("{many}-{}", number.min(many - 2)).into(),
                     name: "final".into(),
                     content: vec![b'x'; number % 200 * 100],
-                    wanted: Wanted {
+                    wanted: FileAttributes {
                         fresh: true,
-                        ..Wanted::default()
+                        ..FileAttributes::default()
                     },
                 };
                 writer.order(order).unwrap();

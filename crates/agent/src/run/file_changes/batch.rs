@@ -18,7 +18,7 @@ use crate::{BytesPath, Job, Outcome, Run};
 use dsau_base::sys::threads::{Tick, for_each};
 use dsau_policy::Phase;
 use dsau_policy::role_paths::ROLES;
-use dsau_transfer::fsx::{self, Backup, Digests, Dir, Meta, Place, Saved, SavedLink, Sync, Wanted};
+use dsau_transfer::fsx::{self, Backup, Digests, Dir, FileAttributes, Meta, Place, Saved, SavedLink, Sync};
 
 /// A batch is installed when it has this many files,
 const MAX_FILES: usize = 4096;
@@ -98,7 +98,7 @@ impl InstallBatch {
 
     /// Has another thread write the content of the file that is added next; gives its temporary name. Not for policy files,
     /// whose failure must be known at once.
-    pub fn write(&mut self, place: &Place, content: Vec<u8>, wanted: Wanted) -> io::Result<BString> {
+    pub fn write(&mut self, place: &Place, content: Vec<u8>, wanted: FileAttributes) -> io::Result<BString> {
         let temp = fsx::temp_name();
         self.writer.order(WriteJob {
             number: self.files.len(),

@@ -7,10 +7,10 @@ use super::verify;
 use crate::quiet_command::{Exit, Failed};
 use crate::services::decisions::failure::{Failure, restarted};
 use crate::services::decisions::outcome::Activated;
-use crate::services::decisions::plan::{Change, Files, plan};
+use crate::services::decisions::plan::{ConfigChange, Files, plan};
 use crate::services::decisions::spec::Spec;
 use crate::services::decisions::status::{Obstacle, SHORT_LIFETIME, Status, Step, outliving};
-use crate::services::managers::manager::{Finding, Manager};
+use crate::services::managers::manager::{Manager, ServiceCondition};
 
 /// How long a daemon may need until it can be reloaded.
 const START_TIME: Duration = Duration::from_secs(60);
@@ -19,7 +19,7 @@ const START_TIME: Duration = Duration::from_secs(60);
 pub fn activate(
     spec: &Spec,
     manager: &mut dyn Manager,
-    change: Option<Change>,
+    change: Option<ConfigChange>,
     files: Files,
     begin: &mut dyn FnMut(Status),
 ) -> Activated {
@@ -42,7 +42,7 @@ pub fn activate(
 struct Activation<'a> {
     spec: &'a Spec,
     manager: &'a mut dyn Manager,
-    change: Option<Change>,
+    change: Option<ConfigChange>,
     files: Files,
     begin: &'a mut dyn FnMut(Status),
     result: Activated,
@@ -81,19 +81,19 @@ impl Activation<'_> {
 
     /// Whether it is to stop, and may have lost its unit file.
     fn is_retired(&self) -> bool {
-        self.change == Some(Change::Unit) && !self.spec.running
+        self.change == Some(ConfigChange::Unit) && !self.spec.running
     }
 
     fn has_new_unit(&self) -> bool {
-        self.change == Some(Change::Unit) && self.files == Files::New
+        self.change == Some(ConfigChange::Unit) && self.files == Files::New
     }
 
     /// Generators run only in a daemon-reload, and may read any file.
     fn may_have_new_units(&self, status: Status) -> bool {
         let is_missing = !status.installed && self.spec.running;
         match self.change {
-            Some(Change::Unit) => true,
-            Some(Change::Files) => status.has_parts || status.is_generated || is_missing,
+            Some(ConfigChange::Unit) => true,
+            Some(ConfigChange::Files) => status.has_parts || status.is_generated || is_missing,
             None => is_missing && !self.spec.optional,
         }
     }
@@ -141,7 +141,7 @@ impl Activation<'_> {
 
     /// For a service that is not installed. Its unit file may have been removed or reverted while it was running.
     fn clean_up(&mut self, status: Status) -> Result<(), Failure> {
-        if !status.stopped && (self.change == Some(Change::Unit) || !self.spec.running) {
+        if !status.stopped && (self.change == Some(ConfigChange::Unit) || !self.spec.running) {
             (self.begin)(status);
             self.call(Step::Stop)?;
             self.result.steps.push(Step::Stop);
@@ -180,7 +180,11 @@ impl Activation<'_> {
                 }
             }
             if step.loads() {
-                self.remember(result.as_ref().map_or(Finding::Failed, |()| Finding::Loaded));
+                self.remember(
+                    result
+                        .as_ref()
+                        .map_or(ServiceCondition::Failed, |()| ServiceCondition::Loaded),
+                );
             }
             result?;
         }
@@ -191,9 +195,9 @@ impl Activation<'_> {
         let is_left_running = !has_loaded && self.spec.running && status.is_up;
         if is_left_running {
             verify::running(self.spec, self.manager, status)?;
-            self.remember(Finding::Running);
+            self.remember(ServiceCondition::Running);
         } else if !has_loaded {
-            self.remember(Finding::Stopped);
+            self.remember(ServiceCondition::Stopped);
         }
         self.result.is_healthy = has_loaded || is_left_running;
         self.result.warning = warning(status).filter(|_| self.result.is_healthy && self.change.is_none());
@@ -221,7 +225,7 @@ impl Activation<'_> {
         };
         if matches!(step, Step::Reload | Step::Restart)
             && !status.stopped
-            && let Err(error) = self.manager.remember(Finding::Outdated)
+            && let Err(error) = self.manager.remember(ServiceCondition::Outdated)
         {
             let exit = Exit::NotStarted(format!("cannot record the pending restart: {error}"));
             return Err(Failure::Step(
@@ -327,7 +331,7 @@ impl Activation<'_> {
 
     /// Without the record the next run observes the service for longer, or runs a oneshot again. An agent that is not root cannot
     /// write it.
-    fn remember(&mut self, finding: Finding) {
+    fn remember(&mut self, finding: ServiceCondition) {
         let _ = self.manager.remember(finding);
     }
 }

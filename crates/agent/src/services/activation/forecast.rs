@@ -5,18 +5,18 @@ use std::time::Duration;
 use super::activate::activate;
 use crate::quiet_command::Failed;
 use crate::services::decisions::outcome::Activated;
-use crate::services::decisions::plan::{Change, Files};
+use crate::services::decisions::plan::{ConfigChange, Files};
 use crate::services::decisions::spec::Spec;
 use crate::services::decisions::status::{Obstacle, Status, Step};
 use crate::services::managers::manager::Manager;
 use crate::services::managers::quadlet;
 
 /// Assumes that every step and every check succeeds, unless the status rules that out.
-pub fn forecast(spec: &Spec, real: &mut dyn Manager, change: Option<Change>, files: Files) -> Activated {
+pub fn forecast(spec: &Spec, real: &mut dyn Manager, change: Option<ConfigChange>, files: Files) -> Activated {
     let mut manager = DryManager {
         real,
         spec,
-        has_new_unit: change == Some(Change::Unit),
+        has_new_unit: change == Some(ConfigChange::Unit),
         status: None,
         enabled: None,
         clock: Duration::ZERO,

@@ -18,7 +18,7 @@ use std::path::PathBuf;
 
 use super::failure::Failure;
 use super::outcome::{Activated, Passed, Verdict};
-use super::plan::{Change, Files};
+use super::plan::{ConfigChange, Files};
 use crate::changes::undo::EarlyLoad;
 
 /// The place of a service among the others of its round.
@@ -40,7 +40,7 @@ pub enum Turn {
 /// What a service has to load, and how.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Load {
-    pub change: Option<Change>,
+    pub change: Option<ConfigChange>,
     /// `onchange=restart` applies. Every try and the way back take the same step.
     pub restart: bool,
 }
@@ -51,11 +51,11 @@ pub struct Facts {
     /// The paths that differ from their accepted versions.
     pub paths: BTreeSet<PathBuf>,
     /// What these paths require of the service.
-    pub change: Option<Change>,
+    pub change: Option<ConfigChange>,
     /// The owed reload in the record.
-    pub owed: Option<Change>,
+    pub owed: Option<ConfigChange>,
     /// What an interrupted run has left in the journal. The service may have loaded any version of those files.
-    pub interrupted: Option<Change>,
+    pub interrupted: Option<ConfigChange>,
     /// See [`Load::restart`].
     pub restart: bool,
     pub rejected: Option<Rejected>,
@@ -84,7 +84,7 @@ pub struct Rejected {
 pub struct Assessment {
     pub can_revert: bool,
     /// What the files that stay require of the service.
-    pub staying: Option<Change>,
+    pub staying: Option<ConfigChange>,
     /// systemd may have read the new files, or something else has started or reloaded the service during this run.
     pub is_exposed: bool,
 }
@@ -104,7 +104,7 @@ pub struct Reverted {
 pub struct Recovery {
     load: Load,
     /// What stays owed if there turns out to be nothing to revert.
-    unresolved: Option<Change>,
+    unresolved: Option<ConfigChange>,
     /// The service has failed with its previous files before.
     was_failing: bool,
 }
@@ -256,7 +256,7 @@ pub fn step(state: State, event: Event) -> Next {
 }
 
 impl Facts {
-    fn load(&self, change: Option<Change>) -> Load {
+    fn load(&self, change: Option<ConfigChange>) -> Load {
         Load {
             change,
             restart: self.restart,
@@ -264,7 +264,7 @@ impl Facts {
     }
 
     /// What the service has to load even if the paths are reverted.
-    fn backlog(&self) -> Option<Change> {
+    fn backlog(&self) -> Option<ConfigChange> {
         self.owed.max(self.interrupted)
     }
 
@@ -420,7 +420,7 @@ fn loaded(turn: Turn, facts: Facts, mut result: Activated) -> Next {
         }
         Some(failure) if failure.blames_files() => return failed(facts, failure),
         // The files wait in the journal until the service is installed.
-        Some(failure @ Failure::NotInstalled) if !facts.is_optional && load.change != Some(Change::Unit) => {
+        Some(failure @ Failure::NotInstalled) if !facts.is_optional && load.change != Some(ConfigChange::Unit) => {
             return (State::Idle, vec![Action::Report(Report::Failure(failure))]);
         }
         Some(failure) => (None, Action::Report(Report::Failure(failure))),

@@ -7,7 +7,7 @@ use super::status::{Status, Step};
 
 /// What has changed since the service loaded its configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Change {
+pub enum ConfigChange {
     Files,
     /// A file that systemd reads, which needs a daemon-reload and a restart.
     Unit,
@@ -24,9 +24,9 @@ pub enum Files {
 }
 
 /// The steps from a status to the spec. A service is enabled last, so that one that fails does not start at boot.
-pub fn plan(spec: &Spec, status: Status, change: Option<Change>) -> Vec<Step> {
+pub fn plan(spec: &Spec, status: Status, change: Option<ConfigChange>) -> Vec<Step> {
     let load = match change {
-        Some(Change::Files) if status.is_up && status.can_reload && !spec.restart && !status.is_outdated => {
+        Some(ConfigChange::Files) if status.is_up && status.can_reload && !spec.restart && !status.is_outdated => {
             Some(Step::Reload)
         }
         None if !status.is_outdated => None,
@@ -59,7 +59,7 @@ pub fn plan(spec: &Spec, status: Status, change: Option<Change>) -> Vec<Step> {
 }
 
 /// Whether these steps end the processes of a service.
-pub fn interrupts(spec: &Spec, status: Status, change: Option<Change>) -> bool {
+pub fn interrupts(spec: &Spec, status: Status, change: Option<ConfigChange>) -> bool {
     plan(spec, status, change)
         .iter()
         .any(|step| matches!(step, Step::Restart | Step::Stop))
@@ -101,7 +101,7 @@ mod tests {
                 can_reload: true,
                 ..Status::default()
             };
-            let cases = [(&spec, None), (&spec, Some(Change::Files)), (&to_stop, None)];
+            let cases = [(&spec, None), (&spec, Some(ConfigChange::Files)), (&to_stop, None)];
             let steps = cases.map(|(spec, change)| plan(spec, status, change));
             assert_eq!(steps, expected.map(Vec::from_iter), "{status:?}");
         }

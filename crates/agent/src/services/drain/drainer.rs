@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::record::Record;
 use crate::quiet_command::{self, Exit, Failed};
 use crate::services::decisions::failure::Failure;
-use crate::services::decisions::plan::{Change, interrupts};
+use crate::services::decisions::plan::{ConfigChange, interrupts};
 use crate::services::decisions::spec::Spec;
 use crate::services::decisions::status::Status;
 use crate::services::managers::manager_of;
@@ -41,7 +41,7 @@ pub(super) fn serving_status(spec: &Spec, paths: &Paths) -> Option<Status> {
 }
 
 /// Whether a service must be drained before it is brought to its spec.
-pub(crate) fn needs_drain(spec: &Spec, paths: &Paths, change: Option<Change>) -> bool {
+pub(crate) fn needs_drain(spec: &Spec, paths: &Paths, change: Option<ConfigChange>) -> bool {
     spec.drains() && serving_status(spec, paths).is_some_and(|status| interrupts(spec, status, change))
 }
 

@@ -10,7 +10,7 @@ use crate::services::decisions::status::{Obstacle, Status, Step};
 
 /// How a run has left a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Finding {
+pub enum ServiceCondition {
     /// It has just loaded its files.
     Loaded,
     Running,
@@ -88,7 +88,7 @@ pub trait Manager {
     }
 
     /// Records the last [`Manager::status`] for later runs.
-    fn remember(&mut self, _finding: Finding) -> io::Result<()> {
+    fn remember(&mut self, _finding: ServiceCondition) -> io::Result<()> {
         Ok(())
     }
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::history::History;
-use super::manager::{Finding, Manager};
+use super::manager::{Manager, ServiceCondition};
 use crate::quiet_command::{self, Exit, Failed};
 use crate::services::decisions::spec::Spec;
 use crate::services::decisions::status::{Status, Step};
@@ -105,9 +105,9 @@ impl Manager for Script {
         })
     }
 
-    fn remember(&mut self, finding: Finding) -> io::Result<()> {
-        let is_unproven = finding == Finding::Loaded;
-        if finding == Finding::Failed || self.history.is_unproven == is_unproven {
+    fn remember(&mut self, finding: ServiceCondition) -> io::Result<()> {
+        let is_unproven = finding == ServiceCondition::Loaded;
+        if finding == ServiceCondition::Failed || self.history.is_unproven == is_unproven {
             return Ok(());
         }
         self.history.is_unproven = is_unproven;

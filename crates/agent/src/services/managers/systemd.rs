@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::family::{self, Family};
 use super::history::{Counter, History, monotonic_now};
-use super::manager::{Finding, Manager};
+use super::manager::{Manager, ServiceCondition};
 use super::unit::{Kind, State, Unit};
 use crate::quiet_command::{self, Exit, Failed};
 use crate::services::decisions::spec::Spec;
@@ -399,15 +399,15 @@ impl Manager for Systemd {
         Some(named.map_or_else(|| unit.conditions(), |rest| vec![format!("Condition{rest}")]))
     }
 
-    fn remember(&mut self, finding: Finding) -> io::Result<()> {
+    fn remember(&mut self, finding: ServiceCondition) -> io::Result<()> {
         let mut history = self.history.clone();
         let now = monotonic_now();
         match finding {
-            Finding::Loaded | Finding::Running => {
+            ServiceCondition::Loaded | ServiceCondition::Running => {
                 let counter = |unit: &Unit| {
                     let is_open = |restarts: Restarts| restarts.may_continue();
-                    let keeps_old =
-                        finding == Finding::Running && self.history.restarts_of(unit, now).is_some_and(is_open);
+                    let keeps_old = finding == ServiceCondition::Running
+                        && self.history.restarts_of(unit, now).is_some_and(is_open);
                     let old = self.history.counters.get(unit.id()).filter(|_| keeps_old);
                     (
                         unit.id().to_string(),
@@ -415,20 +415,20 @@ impl Manager for Systemd {
                     )
                 };
                 history.counters = self.workers().map(counter).collect();
-                history.is_unproven = finding == Finding::Loaded;
+                history.is_unproven = finding == ServiceCondition::Loaded;
                 history.parts.clear();
                 history.sockets.clear();
                 history.outdated = None;
             }
-            Finding::Stopped => {
+            ServiceCondition::Stopped => {
                 history = History {
                     has_run: Some(false),
                     ..History::default()
                 };
             }
-            Finding::Outdated => history.outdated = Some(self.invocation().into()),
+            ServiceCondition::Outdated => history.outdated = Some(self.invocation().into()),
             // A part that the history names gets one attempt: it may have been removed since.
-            Finding::Failed => history.parts.clone_from(&self.own_parts),
+            ServiceCondition::Failed => history.parts.clone_from(&self.own_parts),
         }
         self.history = history;
         self.history.write(&History::dir(&self.paths), self.spec.key())

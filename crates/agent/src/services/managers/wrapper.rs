@@ -7,7 +7,7 @@ use std::io;
 use std::path::PathBuf;
 
 use super::family::{self, Family};
-use super::manager::{Finding, Manager};
+use super::manager::{Manager, ServiceCondition};
 use super::systemd::Systemd;
 use super::unit::{Kind, Unit};
 use super::unit_files::package_services;
@@ -166,7 +166,7 @@ impl Manager for Wrapper {
         self.here().find_map(|unit| unit.obstacle(step))
     }
 
-    fn remember(&mut self, finding: Finding) -> io::Result<()> {
+    fn remember(&mut self, finding: ServiceCondition) -> io::Result<()> {
         self.here_mut().try_for_each(|unit| unit.remember(finding))
     }
 

@@ -9,7 +9,7 @@ use super::DIR;
 use super::checks::AcceptedChecks;
 use super::watch::{METHOD_MARK, Watch};
 use crate::changes::undo::Scope;
-use crate::services::decisions::plan::Change;
+use crate::services::decisions::plan::ConfigChange;
 use crate::services::decisions::spec::Spec;
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{self, Dir};
@@ -48,7 +48,7 @@ pub fn owe_reloads(paths: &Paths, changed: &BTreeSet<PathBuf>) -> io::Result<Vec
         };
         let scope = spec.scope(paths);
         let own = changed.iter().filter(|path| scope.contains(path)).cloned().collect();
-        if let Some(change) = Change::of(&spec, paths, &own) {
+        if let Some(change) = ConfigChange::of(&spec, paths, &own) {
             Watch::open(&paths.state(), &spec.name, scope).add_owed(Some(change))?;
             owing.push(spec.name);
         }

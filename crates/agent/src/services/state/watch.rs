@@ -17,7 +17,7 @@ use crate::method_call::AgentId;
 use crate::services::decisions::failure::Failure;
 use crate::services::decisions::machine::State;
 use crate::services::decisions::outcome::Activated;
-use crate::services::decisions::plan::Change;
+use crate::services::decisions::plan::ConfigChange;
 use crate::services::decisions::round::PromiseId;
 use crate::services::decisions::spec::Spec;
 use crate::services::links::linked_files;
@@ -33,7 +33,7 @@ pub(super) const METHOD_MARK: char = '#';
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Record {
     /// The service may have loaded files that were reverted since.
-    pub owed: Option<Change>,
+    pub owed: Option<ConfigChange>,
     /// `onchange=restart` does not apply to the files for which the reload is owed.
     #[serde(default)]
     pub is_reload_enough: bool,
@@ -174,7 +174,7 @@ impl Watch {
     fn read(&mut self) {
         let read = |dir: &Path| Store::peek::<Record>(&dir.join(RECORD)).map(Option::unwrap_or_default);
         self.record = read(self.journal.dir()).unwrap_or_else(|_| Record {
-            owed: Some(Change::Files),
+            owed: Some(ConfigChange::Files),
             ..Record::default()
         });
         match &self.owner {
@@ -210,7 +210,7 @@ impl Watch {
     }
 
     /// Takes the lock, and adds to what the service has to load.
-    pub fn add_owed(&mut self, change: Option<Change>) -> io::Result<()> {
+    pub fn add_owed(&mut self, change: Option<ConfigChange>) -> io::Result<()> {
         self.lock()?;
         self.update(|record| record.owed = record.owed.max(change))
     }

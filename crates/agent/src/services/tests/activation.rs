@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use super::fake::{Fake, LIFETIME, spec};
 use crate::services::decisions::status::{Obstacle, Restarts};
-use crate::services::{Activated, Change, Failure, Files, Spec, Step, activate, forecast};
+use crate::services::{Activated, ConfigChange, Failure, Files, Spec, Step, activate, forecast};
 
-fn files(change: Option<Change>) -> Files {
+fn files(change: Option<ConfigChange>) -> Files {
     change.map_or(Files::Unchanged, |_| Files::New)
 }
 
-fn run(spec: &Spec, fake: &mut Fake, change: Option<Change>) -> Activated {
+fn run(spec: &Spec, fake: &mut Fake, change: Option<ConfigChange>) -> Activated {
     activate(spec, fake, change, files(change), &mut |_| ())
 }
 
@@ -22,8 +22,8 @@ fn changed_to(config: &str) -> Fake {
 }
 
 /// Every combination of a rule, a state and a change.
-fn table() -> impl Iterator<Item = (Spec, Fake, Option<Change>)> {
-    let changes = [None, Some(Change::Files), Some(Change::Unit)];
+fn table() -> impl Iterator<Item = (Spec, Fake, Option<ConfigChange>)> {
+    let changes = [None, Some(ConfigChange::Files), Some(ConfigChange::Unit)];
     (0..3 << 7).map(move |row: usize| {
         let [running, enabled, restart, is_up, is_enabled, can_reload, is_stale] =
             std::array::from_fn(|bit| row >> bit & 1 == 1);
@@ -63,7 +63,7 @@ fn forecast_equals_the_run_and_changes_nothing() {
     for obstacle in [None, Some(Obstacle::RefusesStop)] {
         for (spec, mut fake, change) in table() {
             // A forecast cannot see what a new unit file allows.
-            fake.obstacle = obstacle.filter(|_| change != Some(Change::Unit));
+            fake.obstacle = obstacle.filter(|_| change != Some(ConfigChange::Unit));
             let expected = forecast(&spec, &mut fake, change, files(change));
             assert!(fake.calls.is_empty() && fake.clock.is_zero());
             assert_eq!(run(&spec, &mut fake, change), expected, "{spec:?} {fake:?}");
@@ -84,7 +84,7 @@ fn unit_of_a_package_is_never_started_or_stopped() {
 #[test]
 fn changed_unit_is_read_before_a_restart_and_after_a_stop() {
     let mut fake = changed_to("new");
-    run(&spec(), &mut fake, Some(Change::Unit));
+    run(&spec(), &mut fake, Some(ConfigChange::Unit));
     run(
         &Spec {
             running: false,
@@ -92,7 +92,7 @@ fn changed_unit_is_read_before_a_restart_and_after_a_stop() {
             ..spec()
         },
         &mut fake,
-        Some(Change::Unit),
+        Some(ConfigChange::Unit),
     );
     assert_eq!(
         fake.calls.join(" "),
@@ -107,7 +107,7 @@ fn validator_does_not_keep_unchanged_files_from_starting() {
         ..changed_to("typo")
     };
     assert!(
-        run(&spec(), &mut fake, Some(Change::Files))
+        run(&spec(), &mut fake, Some(ConfigChange::Files))
             .failure
             .unwrap()
             .precedes_load()
@@ -163,7 +163,7 @@ fn only_a_young_daemon_is_asked_again_to_reload() {
             ..changed_to("new")
         };
         fake.status.started_at = Some(Duration::ZERO);
-        let result = run(&spec(), &mut fake, Some(Change::Files));
+        let result = run(&spec(), &mut fake, Some(ConfigChange::Files));
         assert_eq!(
             (fake.calls, result.failure.is_none()),
             (vec!["reload"; calls], age == 0)

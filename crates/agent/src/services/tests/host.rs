@@ -7,7 +7,7 @@ use super::fake::{Fake, spec};
 use crate::services::decisions::machine::{
     self, Action, Assessment, Event, Facts, Rejected, Report, Reverted, State, Turn, Write,
 };
-use crate::services::{Change, Failure, Member, Spec, activate, run_round};
+use crate::services::{ConfigChange, Failure, Member, Spec, activate, run_round};
 
 pub type Contents = BTreeMap<&'static str, String>;
 
@@ -28,7 +28,7 @@ pub struct Service {
     pub daemon: Fake,
     /// The oldest version of each changed file.
     pub journal: Contents,
-    pub owed: Option<Change>,
+    pub owed: Option<ConfigChange>,
     pub rejection: Option<Rejection>,
     /// Lost with the agent.
     run: Memory,
@@ -38,7 +38,7 @@ pub struct Service {
 struct Memory {
     state: State,
     is_touched: bool,
-    interrupted: Option<Change>,
+    interrupted: Option<ConfigChange>,
     is_holding: bool,
 }
 
@@ -56,12 +56,12 @@ pub struct Host {
     pub reports: Vec<(usize, Report)>,
 }
 
-fn change_of(files: &Contents) -> Option<Change> {
+fn change_of(files: &Contents) -> Option<ConfigChange> {
     let kind = |name: &&str| {
         if name.ends_with(".service") {
-            Change::Unit
+            ConfigChange::Unit
         } else {
-            Change::Files
+            ConfigChange::Files
         }
     };
     files.keys().map(kind).max()

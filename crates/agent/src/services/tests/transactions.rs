@@ -1,7 +1,7 @@
 //! What becomes of a change, by example.
 
 use super::host::{Host, config};
-use crate::services::Change;
+use crate::services::ConfigChange;
 use crate::services::decisions::machine::{Action, Event, Load, Report, State, Turn, step};
 use crate::services::decisions::status::Obstacle;
 
@@ -116,8 +116,8 @@ fn full_disk_does_not_prevent_a_revert() {
 #[test]
 fn method_neither_accepts_nor_reverts() {
     for (text, owed) in [
-        ("2", Some(Change::Files)),
-        ("sick", Some(Change::Files)),
+        ("2", Some(ConfigChange::Files)),
+        ("sick", Some(ConfigChange::Files)),
         ("typo", None),
     ] {
         let mut host = edited(&[("c", text)]);
@@ -132,14 +132,14 @@ fn method_neither_accepts_nor_reverts() {
 
 #[test]
 fn failed_reload_of_a_withdrawal_stays_owed() {
-    for (text, owed) in [("0", None), ("fatal", Some(Change::Files))] {
+    for (text, owed) in [("0", None), ("fatal", Some(ConfigChange::Files))] {
         let mut host = Host::new();
         host.install(usize::MAX);
         host.disk.insert("c", text.into());
         host.feed(
             2,
             Event::Withdrawn(Load {
-                change: Some(Change::Files),
+                change: Some(ConfigChange::Files),
                 restart: true,
             }),
         );

@@ -8,7 +8,7 @@ use crate::applied::Applied;
 use crate::config_files::ConfigKind;
 use crate::configuration::Configuration;
 use crate::control::Progress;
-use crate::control::change::Change;
+use crate::control::change::Reconfiguration;
 use crate::control::distribution::current::forget_node;
 use crate::control::distribution::{distribute, keep, member_files};
 use crate::control::error::ControlError;
@@ -31,7 +31,12 @@ const LEAVE: Duration = Duration::from_secs(60);
 const TRIES: usize = 5;
 
 /// Puts a permitted change in force. The connected nodes must have been locked before the survey.
-pub fn apply(nodes: &ClusterNodes, survey: &Survey, change: &Change, say: Progress<'_>) -> Result<(), ControlError> {
+pub fn apply(
+    nodes: &ClusterNodes,
+    survey: &Survey,
+    change: &Reconfiguration,
+    say: Progress<'_>,
+) -> Result<(), ControlError> {
     let (applied, configuration) = &change.after;
     let running = survey.member(nodes).zip(survey.state());
     let staying = |member: &&Member| configuration.cluster.node(&member.name).is_some();
@@ -156,10 +161,10 @@ fn give_votes(nodes: &ClusterNodes, engine: &Engine<'_>, corosync: &ConfigFile) 
 }
 
 /// Configured nodes that the running cluster has never seen: an earlier command was broken off while they joined.
-fn never_joined<'a>(nodes: &ClusterNodes, change: &'a Change, state: &EngineState) -> Vec<&'a str> {
+fn never_joined<'a>(nodes: &ClusterNodes, change: &'a Reconfiguration, state: &EngineState) -> Vec<&'a str> {
     let added = change.added();
     let connected = |name: &&str| nodes.members.iter().any(|member| member.name == **name);
-    Change::names(&change.after.1)
+    Reconfiguration::names(&change.after.1)
         .into_iter()
         .filter(|name| !added.contains(name))
         .filter(connected)
@@ -229,7 +234,7 @@ fn tell_csync(
     }
 }
 
-impl Change {
+impl Reconfiguration {
     /// The packages that the change would halt and start. Empty if the cluster does not run.
     pub fn preview(&self, nodes: &ClusterNodes, survey: &Survey, paths: &Paths) -> Result<Vec<Step>, ControlError> {
         let has_packages = survey.state().is_some_and(|state| !state.package_names().is_empty());
@@ -252,7 +257,7 @@ impl Change {
 }
 
 /// Changes the running configuration of Pacemaker.
-pub(super) fn patch(engine: &Engine<'_>, change: &Change) -> Result<(), ControlError> {
+pub(super) fn patch(engine: &Engine<'_>, change: &Reconfiguration) -> Result<(), ControlError> {
     let (applied, configuration) = &change.after;
     let mut tries = 0;
     loop {

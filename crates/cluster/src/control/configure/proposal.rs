@@ -12,7 +12,7 @@ use super::{apply, quorum_server};
 use crate::applied::Applied;
 use crate::config_files::ConfigKind;
 use crate::configuration::{Configuration, FileNames};
-use crate::control::change::Change;
+use crate::control::change::Reconfiguration;
 use crate::control::error::ControlError;
 use crate::control::permit::{Operation, permit};
 use crate::control::survey::Survey;
@@ -162,7 +162,7 @@ pub struct Proposal {
     /// Their state when the change was checked.
     pub survey: Survey,
     /// The change.
-    pub change: Change,
+    pub change: Reconfiguration,
     /// Members that are down. They get the configuration when they start.
     pub absent: Vec<String>,
     /// Devices and programs of packages that nodes lack, a sentence for each.
@@ -245,7 +245,7 @@ impl Proposal {
             return Err(ProposalError::Nodes(wrong));
         }
 
-        let change = Change {
+        let change = Reconfiguration {
             before,
             after,
             auth_key: match auth_key {

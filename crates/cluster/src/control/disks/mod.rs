@@ -6,7 +6,7 @@ mod start;
 use std::collections::BTreeSet;
 
 use super::Progress;
-use super::change::Change;
+use super::change::Reconfiguration;
 use crate::configuration::Configuration;
 use crate::local_node::this_node;
 use crate::model::{ClusterConfig, PackageConfig, PackageType};
@@ -193,7 +193,7 @@ pub(super) enum ChangeCheck {
 /// Refuses the conflicts that a change brings about, and warns of those that exist already.
 pub(super) fn check_change(
     nodes: &ClusterNodes,
-    change: &Change,
+    change: &Reconfiguration,
     is_concerned: impl Fn(&PackageConfig, &str) -> bool,
     warn: Progress<'_>,
 ) -> Result<ChangeCheck, MemberError> {

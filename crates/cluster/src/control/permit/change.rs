@@ -4,14 +4,14 @@ use std::net::IpAddr;
 
 use super::{refuse_detached, require_connected};
 use crate::configuration::Configuration;
-use crate::control::change::{Change, is_vouched_for, may_miss_a_change};
+use crate::control::change::{Reconfiguration, is_vouched_for, may_miss_a_change};
 use crate::control::{ControlError, Presence, Running, Survey};
 use crate::engine::{EngineState, running_on};
 use crate::files::{exclusive, heartbeat_links};
 use crate::model::{ClusterConfig, PackageConfig};
 use crate::plan::Mode;
 
-pub(super) fn propose(survey: &Survey, change: &Change) -> Result<(), ControlError> {
+pub(super) fn propose(survey: &Survey, change: &Reconfiguration) -> Result<(), ControlError> {
     let (Some((_, before)), after) = (&change.before, &change.after.1) else {
         return Ok(());
     };
@@ -50,12 +50,17 @@ pub(super) fn propose(survey: &Survey, change: &Change) -> Result<(), ControlErr
     while_running(state, change, before)
 }
 
-pub(super) fn apply(survey: &Survey, change: &Change, down: &[String], moved: &[String]) -> Result<(), ControlError> {
+pub(super) fn apply(
+    survey: &Survey,
+    change: &Reconfiguration,
+    down: &[String],
+    moved: &[String],
+) -> Result<(), ControlError> {
     let Some((_, before)) = &change.before else {
         return Ok(());
     };
 
-    let listed = Change::names(before);
+    let listed = Reconfiguration::names(before);
     // This comes first: its hint says more of what --down confirms.
     let outdated = change.outdated(survey, &[down, moved].concat());
     if !outdated.is_empty() && !may_miss_a_change(outdated.len(), listed.len()) {
@@ -84,7 +89,7 @@ fn must_halt_package(name: &str) -> ControlError {
 }
 
 /// What a running cluster does not allow.
-fn while_running(state: &EngineState, change: &Change, before: &Configuration) -> Result<(), ControlError> {
+fn while_running(state: &EngineState, change: &Reconfiguration, before: &Configuration) -> Result<(), ControlError> {
     if state.dc.is_some() && !state.quorate {
         return Err(ControlError::NoQuorum);
     }

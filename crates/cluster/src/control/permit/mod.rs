@@ -6,7 +6,7 @@ mod packages;
 #[cfg(test)]
 mod tests;
 
-use super::change::Change;
+use super::change::Reconfiguration;
 use super::{ControlError, Running, Survey, detached_packages};
 use crate::model::{ClusterConfig, PackageConfig};
 
@@ -25,10 +25,10 @@ pub enum Operation<'a> {
     DetachCluster,
     DeleteCluster(&'a str),
     /// Offer a change of the configuration; the nodes are not locked yet.
-    Propose(&'a Change),
+    Propose(&'a Reconfiguration),
     /// Put it in force.
     Apply {
-        change: &'a Change,
+        change: &'a Reconfiguration,
         /// The silent nodes that the administrator has declared off.
         down: &'a [String],
         /// The nodes to be removed that are in another cluster by now.

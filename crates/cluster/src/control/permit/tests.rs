@@ -30,8 +30,8 @@ fn configuration(nodes: &[&str], packages: &[&str]) -> (Applied, Configuration) 
     (applied, configuration)
 }
 
-fn change(nodes: &[&str], packages: &[&str]) -> Change {
-    Change {
+fn change(nodes: &[&str], packages: &[&str]) -> Reconfiguration {
+    Reconfiguration {
         before: Some(configuration(&NODES, &[WEB, DB])),
         after: configuration(nodes, packages),
         auth_key: b"key".to_vec(),
@@ -116,7 +116,7 @@ fn of_web(action: PackageAction<'_>, survey: &Survey) -> String {
     while_running(operation, survey)
 }
 
-fn of_apply(change: &Change, down: &[String], survey: &Survey) -> String {
+fn of_apply(change: &Reconfiguration, down: &[String], survey: &Survey) -> String {
     let moved = &[];
     refusal(Operation::Apply { change, down, moved }, survey)
 }

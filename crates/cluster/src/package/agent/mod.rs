@@ -44,23 +44,23 @@ pub enum Status {
 
 /// An action that did not succeed: its status, and one sentence for the administrator.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct ActionFailure {
     /// The exit status.
     pub status: Status,
     /// The reason.
     pub why: String,
 }
 
-fn refuse<T>(status: Status, why: impl Into<String>) -> Result<T, Refusal> {
-    Err(Refusal {
+fn refuse<T>(status: Status, why: impl Into<String>) -> Result<T, ActionFailure> {
+    Err(ActionFailure {
         status,
         why: why.into(),
     })
 }
 
-impl From<io::Error> for Refusal {
-    fn from(error: io::Error) -> Refusal {
-        Refusal {
+impl From<io::Error> for ActionFailure {
+    fn from(error: io::Error) -> ActionFailure {
+        ActionFailure {
             status: Status::Generic,
             why: format!(
                 "cannot access the package state: {}",
@@ -102,7 +102,7 @@ impl Agent {
         }
     }
 
-    fn log(&self) -> Result<PackageLog, Refusal> {
+    fn log(&self) -> Result<PackageLog, ActionFailure> {
         let path = &self.parameters.log;
         PackageLog::open(path, &self.parameters.node).or_else(|error| {
             let why = dsau_base::diag::plain(&error.to_string());
@@ -114,7 +114,7 @@ impl Agent {
     }
 
     /// Whether the package can run here at all.
-    pub fn validate(&self) -> Result<(), Refusal> {
+    pub fn validate(&self) -> Result<(), ActionFailure> {
         for script in [&self.parameters.run_script, &self.parameters.halt_script] {
             self.check_script(script, Status::Installed)?;
         }
@@ -124,7 +124,7 @@ impl Agent {
         Ok(())
     }
 
-    fn check_script(&self, script: &Path, status: Status) -> Result<(), Refusal> {
+    fn check_script(&self, script: &Path, status: Status) -> Result<(), ActionFailure> {
         if self.parameters.modular {
             return Ok(());
         }
@@ -132,7 +132,7 @@ impl Agent {
     }
 
     /// Runs the run script, unless the package is up already.
-    pub fn start(&self, cluster: &dyn ClusterChecks) -> Result<(), Refusal> {
+    pub fn start(&self, cluster: &dyn ClusterChecks) -> Result<(), ActionFailure> {
         let lock = self.state.lock()?;
         match self.state.read()? {
             Some(record) if record.phase == Phase::Up && self.check_services().is_ok() => return Ok(()),
@@ -255,7 +255,7 @@ impl Agent {
     }
 
     /// Runs the halt script, unless the package is down already.
-    pub fn stop(&self) -> Result<(), Refusal> {
+    pub fn stop(&self) -> Result<(), ActionFailure> {
         let lock = self.state.lock()?;
         if let Some(record) = self.state.read()? {
             let settings = Settings::of(&self.paths, &self.parameters.package);
@@ -300,7 +300,7 @@ impl Agent {
     }
 
     /// Halts whatever is there: a package that is up, or what an interrupted start or halt has left.
-    fn halt(&self, _lock: &File, reason: HaltReason) -> Result<(), Refusal> {
+    fn halt(&self, _lock: &File, reason: HaltReason) -> Result<(), ActionFailure> {
         let Some(mut record) = self.state.read()? else {
             return Ok(());
         };
@@ -375,7 +375,7 @@ impl Agent {
     }
 
     /// Whether the package is up, with all its services. After an incomplete start or halt, it is not.
-    pub fn monitor(&self, probe: bool) -> Result<(), Refusal> {
+    pub fn monitor(&self, probe: bool) -> Result<(), ActionFailure> {
         if probe && self.parameters.modular {
             resources::publish_all(&self.paths);
         }
@@ -412,7 +412,7 @@ impl Agent {
     }
 
     /// Adds addresses of the package again that somebody has removed: a restart of the network does.
-    fn restore_addresses(&self) -> Result<(), Refusal> {
+    fn restore_addresses(&self) -> Result<(), ActionFailure> {
         match address::restore(&self.paths, &self.parameters.package) {
             Ok(restored) if restored.is_empty() => Ok(()),
             Ok(restored) => {
@@ -431,7 +431,7 @@ impl Agent {
     }
 
     /// Takes changed timeouts over, and the changed parts of a modular package.
-    pub fn reload(&self, cluster: &dyn ClusterChecks) -> Result<(), Refusal> {
+    pub fn reload(&self, cluster: &dyn ClusterChecks) -> Result<(), ActionFailure> {
         if self.parameters.modular {
             if let Err(why) = cluster.ensure_current() {
                 report::change_failure(&self.parameters, Some(&why));

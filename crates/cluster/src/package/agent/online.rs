@@ -35,7 +35,7 @@ pub enum ChangeError {
 }
 
 /// One change of a package.
-struct Change<'a> {
+struct OnlineChange<'a> {
     agent: &'a Agent,
     log: PackageLog,
     record: Record,
@@ -57,7 +57,7 @@ impl Agent {
         let wanted = Running::of(&config, &self.parameters.node, selection);
         let (parameters, _) = self.parameters.clone().with_usable_log(&self.paths);
         let agent = Agent::new(parameters, &self.paths);
-        let mut change = Change {
+        let mut change = OnlineChange {
             log: PackageLog::open(&agent.parameters.log, &agent.parameters.node)?,
             agent: &agent,
             record,
@@ -83,7 +83,7 @@ impl Agent {
         }
 
         let resumed = self.supervisor_does(&Request::Started);
-        let Change {
+        let OnlineChange {
             mut running, record, ..
         } = change;
         (running.attempted, running.failure) = (wanted.attempted, failure);
@@ -102,7 +102,7 @@ impl Agent {
     }
 }
 
-impl Change<'_> {
+impl OnlineChange<'_> {
     fn reach(&mut self, wanted: &Running) -> Result<(), ChangeError> {
         let is_wanted = |part: &Part| wanted.parts.iter().any(|other| part.continues_as(other));
         let gone: Vec<Part> = self

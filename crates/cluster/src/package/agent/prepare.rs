@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use super::{Agent, ClusterChecks, Refusal, Status, refuse};
+use super::{ActionFailure, Agent, ClusterChecks, Status, refuse};
 use crate::configuration::Configuration;
 use crate::model::{FileSystem, PackageConfig, Part};
 use crate::package::log::PackageLog;
@@ -17,7 +17,7 @@ const SELECTION_LIFETIME: Duration = Duration::from_secs(600);
 
 impl Agent {
     /// Generates the control script of a modular package from its applied file.
-    pub(super) fn prepare_modules(&self, log: &PackageLog) -> Result<(), Refusal> {
+    pub(super) fn prepare_modules(&self, log: &PackageLog) -> Result<(), ActionFailure> {
         let Parameters { package, node, .. } = &self.parameters;
         let Some(config) = settings::package(&self.paths, package).filter(|config| config.is_modular()) else {
             return refuse(

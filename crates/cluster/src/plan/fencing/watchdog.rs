@@ -21,11 +21,11 @@ pub struct WatchdogError {
     pub node: String,
     /// The line.
     pub pos: Pos,
-    problem: Problem,
+    problem: Misconfiguration,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-enum Problem {
+enum Misconfiguration {
     #[error("{AGENT} must be the only FENCE_AGENT of every node, without CLUSTER_LOCK_LUN")]
     Mixed,
     #[error(
@@ -65,26 +65,26 @@ pub fn watchdog_timeouts(cluster: &ClusterConfig) -> Result<Option<RangeInclusiv
     for node in &cluster.nodes {
         let device = match node.fencing.as_slice() {
             [device] if is_watchdog(device) && node.lock_lun.is_none() => device,
-            _ => return Err(error(node, &node.name.pos, Problem::Mixed)),
+            _ => return Err(error(node, &node.name.pos, Misconfiguration::Mixed)),
         };
         if cluster.nodes.len() == 2 && cluster.quorum_server.is_none() {
-            return Err(error(node, &device.agent.pos, Problem::TwoNodes));
+            return Err(error(node, &device.agent.pos, Misconfiguration::TwoNodes));
         }
 
         for (name, value) in &device.parameters {
             if **name != TIMEOUT {
-                return Err(error(node, &name.pos, Problem::Parameter(name.to_string())));
+                return Err(error(node, &name.pos, Misconfiguration::Parameter(name.to_string())));
             }
             match value.parse() {
                 Ok(seconds) if (shortest..=MAX_TIMEOUT).contains(&seconds) => longest = longest.max(seconds),
-                _ => return Err(error(node, &name.pos, Problem::Timeout(shortest))),
+                _ => return Err(error(node, &name.pos, Misconfiguration::Timeout(shortest))),
             }
         }
     }
     Ok(Some(shortest..=longest))
 }
 
-fn error(node: &Node, pos: &Pos, problem: Problem) -> WatchdogError {
+fn error(node: &Node, pos: &Pos, problem: Misconfiguration) -> WatchdogError {
     WatchdogError {
         node: node.name.to_string(),
         pos: pos.clone(),

@@ -7,7 +7,7 @@ use bstr::{BStr, BString, ByteSlice};
 use serde::Serialize;
 
 use super::Warning;
-use super::refusal::{Cause, Refusal};
+use super::refusal::{AudienceRefusal, Cause};
 use crate::history::{
     Inputs, ObjectKind, TreeState, VALUES, class_name, path_of, private_files, top_names, value_classes,
 };
@@ -38,19 +38,24 @@ pub enum Owner {
 }
 
 /// What the master concludes about one directory.
-pub(super) struct Finding {
+pub(super) struct DirectoryVerdict {
     pub directory: BString,
     pub owner: Owner,
     pub private_files: usize,
     pub warning: Option<Warning>,
-    pub refusal: Option<Refusal>,
+    pub refusal: Option<AudienceRefusal>,
 }
 
-impl Finding {
-    fn new(directory: BString, owner: Owner, private_files: usize, checked: Result<Option<Warning>, Cause>) -> Finding {
+impl DirectoryVerdict {
+    fn new(
+        directory: BString,
+        owner: Owner,
+        private_files: usize,
+        checked: Result<Option<Warning>, Cause>,
+    ) -> DirectoryVerdict {
         let (warning, cause) = checked.map_or_else(|cause| (None, Some(cause)), |warning| (warning, None));
-        Finding {
-            refusal: cause.map(|cause| Refusal {
+        DirectoryVerdict {
+            refusal: cause.map(|cause| AudienceRefusal {
                 directory: directory.clone(),
                 cause,
             }),
@@ -124,7 +129,7 @@ impl<'a> Privacy<'a> {
         self.vague_groups.get_or_init(find).get(group).copied()
     }
 
-    pub fn findings(&self) -> Vec<Finding> {
+    pub fn findings(&self) -> Vec<DirectoryVerdict> {
         let mut private = private_files(self.tree);
         let is_directory = |name: &BString| {
             let object = self.tree.get(&[b"master_files/", name.as_slice()].concat());
@@ -134,7 +139,7 @@ impl<'a> Privacy<'a> {
             let files = private.remove(&directory).unwrap_or_default();
             let owner = self.owner(directory.as_bstr());
             let checked = self.check(directory.as_bstr(), owner, &files);
-            Finding::new(directory, owner, files.len(), checked)
+            DirectoryVerdict::new(directory, owner, files.len(), checked)
         };
         top_names(self.tree)
             .filter(is_directory)
@@ -150,7 +155,7 @@ impl<'a> Privacy<'a> {
     }
 
     /// A role is served like the directory of its group, and to no host if there is no such group.
-    fn finding_about_role(&self, role: &str) -> Finding {
+    fn finding_about_role(&self, role: &str) -> DirectoryVerdict {
         let directory = format!("{ROLES}/{role}");
         let inside = self.tree.below(&directory);
         let files: Vec<_> = inside
@@ -160,11 +165,11 @@ impl<'a> Privacy<'a> {
             .filter(|path| self.tree.is_private(path))
             .collect();
         let checked = self.check(role.into(), Owner::Group, &files);
-        Finding::new(directory.into(), Owner::Group, files.len(), checked)
+        DirectoryVerdict::new(directory.into(), Owner::Group, files.len(), checked)
     }
 
     /// As [`Privacy::findings`], for `values/CLASS.toml`, or else `values/CLASS`.
-    pub fn findings_about_values(&self) -> Vec<Finding> {
+    pub fn findings_about_values(&self) -> Vec<DirectoryVerdict> {
         let finding = |class: BString| {
             let file = BString::from(format!("{VALUES}/{class}.toml"));
             let secrets = BString::from(format!("{VALUES}/{class}"));
@@ -195,7 +200,7 @@ impl<'a> Privacy<'a> {
                     warning.or(is_miscased.then_some(Warning::MiscasedValues(file)))
                 }),
             };
-            Some(Finding::new(class, owner, private.len(), checked))
+            Some(DirectoryVerdict::new(class, owner, private.len(), checked))
         };
         value_classes(self.tree).into_iter().filter_map(finding).collect()
     }
@@ -245,7 +250,7 @@ impl<'a> Privacy<'a> {
                         .get(&group)?
                         .clone();
                     Some(
-                        Refusal {
+                        AudienceRefusal {
                             directory: class.into(),
                             cause,
                         }

@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashMap};
 
 use bstr::{BString, ByteSlice};
 
-use super::Refusal;
-use super::audience::{Finding, Owner, Privacy};
+use super::AudienceRefusal;
+use super::audience::{DirectoryVerdict, Owner, Privacy};
 use crate::Master;
 use crate::history::{Inputs, TreeState, class_name};
 use crate::registry::access::Site;
@@ -22,7 +22,7 @@ pub struct Directory {
     /// How many of its files not every user may read.
     pub private_files: usize,
     /// Why it cannot be pushed.
-    pub refusal: Option<Refusal>,
+    pub refusal: Option<AudienceRefusal>,
 }
 
 impl Master {
@@ -55,7 +55,7 @@ impl Master {
             }
         }
 
-        let directory = |finding: Finding| {
+        let directory = |finding: DirectoryVerdict| {
             let name = finding.directory.as_bstr();
             // Only its owners can be served the directory of a host.
             let is_own = matches!(finding.owner, Owner::Host | Owner::Removed) && !outline.is_declared_public(name);

@@ -9,7 +9,7 @@ use dsau_policy::role_paths::RolePath;
 
 /// A doubt about who may read a directory of `master_files`. It displays as the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct AudienceRefusal {
     /// The name in `master_files`, or `roles/NAME`.
     pub directory: BString,
     pub(super) cause: Cause,
@@ -29,7 +29,7 @@ pub(super) enum Cause {
     Contradiction,
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for AudienceRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (directory, path) = match RolePath::of(&self.directory) {
             Some(path) => (path.role.into(), self.directory.to_string()),
@@ -61,7 +61,7 @@ impl fmt::Display for Refusal {
     }
 }
 
-impl Refusal {
+impl AudienceRefusal {
     /// The remedy.
     pub fn hint(&self) -> String {
         let directory = &self.directory;

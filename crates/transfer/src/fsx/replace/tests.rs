@@ -9,13 +9,13 @@ fn wrong_content_leaves_the_old_file() {
     fs::write(top.path().join("f"), "old").unwrap();
     let dir = Dir::open(top.path()).unwrap();
     for wanted in [
-        Wanted {
+        FileAttributes {
             digest: Some([7; 32]),
-            ..Wanted::default()
+            ..FileAttributes::default()
         },
-        Wanted {
+        FileAttributes {
             size: Some(2),
-            ..Wanted::default()
+            ..FileAttributes::default()
         },
     ] {
         let error = write_whole(&dir, "f".into(), b"new", &wanted, None).unwrap_err();
@@ -29,10 +29,10 @@ fn wrong_content_leaves_the_old_file() {
 fn metadata_is_set_before_the_rename() {
     let top = tempfile::tempdir().unwrap();
     let dir = Dir::open(top.path()).unwrap();
-    let wanted = Wanted {
+    let wanted = FileAttributes {
         mode: 0o4751,
         times: Some((1_000_000_000, 2_000_000_000_500)),
-        ..Wanted::default()
+        ..FileAttributes::default()
     };
     write_whole(&dir, "f".into(), b"x", &wanted, None).unwrap();
     let meta = fs::metadata(top.path().join("f")).unwrap();
@@ -50,7 +50,7 @@ fn user_attributes_are_copied() {
         return;
     }
     let dir = Dir::open(top.path()).unwrap();
-    write_whole(&dir, "f".into(), b"new", &Wanted::default(), None).unwrap();
+    write_whole(&dir, "f".into(), b"new", &FileAttributes::default(), None).unwrap();
     assert_eq!(xattr::get(&path, "user.note").unwrap().unwrap(), b"kept");
 }
 
@@ -60,7 +60,7 @@ fn link_is_replaced_not_its_target() {
     fs::write(top.path().join("target"), "old").unwrap();
     std::os::unix::fs::symlink("target", top.path().join("f")).unwrap();
     let dir = Dir::open(top.path()).unwrap();
-    write_whole(&dir, "f".into(), b"new", &Wanted::default(), None).unwrap();
+    write_whole(&dir, "f".into(), b"new", &FileAttributes::default(), None).unwrap();
     assert_eq!(fs::read(top.path().join("target")).unwrap(), b"old");
     let meta = fs::symlink_metadata(top.path().join("f")).unwrap();
     assert!(meta.is_file() && meta.permissions().mode() & 0o777 == 0o600);
@@ -77,19 +77,19 @@ fn verified_content_is_not_digested() {
         fresh
     };
 
-    let asks = Wanted {
+    let asks = FileAttributes {
         digest: Some(*blake3::hash(b"new").as_bytes()),
-        ..Wanted::default()
+        ..FileAttributes::default()
     };
     assert!(begin().commit("f".into(), &asks, None).is_err());
 
-    let size = Wanted {
+    let size = FileAttributes {
         size: Some(4),
-        ..Wanted::default()
+        ..FileAttributes::default()
     };
     assert!(begin().commit("f".into(), &size, None).is_err());
     assert!(dir.names().unwrap().is_empty());
-    begin().commit("f".into(), &Wanted::default(), None).unwrap();
+    begin().commit("f".into(), &FileAttributes::default(), None).unwrap();
     assert_eq!(fs::read(top.path().join("f")).unwrap(), b"new");
 }
 
@@ -128,9 +128,9 @@ fn large_part_survives_a_broken_transfer() {
 
     let mut fresh = StagedFile::in_parts(&dir, "f".into()).unwrap();
     fresh.fill(&mut &vec![1; 2_000_000][..]).unwrap();
-    let wanted = Wanted {
+    let wanted = FileAttributes {
         size: Some(3),
-        ..Wanted::default()
+        ..FileAttributes::default()
     };
     assert!(fresh.stage("f".into(), &wanted).is_err());
     assert_eq!(dir.names().unwrap().len(), 1);
@@ -161,7 +161,7 @@ fn zeros_at_the_end_belong_to_the_file() {
             content.resize(len, 0);
             let mut staged = StagedFile::new(&dir).unwrap();
             staged.fill(&mut content.as_slice()).unwrap();
-            staged.commit("f".into(), &Wanted::default(), None).unwrap();
+            staged.commit("f".into(), &FileAttributes::default(), None).unwrap();
             let found = fs::read(top.path().join("f")).unwrap();
             assert!(
                 found == content,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::results::{LOCK_MARK, Results};
 use dsau_agent::PromiseOutcome;
-use dsau_agent::event::{Finding, PolicyFault, PromiseEvent, What, program_of};
+use dsau_agent::event::{ActionFinding, PolicyFault, PromiseEvent, What, program_of};
 use dsau_agent::report::Listing;
 use dsau_agent::report::PolicyFile;
 use dsau_master::fleet::{PolicyCopy, PromiseNote, ReportedRevision, RunReport, SourceDigest, file_digest};
@@ -77,7 +77,7 @@ impl Notes {
         }
     }
 
-    pub fn finding(&mut self, finding: &Finding) {
+    pub fn finding(&mut self, finding: &ActionFinding) {
         let inputs = &self.inputs;
         let note = |text: &str, output: &[String]| {
             let rule = finding

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use bstr::{BString, ByteSlice};
 
-use dsau_master::calls::events::{AgentEvent, Change, Promise};
+use dsau_master::calls::events::{AgentEvent, Promise, ReportedChange};
 use dsau_transfer::wire::MAX_TEXT;
 
 /// One change as a preview shows it.
@@ -119,7 +119,7 @@ impl Reader {
         }
     }
 
-    fn change(&mut self, change: Change) {
+    fn change(&mut self, change: ReportedChange) {
         let suffix = if change.may_follow { " (may follow)" } else { "" };
         self.blocks.push(Block {
             title: format!("{}: {}{suffix}", change.object, change.text),

@@ -24,7 +24,7 @@ use crate::reporting::notice::Notice;
 use crate::run::{InstallBatch, InstallReport};
 use crate::{Level, Outcome, Run};
 use dsau_transfer::fsx::{
-    self, ContentReader, FileList, LARGE, Meta, Place, RefetchWhole, Source, SourceError, StagedFile, Wanted,
+    self, ContentReader, FileAttributes, FileList, LARGE, Meta, Place, RefetchWhole, Source, SourceError, StagedFile,
 };
 use dsau_transfer::sync::is_disconnect;
 
@@ -255,7 +255,7 @@ fn stage(
         Received::InMemory(content) => batch.write(&place, content, wanted.clone())?,
         Received::Written(staged) => staged.stage(
             name,
-            &Wanted {
+            &FileAttributes {
                 fresh: wanted.fresh || is_dir,
                 ..wanted.clone()
             },
@@ -323,7 +323,7 @@ fn wanted(
     is_update: bool,
     place: &Place,
     old: Option<Meta>,
-) -> io::Result<Wanted> {
+) -> io::Result<FileAttributes> {
     let desired = copy.desired_perms(&item.entry);
     let mode = desired.mode_for(item.entry.mode, false);
     let acl = match &desired.acl {
@@ -337,7 +337,7 @@ fn wanted(
     };
 
     let is_verified = copy.is_verified && !copy.reports_digests(run, item);
-    Ok(Wanted {
+    Ok(FileAttributes {
         mode,
         uid: desired.owners.first().copied(),
         gid: desired.groups.first().copied(),

@@ -12,7 +12,7 @@ use super::overlay;
 use crate::actions::copy::context::CopyContext;
 use crate::quiet_command::{self, Exit, Failed};
 use crate::{BytesPath, Run};
-use dsau_transfer::fsx::{Dir, Place, StagedFile, Wanted, digest_of};
+use dsau_transfer::fsx::{Dir, FileAttributes, Place, StagedFile, digest_of};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -43,9 +43,9 @@ pub fn preview(
     staged.fill(content)?;
     let temp = staged.stage(
         "".into(),
-        &Wanted {
+        &FileAttributes {
             fresh: true,
-            ..Wanted::default()
+            ..FileAttributes::default()
         },
     )?;
 

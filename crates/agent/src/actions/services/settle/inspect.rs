@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use super::Promise;
 use crate::actions::shellcommands;
 use crate::services::machine::{Facts, Rejected};
-use crate::services::{Change, Failure, Inherited};
+use crate::services::{ConfigChange, Failure, Inherited};
 
 impl Promise<'_, '_> {
-    pub(super) fn change_of(&self, paths: &BTreeSet<PathBuf>) -> Option<Change> {
-        Change::of(self.spec, self.run.query.paths, paths)
+    pub(super) fn change_of(&self, paths: &BTreeSet<PathBuf>) -> Option<ConfigChange> {
+        ConfigChange::of(self.spec, self.run.query.paths, paths)
     }
 
     pub(super) fn inspect(&mut self) -> io::Result<Facts> {

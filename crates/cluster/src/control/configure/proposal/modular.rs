@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::error::ProposalError;
 use crate::configuration::Configuration;
 use crate::control::Progress;
-use crate::control::change::Change;
+use crate::control::change::Reconfiguration;
 use crate::control::error::ControlError;
 use crate::engine::{EngineState, running_on};
 use crate::files;
@@ -22,7 +22,11 @@ fn ask(member: &Member, action: NodeRequest) -> Result<(), MemberError> {
 
 /// Refuses a configuration that a node could not read: it would be unable to start the cluster. A member that is down has passed
 /// this check if the applied configuration needs the current version already.
-pub(super) fn check_versions(nodes: &ClusterNodes, change: &Change, absent: &[String]) -> Result<(), ProposalError> {
+pub(super) fn check_versions(
+    nodes: &ClusterNodes,
+    change: &Reconfiguration,
+    absent: &[String],
+) -> Result<(), ProposalError> {
     let modular = |it: &Configuration| files::newer_syntax(&it.cluster, &it.packages).map(|(what, _)| what);
     let health_check = |it: &Configuration| {
         let package = it.packages.iter().find(|package| package.has_health_check())?;
@@ -46,7 +50,7 @@ pub(super) fn check_versions(nodes: &ClusterNodes, change: &Change, absent: &[St
 /// `usage`: what in a configuration needs the feature. `request`: one that only versions with the feature understand.
 fn check_feature(
     nodes: &ClusterNodes,
-    change: &Change,
+    change: &Reconfiguration,
     absent: &[String],
     request: &NodeRequest,
     usage: impl Fn(&Configuration) -> Option<String>,
@@ -79,7 +83,7 @@ fn check_feature(
 /// Has each node validate those of the modular packages that it may run. Returns the warnings.
 pub(super) fn validate(
     nodes: &ClusterNodes,
-    change: &Change,
+    change: &Reconfiguration,
     is_concerned: impl Fn(&PackageConfig, &str) -> bool + Sync,
 ) -> Result<Vec<String>, ProposalError> {
     let (applied, after) = &change.after;
@@ -112,7 +116,7 @@ pub(super) fn validate(
 /// start. `is_applied`: nothing changes, so the nodes check and publish all that they do periodically.
 pub(super) fn check_readiness(
     nodes: &ClusterNodes,
-    (change, state): (&Change, Option<&EngineState>),
+    (change, state): (&Reconfiguration, Option<&EngineState>),
     is_applied: bool,
     is_concerned: impl Fn(&PackageConfig, &str) -> bool + Sync,
 ) -> Result<Vec<String>, MemberError> {
@@ -173,7 +177,7 @@ fn units(package: &PackageConfig) -> Vec<String> {
 }
 
 /// A node that is down learns of a new unit only when it joins the cluster.
-pub(super) fn warn_of_unguarded(change: &Change, absent: &[String], warn: Progress<'_>) {
+pub(super) fn warn_of_unguarded(change: &Reconfiguration, absent: &[String], warn: Progress<'_>) {
     let applied: Vec<String> = change
         .before
         .iter()
@@ -199,7 +203,7 @@ pub(super) fn warn_of_unguarded(change: &Change, absent: &[String], warn: Progre
 fn check_watchable(
     member: &Member,
     package: &PackageConfig,
-    change: &Change,
+    change: &Reconfiguration,
     warnings: &mut Vec<String>,
 ) -> Result<(), MemberError> {
     let applied = change
@@ -225,7 +229,7 @@ fn check_watchable(
 }
 
 /// The running packages whose modules change, before and after.
-fn changed<'a>(change: &'a Change, state: &EngineState) -> Vec<(&'a PackageConfig, &'a PackageConfig)> {
+fn changed<'a>(change: &'a Reconfiguration, state: &EngineState) -> Vec<(&'a PackageConfig, &'a PackageConfig)> {
     let before = change.before.iter().flat_map(|(_, before)| &before.packages);
     let pair = |old: &'a PackageConfig| Some((old, change.after.1.packages.iter().find(|new| new.name == old.name)?));
     before
@@ -283,7 +287,11 @@ fn needs_halt(old: &PackageConfig, new: &PackageConfig) -> Option<String> {
 }
 
 /// Refuses the changes that need a halted package, and warns of what the others take away.
-pub(super) fn check_online(change: &Change, state: &EngineState, warn: Progress<'_>) -> Result<(), ControlError> {
+pub(super) fn check_online(
+    change: &Reconfiguration,
+    state: &EngineState,
+    warn: Progress<'_>,
+) -> Result<(), ControlError> {
     for (old, new) in changed(change, state) {
         let restarts = state.unreloadable.contains(old.name.as_str());
         let reason = needs_halt(old, new).or_else(|| restarts.then(|| "the modules".to_string()));
@@ -305,7 +313,11 @@ pub(super) fn check_online(change: &Change, state: &EngineState, warn: Progress<
 }
 
 /// Waits for the changes of running packages. Returns the packages whose change has failed, each with the reason.
-pub(super) fn await_online(nodes: &ClusterNodes, change: &Change, say: Progress<'_>) -> Vec<(String, MemberError)> {
+pub(super) fn await_online(
+    nodes: &ClusterNodes,
+    change: &Reconfiguration,
+    say: Progress<'_>,
+) -> Vec<(String, MemberError)> {
     let any_modular = change
         .before
         .iter()

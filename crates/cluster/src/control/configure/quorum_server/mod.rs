@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::applied::{Applied, Certificate};
 use crate::configuration::Configuration;
 use crate::control::Progress;
-use crate::control::change::Change;
+use crate::control::change::Reconfiguration;
 use crate::control::error::ControlError;
 use crate::control::survey::Survey;
 use crate::engine::{Engine, EngineState, run_program};
@@ -35,7 +35,7 @@ pub(super) fn drop_foreign_certificate(applied: &mut Applied, configuration: &Co
 }
 
 /// Whether the server does not know the cluster by this name yet.
-fn is_new(change: &Change) -> bool {
+fn is_new(change: &Reconfiguration) -> bool {
     let after = &change.after.1;
     let before = change.before.as_ref().map(|(_, before)| before);
     before.is_none_or(|before| server_of(before) != server_of(after) || before.cluster.name != after.cluster.name)
@@ -75,7 +75,7 @@ fn ask_server(server: &str, cluster: &str, authority: &str) -> (String, Option<S
 
 /// Gets a certificate if the cluster has none, or the server has a new authority. That needs root's login on the server; without it,
 /// a new server is used without TLS.
-pub(super) fn prepare(nodes: &ClusterNodes, survey: &Survey, change: &mut Change) -> Result<(), ControlError> {
+pub(super) fn prepare(nodes: &ClusterNodes, survey: &Survey, change: &mut Reconfiguration) -> Result<(), ControlError> {
     let is_new = is_new(change);
     let (applied, after) = &mut change.after;
     let Some(server) = server_of(after).map(String::from) else {
@@ -128,7 +128,7 @@ pub(super) fn prepare(nodes: &ClusterNodes, survey: &Survey, change: &mut Change
 }
 
 /// Whether the nodes have to connect anew.
-pub(super) fn is_changed(change: &Change) -> bool {
+pub(super) fn is_changed(change: &Reconfiguration) -> bool {
     let (applied, after) = &change.after;
     let is_other = |(old, before): &(Applied, Configuration)| {
         server_of(before) != server_of(after) || old.certificate != applied.certificate
