@@ -16,6 +16,7 @@
 //! | `context` | the classes and variables of a run; expansion and iteration |
 //! | `facts` | what a host knows about itself, and the interface to the machine |
 //! | `program` | a policy that has been read: [`Program`] |
+//! | `footprint` | the paths, values and classes that a rule may touch |
 //! | `validate` | semantic errors of rules |
 //! | `substitution` | values in rules and templates |
 //! | `download` | the files that stand for downloads |
@@ -37,6 +38,7 @@ mod evaluation;
 mod explain;
 pub mod facts;
 mod finding;
+pub mod footprint;
 mod keywords;
 mod lint;
 mod outline;
@@ -76,7 +78,7 @@ pub use lint::{
 };
 pub use outline::{
     HostClasses, KnownHost, Membership, Memberships, Outline, PathRule, PolicyFiles, Statement, UnreadImport,
-    may_be_within, relative_import,
+    relative_import,
 };
 pub use program::Program;
 pub use program::sequence::{BEFORE_PACKAGES, SequenceEntry, Stage};

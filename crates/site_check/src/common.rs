@@ -6,7 +6,6 @@ use std::collections::{BTreeSet, HashSet};
 use bstr::{BStr, ByteSlice};
 
 use crate::golden_files::golden_file;
-use crate::host::in_site;
 use crate::problem::possible_error;
 use crate::tree::{GOLDEN, Tree};
 use crate::{Former, Purpose, Site};
@@ -14,6 +13,7 @@ use dsau_agent::BytesPath;
 use dsau_base::text::DiagnosticKind;
 use dsau_base::{template, text};
 use dsau_policy::data::{Audit, Changes, TEMPLATE_SUFFIX, ValueFile};
+use dsau_policy::footprint::path_in_site;
 use dsau_policy::{self as policy, ClassExpr, Finding, Membership, Program, Rule, Section, Severity, SiteNames};
 use dsau_transfer::fsx::Kind;
 
@@ -47,8 +47,8 @@ impl Site {
         let entries = &self.tree.entries;
         let mut sources = main
             .section(Section::Copy)
-            .filter(|rule| rule.attrs.get("classdirs").is_some())
-            .filter_map(|rule| in_site(&main.context.expand(rule.promiser.as_bstr())));
+            .filter(|rule| rule.has_class_dirs())
+            .filter_map(|rule| path_in_site(&main.context.expand(rule.promiser.as_bstr())));
         if !sources.any(|source| source == GOLDEN) {
             let has_files = self.has_golden_files("all");
             let mut uncopied = main

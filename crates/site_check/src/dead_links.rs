@@ -7,12 +7,13 @@ use std::path::{Component, Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
-use crate::host::{Host, Source, in_site};
+use crate::host::{Host, Source};
 use crate::output::Templates;
 use crate::tree::{ENCRYPTED, Tree};
 use dsau_agent::BytesPath;
 use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_policy::download::served_path;
+use dsau_policy::footprint::path_in_site;
 use dsau_policy::{GoldenFile, Section};
 use dsau_transfer::fsx::{Entry, Kind};
 
@@ -78,7 +79,7 @@ impl<'a> Links<'a> {
         let target = link.target.as_bstr();
         let (on_host, passes_root) = follow(&source.destination.as_path().join(name.as_path()), target);
         if target.starts_with(b"/") {
-            return in_site(target).is_some() || self.is_golden(&on_host);
+            return path_in_site(target).is_some() || self.is_golden(&on_host);
         }
 
         let (in_tree, leaves_site) = follow(link.path.as_path(), target);
@@ -131,7 +132,7 @@ impl Host<'_> {
                 let paths = prepared.context.iterate(text.as_bstr());
                 Vec::from_iter(paths.iter().map(|path| resolve(path.as_path()).0))
             };
-            let is_from_site = || in_site(&prepared.context.expand(rule.promiser.as_bstr())).is_some();
+            let is_from_site = || path_in_site(&prepared.context.expand(rule.promiser.as_bstr())).is_some();
             match (rule.section, rule.attrs.get("destination")) {
                 (Section::Copy, Some(to)) if !is_from_site() => provided.opaque.extend(paths(&to.value)),
                 (Section::Links, _) => provided.opaque.extend(paths(&rule.promiser)),

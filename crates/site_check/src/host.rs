@@ -24,7 +24,7 @@ use dsau_policy::facts::VALUES_CLASS;
 use dsau_policy::role_paths::RolePath;
 use dsau_policy::{ClassExpr, Context, HostClasses, Membership, PolicyError, Pos, Program, Rule, SiteNames, canonify};
 
-pub(super) use sources::{Copied, Source, in_site, selection};
+pub(super) use sources::{Copied, Source};
 pub(super) use templates::Renderings;
 pub(super) use verdict::Verdict;
 

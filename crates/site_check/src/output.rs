@@ -9,12 +9,13 @@ use std::path::{Component, Path, PathBuf};
 use bstr::{BStr, BString, ByteSlice};
 
 use crate::Site;
-use crate::host::{Host, Prepared, Source, selection};
+use crate::host::{Host, Prepared, Source};
 use crate::tree::{ENCRYPTED, Tree};
 use dsau_agent::{BytesPath, FileRules, ModeChange};
 use dsau_policy::Membership;
 use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_policy::download::served_path;
+use dsau_policy::footprint::selection;
 use dsau_transfer::fsx::{Entry, Kind};
 
 /// A file of a host.

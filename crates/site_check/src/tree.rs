@@ -27,7 +27,7 @@ use dsau_policy::{Finding, PolicyError, PolicyFiles, Pos, canonify, has_private_
 use dsau_transfer::fsx::{Entry, Kind, Select, WORK_FILES, scan};
 
 pub(super) const GOLDEN: &str = "master_files";
-pub(super) const ENCRYPTED: &[u8] = b".age";
+pub(super) const ENCRYPTED: &[u8] = dsau_policy::footprint::SECRET_SUFFIX.as_bytes();
 
 pub(super) struct Tree {
     pub dir: PathBuf,

@@ -1,5 +1,5 @@
-//! All in a tree that may decide what hosts have at a path: rules, the files that they copy, and the variables, groups and values that
-//! these use. If that is the same in two trees, no rule of the site changes the path between them.
+//! The influences on a path of the hosts: the rules that may change it, the files that they copy, and the variables, groups and values
+//! that these use. If two revisions have the same influences, no rule of the site changes the path between them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,11 +12,12 @@ use dsau_base::template::GoldenTemplate;
 use dsau_base::text::wildcard::matches;
 use dsau_policy::data::{TEMPLATE_SUFFIX, ValueFile};
 use dsau_policy::download::installed_name;
+use dsau_policy::footprint::{fixed_part, may_be_within, pattern_in_site};
 use dsau_policy::role_paths::{RolePart, RolePath, policy_file_in_site};
-use dsau_policy::{Outline, Statement, canonify, may_be_within};
+use dsau_policy::{Outline, Statement, canonify};
 use dsau_transfer::state::key_of;
 
-/// Each is the escaped path of a file of the site, and a text that changes with what that file contributes.
+/// Each influence is the escaped path of a file of the site, and a text that changes with what that file contributes.
 pub(super) type Influences = BTreeSet<(String, String)>;
 
 struct Search<'a> {
@@ -27,7 +28,7 @@ struct Search<'a> {
     found: Influences,
     /// The variables, values and classes that are used.
     names: BTreeSet<String>,
-    /// A template cannot be read.
+    /// A template is encrypted or invalid, so the values that it uses are unknown.
     uses_any_value: bool,
 }
 
@@ -52,20 +53,23 @@ pub(super) fn influences(tree: &TreeState, contents: &Contents, path: &[u8]) -> 
         }
     }
 
-    // A value counts for the members of its group, and a variable can name further values.
-    let mut known = None;
-    while known.replace(search.names.len()) != Some(search.names.len()) {
+    // A value counts for the members of its group, and a variable can name further values. So this repeats until no name is added.
+    loop {
+        let known = search.names.len();
         search.add_values();
         for outline in &outlines {
-            let definitions = outline.definitions(&mut search.names);
-            definitions.into_iter().for_each(|one| search.add_statement(one));
+            for statement in outline.definitions(&mut search.names) {
+                search.add_statement(statement);
+            }
+        }
+        if search.names.len() == known {
+            return search.found;
         }
     }
-    search.found
 }
 
 impl TreeState {
-    /// Tells the paths that some host may get from those that only lie in the repository, such as its README.
+    /// Returns a test of whether some host may get a path of the tree. Other paths only lie in the repository, as its README does.
     pub(crate) fn delivered(&self, contents: &Contents) -> impl Fn(&[u8]) -> bool + use<> {
         let outlines = ["update.conf", "cfagent.conf"].map(|entry| self.outline(entry, contents));
         let sources: Vec<_> = outlines
@@ -81,23 +85,18 @@ impl TreeState {
             if rest.starts_with(b"README") && !rest.contains(&b'/') {
                 return false;
             }
-            let mut sources = sources.iter().filter_map(|source| in_site(source));
             matches!(top, b"inputs" | b"master_files" | b"values")
                 || RolePath::of(path).is_some_and(|path| roles.contains(path.role) && path.part != RolePart::Other)
                 || copies_all
-                || sources.any(|source| below_source(path, source, false).is_some())
+                || sources
+                    .iter()
+                    .filter_map(|source| pattern_in_site(source))
+                    .any(|source| below_source(path, source, false).is_some())
         }
     }
 }
 
-/// The part of a source that is below the top of the site. A variable may stand for that top.
-fn in_site(source: &[u8]) -> Option<&[u8]> {
-    let golden = source.find("/master_files").map(|at| &source[at + 1..]);
-    let other = || Some(source.split_once_str("/cfengine_master/")?.1);
-    golden.or_else(other).or(source.starts_with(b"*").then_some(source))
-}
-
-/// Where a rule puts a file of the site, below its destination.
+/// The path of a file of the site below the destination of a copy; `None` if the pattern `source` does not cover the file.
 fn below_source<'p>(file: &'p [u8], source: &[u8], is_class_dirs: bool) -> Option<&'p [u8]> {
     let plain = file.strip_suffix(SECRET_SUFFIX.as_bytes()).unwrap_or(file);
     let is_source = |end: &usize| {
@@ -108,17 +107,10 @@ fn below_source<'p>(file: &'p [u8], source: &[u8], is_class_dirs: bool) -> Optio
     if !is_class_dirs {
         return Some(rest);
     }
+
+    // The first name below the source is that of the class.
     let class_end = rest.get(1..)?.find_byte(b'/')? + 1;
     Some(installed_name(&rest[class_end..]))
-}
-
-/// The longest path at the start of a pattern.
-fn fixed_part(pattern: &[u8]) -> Option<BString> {
-    let end = match pattern.find_byteset("*?[") {
-        Some(wildcard) => pattern[..wildcard].rfind_byte(b'/')?,
-        None => pattern.len(),
-    };
-    (end > 0).then(|| pattern[..end].into())
 }
 
 impl Search<'_> {
@@ -133,7 +125,7 @@ impl Search<'_> {
             // A copy from the site counts only if it has a file for the path.
             let mut counts = rule.copies.is_empty();
             for (source, destination) in &rule.copies {
-                match in_site(source) {
+                match pattern_in_site(source) {
                     Some(source) => counts |= self.add_copy(source, destination, rule.is_class_dirs),
                     None => {
                         read.extend(fixed_part(source));
@@ -155,15 +147,13 @@ impl Search<'_> {
         self.names.extend(statement.names);
     }
 
-    /// Returns whether the copy has a file for the path.
+    /// Adds the files that a copy puts at or below the path. Returns whether there is one.
     fn add_copy(&mut self, source: &[u8], destination: &[u8], is_class_dirs: bool) -> bool {
         let mut has_file = false;
-        for (key, object) in self
-            .tree
-            .objects
-            .iter()
-            .filter(|(_, object)| object.kind != ObjectKind::Dir)
-        {
+        for (key, object) in &self.tree.objects {
+            if object.kind == ObjectKind::Dir {
+                continue;
+            }
             let file = path_of(key);
             let rest = if is_class_dirs && source == b"master_files" && self.tree.role_path(&file).is_some() {
                 place_of(&file)
@@ -186,12 +176,21 @@ impl Search<'_> {
             digest, target, mode, ..
         } = object;
         self.found.insert((key.into(), format!("{digest} {target} {mode}")));
-        let class = file.split_str("/").nth(1).filter(|_| place_of(file).is_some());
-        self.names.extend(class.map(|class| canonify(class).to_string()));
+        // Which hosts get a golden file depends on the class of its directory.
+        if place_of(file).is_some()
+            && let Some(class) = file.split_str("/").nth(1)
+        {
+            self.names.insert(canonify(class).to_string());
+        }
 
         let plain = file.strip_suffix(SECRET_SUFFIX.as_bytes());
         if plain.unwrap_or(file).ends_with(TEMPLATE_SUFFIX) {
-            let text = self.contents.text(digest, MAX_POLICY).filter(|_| plain.is_none());
+            let is_encrypted = plain.is_some();
+            let text = if is_encrypted {
+                None
+            } else {
+                self.contents.text(digest, MAX_POLICY)
+            };
             match text.and_then(|text| GoldenTemplate::compile("", &text).ok()) {
                 Some(template) => self.names.extend(template.names().map(String::from)),
                 None => self.uses_any_value = true,
@@ -199,14 +198,13 @@ impl Search<'_> {
         }
     }
 
+    /// Adds each definition of a value that is used, and the class for which it holds.
     fn add_values(&mut self) {
-        for (key, object) in self
-            .tree
-            .objects
-            .iter()
-            .filter(|(_, object)| object.kind == ObjectKind::File)
-        {
-            let name = if key == MEMBERS {
+        for (key, object) in &self.tree.objects {
+            if object.kind != ObjectKind::File {
+                continue;
+            }
+            let file = if key == MEMBERS {
                 Some(ValueFile::Members)
             } else if let Some(path) = self.tree.role_path(key.as_bytes()) {
                 (path.part == RolePart::Defaults).then_some(ValueFile::Toml { class: path.role })
@@ -214,12 +212,15 @@ impl Search<'_> {
                 key.strip_prefix("values/")
                     .and_then(|name| ValueFile::of(name.as_bytes()))
             };
-            let Some(file) = name else { continue };
+            let Some(file) = file else { continue };
 
-            let layer = || self.tree.values_in(key, self.contents);
             let mut values = match &file {
                 ValueFile::Secret { name, .. } => vec![(name[0].to_string(), object.digest.clone())],
-                _ => layer().map(|layer| layer.descriptions()).unwrap_or_default(),
+                _ => self
+                    .tree
+                    .values_in(key, self.contents)
+                    .map(|layer| layer.descriptions())
+                    .unwrap_or_default(),
             };
             values.retain(|(name, _)| self.uses_any_value || self.names.contains(name));
             if !values.is_empty() {

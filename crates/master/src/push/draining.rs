@@ -3,15 +3,17 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use bstr::{BString, ByteSlice};
+use bstr::ByteSlice;
 
 use crate::fleet::NewestReports;
 use crate::history::{TreeState, place_of};
-use crate::staging::changes::{Changes, Evidence, SiteChange, covering, name_of_rule};
+use crate::staging::changes::{Changes, Evidence, SiteChange, name_of_rule};
 use crate::staging::{Plan, Staging};
 use dsau_policy::data::TEMPLATE_SUFFIX;
-use dsau_policy::{Outline, Rule, Section, may_be_within};
+use dsau_policy::footprint::{may_be_within, starts_like};
+use dsau_policy::{Outline, Rule, Section};
 
+/// The hosts among `called` on which one of the changes may restart or stop a service that has `drain=`.
 pub(super) fn hosts<'r>(staging: &Staging<'_>, plan: &Plan, frozen: &TreeState, called: &[&'r str]) -> Vec<&'r str> {
     let outline = staging.outline(frozen);
     if !outline.has_attribute("drain") {
@@ -20,68 +22,83 @@ pub(super) fn hosts<'r>(staging: &Staging<'_>, plan: &Plan, frozen: &TreeState, 
 
     let reports = NewestReports::read(staging.master()).unwrap_or_default();
     let mut changes = Changes::new(staging.master(), plan, usize::MAX);
-    let mut causes = HashMap::new();
-    let mut known = HashMap::new();
-    let mut may_drain = |host: &&str| {
-        reports.of(host).unwrap_or_default().drains.into_keys().any(|service| {
-            let causes = causes
+    let mut causes_by_service = HashMap::new();
+    // Hosts of one kind have the same changes, so each service is judged once for each kind.
+    let mut verdicts = HashMap::new();
+
+    let mut drained = Vec::new();
+    for &host in called {
+        for service in reports.of(host).unwrap_or_default().drains.into_keys() {
+            let causes = causes_by_service
                 .entry(service.clone())
                 .or_insert_with(|| Causes::of(&service, &outline, frozen));
             let kind = changes.kind_of(host, host);
-            let has_cause = || {
+            let may_drain = *verdicts.entry((kind, service)).or_insert_with(|| {
                 changes.kinds[kind]
                     .iter()
-                    .any(|number| causes.has(&changes.all[*number]))
-            };
-            *known.entry((kind, service)).or_insert_with(has_cause)
-        })
-    };
-    called.iter().copied().filter(&mut may_drain).collect()
+                    .any(|number| causes.include(&changes.all[*number]))
+            });
+            if may_drain {
+                drained.push(host);
+                break;
+            }
+        }
+    }
+    drained
 }
 
-/// What may restart or stop one service.
+/// The changes that may restart or stop one service.
 struct Causes {
     service: String,
-    /// The names of its rules, and of those that write its files. One counts as a change if it is new, or if it uses a changed file.
+    /// The names of the rules for the service, and of the rules that write its files.
+    /// A rule counts as a change if it is new, or if it uses a changed file.
     rules: BTreeSet<String>,
-    /// A template or a rule writes one of its files, and may use any value.
+    /// A template or a rule writes a file of the service, and may use any value.
     has_derived_file: bool,
-    /// Only the hosts know one of its watched paths.
+    /// A watched path begins with a variable that only the hosts know.
     has_unknown_path: bool,
 }
 
 impl Causes {
     fn of(service: &str, outline: &Outline, tree: &TreeState) -> Causes {
-        let rules = Vec::from_iter(outline.all_rules().filter(|rule| may_interrupt(rule, service)));
-        let watched: Vec<(BString, u64)> = rules
-            .iter()
-            .flat_map(|rule| rule.attrs.all("watch"))
-            .map(|attr| (outline.expand(attr.value.as_bstr()), 0))
+        let rules: Vec<_> = outline
+            .all_rules()
+            .filter(|rule| may_interrupt(rule, service))
             .collect();
-        let is_own = |place: &[u8]| covering(&watched, place).next().is_some() || is_unit_file(place, service);
+        let watched: Vec<_> = rules
+            .iter()
+            .flat_map(|rule| rule.watched_paths())
+            .map(|path| outline.expand(path))
+            .collect();
+        let is_of_service =
+            |path: &[u8]| watched.iter().any(|top| starts_like(top, path)) || is_unit_file(path, service);
 
         let has_template = TreeState::default()
             .changes(tree)
             .into_iter()
-            .any(|(path, _)| path.ends_with(TEMPLATE_SUFFIX) && place_of(&path).is_some_and(is_own));
-        let writes_own = |rule: &&Rule| {
-            let Some(written) = written_path(rule) else {
-                return false;
-            };
-            let written = outline.expand(written.as_bstr());
-            is_own(&written) || watched.iter().any(|(path, _)| may_be_within(path, &written))
-        };
-        let writers = Vec::from_iter(outline.all_rules().filter(writes_own));
+            .any(|(path, _)| path.ends_with(TEMPLATE_SUFFIX) && place_of(&path).is_some_and(is_of_service));
+
+        // The files of class directories count one by one, not through their rule.
+        let writers: Vec<_> = outline
+            .all_rules()
+            .filter(|rule| !rule.has_class_dirs())
+            .filter(|rule| {
+                rule.written_path().is_some_and(|written| {
+                    let written = outline.expand(written);
+                    is_of_service(&written) || watched.iter().any(|path| may_be_within(path, &written))
+                })
+            })
+            .collect();
 
         Causes {
             service: service.into(),
             has_derived_file: has_template || !writers.is_empty(),
-            has_unknown_path: watched.iter().any(|(path, _)| path.starts_with(b"$")),
+            has_unknown_path: watched.iter().any(|path| path.starts_with(b"$")),
             rules: rules.into_iter().chain(writers).map(name_of_rule).collect(),
         }
     }
 
-    fn has(&self, change: &SiteChange) -> bool {
+    fn include(&self, change: &SiteChange) -> bool {
         match &change.evidence {
             Evidence::Object(path) => self.has_unknown_path || is_unit_file(path, &self.service),
             _ if change.is_indirect() => self.has_derived_file || self.has_unknown_path,
@@ -90,17 +107,9 @@ impl Causes {
     }
 }
 
-/// The path to which a rule writes. The files of class directories count one by one.
-fn written_path(rule: &Rule) -> Option<&BString> {
-    match rule.section {
-        Section::Copy if rule.attrs.get("classdirs").is_none() => Some(&rule.attrs.get("destination")?.value),
-        Section::EditFiles | Section::Links => Some(&rule.promiser),
-        _ => None,
-    }
-}
-
-/// What follows a variable in the name of the rule's service may be anything.
+/// Whether a rule for the service may do more than reload it.
 fn may_interrupt(rule: &Rule, service: &str) -> bool {
+    // What follows a variable in the name may be anything.
     let is_named = match rule.promiser.split_once_str("$") {
         Some((start, _)) => service.as_bytes().starts_with(start),
         None => rule.promiser.strip_suffix(b".service").unwrap_or(&rule.promiser) == service.as_bytes(),

@@ -8,7 +8,6 @@
 //! | `words` | classes and variables: where they are set and used |
 
 mod paths;
-mod reach;
 #[cfg(test)]
 mod tests;
 mod words;
@@ -96,11 +95,11 @@ pub fn explain(program: &Program, word: &BStr) -> Explained {
 pub fn class_dirs(program: &Program) -> Vec<(&crate::Rule, BString, BString)> {
     let rules = program.section(crate::Section::Copy);
     rules
-        .filter(|rule| rule.attrs.get("classdirs").is_some() && program.context.holds(&rule.class))
+        .filter(|rule| rule.has_class_dirs() && program.context.holds(&rule.class))
         .filter_map(|rule| {
-            let dest = &rule.attrs.get("destination")?.value;
+            let dest = rule.destination()?;
             let from = program.context.expand(rule.promiser.as_ref());
-            let to = program.context.expand(dest.as_ref());
+            let to = program.context.expand(dest);
             Some((rule, from, to))
         })
         .collect()

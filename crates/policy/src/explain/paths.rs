@@ -2,8 +2,8 @@
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::reach::{Reach, depth, left_out, matches, reach};
 use super::{About, Explained, Mention, sequence_index};
+use crate::footprint::{RESOLVER_FILE, Reach, exclusion, matches_by_name, reach, recursion_depth};
 use crate::keywords::builtin_variables;
 use crate::program::uses;
 use crate::{Body, EditCommand, Program, Rule, Section};
@@ -159,7 +159,8 @@ fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
     match rule.section {
         Section::Copy => copy(program, rule, path),
         Section::Files => {
-            let reached = objects().find_map(|object| swept(program, rule, &object, path, depth(program, rule)))?;
+            let reached =
+                objects().find_map(|object| swept(program, rule, &object, path, recursion_depth(program, rule)))?;
             let mut decides = permissions(rule);
             let action = rule
                 .attrs
@@ -179,7 +180,7 @@ fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
             )
         }
         Section::Tidy => {
-            let levels = depth(program, rule).saturating_add(1);
+            let levels = recursion_depth(program, rule).saturating_add(1);
             let reached = objects().find_map(|object| match reach(&object, path)? {
                 Reach::Named => None,
                 _ => swept(program, rule, &object, path, levels),
@@ -216,7 +217,7 @@ fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
             Reach::Named => reads(format!("requires it:{}", attributes(program, rule, &[]))),
             _ => None,
         }),
-        Section::Resolve if path == "/etc/resolv.conf" => touches(
+        Section::Resolve if path == RESOLVER_FILE => touches(
             format!("names the server {}", context.expand(rule.promiser.as_bstr())),
             vec!["content"],
         ),
@@ -225,9 +226,8 @@ fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
             .and_then(|text| reads(format!("runs {}", uses::shown(&text)))),
         Section::Services => {
             let top = rule
-                .attrs
-                .all("watch")
-                .flat_map(|attr| context.iterate(attr.value.as_bstr()))
+                .watched_paths()
+                .flat_map(|path| context.iterate(path))
                 .find(|top| reach(top, path).is_some())?;
             reads(format!(
                 "watches {top} for the service {}",
@@ -278,7 +278,7 @@ fn swept(program: &Program, rule: &Rule, object: &BString, path: &BStr, levels: 
     let (description, is_excluded) = match reach(object, path)? {
         Reach::Named => (String::new(), false),
         Reach::Matched => (format!(" by the wildcard {object}"), false),
-        Reach::Below(far) if far <= levels => match left_out(program, rule, path, far) {
+        Reach::Below(far) if far <= levels => match exclusion(program, rule, path, far) {
             Some(why) => (format!(" in the recursive scan of {object}, but {why}"), true),
             None => (format!(" in the recursive scan of {object}"), false),
         },
@@ -291,11 +291,7 @@ fn swept(program: &Program, rule: &Rule, object: &BString, path: &BStr, levels: 
 }
 
 fn copy(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
-    let dest = rule
-        .attrs
-        .get("destination")
-        .map(|attr| attr.value.as_bstr())
-        .unwrap_or_default();
+    let dest = rule.destination().unwrap_or_default();
     let server = rule
         .attrs
         .get("server")
@@ -306,11 +302,11 @@ fn copy(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
         .unwrap_or_default();
 
     // Whether it has the file depends on the source: [`super::class_dirs`].
-    if rule.attrs.get("classdirs").is_some() {
+    if rule.has_class_dirs() {
         return None;
     }
 
-    let levels = depth(program, rule);
+    let levels = recursion_depth(program, rule);
     let pairs = program.context.iterate_tied(rule.promiser.as_bstr(), dest);
     pairs.into_iter().take(MAX_OBJECTS).find_map(|(source, dest)| {
         let rest = attributes(program, rule, &["destination", "server"]);
@@ -346,7 +342,7 @@ fn link(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
             (false, Some(Reach::Named)) => {
                 return touches(format!("makes it a link to {to}:{rest}"), vec!["existence", "content"]);
             }
-            (true, Some(Reach::Below(far))) if far <= depth(program, rule).saturating_add(1) => {
+            (true, Some(Reach::Below(far))) if far <= recursion_depth(program, rule).saturating_add(1) => {
                 return touches(
                     format!("makes it a link to the same name in {to}, if that exists:{rest}"),
                     vec!["existence", "content"],
@@ -387,7 +383,7 @@ fn edit(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
         commands
             .iter()
             .filter(|command| command.name == what)
-            .any(|command| matches(&command.arg, name))
+            .any(|command| matches_by_name(&command.arg, name))
     };
     match reach(&object, path)? {
         Reach::Below(far) if far > levels || chosen("Exclude") || chosen("Ignore") => return None,

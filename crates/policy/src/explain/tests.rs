@@ -157,7 +157,7 @@ fn wildcards_do_not_cross_slashes() {
         ("", "x", false),
     ] {
         assert_eq!(
-            reach::matches(pattern.as_bytes(), name.as_bytes()),
+            crate::footprint::matches_by_name(pattern.as_bytes(), name.as_bytes()),
             fits,
             "{pattern} {name}"
         );

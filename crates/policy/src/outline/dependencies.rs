@@ -1,4 +1,5 @@
-//! The statements on which a path of a host may depend. Where a rule has a variable or a wildcard, anything may stand there.
+//! The statements of a policy on which a path of a host may depend: the rules that may change the path, and the assignments of the
+//! variables and groups that these rules use.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -7,19 +8,18 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::Outline;
 use super::imports::Guard;
+use crate::footprint::{RESOLVER_FILE, may_be_within, may_cover, names_in, path_pattern, words};
 use crate::program::uses::{assignment_texts, rule_texts};
 use crate::syntax::ast::Assignment;
-use crate::syntax::lexer::Cursor;
-use crate::{Body, Rule, Section};
-use dsau_base::text::wildcard::matches;
+use crate::{Rule, Section};
 
 /// A rule or an assignment.
 #[derive(Clone, Debug, Default)]
 pub struct Statement {
     pub file: Arc<str>,
-    /// Equal for two statements that do the same under the same conditions, wherever they stand.
+    /// Two statements have the same text if they do the same under the same conditions, wherever they stand.
     pub text: String,
-    /// The variables, values and classes that it may use.
+    /// The variables, values and classes that the statement may use.
     pub names: BTreeSet<String>,
 }
 
@@ -34,38 +34,8 @@ pub struct PathRule {
     pub inserts: Vec<BString>,
 }
 
-/// A text with `*` in the place of each reference.
-fn pattern_of(text: &BStr) -> BString {
-    let mut pattern = BString::default();
-    let mut rest = text.as_bytes();
-    while let Some(&byte) = rest.first() {
-        let reference = Cursor::reference_len(rest);
-        if reference > 0 {
-            pattern.push(b'*');
-        } else if byte != b'/' || !pattern.ends_with(b"/") {
-            pattern.push(byte);
-        }
-        rest = &rest[reference.max(1)..];
-    }
-    let path = pattern.strip_suffix(b"/.").unwrap_or(&pattern);
-    path.trim_end_with(|c| c == '/').into()
-}
-
-/// Whether a pattern may name `path`, or something below it.
-pub fn may_be_within(pattern: &[u8], path: &[u8]) -> bool {
-    // A pattern that begins with a variable would be below every directory.
-    let mut above = pattern.find_iter("/").map(|end| &pattern[..end]);
-    matches(pattern, path) || above.any(|dir| dir != b"*" && matches(dir, path))
-}
-
-fn words(text: &[u8]) -> impl Iterator<Item = String> {
-    let with_hyphens = text.fields_with(|c| !c.is_alphanumeric() && c != '_' && c != '-');
-    with_hyphens
-        .flat_map(|word| [word].into_iter().chain(word.split_str("-")))
-        .map(|word| word.to_str_lossy().into_owned())
-}
-
 impl Statement {
+    /// A statement that so far has only the conditions under which it is read.
     fn new(file: &Arc<str>, guards: &[Guard]) -> Statement {
         let mut statement = Statement {
             file: Arc::clone(file),
@@ -73,108 +43,100 @@ impl Statement {
         };
         for guard in guards {
             match guard {
-                Guard::Class(class) => statement.add(class.text(), true),
-                Guard::VariableImport { pattern, .. } => statement.add(pattern.as_bstr(), false),
+                Guard::Class(class) => statement.add_classes(class.text()),
+                Guard::VariableImport { pattern, .. } => statement.add_text(pattern.as_bstr()),
             }
         }
         statement
     }
 
-    fn add(&mut self, text: &BStr, has_classes: bool) {
+    /// Adds a text in which only the references name something.
+    fn add_text(&mut self, text: &BStr) {
         self.text += &format!("{text:?}");
-        for (at, _) in text.iter().enumerate().filter(|(_, byte)| **byte == b'$') {
-            self.names
-                .extend(words(&text[at..at + Cursor::reference_len(&text[at..])]));
-        }
-        self.names.extend(words(text).filter(|_| has_classes));
+        self.names.extend(names_in(text));
+    }
+
+    /// Adds a text in which any word may be a class.
+    fn add_classes(&mut self, text: &BStr) {
+        self.add_text(text);
+        self.names.extend(words(text));
     }
 
     fn of_rule(rule: &Rule, guards: &[Guard]) -> Statement {
         let mut statement = Statement::new(&rule.pos.file, guards);
-        rule_texts(rule, &mut |used| statement.add(used.text, false));
-        let Rule {
-            section, attrs, body, ..
-        } = rule.clone().without_positions();
-        statement.text += &format!("{section:?} {attrs:?} {body:?}");
+        rule_texts(rule, &mut |used| statement.add_text(used.text));
+        let rule = rule.clone().without_positions();
+        statement.text += &format!("{:?} {:?} {:?}", rule.section, rule.attrs, rule.body);
         statement
     }
 
     fn of_assignment(assignment: &Assignment, guards: &[Guard]) -> Statement {
         let mut statement = Statement::new(&assignment.pos.file, guards);
-        statement.add(assignment.name.as_bstr(), false);
-        assignment_texts(assignment, &mut |used| statement.add(used.text, assignment.groups));
+        statement.add_text(assignment.name.as_bstr());
+        assignment_texts(assignment, &mut |used| {
+            if assignment.groups {
+                statement.add_classes(used.text);
+            } else {
+                statement.add_text(used.text);
+            }
+        });
         statement
     }
 }
 
 impl Outline {
-    /// `path` is absolute, without a slash at its end. A command counts if it has the path in its text.
+    /// The rules that may change something at or below `path`, which is absolute and has no slash at its end.
+    /// A command counts if it has the path in its text.
     pub fn rules_for(&self, path: &[u8]) -> Vec<PathRule> {
-        let reaches = |pattern: &BString, is_recursive: bool| {
-            may_be_within(pattern, path) || is_recursive && matches(&[pattern, &b"/*"[..]].concat(), path)
-        };
-        let of_rule = |(rule, guards): &(Rule, Vec<Guard>)| {
-            let promiser = rule.promiser.as_bstr();
-            let has = |name| rule.attrs.get(name).is_some();
-            let is_recursive = has("recurse")
-                || has("classdirs")
-                || rule.section == Section::Tidy
-                || matches!(rule.body, Body::Link { children: true, .. });
-            let mut copies = Vec::new();
-            let is_named = match rule.section {
-                Section::Copy => {
-                    let destination = rule.attrs.get("destination")?.value.as_bstr();
-                    copies.extend(
-                        self.constants
-                            .iterate_tied(promiser, destination)
-                            .into_iter()
-                            .map(|(from, to)| (pattern_of(from.as_bstr()), pattern_of(to.as_bstr()))),
-                    );
-                    copies.retain(|(_, to)| reaches(to, is_recursive));
-                    !copies.is_empty()
-                }
-                Section::Directories
-                | Section::Disable
-                | Section::EditFiles
-                | Section::Files
-                | Section::Links
-                | Section::Tidy => {
-                    let paths = self.constants.iterate(promiser);
-                    paths
-                        .iter()
-                        .any(|path| reaches(&pattern_of(path.as_bstr()), is_recursive))
-                }
-                Section::ShellCommands => self.expand(promiser).contains_str(path),
-                Section::Resolve => may_be_within(b"/etc/resolv.conf", path),
-                _ => false,
-            };
-
-            let commands = match &rule.body {
-                Body::Edit(commands) => commands.as_slice(),
-                _ => &[],
-            };
-            let inserts = commands
-                .iter()
-                .filter(|command| command.name.contains("File"))
-                .map(|command| pattern_of(self.expand(command.arg.as_bstr()).as_bstr()));
-            is_named.then(|| PathRule {
-                inserts: inserts.filter(|file| file.starts_with(b"/")).collect(),
-                statement: Statement::of_rule(rule, guards),
-                copies,
-                is_class_dirs: has("classdirs"),
-            })
-        };
-        self.all_rules.iter().filter_map(of_rule).collect()
+        self.all_rules
+            .iter()
+            .filter_map(|(rule, guards)| self.path_rule(rule, guards, path))
+            .collect()
     }
 
-    /// The assignments of these variables and groups, and of all that they use. Adds the latter to `names`.
+    fn path_rule(&self, rule: &Rule, guards: &[Guard], path: &[u8]) -> Option<PathRule> {
+        let promiser = rule.promiser.as_bstr();
+        let reaches = |pattern: &[u8]| may_be_within(pattern, path) || (rule.may_recurse() && may_cover(pattern, path));
+
+        let mut copies = Vec::new();
+        let may_change = match rule.section {
+            Section::Copy => {
+                copies = self
+                    .constants
+                    .iterate_tied(promiser, rule.destination()?)
+                    .iter()
+                    .map(|(source, destination)| (path_pattern(source), path_pattern(destination)))
+                    .filter(|(_, destination)| reaches(destination))
+                    .collect();
+                !copies.is_empty()
+            }
+            Section::ShellCommands => self.expand(promiser).contains_str(path),
+            Section::Resolve => may_be_within(RESOLVER_FILE.as_bytes(), path),
+            _ => {
+                let objects = self.constants.iterate(rule.changed_path()?);
+                objects.iter().any(|object| reaches(&path_pattern(object)))
+            }
+        };
+
+        may_change.then(|| PathRule {
+            statement: Statement::of_rule(rule, guards),
+            copies,
+            is_class_dirs: rule.has_class_dirs(),
+            inserts: rule
+                .inserted_files()
+                .map(|file| path_pattern(&self.expand(file)))
+                .filter(|file| file.starts_with(b"/"))
+                .collect(),
+        })
+    }
+
+    /// The assignments of the variables and groups in `names`, and of all that they use in turn, which are added to `names`.
     pub fn definitions(&self, names: &mut BTreeSet<String>) -> Vec<Statement> {
         let groups = self.groups.iter().map(|group| (&group.assignment, &group.guards));
         let variables = self.assignments.iter().map(|(assignment, guards)| (assignment, guards));
         let mut by_name = HashMap::<String, Vec<_>>::new();
         for (assignment, guards) in groups.chain(variables) {
-            let name = assignment.name.split_str("[").next().unwrap_or_default();
-            let name = name.rsplit_str(".").next().unwrap_or_default().to_str_lossy();
+            let name = super::bare_name(assignment).to_str_lossy();
             by_name.entry(name.into()).or_default().push((assignment, guards));
         }
 

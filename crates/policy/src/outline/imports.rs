@@ -7,9 +7,9 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::Outline;
 use crate::ClassExpr;
+use crate::footprint::starred;
 use crate::role_paths::rules_of_role;
 use crate::syntax::ast::Stmt;
-use crate::syntax::lexer::Cursor;
 use crate::syntax::parse::{ClassCache, parse};
 use crate::syntax::{look_alikes, role_scope};
 use dsau_base::text::wildcard::matches;
@@ -77,13 +77,7 @@ pub fn relative_import(name: &BStr) -> &BStr {
 
 /// Whether some values of its variables turn the name of an import into that of a file in `inputs`.
 pub(super) fn matches_import(name: &BStr, file: &BStr) -> bool {
-    let mut pattern = Vec::new();
-    let mut rest = name.as_bytes();
-    while let Some(&byte) = rest.first() {
-        let reference = Cursor::reference_len(rest);
-        pattern.push(if reference > 0 { b'*' } else { byte });
-        rest = &rest[reference.max(1)..];
-    }
+    let pattern = starred(name);
     // A variable at the start may be the path of `inputs` itself.
     matches(&pattern, file) || pattern.strip_prefix(b"*/").is_some_and(|rest| matches(rest, file))
 }

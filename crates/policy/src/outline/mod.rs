@@ -18,11 +18,10 @@ use crate::classes::hard_classes::{Shape, shape};
 use crate::syntax::ast::{Assignment, Value};
 use crate::{Context, Pos, Rule, STRICT_SITE, Section, SiteRules};
 pub use classes::{HostClasses, KnownHost};
-pub use dependencies::{PathRule, Statement, may_be_within};
+pub use dependencies::{PathRule, Statement};
 use imports::Guard;
 pub use imports::{PolicyFiles, UnreadImport, relative_import};
 pub use memberships::{Membership, Memberships};
-pub use rules::RuleOutline;
 
 /// The variable that lists directories of `master_files` which every host may read.
 pub(crate) const PUBLIC_DIRECTORIES: &str = "PublicDirectories";
@@ -63,7 +62,6 @@ pub struct Outline {
     texts: HashMap<BString, Vec<Option<BString>>>,
     /// Those of variables, each with its conditions.
     assignments: Vec<(Assignment, Vec<Guard>)>,
-    rules: Vec<RuleOutline>,
     /// Those of all sections, each with the conditions under which it is read and holds.
     all_rules: Vec<(Rule, Vec<Guard>)>,
     roles: BTreeSet<String>,
@@ -72,6 +70,12 @@ pub struct Outline {
     undecided_strict: Option<Pos>,
     has_variable_imports: bool,
     may_set_any_variable: bool,
+}
+
+/// The name that an assignment sets, without its scope and index: `x` for `main.x[k]`.
+fn bare_name(assignment: &Assignment) -> &[u8] {
+    let unindexed = assignment.name.split_str("[").next().unwrap_or_default();
+    unindexed.rsplit_str(".").next().unwrap_or_default()
 }
 
 impl Outline {
@@ -92,8 +96,7 @@ impl Outline {
         self.may_set_any_variable |= assignment.values.iter().any(is_module);
 
         if !assignment.groups {
-            let name = assignment.name.split_str("[").next().unwrap_or_default();
-            let name = name.rsplit_str(".").next().unwrap_or_default();
+            let name = bare_name(&assignment);
             self.variables.entry(name.into()).or_default().push(guards.clone());
             self.assignments.push((assignment.clone(), guards.clone()));
             let text = |value: &Value| match value {
@@ -134,17 +137,16 @@ impl Outline {
 
     fn add_rule(&mut self, rule: Rule, guards: Vec<Guard>) {
         let is_for_all = guards.is_empty();
-        self.all_rules.push((rule.clone(), guards.clone()));
-        self.rules.extend(RuleOutline::of(&rule, guards));
+        self.all_rules.push((rule.clone(), guards));
         self.may_set_any_variable |= rule.attrs.get("returnvars").is_some();
         if rule.section != Section::Copy {
             return;
         }
 
         let has = |name: &str| rule.attrs.get(name).is_some();
-        if has("classdirs") {
-            let destination = rule.attrs.get("destination").map(|attr| attr.value.clone());
-            self.class_dir_destinations.extend(destination);
+        if rule.has_class_dirs() {
+            self.class_dir_destinations
+                .extend(rule.destination().map(BString::from));
         } else if is_for_all && has("server") && !["include", "exclude", "ignore", "filter"].into_iter().any(has) {
             self.common_sources.push(rule.promiser);
         }

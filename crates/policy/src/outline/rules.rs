@@ -11,39 +11,18 @@ use crate::{Rule, Section, variables_in};
 /// Variables that refer to each other are followed this far.
 const MAX_DEPTH: usize = 8;
 
-/// A rule of `copy:`, `services:`, `packages:` or `users:`. Its texts are not expanded.
-#[derive(Debug)]
-pub struct RuleOutline {
-    pub section: Section,
-    pub promiser: BString,
-    /// That of a copy.
-    pub destination: Option<BString>,
-    pub is_class_dirs: bool,
-    guards: Vec<Guard>,
-}
-
-impl RuleOutline {
-    pub(super) fn of(rule: &Rule, guards: Vec<Guard>) -> Option<RuleOutline> {
-        matches!(
-            rule.section,
-            Section::Copy | Section::Services | Section::Packages | Section::Users
-        )
-        .then(|| RuleOutline {
-            section: rule.section,
-            promiser: rule.promiser.clone(),
-            destination: rule.attrs.get("destination").map(|attr| attr.value.clone()),
-            is_class_dirs: rule.attrs.get("classdirs").is_some(),
-            guards,
-        })
-    }
-}
-
 impl Outline {
-    /// The rules that a host has or may have, each with which of the two.
-    pub fn rules_of<'a>(&'a self, host: &'a HostClasses<'_>) -> impl Iterator<Item = (&'a RuleOutline, Membership)> {
-        self.rules
+    /// The rules of `copy:`, `services:`, `packages:` and `users:` that a host has or may have, each with which of the two holds.
+    pub fn rules_of<'a>(&'a self, host: &'a HostClasses<'_>) -> impl Iterator<Item = (&'a Rule, Membership)> {
+        self.all_rules
             .iter()
-            .map(|rule| (rule, host.passes_all(&rule.guards)))
+            .filter(|(rule, _)| {
+                matches!(
+                    rule.section,
+                    Section::Copy | Section::Services | Section::Packages | Section::Users
+                )
+            })
+            .map(|(rule, guards)| (rule, host.passes_all(guards)))
             .filter(|(_, applies)| *applies != Membership::No)
     }
 
@@ -82,8 +61,7 @@ impl Outline {
 
     /// Whether the source of some copy has the name of the host in it.
     pub fn has_source_by_host(&self) -> bool {
-        self.rules
-            .iter()
+        self.all_rules()
             .filter(|rule| rule.section == Section::Copy)
             .any(|rule| {
                 crate::program::uses::references(&rule.promiser)

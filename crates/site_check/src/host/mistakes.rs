@@ -2,11 +2,12 @@
 
 use bstr::{BStr, ByteSlice};
 
-use super::{Assumed, FACTS, Host, Prepared, Verdict, has_read, in_site};
+use super::{Assumed, FACTS, Host, Prepared, Verdict, has_read};
 use crate::policy::UNKNOWN;
 use crate::survey::Trigger;
 use crate::tree::GOLDEN;
 use dsau_policy::data::{Rank, ValueNames};
+use dsau_policy::footprint::path_in_site;
 use dsau_policy::{
     ClassExpr, Finding, Membership, Outline, PolicyError, Pos, Program, Rule, Section, Severity, SiteNames,
     UnknownReference, actions_of, canonify, contradictions, is_time_class, may_be_in_environment, unknown_references,
@@ -163,7 +164,7 @@ impl Host<'_> {
             .context
             .iterate(promiser)
             .into_iter()
-            .filter_map(|source| in_site(&source));
+            .filter_map(|source| path_in_site(&source));
         // A clone has no `master_files` while that is empty.
         let path = paths
             .find(|path| path != GOLDEN && path.find_byteset(b"*?[").is_none() && !tree.may_have(path.as_bstr()))?;

@@ -2,29 +2,30 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use bstr::{BStr, BString, ByteSlice};
+use bstr::{BString, ByteSlice};
 
-use crate::tree::{ENCRYPTED, GOLDEN, Tree};
+use crate::tree::{GOLDEN, Tree};
 use dsau_policy::data::{Origin, Rank, TEMPLATE_SUFFIX};
+use dsau_policy::footprint::{path_in_site, selection};
 use dsau_policy::role_paths::RolePath;
 use dsau_policy::{Context, Membership, Rule, Section, canonify};
-use dsau_transfer::fsx::any_matches;
 
 use super::{Host, Prepared};
 
 /// A file or directory that a rule copies.
 pub struct Source<'r> {
     pub rule: &'r Rule,
-    /// Below the top of the site.
+    /// The path below the top of the site.
     pub path: BString,
     pub destination: BString,
     pub is_class_directory: bool,
-    /// That of a class directory.
+    /// How specific a class directory is for the host. `None` for any other source.
     pub rank: Option<Rank>,
+    /// Whether the host gets the source, or only may get it.
     pub membership: Membership,
 }
 
-/// What the hosts that have been judged copy by rules without `classdirs`.
+/// The sources that rules without `classdirs` copy, on any of the hosts that have been checked so far.
 #[derive(Default)]
 pub struct Copied {
     /// See [`Source::path`].
@@ -50,23 +51,20 @@ impl Host<'_> {
         }
     }
 
-    /// In the order of the rules; class directories with the least specific one first.
+    /// The sources in the order of their rules. The class directories of one rule begin with the least specific one.
     pub fn sources<'r>(&self, prepared: &'r Prepared) -> Vec<Source<'r>> {
         let context = &prepared.context;
         let mut all = Vec::new();
         for rule in prepared.valid_rules().filter(|rule| rule.section == Section::Copy) {
             let membership = self.holds(&rule.class);
-            let to = rule.attrs.get("destination");
-            let switch = rule
+            let is_class_directory = rule
                 .attrs
                 .get("classdirs")
-                .map(|attr| context.expand(attr.value.as_bstr()));
-            let is_class_directory = switch.and_then(|word| dsau_agent::boolean(&word)) == Some(true);
-            for (from, destination) in context.iterate_tied(
-                rule.promiser.as_bstr(),
-                to.map(|to| to.value.as_bstr()).unwrap_or_default(),
-            ) {
-                let Some(path) = in_site(&from) else { continue };
+                .is_some_and(|attr| dsau_agent::boolean(&context.expand(attr.value.as_bstr())) == Some(true));
+
+            let pairs = context.iterate_tied(rule.promiser.as_bstr(), rule.destination().unwrap_or_default());
+            for (from, destination) in pairs {
+                let Some(path) = path_in_site(&from) else { continue };
                 let source = |path, membership, rank| Source {
                     rank,
                     rule,
@@ -80,47 +78,53 @@ impl Host<'_> {
                     continue;
                 }
 
-                let names = self.class_names(&path);
-                let mut dirs: Vec<_> = self.candidates(&names).collect();
-                if path == GOLDEN {
-                    dirs.extend(
-                        self.site
-                            .tree
-                            .role_directories
-                            .iter()
-                            .filter_map(|dir| Some((self.rank(dir)?, dir))),
-                    );
-                }
-
-                self.precedence().sort(&mut dirs, |(rank, name)| (*rank, name));
-                for (rank, name) in dirs {
-                    let class = canonify(name);
-                    let is_of_role = RolePath::of(name).is_some();
-                    // Any other name may be that of a host that is not listed yet, or of no class at all.
-                    let is_class = is_of_role || self.classes.has(class.as_bstr()) == Membership::Unknown;
-                    if rank != Rank::Possible || is_class {
-                        let membership = membership.min(if rank == Rank::Possible {
-                            Membership::Unknown
-                        } else {
-                            Membership::Yes
-                        });
-                        let dir = if is_of_role {
-                            name.clone()
-                        } else {
-                            bstr::join("/", [&path, name]).into()
-                        };
-                        all.push(source(dir, membership, Some(rank)));
-                    }
+                for (dir, rank) in self.class_directories(&path) {
+                    let has_class = match rank {
+                        Rank::Possible => Membership::Unknown,
+                        _ => Membership::Yes,
+                    };
+                    all.push(source(dir, membership.min(has_class), Some(rank)));
                 }
             }
         }
         all
     }
 
+    /// The class directories below `top` that the host gets or may get, with the least specific one first.
+    /// Those of roles count as if they were below `master_files`.
+    fn class_directories(&self, top: &BString) -> Vec<(BString, Rank)> {
+        let names = self.class_names(top);
+        let mut candidates: Vec<_> = self.candidates(&names).collect();
+        if top == GOLDEN {
+            let of_roles = &self.site.tree.role_directories;
+            candidates.extend(of_roles.iter().filter_map(|dir| Some((self.rank(dir)?, dir))));
+        }
+        self.precedence().sort(&mut candidates, |(rank, name)| (*rank, name));
+
+        let mut directories = Vec::new();
+        for (rank, name) in candidates {
+            if RolePath::of(name).is_some() {
+                directories.push((name.clone(), rank));
+                continue;
+            }
+            // Any other name may be that of a host that is not listed yet, or of no class at all.
+            let may_be_class = self.classes.has(canonify(name).as_bstr()) == Membership::Unknown;
+            if rank != Rank::Possible || may_be_class {
+                directories.push((bstr::join("/", [top, name]).into(), rank));
+            }
+        }
+        directories
+    }
+
+    /// The templates in a source that the host renders.
     pub(super) fn templates_of(&self, source: &Source<'_>, context: &Context) -> Vec<BString> {
         if !source.is_class_directory {
             let is_rendered = source.path.ends_with(TEMPLATE_SUFFIX) && !source.destination.ends_with(TEMPLATE_SUFFIX);
-            return Vec::from_iter(is_rendered.then(|| source.path.clone()));
+            return if is_rendered {
+                vec![source.path.clone()]
+            } else {
+                Vec::new()
+            };
         }
         let is_selected = selection(source.rule, context);
         Tree::below(&self.site.tree.templates, &source.path)
@@ -131,34 +135,11 @@ impl Host<'_> {
 }
 
 impl Source<'_> {
+    /// The values from which the rule was made. They do not concern the files of a class directory.
     pub(super) fn origin(&self) -> Option<&Origin> {
-        self.rule.origin.as_deref().filter(|_| !self.is_class_directory)
+        if self.is_class_directory {
+            return None;
+        }
+        self.rule.origin.as_deref()
     }
-}
-
-/// Whether a rule copies the file at a path below its source.
-pub fn selection(rule: &Rule, context: &Context) -> impl Fn(&BStr) -> bool + use<> {
-    let patterns = |name| Vec::from_iter(rule.attrs.all(name).map(|attr| context.expand(attr.value.as_bstr())));
-    let [include, exclude, ignore] = ["include", "exclude", "ignore"].map(patterns);
-    move |path| {
-        let plain = path.strip_suffix(ENCRYPTED).map(BStr::new);
-        let matches =
-            |patterns: &[BString]| any_matches(patterns, path) || plain.is_some_and(|path| any_matches(patterns, path));
-        let mut above = path.find_iter("/").map(|end| &path[..end]);
-        (include.is_empty() || matches(&include))
-            && !matches(&exclude)
-            && !matches(&ignore)
-            && !above.any(|path| any_matches(&ignore, path))
-    }
-}
-
-/// The path below the top of the site, of a path on the master.
-pub fn in_site(path: &[u8]) -> Option<BString> {
-    let path = [path, b"/"].concat();
-    let start = path
-        .find("/master_files/")
-        .map(|at| at + 1)
-        .or_else(|| Some(path.find("/cfengine_master/")? + "/cfengine_master/".len()))?;
-    let names = path[start..].split_str("/").filter(|name| !matches!(*name, b"" | b"."));
-    Some(bstr::join("/", names).into())
 }

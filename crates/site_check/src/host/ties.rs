@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, ByteSlice};
 
-use super::{Host, Prepared, Source, Verdict, selection};
+use super::{Host, Prepared, Source, Verdict};
 use crate::tree::{ENCRYPTED, Tree};
 use dsau_agent::BytesPath;
 use dsau_policy::data::{Rank, TEMPLATE_SUFFIX};
 use dsau_policy::download::{DOWNLOAD_SUFFIX, served_path};
+use dsau_policy::footprint::selection;
 use dsau_policy::{Finding, Membership, PolicyError};
 use dsau_transfer::fsx::{Entry, Kind};
 

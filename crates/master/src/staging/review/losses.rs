@@ -63,8 +63,7 @@ impl<'a> Side<'a> {
             .rules_of(&classes)
             .filter(|(_, applies)| *applies >= least)
             .filter_map(|(rule, _)| {
-                let destination =
-                    Some(outline.expand(rule.destination.as_ref()?.as_bstr())).filter(|to| is_login_file(to))?;
+                let destination = Some(outline.expand(rule.destination()?)).filter(|to| is_login_file(to))?;
                 let source = outline.expand(rule.promiser.as_bstr());
                 Some((destination, source.rsplit_str("/cfengine_master/").next()?.into()))
             });
