@@ -1,5 +1,7 @@
-//! Tests of the repository: layers, test files that are not compiled, tools and options without documentation.
+//! Tests of the repository: layers, habits of the code, test files that are not compiled, tools and options without documentation.
 
+#[path = "meta/habits.rs"]
+mod habits;
 #[path = "meta/import_circles.rs"]
 mod import_circles;
 
